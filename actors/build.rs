@@ -17,8 +17,8 @@ const SOURCES: &[&str] = &[
     "../dns/src",
     // It writes a format that the data plane reads.
     "../crates/network-policy/src",
-    "../crates/ingress/src",
-    "../crates/routing/src",
+    "../crates/ingress-proxy/src",
+    "../crates/ingress-routes/src",
 ];
 
 fn main() {

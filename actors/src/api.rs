@@ -1,6 +1,6 @@
 //! Runs this node's API server while the node is a voter. `ApiPort` accepts its client connections.
 
-pub(crate) mod api_port;
+pub(crate) mod listener;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -17,14 +17,15 @@ use net_cluster::pipe::{AcceptStream, PipeStream};
 use net_cluster::{KeyFingerprint, NodeId};
 use parking_lot::Mutex;
 use store::View;
+use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
 use crate::context::{Context, Serving};
-use crate::kubelet::streams::Nodes;
-use crate::monitoring::records::Archives;
+use crate::kubelet::streams::NodeStreams;
+use crate::monitoring::history::HistoryClient;
+use crate::monitoring::metrics;
+use crate::pki::cluster_key;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
-use crate::{monitoring::metrics, pki::cluster_key};
-use supervisor::{Error, Next, Rules, Work};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -38,7 +39,7 @@ pub fn rules() -> Rules<()> {
 pub struct Api {
     context: Arc<Context>,
     /// The TLS and authentication settings of the running server.
-    terms: Mutex<Terms>,
+    serving_settings: Mutex<ServingSettings>,
     /// When the serving certificate was issued.
     issued: Mutex<SystemTime>,
     /// The Raft term and the CA bundle of the last bootstrap.
@@ -47,11 +48,11 @@ pub struct Api {
 
 /// Settings whose change requires reconfiguring the API server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Terms {
+struct ServingSettings {
     /// Subject alternative names of the serving certificate.
     names: BTreeSet<String>,
     /// Fingerprints of the CAs and keys in use.
-    edition: Vec<KeyFingerprint>,
+    fingerprints: Vec<KeyFingerprint>,
     /// Revoked client certificates.
     revoked: Revoked,
 }
@@ -59,7 +60,12 @@ struct Terms {
 impl Api {
     /// Creates the actor.
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, terms: Mutex::default(), issued: SystemTime::UNIX_EPOCH.into(), bootstrapped: Mutex::default() }
+        Self {
+            context,
+            serving_settings: Mutex::default(),
+            issued: SystemTime::UNIX_EPOCH.into(),
+            bootstrapped: Mutex::default(),
+        }
     }
 
     async fn refresh(&self) -> Result<Next, Error> {
@@ -70,7 +76,7 @@ impl Api {
             self.stop();
             return Ok(Next::Done);
         };
-        let key = cluster_key::keep(&self.context, &view, key).await?;
+        let key = cluster_key::sync(&self.context, &view, key).await?;
         let secrets = Secrets::open(&view, &key)?;
         self.start(&view, &secrets)?;
         self.bootstrap(&secrets).await?;
@@ -82,7 +88,7 @@ impl Api {
             info!("stopping the API server: this node is no longer a voter");
             tokio::spawn(async move { server.drain().await });
         }
-        *self.terms.lock() = Terms::default();
+        *self.serving_settings.lock() = ServingSettings::default();
     }
 
     /// Starts the server, or reconfigures it if its settings changed or its certificate is due for renewal.
@@ -91,26 +97,26 @@ impl Api {
         let settings = settings(view, &self.context);
         names.insert(settings.advertised_host().to_owned());
         let revoked = Revoked { users: trust::revoked_users(view), certificates: trust::revoked_certificates(view) };
-        let terms = Terms { names, edition: secrets.edition(now), revoked };
-        if *self.terms.lock() == terms && fresh(*self.issued.lock(), now) {
+        let desired = ServingSettings { names, fingerprints: secrets.fingerprints(now), revoked };
+        if *self.serving_settings.lock() == desired && is_fresh(*self.issued.lock(), now) {
             return Ok(());
         }
-        let sans = terms.names.iter().map(|name| san(name)).collect();
-        let secrets = secrets.for_api_server(&self.context.name, sans, terms.revoked.clone(), now)?;
+        let sans = desired.names.iter().map(|name| san(name)).collect();
+        let secrets = secrets.for_api_server(&self.context.name, sans, desired.revoked.clone(), now)?;
         let running = self.context.api.borrow().clone();
         match running {
             Some(running) => running.server.set_serving(&secrets)?,
             None => {
                 let server = ApiServer::new(self.context.raft.clone(), settings, &secrets)?;
-                server.reach(Arc::new(Nodes::new(self.context.clone())));
-                server.recall(Arc::new(Archives::new(self.context.clone())));
+                server.set_kubelets(Arc::new(NodeStreams::new(self.context.clone())));
+                server.set_monitoring_backend(Arc::new(HistoryClient::new(self.context.clone())));
                 let collector = metrics::collector(self.context.clone());
                 server.metrics().register(|registry| registry.register_collector(collector));
                 self.context.api.send_replace(Some(Serving::start(server)));
                 info!(listen = %self.context.config.api_listen, "API server started");
             }
         }
-        (*self.terms.lock(), *self.issued.lock()) = (terms, now);
+        (*self.serving_settings.lock(), *self.issued.lock()) = (desired, now);
         Ok(())
     }
 
@@ -118,10 +124,10 @@ impl Api {
     /// change.
     async fn bootstrap(&self, secrets: &Secrets) -> Result<(), Error> {
         let Some(term) = self.context.leading() else { return Ok(()) };
-        let (server, wanted) = (self.context.api.borrow().clone(), Some((term, secrets.api_authority_pem())));
-        if let Some(server) = server.filter(|_| *self.bootstrapped.lock() != wanted) {
+        let (server, desired) = (self.context.api.borrow().clone(), Some((term, secrets.api_authority_pem())));
+        if let Some(server) = server.filter(|_| *self.bootstrapped.lock() != desired) {
             server.server.bootstrap(&secrets.api_authority_pem()).await?;
-            *self.bootstrapped.lock() = wanted;
+            *self.bootstrapped.lock() = desired;
         }
         Ok(())
     }
@@ -137,7 +143,7 @@ impl Work for Api {
 
 /// Returns whether a certificate issued at `issued` needs no renewal: it is in the first half of its lifetime, and the
 /// clock has not moved back before it.
-fn fresh(issued: SystemTime, now: SystemTime) -> bool {
+fn is_fresh(issued: SystemTime, now: SystemTime) -> bool {
     now.duration_since(issued).is_ok_and(|age| age < CERTIFICATE_VALIDITY / 2)
 }
 
@@ -177,11 +183,11 @@ fn san(name: &str) -> San {
 
 /// Serves API connections that other nodes relay to this voter.
 #[derive(Debug)]
-pub struct Piped(pub Arc<Context>);
+pub struct PipeAcceptor(pub Arc<Context>);
 
-impl AcceptStream for Piped {
+impl AcceptStream for PipeAcceptor {
     fn is_open(&self) -> bool {
-        self.0.api.borrow().as_ref().is_some_and(|serving| !serving.is_ending())
+        self.0.api.borrow().as_ref().is_some_and(|serving| !serving.is_draining())
     }
 
     fn accept(&self, _: NodeId, stream: PipeStream) -> BoxFuture<'static, ()> {
@@ -201,7 +207,7 @@ mod tests {
     #[test]
     fn renews_serving_certificate_early_and_after_clock_rollback() {
         let (issued, day) = (SystemTime::UNIX_EPOCH + CERTIFICATE_VALIDITY * 50, Duration::from_secs(86_400));
-        assert!(fresh(issued, issued) && fresh(issued, issued + day * 180));
-        assert!(!fresh(issued, issued + day * 183) && !fresh(issued, issued - day));
+        assert!(is_fresh(issued, issued) && is_fresh(issued, issued + day * 180));
+        assert!(!is_fresh(issued, issued + day * 183) && !is_fresh(issued, issued - day));
     }
 }

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use kubelet::pull_records::{self, PullRecords};
 use membership::features;
 use membership::token::TokenRecord;
 use net_cluster::seal::SealKey;
@@ -15,33 +16,33 @@ use tokio::sync::watch;
 use wal::{Disk, FileDisk, KeyRing};
 
 use crate::boot::chaos::SlowDisk;
-use crate::boot::outdated::OUTDATED;
+use crate::boot::rollback::OUTDATED;
 use crate::config::Config;
 use crate::context::Context;
 use crate::context::feed::Feed;
-use crate::context::local::Local;
-use crate::home::{DISK_KEY, DISK_KEY_ID, FEED, Home, HomeError, MEMBERSHIP, Membership, note::Note};
+use crate::context::pod_streams::LocalStreams;
+use crate::data_dir::marker::NodeMarker;
+use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
 use crate::pki::cluster_key;
-use kubelet_agent::pulled::{self, Pulled};
 
+mod bootstrap;
 pub(crate) mod chaos;
 mod containers;
 mod damaged_log;
+pub(crate) mod empty_dir;
 mod error;
 pub(crate) mod former_node;
-mod found;
 mod join;
-pub(crate) mod log_place;
-pub mod outdated;
-pub(crate) mod vacant;
+pub(crate) mod raft_dir;
+pub mod rollback;
 
+pub(crate) use bootstrap::first_member;
 pub(crate) use containers::open as runtime;
 pub use error::StartError;
-pub(crate) use found::first_member;
 
 /// How a node starts.
 #[derive(Debug)]
-pub enum Entrance {
+pub enum StartMode {
     /// Resume as an existing member, or bootstrap a cluster in an empty data directory.
     Up,
     /// Join a cluster through one of the given addresses.
@@ -59,7 +60,7 @@ pub enum Entrance {
 #[derive(Debug)]
 pub enum Origin {
     /// The node bootstrapped a new cluster. The token lets the next node join.
-    Founded(Token),
+    Bootstrapped(Token),
     /// The node just joined.
     Joined,
     /// The node was already a member and resumed.
@@ -80,29 +81,29 @@ pub(crate) async fn listen(address: SocketAddr) -> Result<TcpListener, StartErro
 }
 
 /// Runs all startup steps up to and including starting Raft.
-pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, StartError> {
-    log_place::check(config.log_dir.as_deref())?;
+pub(crate) async fn boot(config: Config, mode: StartMode) -> Result<Booted, StartError> {
+    raft_dir::check(config.log_dir.as_deref())?;
     let socket = net_cluster::bind(config.listen, "--listen")?;
-    if matches!(entrance, Entrance::Join { replace: true, .. }) {
+    if matches!(mode, StartMode::Join { replace: true, .. }) {
         former_node::archive(&config.data_dir)
-            .map_err(|source| HomeError::Io { path: config.data_dir.clone(), source })?;
+            .map_err(|source| DataDirError::Io { path: config.data_dir.clone(), source })?;
     }
     if !config.data_dir.join(MEMBERSHIP).exists() {
-        vacant::check(&config.data_dir, matches!(entrance, Entrance::Up))?;
+        empty_dir::check(&config.data_dir, matches!(mode, StartMode::Up))?;
     }
-    let home = Home::open(&config.data_dir)?;
+    let home = DataDir::open(&config.data_dir)?;
     let identity = Arc::new(Identity::load_or_create(&home.path("identity"), &mut rand::rng())?);
-    match (home.membership()?, entrance) {
-        (Some(known), Entrance::Up) => resume(config, home, identity, socket, known, Origin::Resumed).await,
-        (Some(known), Entrance::Join { addresses, token, .. }) => {
-            same_cluster(&config, &known, &token)?;
-            let known = join::again(&config, &identity, &addresses, &token, known).await?;
+    match (home.membership()?, mode) {
+        (Some(known), StartMode::Up) => resume(config, home, identity, socket, known, Origin::Resumed).await,
+        (Some(known), StartMode::Join { addresses, token, .. }) => {
+            check_same_cluster(&config, &known, &token)?;
+            let known = join::rejoin(&config, &identity, &addresses, &token, known).await?;
             home.save_membership(&known)?;
             resume(config, home, identity, socket, known, Origin::AlreadyMember).await
         }
-        (None, Entrance::Up) => found::found(config, home, identity, socket).await,
-        (None, Entrance::Join { addresses, token, replace }) => {
-            vacant::begin(&home)?;
+        (None, StartMode::Up) => bootstrap::bootstrap(config, home, identity, socket).await,
+        (None, StartMode::Join { addresses, token, replace }) => {
+            empty_dir::begin(&home)?;
             let known = join::join(&config, &identity, &addresses, &token, replace).await?;
             home.save_membership(&known)?;
             resume(config, home, identity, socket, known, Origin::Joined).await
@@ -110,7 +111,7 @@ pub(crate) async fn boot(config: Config, entrance: Entrance) -> Result<Booted, S
     }
 }
 
-fn same_cluster(config: &Config, known: &Membership, token: &Token) -> Result<(), StartError> {
+fn check_same_cluster(config: &Config, known: &Membership, token: &Token) -> Result<(), StartError> {
     let ours = net_cluster::key::of_certificate(&known.authority).map(|key| CaHash::of(&key));
     if ours == Some(token.ca) {
         return Ok(());
@@ -128,24 +129,24 @@ pub(crate) fn node_name(config: &Config) -> Result<String, StartError> {
 }
 
 /// Rejects a cluster whose feature level is newer than this release supports.
-fn known_level(level: u32) -> Result<(), StartError> {
+fn check_feature_level(level: u32) -> Result<(), StartError> {
     let ours = features::NEWEST;
     if level > ours { Err(StartError::FeatureLevel { level, ours }) } else { Ok(()) }
 }
 
 async fn resume(
     config: Config,
-    home: Home,
+    home: DataDir,
     identity: Arc<Identity>,
     socket: std::net::UdpSocket,
     known: Membership,
     origin: Origin,
 ) -> Result<Booted, StartError> {
     if home.path(OUTDATED).exists() {
-        return Err(StartError::Outdated(home.path(OUTDATED)));
+        return Err(StartError::RolledBack(home.path(OUTDATED)));
     }
-    vacant::end(&home)?;
-    Note::write(&config.data_dir, &known);
+    empty_dir::end(&home)?;
+    NodeMarker::write(&config.data_dir, &known);
     let cluster_key = cluster_key::load(&home)?;
     let peers = PeerTable::new();
     peers.replace(known.members.clone(), &known.removed);
@@ -155,7 +156,7 @@ async fn resume(
 
 async fn assemble(
     config: Config,
-    home: Home,
+    home: DataDir,
     identity: Arc<Identity>,
     socket: std::net::UdpSocket,
     peers: Arc<PeerTable>,
@@ -166,20 +167,21 @@ async fn assemble(
     let logs = config.data_dir.join("logs/pods");
     // The feed is fetched again soon, so a corrupted file is treated as missing.
     let feed: Option<Arc<Feed>> = home.read(FEED)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).map(Arc::new);
-    known_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
+    check_feature_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
     let endpoint = Endpoint::start(endpoint, socket)?;
     let disk_key = disk_key(&home)?;
-    let pulled = Pulled::open(config.data_dir.join(pulled::NAME), SealKey::from_bytes(disk_key));
+    let pulled = PullRecords::open(config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(disk_key));
     let start = async || -> Result<consensus::Node, StartError> {
-        let notes: Option<Arc<dyn consensus::Notes>> = Some(Arc::new(home.clone()));
-        let media = consensus::Media { notes, ..consensus::Media::new(disk(&config, &home)?, keys.clone()) };
+        let notes: Option<Arc<dyn consensus::PositionStore>> = Some(Arc::new(home.clone()));
+        let media =
+            consensus::Media { position_store: notes, ..consensus::Media::new(disk(&config, &home)?, keys.clone()) };
         Ok(consensus::Node::start(identity.id(), config.consensus.clone(), media, Arc::new(endpoint.clone())).await?)
     };
     let raft = match start().await {
-        Err(StartError::Agreement(consensus::StartError::Damaged(damage))) => {
+        Err(StartError::Raft(consensus::StartError::Damaged(damage))) => {
             damaged_log::quarantine(&home, known, identity.id(), damage)?;
             start().await?
         }
@@ -190,7 +192,7 @@ async fn assemble(
     }
     Ok(Context {
         config,
-        home,
+        data_dir: home,
         identity,
         name: known.name.clone(),
         peers,
@@ -205,18 +207,18 @@ async fn assemble(
         paths: watch::Sender::new(None),
         dataplane: Default::default(),
         routes: watch::Sender::new(None),
-        judge: Default::default(),
-        wanted: Default::default(),
+        gateway_evaluator: Default::default(),
+        requested_certificates: Default::default(),
         pulled: Arc::new(pulled),
-        figures: Default::default(),
-        streams: Arc::new(Local::new(runtime.clone(), logs)),
+        metric_history: Default::default(),
+        streams: Arc::new(LocalStreams::new(runtime.clone(), logs)),
         runtime,
     })
 }
 
 /// Opens the disk that holds this node's Raft log.
-fn disk(config: &Config, home: &Home) -> Result<Arc<dyn Disk>, StartError> {
-    log_place::settle(home, config.log_dir.as_deref())?;
+fn disk(config: &Config, home: &DataDir) -> Result<Arc<dyn Disk>, StartError> {
+    raft_dir::ensure(home, config.log_dir.as_deref())?;
     let disk = FileDisk::open(&home.path("raft"))?;
     Ok(match &config.chaos_hooks {
         None => Arc::new(disk),
@@ -225,7 +227,7 @@ fn disk(config: &Config, home: &Home) -> Result<Arc<dyn Disk>, StartError> {
 }
 
 /// Returns the key that encrypts this node's Raft log, creating it on first use.
-fn disk_key(home: &Home) -> Result<[u8; 32], StartError> {
+fn disk_key(home: &DataDir) -> Result<[u8; 32], StartError> {
     if let Some(key) = home.key(DISK_KEY)? {
         return Ok(key);
     }

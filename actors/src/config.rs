@@ -254,9 +254,9 @@ impl Config {
     fn reachable(&self, listen: SocketAddr) -> Vec<SocketAddr> {
         if !self.advertise.is_empty() {
             // An IPv4 socket does not accept IPv6 traffic. A socket on `[::]` accepts both families.
-            let answers = |ip: &&IpAddr| listen.is_ipv6() || ip.is_ipv4();
-            let any = self.advertise.iter().any(|ip| answers(&ip));
-            let all = self.advertise.iter().filter(|ip| !any || answers(ip));
+            let is_served = |ip: &&IpAddr| listen.is_ipv6() || ip.is_ipv4();
+            let any = self.advertise.iter().any(|ip| is_served(&ip));
+            let all = self.advertise.iter().filter(|ip| !any || is_served(ip));
             return all.map(|ip| SocketAddr::new(*ip, listen.port())).collect();
         }
         let route = || default_route_address(true).unwrap_or(Ipv4Addr::LOCALHOST.into());
@@ -269,9 +269,9 @@ impl Config {
     pub fn node_addresses(&self, mut known: Vec<IpAddr>, pod_ranges: &[IpNet]) -> Vec<IpAddr> {
         let set: Vec<IpAddr> = self.advertise.iter().filter(|ip| !known.contains(ip)).copied().collect();
         known.extend(set);
-        for four in pod_ranges.iter().map(|range| range.addr().is_ipv4()) {
-            if self.advertise.is_empty() && known.iter().all(|ip| ip.is_ipv4() != four) {
-                known.extend(default_route_address(four));
+        for is_ipv4 in pod_ranges.iter().map(|range| range.addr().is_ipv4()) {
+            if self.advertise.is_empty() && known.iter().all(|ip| ip.is_ipv4() != is_ipv4) {
+                known.extend(default_route_address(is_ipv4));
             }
         }
         known
@@ -282,9 +282,9 @@ impl Config {
     ///
     /// # Errors
     /// Fails if the API has no address of that family.
-    pub fn check_founding(&self) -> Result<(), ConfigError> {
+    pub fn check_bootstrap(&self) -> Result<(), ConfigError> {
         let first = self.service_ranges.first().map(|range| range.addr().is_ipv4());
-        if self.api_addresses().iter().any(|address| first.is_none_or(|four| address.is_ipv4() == four)) {
+        if self.api_addresses().iter().any(|address| first.is_none_or(|is_ipv4| address.is_ipv4() == is_ipv4)) {
             return Ok(());
         }
         let remedy = "list first a range of the IP family that the API listens on, or give the API an address of this \
@@ -296,8 +296,8 @@ impl Config {
 /// Returns the source address of the default route of one IP family, if there is such a route. Sends nothing, because
 /// connecting a UDP socket only looks up the route. 192.0.2.1 and 2001:db8::1 are documentation addresses (RFC 5737,
 /// RFC 3849).
-fn default_route_address(four: bool) -> Option<IpAddr> {
-    let (own, outside): (IpAddr, IpAddr) = match four {
+fn default_route_address(is_ipv4: bool) -> Option<IpAddr> {
+    let (own, outside): (IpAddr, IpAddr) = match is_ipv4 {
         true => (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),
         false => (Ipv6Addr::UNSPECIFIED.into(), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1).into()),
     };
@@ -352,9 +352,9 @@ mod tests {
             api_listen: api_listen.parse().unwrap(),
             ..Config::default()
         };
-        let (four, six) = ("10.43.0.0/16", "fd00:43::/112");
-        assert!(of([four, six], "0.0.0.0:6443").check_founding().is_ok());
-        assert!(of([six, four], "[::]:6443").check_founding().is_ok());
-        assert_eq!(of([six, four], "0.0.0.0:6443").check_founding().unwrap_err().field, "serviceRanges");
+        let (is_ipv4, six) = ("10.43.0.0/16", "fd00:43::/112");
+        assert!(of([is_ipv4, six], "0.0.0.0:6443").check_bootstrap().is_ok());
+        assert!(of([six, is_ipv4], "[::]:6443").check_bootstrap().is_ok());
+        assert_eq!(of([six, is_ipv4], "0.0.0.0:6443").check_bootstrap().unwrap_err().field, "serviceRanges");
     }
 }

@@ -1,10 +1,10 @@
 //! State shared by the actors of one node.
 
-pub mod counts;
+pub mod counters;
 pub mod events;
 pub mod feed;
-pub mod local;
-pub mod silence;
+pub mod liveness;
+pub mod pod_streams;
 pub(crate) mod threads;
 
 use std::collections::BTreeMap;
@@ -12,29 +12,30 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use container_runtime::ContainerRuntime;
+use imbl::OrdMap;
+use ingress_routes::gateway::GatewayEvaluator;
+use kubelet::pull_records::PullRecords;
 use membership::{Role, member};
 use net_cluster::seal::SealKey;
 use net_cluster::{Endpoint, Identity, NodeId, PeerTable};
-use routing::gateway::Judge;
-use runtime::ContainerRuntime;
+use net_pod::dataplane::wire::ObjectRef;
 use store::{Command, Freshness, Guard, Op, Outcome, RequestId, Storage, View};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use self::counts::Counts;
+use self::counters::Counts;
 use self::feed::Feed;
-use self::silence::Liveness;
+use self::liveness::Liveness;
 use crate::config::Config;
-use crate::home::Home;
-use imbl::OrdMap;
-use kubelet_agent::pulled::Pulled;
-use net_pod::dataplane::wire::ObjectRef;
+use crate::data_dir::DataDir;
 
 /// Requested certificates by Secret, each with the Secret's last modified revision if it exists.
-pub(crate) type Wanted = BTreeMap<routing::Name, (routing::acme::Wish, Option<store::Revision>)>;
+pub(crate) type Wanted =
+    BTreeMap<ingress_routes::Name, (ingress_routes::acme::DesiredCertificate, Option<store::Revision>)>;
 
 /// The metric history of this node and its pods.
-pub(crate) type Figures = Arc<parking_lot::Mutex<history::Store>>;
+pub(crate) type MetricStore = Arc<parking_lot::Mutex<monitoring_tsdb::Store>>;
 
 /// Objects for the data plane, each as JSON. Diffing two versions skips the structure that they share.
 pub type Published = OrdMap<ObjectRef, Arc<[u8]>>;
@@ -44,7 +45,7 @@ pub struct Context {
     /// Settings.
     pub config: Config,
     /// The data directory.
-    pub home: Home,
+    pub data_dir: DataDir,
     /// This node's ID and key.
     pub identity: Arc<Identity>,
     /// This node's name.
@@ -75,17 +76,17 @@ pub struct Context {
     /// The routing configuration for ingress proxies, or `None` until it has been loaded or received.
     pub routes: watch::Sender<Option<Arc<Published>>>,
     /// A voter's evaluation of Gateways and their routes.
-    pub judge: watch::Sender<Judge>,
+    pub gateway_evaluator: watch::Sender<GatewayEvaluator>,
     /// The requested ACME certificates, as computed by a voter.
-    pub(crate) wanted: watch::Sender<Arc<Wanted>>,
+    pub(crate) requested_certificates: watch::Sender<Arc<Wanted>>,
     /// The container runtime, or `None` if this node runs no pods. It may not be reachable yet.
     pub runtime: Option<Arc<dyn ContainerRuntime>>,
     /// Records of how this node's images were pulled.
-    pub pulled: Arc<Pulled>,
+    pub pulled: Arc<PullRecords>,
     /// Metric history of this node and its pods. Unset if it runs no pods.
-    pub(crate) figures: OnceLock<Figures>,
+    pub(crate) metric_history: OnceLock<MetricStore>,
     /// Logs, exec and port forwarding for this node's pods.
-    pub streams: Arc<local::Local>,
+    pub streams: Arc<pod_streams::LocalStreams>,
 }
 
 impl std::fmt::Debug for Context {
@@ -100,35 +101,35 @@ pub struct Serving {
     /// The server that handles connections.
     pub server: apiserver::ApiServer,
     stop: CancellationToken,
-    attending: Arc<tokio::sync::Mutex<tokio::task::JoinSet<()>>>,
+    tasks: Arc<tokio::sync::Mutex<tokio::task::JoinSet<()>>>,
 }
 
 impl Serving {
     /// Starts the server's background tasks.
     pub fn start(server: apiserver::ApiServer) -> Self {
         let stop = CancellationToken::new();
-        let mut attending = tokio::task::JoinSet::new();
-        let (attended, stopped) = (server.clone(), stop.clone());
-        attending.spawn(async move { attended.attend(stopped).await });
-        Self { server, stop, attending: Arc::new(attending.into()) }
+        let mut tasks = tokio::task::JoinSet::new();
+        let (background, stopped) = (server.clone(), stop.clone());
+        tasks.spawn(async move { background.run_background(stopped).await });
+        Self { server, stop, tasks: Arc::new(tasks.into()) }
     }
 
     /// Returns whether the server is shutting down and accepts no new connections.
-    pub fn is_ending(&self) -> bool {
+    pub fn is_draining(&self) -> bool {
         self.stop.is_cancelled()
     }
 
     /// Stops accepting requests and waits for those in flight.
     pub async fn drain(&self) {
         self.stop.cancel();
-        while self.attending.lock().await.join_next().await.is_some() {}
+        while self.tasks.lock().await.join_next().await.is_some() {}
     }
 }
 
 /// A proposal that the store rejected.
 #[derive(Debug, thiserror::Error)]
 #[error("write rejected: {0:?}")]
-pub struct NotWritten(store::Refusal);
+pub struct WriteRejected(store::CommandRejection);
 
 impl Context {
     /// Returns this node's ID.
@@ -147,7 +148,7 @@ impl Context {
     /// Returns the membership feed of a view, or `None` if the view predates the cluster's bootstrap.
     pub fn feed_of(&self, view: &View) -> Option<Feed> {
         let known = self.feed.borrow().clone();
-        known.map_or_else(|| Feed::of(view), |known| known.then(view))
+        known.map_or_else(|| Feed::of(view), |known| known.advance(view))
     }
 
     /// Returns the members in a view, sorted by ID.
@@ -157,7 +158,7 @@ impl Context {
 
     /// Returns how long to pause after scanning all members. It grows with the cluster, so scans take a constant share
     /// of time even if hundreds of nodes join at once.
-    pub(crate) fn look_pause(&self) -> Duration {
+    pub(crate) fn scan_pause(&self) -> Duration {
         const PER_MEMBER: Duration = Duration::from_micros(200);
         PER_MEMBER * u32::try_from(self.peers.load().count()).unwrap_or(u32::MAX)
     }
@@ -196,7 +197,7 @@ impl Context {
     pub async fn propose(&self, command: Command) -> Result<(), supervisor::Error> {
         match self.raft.propose(command).await? {
             Outcome::Applied { .. } => Ok(()),
-            Outcome::Refused(refusal) => Err(NotWritten(refusal).into()),
+            Outcome::Refused(rejection) => Err(WriteRejected(rejection).into()),
         }
     }
 }

@@ -9,17 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::{CONTROLLERS, Controller, Key};
+use supervisor::{ActorSystem, Handle, Rules};
 
 use crate::context::Context;
-use supervisor::ActorSystem;
-use supervisor::{Handle, Rules};
 
 pub(crate) mod acme;
 pub(crate) mod autoscaler;
-pub(crate) mod certificate_requests;
-pub mod event_expiry;
+mod cluster_state;
+pub(crate) mod csr_signer;
+pub mod event_ttl;
 mod execute;
-mod facts;
 mod feed;
 pub mod local_volumes;
 mod resync;
@@ -28,7 +27,7 @@ pub(crate) mod snapshot;
 
 pub use feed::{Feed, feed_rules};
 use run::Runner;
-use snapshot::Decoded;
+use snapshot::ObjectCache;
 
 /// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -40,32 +39,32 @@ const DECODED_BYTES: usize = 16 << 20;
 /// The controllers' work queues.
 #[derive(Clone, Debug)]
 pub struct Queues {
-    rows: Vec<(&'static Controller, Handle<Key>)>,
-    objects: Arc<Decoded>,
+    controllers: Vec<(&'static Controller, Handle<Key>)>,
+    objects: Arc<ObjectCache>,
 }
 
 impl Queues {
     /// Starts an actor for each controller.
     pub fn start(system: &ActorSystem, context: &Arc<Context>) -> Self {
-        let objects = Arc::new(Decoded::new(DECODED_BYTES));
+        let objects = Arc::new(ObjectCache::new(DECODED_BYTES));
         let host = |controller: &'static Controller| {
             let rules = Rules { name: controller.name, deadline: DEADLINE, resync: None };
             let (context, objects) = (context.clone(), objects.clone());
             let handle = system.host(rules, move || Runner::new(controller, context.clone(), objects.clone()));
             (controller, handle)
         };
-        Self { rows: CONTROLLERS.iter().map(host).collect(), objects }
+        Self { controllers: CONTROLLERS.iter().map(host).collect(), objects }
     }
 
     /// Enqueues one key for a controller.
     pub(crate) fn refresh(&self, controller: &str, key: Key) {
-        if let Some((_, handle)) = self.rows.iter().find(|(row, _)| row.name == controller) {
+        if let Some((_, handle)) = self.controllers.iter().find(|(entry, _)| entry.name == controller) {
             handle.refresh(key);
         }
     }
 
     /// Returns the handles of the controllers' actors.
     pub fn hosts(&self) -> impl Iterator<Item = &Handle<Key>> {
-        self.rows.iter().map(|(_, handle)| handle)
+        self.controllers.iter().map(|(_, handle)| handle)
     }
 }

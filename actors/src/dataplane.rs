@@ -6,12 +6,12 @@
 //! it updates ([`feeder`]).
 
 mod actors;
-mod api_keeper;
+mod api_socket;
 pub mod feeder;
 mod host_ports;
 pub mod inspect;
 pub mod launch;
-pub mod memory;
+pub mod persist;
 pub(crate) mod policy_source;
 pub mod process;
 mod relay;

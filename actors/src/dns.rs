@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use ::dns::{Change, Object, Server, ServerConfig, SharedZone, Upstream, Zone};
 use futures::future::BoxFuture;
-use net_pod::dataplane::{NodeFacts, ObjectKind};
-use net_pod::services::ways;
+use net_pod::dataplane::{DataplaneNode, ObjectKind};
+use net_pod::services::host_routes;
 use serde_json::Value;
+use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
-use crate::proxy::knowledge::{Follower, Knowledge};
-use supervisor::{Error, Next, Rules, Work};
+use crate::proxy::state::{DataPlaneState, Follower};
 
 /// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_secs(30);
 const PORT: u16 = 53;
 
 /// Fallback port if another server has bound port 53 on all addresses. Packets are redirected to it.
-const OTHER_PORT: u16 = 10_053;
+const FALLBACK_PORT: u16 = 10_053;
 
 /// The host's resolver configuration.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -35,7 +35,7 @@ pub(crate) fn rules() -> Rules<()> {
 
 /// The actor that runs the cluster DNS server.
 pub(crate) struct Dns {
-    knowledge: Arc<Knowledge>,
+    state: Arc<DataPlaneState>,
     serving: Mutex<Option<Serving>>,
 }
 
@@ -46,36 +46,36 @@ struct Serving {
 }
 
 impl Dns {
-    pub(crate) fn new(knowledge: Arc<Knowledge>) -> Self {
-        Self { knowledge, serving: Mutex::default() }
+    pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
+        Self { state, serving: Mutex::default() }
     }
 
     /// Starts the server once the state is synced, and applies changes to the zone.
-    pub(crate) async fn keep(&self) -> Result<Next, Error> {
+    pub(crate) async fn reconcile(&self) -> Result<Next, Error> {
         // Before the state is synced, the server could wrongly return NXDOMAIN. Clients retry if there is no response.
-        let Some(node) = self.knowledge.node().filter(|_| *self.knowledge.synced.borrow()) else {
+        let Some(node) = self.state.node().filter(|_| *self.state.synced.borrow()) else {
             return Ok(Next::Done);
         };
-        let kept = self.serve(&node).await;
-        self.knowledge.trouble("dns", kept.as_ref().err().map(|error| crate::errors::words(error.as_ref())));
-        kept?;
+        let result = self.serve(&node).await;
+        self.state.set_error("dns", result.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
+        result?;
         Ok(Next::Done)
     }
 
-    async fn serve(&self, node: &NodeFacts) -> Result<(), Error> {
+    async fn serve(&self, node: &DataplaneNode) -> Result<(), Error> {
         let addresses = node.dns.clone();
-        tokio::task::spawn_blocking(move || ways::answer_at(&addresses)).await??;
+        tokio::task::spawn_blocking(move || host_routes::add_local_addresses(&addresses)).await??;
         let upstream = upstream(&node.dns).await;
         let mut serving = self.serving.lock().await;
         let fits = |serving: &Serving| serving.addresses == node.dns && serving.domain == node.domain;
         if let Some(serving) = serving.as_ref().filter(|serving| fits(serving)) {
             serving.server.set_upstream(&upstream);
-            self.tell(&serving.server.zone());
+            self.update_zone(&serving.server.zone());
             return Ok(());
         }
         let zone = SharedZone::new(Zone::new(&node.domain));
-        self.knowledge.all_changed(Follower::Dns);
-        self.tell(&zone);
+        self.state.mark_all_changed(Follower::Dns);
+        self.update_zone(&zone);
         let config = |port| ServerConfig {
             listen: node.dns.iter().map(|address| SocketAddr::new(*address, port)).collect(),
             domain: node.domain.clone(),
@@ -85,14 +85,14 @@ impl Dns {
             Err(error) if error.is_taken() => {
                 info!(
                     "port {PORT} is in use on all addresses of this machine; serving cluster DNS through port \
-                     {OTHER_PORT}"
+                     {FALLBACK_PORT}"
                 );
-                let server = Server::start_on(config(OTHER_PORT), zone).await?;
-                self.knowledge.dns_port.send_replace(Some(OTHER_PORT));
+                let server = Server::start_on(config(FALLBACK_PORT), zone).await?;
+                self.state.dns_port.send_replace(Some(FALLBACK_PORT));
                 server
             }
             started => {
-                self.knowledge.dns_port.send_replace(None);
+                self.state.dns_port.send_replace(None);
                 started?
             }
         };
@@ -101,8 +101,8 @@ impl Dns {
     }
 
     /// Applies pending changes to the zone.
-    fn tell(&self, zone: &SharedZone) {
-        for (object, json) in self.knowledge.take_changed(Follower::Dns) {
+    fn update_zone(&self, zone: &SharedZone) {
+        for (object, json) in self.state.take_changed(Follower::Dns) {
             let kind = match object.kind {
                 ObjectKind::Service => Object::Service,
                 ObjectKind::EndpointSlice => Object::EndpointSlice,
@@ -115,15 +115,17 @@ impl Dns {
                     name: &object.name,
                     object: value.as_ref(),
                 }),
-                Err(error) => warn!(%error, object = object.name, "failed to parse an object; keeping its DNS records unchanged"),
+                Err(error) => {
+                    warn!(%error, object = object.name, "failed to parse an object; keeping its DNS records unchanged")
+                }
             }
         }
     }
 
     /// Removes the DNS addresses from `lo`.
-    pub(crate) async fn remove(node: &NodeFacts) {
+    pub(crate) async fn remove(node: &DataplaneNode) {
         let addresses = node.dns.clone();
-        let removed = tokio::task::spawn_blocking(move || ways::answer_no_more_at(&addresses)).await;
+        let removed = tokio::task::spawn_blocking(move || host_routes::remove_local_addresses(&addresses)).await;
         if let Err(error) = removed.map_err(std::io::Error::other).flatten() {
             warn!(%error, "failed to remove the DNS addresses");
         }
@@ -142,6 +144,6 @@ impl Work for Dns {
     type Key = ();
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
-        Box::pin(self.keep())
+        Box::pin(self.reconcile())
     }
 }

@@ -2,20 +2,20 @@
 //! kubelet.
 
 pub mod images;
-pub(crate) mod node_port;
+pub(crate) mod server;
 pub mod streams;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kubelet_agent::node_object::{Cloud, Registration};
+use api_client::{Api, ClusterBackend};
 /// Path of the logind override that sets the maximum shutdown delay.
-pub use kubelet_agent::shutdown::OVERRIDE as LOGIND;
-use kubelet_agent::{Membership, Running, Setup};
+pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
+use kubelet::node_status::{CloudSettings, Registration};
+use kubelet::{Membership, Running, Setup};
 use net_cluster::NodeId;
-use net_pod::pod::is_spoken;
-use node_api::{Api, Members};
+use net_pod::pod::is_family_supported;
 use supervisor::ActorSystem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,13 +25,13 @@ use crate::boot::{self, StartError};
 use crate::config::Config;
 use crate::context::Context;
 use crate::context::feed::{Feed, dns_addresses};
-use crate::home::DISK_KEY;
+use crate::data_dir::DISK_KEY;
 use crate::kubelet::images::PeerImages;
 use crate::membership::api_access::{self, Monitored};
-use crate::monitoring::records;
+use crate::monitoring::history;
 
 /// Timeout for containerd to respond at startup.
-const RUNTIME_PATIENCE: Duration = Duration::from_secs(10);
+const RUNTIME_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks that this machine can run pods, before anything on it is changed.
 ///
@@ -50,15 +50,15 @@ pub async fn check(config: &Config) -> Result<(), StartError> {
     }
     let runtime = boot::runtime(config)?;
     let Some(runtime) = runtime else { return Ok(()) };
-    let asked = tokio::time::timeout(RUNTIME_PATIENCE, runtime.version()).await;
-    let refuse = |why: String| StartError::Containerd { socket: config.containerd.socket.clone(), why };
-    match asked {
+    let result = tokio::time::timeout(RUNTIME_TIMEOUT, runtime.version()).await;
+    let unreachable = |why: String| StartError::Containerd { socket: config.containerd.socket.clone(), why };
+    match result {
         Ok(Ok(version)) => {
             info!(runtime = version.name, version = version.version, "the container runtime is available");
             Ok(())
         }
-        Ok(Err(error)) => Err(refuse(cause(&error))),
-        Err(_) => Err(refuse(format!("no response within {RUNTIME_PATIENCE:?}"))),
+        Ok(Err(error)) => Err(unreachable(cause(&error))),
+        Err(_) => Err(unreachable(format!("no response within {RUNTIME_TIMEOUT:?}"))),
     }
 }
 
@@ -77,16 +77,16 @@ pub fn api(context: &Arc<Context>) -> Api {
         voters.map(|peer| peer.id).collect()
     };
     let dial = Arc::new(context.endpoint.clone());
-    let backend = Members::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters));
+    let backend = ClusterBackend::new(context.name.clone(), Arc::new(local), dial, Arc::new(voters));
     Api::new(Arc::new(Monitored { context: context.clone(), backend }))
 }
 
 /// Starts the kubelet if this node runs pods. It runs until `tasks` and the actor system stop.
 pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<()>) -> Option<Running> {
     let runtime = context.runtime.clone()?;
-    let listener = node_port::bind(context.config.kubelet_listen);
-    let (told, membership) = watch::channel(None);
-    tasks.spawn(tell_membership(context.clone(), told));
+    let listener = server::bind(context.config.kubelet_listen);
+    let (published, membership) = watch::channel(None);
+    tasks.spawn(publish_membership(context.clone(), published));
     tasks.spawn(api_access::monitor(context.clone(), api(context)));
     let setup = Setup {
         name: context.name.clone(),
@@ -99,7 +99,7 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
         device_plugins: absolute(&context.config.device_plugins),
         port: listener.as_ref().and_then(|listener| Some(listener.local_addr().ok()?.port())),
         // The key was created earlier during startup.
-        disk_key: context.home.key(DISK_KEY).ok().flatten().unwrap_or_default(),
+        disk_key: context.data_dir.key(DISK_KEY).ok().flatten().unwrap_or_default(),
         api: api(context),
         runtime,
         network: context.config.machine.as_ref().map(|machine| machine.network.clone()),
@@ -107,9 +107,9 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
         peer_images: Arc::new(PeerImages::new(context.clone())),
         membership,
     };
-    let running = kubelet_agent::start(system, setup, tasks);
-    node_port::start(context, &running, listener, tasks);
-    tasks.spawn(records::keep_figures(context.clone(), running.context.clone()));
+    let running = kubelet::start(system, setup, tasks);
+    server::start(context, &running, listener, tasks);
+    tasks.spawn(history::keep_figures(context.clone(), running.context.clone()));
     Some(running)
 }
 
@@ -117,16 +117,17 @@ fn absolute(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
 }
 
-async fn tell_membership(context: Arc<Context>, told: watch::Sender<Option<Arc<Membership>>>) {
+async fn publish_membership(context: Arc<Context>, published: watch::Sender<Option<Arc<Membership>>>) {
     let mut feed = context.feed.subscribe();
     loop {
         let known = feed.borrow_and_update().clone();
         if let Some(known) = known.as_deref().and_then(|feed| membership(&context, feed)) {
-            told.send_if_modified(|told| {
+            published.send_if_modified(|published| {
                 // A change of the node count alone does not notify; it is read on demand.
-                let changed =
-                    told.as_deref().is_none_or(|told| *told != Membership { nodes: told.nodes, ..known.clone() });
-                *told = Some(Arc::new(known));
+                let changed = published
+                    .as_deref()
+                    .is_none_or(|published| *published != Membership { nodes: published.nodes, ..known.clone() });
+                *published = Some(Arc::new(known));
                 changed
             });
         }
@@ -148,9 +149,9 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
         id: member.id.to_string(),
         labels: member.labels.clone(),
         zone: member.zone.clone(),
-        pod_ranges: member.pod_ranges.iter().filter(|range| is_spoken(range.addr())).copied().collect(),
+        pod_ranges: member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
         addresses: context.config.node_addresses(known, &cluster.pod_ranges),
-        cloud: Cloud {
+        cloud: CloudSettings {
             is_external: !context.config.cloud_provider.is_empty(),
             provider_id: context.config.provider_id.clone(),
             node_ips: context.config.advertise.clone(),
@@ -160,7 +161,7 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
         registration,
         nodes: feed.members.len(),
         domain: cluster.domain.clone(),
-        dns: dns_addresses(cluster).into_iter().filter(|address| is_spoken(*address)).collect(),
+        dns: dns_addresses(cluster).into_iter().filter(|address| is_family_supported(*address)).collect(),
         ranges: [&cluster.pod_ranges[..], &cluster.service_ranges, &feed.more_service_ranges].concat(),
         kubelet_config: feed.kubelet_config.clone(),
         tokens_since: feed.tokens_since(),

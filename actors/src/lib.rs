@@ -9,10 +9,10 @@ pub mod boot;
 pub mod config;
 pub mod context;
 pub mod controllers;
+pub mod data_dir;
 pub mod dataplane;
 mod dns;
 mod errors;
-pub mod home;
 pub mod kubelet;
 pub mod membership;
 pub mod monitoring;
@@ -24,4 +24,4 @@ pub mod store;
 
 pub use config::Config;
 pub use consensus::{MembershipError, Status as Group};
-pub use node::{Entrance, Node, Origin, StartError};
+pub use node::{Node, Origin, StartError, StartMode};

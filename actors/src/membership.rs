@@ -3,13 +3,13 @@
 pub(crate) mod addresses;
 pub(crate) mod api_access;
 pub mod drain;
-pub mod echo;
+pub mod failure_detector;
+pub(crate) mod feed_server;
 pub(crate) mod heartbeats;
-pub mod joining;
-pub mod liveness;
+pub mod join;
 pub mod peers;
+pub mod ping;
 pub mod removal;
 pub(crate) mod settings;
-pub(crate) mod teller;
 pub mod upgrade;
 pub mod voters;

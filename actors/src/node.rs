@@ -12,27 +12,24 @@ use net_cluster::gossip::{Gossip, GossipConfig};
 use net_cluster::pipe::{PipeListener, PipeServer};
 use parking_lot::Mutex;
 use store::{Scope, Storage};
+use supervisor::{ActorSystem, Handle, Observation};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
 use self::actors::Trigger;
-use crate::api::api_port::ApiPort;
-use crate::boot::chaos;
-use crate::boot::{self, Booted};
+use crate::api::listener::ApiPort;
+use crate::boot::{self, Booted, chaos};
+pub use crate::boot::{Origin, StartError, StartMode};
 use crate::config::Config;
 use crate::context::Context;
 use crate::context::threads::urgent;
-use crate::membership::joining::Admission;
-use crate::membership::{drain, heartbeats, liveness};
-use crate::monitoring::{metrics, records};
+use crate::membership::join::Admission;
+use crate::membership::{drain, failure_detector, heartbeats};
+use crate::monitoring::{history, metrics};
 use crate::node::rpc::Rpc;
 use crate::{api, controllers, kubelet};
-use supervisor::ActorSystem;
-use supervisor::{Handle, Observation};
-
-pub use crate::boot::{Entrance, Origin, StartError};
 
 /// Interval between gossip rounds. At three rounds per second, gossip dominated an idle node's CPU time. Failures are
 /// detected faster by other means.
@@ -48,7 +45,7 @@ pub struct Node {
     origin: Origin,
     actors: Vec<Handle<()>>,
     controllers: controllers::Queues,
-    kubelet: Option<kubelet_agent::Running>,
+    kubelet: Option<::kubelet::Running>,
     port: Arc<ApiPort>,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -64,22 +61,27 @@ impl Node {
     ///
     /// # Errors
     /// Returns a [`StartError`] that tells the operator what to do.
-    pub async fn start(system: &ActorSystem, config: Config, entrance: Entrance) -> Result<Self, StartError> {
+    pub async fn start(system: &ActorSystem, config: Config, mode: StartMode) -> Result<Self, StartError> {
         config.check()?;
         kubelet::check(&config).await?;
         let port = Arc::new(ApiPort::open(&config).await?);
-        let Booted { context, origin } = boot::boot(config, entrance).await?;
+        let Booted { context, origin } = boot::boot(config, mode).await?;
         let context = Arc::new(context);
         let gossip = {
-            let _there = urgent().enter();
+            let _guard = urgent().enter();
             start_gossip(&context)?
         };
-        let words = Arc::new(heartbeats::Words::default());
+        let voter_reports = Arc::new(heartbeats::VoterReports::default());
         let controllers = controllers::Queues::start(system, &context);
         let (actors, tasks) = (Vec::new(), Mutex::default());
         let mut node = Self { context, gossip, origin, actors, controllers, kubelet: None, port, tasks };
-        node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), words.clone()), &urgent());
-        let follow = liveness::follow(node.context.clone(), node.gossip.live(), node.gossip.heard(), words);
+        node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), voter_reports.clone()), &urgent());
+        let follow = failure_detector::follow(
+            node.context.clone(),
+            node.gossip.live(),
+            node.gossip.last_contact(),
+            voter_reports,
+        );
         node.tasks.get_mut().spawn(follow);
         node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
         node.start_actors(system);
@@ -92,7 +94,7 @@ impl Node {
         let parts = actors::Parts { system, context, queues: &self.controllers };
         let started: Vec<_> = actors::ACTORS.iter().map(|actor| ((actor.start)(&parts), actor.wakes_on)).collect();
         self.actors = started.iter().map(|(handle, _)| handle.clone()).collect();
-        context.endpoint.admit(Arc::new(Admission { context: context.clone(), turn: Default::default() }));
+        context.endpoint.admit(Arc::new(Admission { context: context.clone(), lock: Default::default() }));
         self.kubelet = kubelet::start(system, context, tasks);
         if let Some(kubelet) = &self.kubelet {
             self.actors.push(actors::start_feeder(&parts, kubelet));
@@ -107,12 +109,14 @@ impl Node {
                 let actors = vec![handle.clone()];
                 match trigger {
                     Trigger::Store(scope) => tasks.spawn(refresh_on_state(context.clone(), scope(), actors)),
-                    Trigger::AcmeRequests => tasks.spawn(refresh_on(context.wanted.subscribe(), actors)),
+                    Trigger::AcmeRequests => {
+                        tasks.spawn(refresh_on(context.requested_certificates.subscribe(), actors))
+                    }
                     Trigger::Liveness => tasks.spawn(refresh_on(context.liveness.live(), actors)),
                 };
             }
         }
-        tasks.spawn(records::keep_events(context.clone()));
+        tasks.spawn(history::keep_events(context.clone()));
         tasks.spawn(metrics::count(context.clone(), context.liveness.live()));
         if let Some(hooks) = self.context.config.chaos_hooks.clone() {
             tasks.spawn(chaos::follow_clock(hooks));
@@ -124,15 +128,15 @@ impl Node {
         let (serving, members) = (self.context.clone(), peers.clone());
         let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
         let name_of = move |id| members.load().get(id).map(|peer| peer.name.clone());
-        let asked = node_api::Server::new(Arc::new(local), Arc::new(name_of));
-        let (context, heard) = (self.context.clone(), self.gossip.heard());
-        let teller = crate::membership::teller::Teller::default();
-        self.tasks.lock().spawn(teller.clone().follow(context.clone()));
-        let rpc = Rpc { context, heard, teller, api: asked, agreement: raft.rpc_service() };
+        let api_server = api_client::Server::new(Arc::new(local), Arc::new(name_of));
+        let (context, last_contact) = (self.context.clone(), self.gossip.last_contact());
+        let membership_feed = crate::membership::feed_server::MembershipFeed::default();
+        self.tasks.lock().spawn(membership_feed.clone().follow(context.clone()));
+        let rpc = Rpc { context, last_contact, membership_feed, api: api_server, raft: raft.rpc_service() };
         endpoint.serve(Protocol::Raft, raft.raft_service());
         endpoint.serve(Protocol::Rpc, Arc::new(rpc));
         endpoint.serve(Protocol::Gossip, self.gossip.handler());
-        endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(api::Piped(self.context.clone()))));
+        endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(api::PipeAcceptor(self.context.clone()))));
         let pipe = PipeListener::new(Arc::new(endpoint.clone()), peers.clone(), self.context.liveness.live());
         self.port.serve(&self.context, pipe);
     }
@@ -161,7 +165,7 @@ impl Node {
     }
 
     /// Waits until Raft stops unexpectedly on this node.
-    pub async fn broken(&self) -> consensus::Broken {
+    pub async fn broken(&self) -> consensus::FatalError {
         self.context.raft.broken().await
     }
 
@@ -177,9 +181,9 @@ impl Node {
     }
 
     /// Stops all pods that still run here, after this machine has left the cluster.
-    pub async fn end_pods(&self) {
+    pub async fn stop_pods(&self) {
         let Some(kubelet) = &self.kubelet else { return };
-        match kubelet_agent::end::all(&kubelet.context).await {
+        match ::kubelet::teardown::remove_all_pods(&kubelet.context).await {
             0 => info!("all pods on this node have stopped"),
             left => warn!(left, "some pods did not stop; reboot the machine to stop them"),
         }
@@ -187,7 +191,7 @@ impl Node {
 
     /// Releases the API port, so that connections are refused after this node stops.
     pub async fn close_port(&self) {
-        self.port.give_up().await;
+        self.port.release().await;
     }
 
     /// Shuts down gracefully. First the data plane takes over new clients, another voter takes over leadership, and
@@ -217,7 +221,7 @@ impl Node {
 }
 
 fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
-    let known = context.home.membership()?.ok_or(StartError::Unfounded)?;
+    let known = context.data_dir.membership()?.ok_or(StartError::NoCluster)?;
     let config = GossipConfig {
         id: context.id(),
         // The incarnation is left out, so members that survive a recovery keep gossiping with the others. All
@@ -225,7 +229,7 @@ fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
         cluster: format!("{}.0", known.cluster),
         generation: u64::try_from(clock::unix_millis()).unwrap_or_default(),
         interval: GOSSIP_INTERVAL,
-        voters_only: heartbeats::in_force(context),
+        voters_only: heartbeats::enabled(context),
     };
     Ok(Gossip::start(config, Arc::new(context.endpoint.clone()), context.peers.clone()))
 }
@@ -243,17 +247,17 @@ async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handl
     let mut leadership = context.raft.leadership();
     loop {
         actors.iter().for_each(|actor| actor.refresh(()));
-        let news = match context.view().await {
+        let changes = match context.view().await {
             Ok(view) => context.raft.watch(scope.clone(), view.revision()).ok(),
             Err(_) => None,
         };
-        if let Some(mut news) = news {
+        if let Some(mut changes) = changes {
             actors.iter().for_each(|actor| actor.refresh(()));
-            while let Some(Ok(_)) = news.next().await {
+            while let Some(Ok(_)) = changes.next().await {
                 // Drain the pending batches. A watch that has ended reports that again on the next poll.
-                while let Some(Some(Ok(_))) = news.next().now_or_never() {}
+                while let Some(Some(Ok(_))) = changes.next().now_or_never() {}
                 actors.iter().for_each(|actor| actor.refresh(()));
-                tokio::time::sleep(context.look_pause()).await;
+                tokio::time::sleep(context.scan_pause()).await;
             }
         }
         tokio::time::sleep(REWATCH_PAUSE).await;

@@ -2,8 +2,8 @@
 
 pub(crate) mod certificate;
 pub(crate) mod cluster_key;
+pub mod dashboard_token;
 pub mod revocation;
 pub mod rotation;
-pub(crate) mod secret_tokens;
 pub mod secrets;
-pub mod sign_in;
+pub(crate) mod token_secrets;

@@ -3,10 +3,10 @@
 //! Everything here runs in the data plane process, except `routes`, which prepares its input in the control process.
 
 pub(crate) mod announcer;
-pub(crate) mod health;
+pub(crate) mod health_check;
 pub(crate) mod ingress;
-pub(crate) mod knowledge;
 pub(crate) mod overlay;
 pub(crate) mod policies;
 pub mod routes;
 pub(crate) mod services;
+pub(crate) mod state;

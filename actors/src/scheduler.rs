@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
+use supervisor::{Error, Next, Rules, Work};
 use tokio::task::JoinSet;
 use tracing::{debug, info};
 
 use crate::context::Context;
-use supervisor::{Error, Next, Rules, Work};
 
 mod claims;
 mod client;
@@ -86,12 +86,12 @@ impl Work for Scheduler {
 
 /// Runs the scheduling loop, restarting it from a full list after each failure.
 async fn schedule(context: Arc<Context>, term: u64) {
-    let mut told = String::new();
+    let mut last_error = String::new();
     let client = SchedulerClient::new(context, term);
     loop {
         let Err(error) = Round::run(client.clone()).await;
-        if told != error.to_string() {
-            told = error.to_string();
+        if last_error != error.to_string() {
+            last_error = error.to_string();
             debug!(%error, "scheduling failed; retrying in {PAUSE:?}");
         }
         tokio::time::sleep(PAUSE).await;

@@ -1,6 +1,6 @@
 //! Operations on the replicated store as a whole: consistency checks, backup, restore and recovery from quorum loss.
 
-pub(crate) mod audit;
 pub mod backup;
+pub(crate) mod consistency_check;
 pub mod recover;
 pub mod restore;

@@ -19,7 +19,7 @@ const SERVICES: usize = 5000;
 const CLIENTS: usize = 32;
 
 /// Queries per client.
-const QUESTIONS: usize = 5000;
+const QUERIES: usize = 5000;
 
 /// This thread's CPU time.
 fn cpu() -> Duration {
@@ -31,14 +31,14 @@ async fn start() -> Server {
     let listen = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))];
     let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
     let server = Server::start(config).await.expect("a free port");
-    let begun = cpu();
+    let started = cpu();
     for n in 0..SERVICES {
         let ip = format!("10.43.{}.{}", n / 250, n % 250 + 1);
         let service = json!({ "spec": { "type": "ClusterIP", "clusterIPs": [ip], "ports": [] } });
         let name = format!("s{n}");
         server.zone().apply(Change { kind: Object::Service, namespace: "a", name: &name, object: Some(&service) });
     }
-    println!("apply: {:?} per Service, {SERVICES} Services", (cpu() - begun) / SERVICES as u32);
+    println!("apply: {:?} per Service, {SERVICES} Services", (cpu() - started) / SERVICES as u32);
     server
 }
 
@@ -52,7 +52,7 @@ async fn client(server: SocketAddr, host: &'static str) {
     let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     socket.connect(server).await.expect("an address");
     let (packet, mut buffer) = (question(host), [0; 1500]);
-    for _ in 0..QUESTIONS {
+    for _ in 0..QUERIES {
         socket.send(&packet).await.expect("sent");
         socket.recv(&mut buffer).await.expect("an answer");
     }
@@ -68,10 +68,10 @@ fn main() {
             let (mut before, mut seen) = (cpu(), 0);
             loop {
                 tokio::time::sleep(Duration::from_millis(200)).await;
-                let asked = server.metrics().requests.get();
-                if asked > seen && asked % (CLIENTS * QUESTIONS) as u64 == 0 {
-                    println!("  server: {:?} CPU per query", (cpu() - before) / (asked - seen) as u32);
-                    (before, seen) = (cpu(), asked);
+                let requests = server.metrics().requests.get();
+                if requests > seen && requests % (CLIENTS * QUERIES) as u64 == 0 {
+                    println!("  server: {:?} CPU per query", (cpu() - before) / (requests - seen) as u32);
+                    (before, seen) = (cpu(), requests);
                 }
             }
         });
@@ -79,11 +79,11 @@ fn main() {
     let address = address.recv().expect("started");
     for host in ["s7.a.svc.cluster.local.", "none.a.svc.cluster.local.", "s7.a.svc.cluster.local.a.svc.cluster.local."]
     {
-        let begun = Instant::now();
+        let started = Instant::now();
         runtime().block_on(async {
             futures::future::join_all((0..CLIENTS).map(|_| client(address, host))).await;
         });
-        let rate = (CLIENTS * QUESTIONS) as f64 / begun.elapsed().as_secs_f64();
+        let rate = (CLIENTS * QUERIES) as f64 / started.elapsed().as_secs_f64();
         println!("{host} {rate:.0} queries/s");
         std::thread::sleep(Duration::from_millis(500));
     }

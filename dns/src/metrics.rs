@@ -1,6 +1,7 @@
 //! The DNS server's metrics.
 
-use prometheus_client::{metrics::counter::Counter, registry::Registry};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::registry::Registry;
 
 /// The counters of one server. Clones share them.
 #[derive(Clone, Debug, Default)]

@@ -88,8 +88,8 @@ impl SharedZone {
     }
 
     /// Runs `f` with read access to the zone.
-    pub fn with<T>(&self, look: impl FnOnce(&Zone) -> T) -> T {
-        look(&self.0.read())
+    pub fn with<T>(&self, f: impl FnOnce(&Zone) -> T) -> T {
+        f(&self.0.read())
     }
 }
 

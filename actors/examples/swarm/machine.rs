@@ -9,19 +9,19 @@ use std::sync::Arc;
 use actors::config::machine::Machine;
 use actors::dataplane::build;
 use anyhow::Result;
+use container_runtime::{ImageConfig, MemoryRuntime};
 use futures::future::BoxFuture;
-use kubelet_agent::network::Network;
+use kubelet::network::Network;
 use net_pod::Attachment;
 use net_pod::dataplane::socket::{DataplaneListener, Server};
 use parking_lot::Mutex;
-use runtime::{ImageConfig, MemoryRuntime};
 use tokio::sync::watch;
 
 /// The image for swarm pods. Its process runs until it is stopped.
 const IMAGE: &str = "swarm:1";
 
 /// Creates the simulated machine of one node.
-pub(crate) fn twin(number: usize) -> Machine {
+pub(crate) fn simulated(number: usize) -> Machine {
     let runtime = MemoryRuntime::default();
     runtime.add_image(IMAGE, ImageConfig { command: vec!["run".into()], ..ImageConfig::default() });
     let network = Addresses { node: number as u32, changed: watch::Sender::default(), given: Mutex::default() };
@@ -79,6 +79,6 @@ pub(crate) fn data_plane(state_dir: &Path) -> Result<()> {
 
 async fn listen(server: Server) {
     // Keep the sending half, because dropping it would close the connection.
-    let Ok((mut orders, _reports)) = server.greet(build()).await else { return };
+    let Ok((mut orders, _reports)) = server.handshake(build()).await else { return };
     while let Ok(Some(_)) = orders.next().await {}
 }

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use actors::{Config, Entrance, Node};
+use actors::{Config, Node, StartMode};
 use anyhow::{Context, Result, bail};
 use membership::VoterPreference;
 use net_cluster::Token;
@@ -29,7 +29,7 @@ use supervisor::ActorSystem;
 use tokio::runtime::Runtime;
 
 /// Nodes that join concurrently, like machines that are started together.
-const AT_ONCE: usize = 200;
+const JOIN_BATCH: usize = 200;
 
 /// Start attempts per node. A node that fails to join within a minute is restarted, as systemd would do, with a line on
 /// stderr.
@@ -40,18 +40,18 @@ struct Swarm {
     system: ActorSystem,
     address: SocketAddr,
     token: String,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 fn main() -> Result<()> {
-    heap::settle();
-    clock::lay_grid();
+    malloc_tuning::tune_allocator();
+    clock::enable_grid();
     tracing_subscriber::fmt()
         .with_env_filter(std::env::var("SWARM_LOG").unwrap_or_else(|_| "error".into()))
         .with_writer(std::io::stderr)
         .init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [address, token, folder, first] = &arguments[..] else { bail!("usage: swarm ADDRESS TOKEN FOLDER FIRST") };
+    let [address, token, dir, first] = &arguments[..] else { bail!("usage: swarm ADDRESS TOKEN FOLDER FIRST") };
     let first: usize = first.parse().context("FIRST is not a number")?;
     // An already installed provider can only be the same one.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -60,14 +60,14 @@ fn main() -> Result<()> {
         system: ActorSystem::open(&runtime)?,
         address: address.parse().context("ADDRESS")?,
         token: token.clone(),
-        folder: folder.into(),
+        dir: dir.into(),
     });
     let mut nodes = Vec::new();
     for line in std::io::stdin().lock().lines() {
-        let wanted: usize = line?.trim().parse().context("expected a number of nodes")?;
+        let target: usize = line?.trim().parse().context("expected a number of nodes")?;
         let began = Instant::now();
-        while nodes.len() < wanted {
-            let next = first + nodes.len()..first + wanted.min(nodes.len() + AT_ONCE);
+        while nodes.len() < target {
+            let next = first + nodes.len()..first + target.min(nodes.len() + JOIN_BATCH);
             nodes.extend(runtime.block_on(swarm.join(next))?);
         }
         println!("{}", report(&nodes, began));
@@ -87,7 +87,7 @@ impl Swarm {
     }
 
     async fn start(&self, number: usize) -> Result<Node> {
-        let config = config(&self.folder, number);
+        let config = config(&self.dir, number);
         std::fs::create_dir_all(&config.state_dir)?;
         machine::data_plane(&config.state_dir)?;
         for _ in 1..STARTS {
@@ -101,16 +101,16 @@ impl Swarm {
 
     async fn enter(&self, config: Config) -> Result<Node> {
         let token: Token = self.token.parse()?;
-        let entrance = Entrance::Join { addresses: vec![self.address], token, replace: false };
-        Ok(Node::start(&self.system, config, entrance).await?)
+        let mode = StartMode::Join { addresses: vec![self.address], token, replace: false };
+        Ok(Node::start(&self.system, config, mode).await?)
     }
 }
 
 /// Gives each node its own loopback address and the default ports.
-fn config(folder: &Path, number: usize) -> Config {
+fn config(dir: &Path, number: usize) -> Config {
     let [.., high, low] = (number as u32 + 1).to_be_bytes();
     let ip = Ipv4Addr::new(127, 66, high, low);
-    let home = folder.join(number.to_string());
+    let home = dir.join(number.to_string());
     let at = |port: u16| SocketAddr::from((ip, port));
     Config {
         name: format!("w{number}"),
@@ -124,7 +124,7 @@ fn config(folder: &Path, number: usize) -> Config {
         pods_listen: at(7444),
         kubelet_listen: at(10250),
         voter: Some(VoterPreference::Never),
-        machine: Some(machine::twin(number)),
+        machine: Some(machine::simulated(number)),
         ..Config::default()
     }
 }
@@ -135,14 +135,14 @@ fn report(nodes: &[Node], began: Instant) -> serde_json::Value {
     for (protocol, count) in nodes.iter().flat_map(|node| node.context().endpoint.traffic()) {
         *bytes.entry(format!("{protocol:?}").to_lowercase()).or_default() += count;
     }
-    let heard: Vec<usize> = nodes.iter().map(|node| node.live().borrow().len()).collect();
+    let reachable: Vec<usize> = nodes.iter().map(|node| node.live().borrow().len()).collect();
     let known: Vec<usize> = nodes.iter().map(|node| node.context().peers.load().iter().count()).collect();
     serde_json::json!({
         "nodes": nodes.len(),
         "seconds": began.elapsed().as_secs_f64(),
         "bytes": bytes,
         // The minimum over all nodes.
-        "heard": heard.iter().min(),
+        "heard": reachable.iter().min(),
         "known": known.iter().min(),
     })
 }

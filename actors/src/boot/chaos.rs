@@ -53,7 +53,7 @@ pub(crate) async fn follow_clock(path: PathBuf) {
     let started = clock::unix_seconds();
     loop {
         clock::tick(CLOCK_PERIOD).await;
-        let ahead = look(&path).clock_ahead(started);
+        let ahead = read_hooks(&path).clock_ahead(started);
         if ahead != clock::offset_millis() {
             warn!(ahead_millis = ahead, "chaos hook: shifting the clock");
             clock::set_offset_millis(ahead);
@@ -62,7 +62,7 @@ pub(crate) async fn follow_clock(path: PathBuf) {
 }
 
 /// Reads the hooks file. A missing or unreadable file means no faults.
-fn look(path: &Path) -> Hooks {
+fn read_hooks(path: &Path) -> Hooks {
     let text = std::fs::read(path).ok().filter(|text| text.len() <= FILE_LIMIT);
     text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
@@ -81,7 +81,7 @@ impl SlowDisk {
     }
 
     fn delay(&self) {
-        let delay = Duration::from_millis(look(&self.hooks).disk_delay_millis);
+        let delay = Duration::from_millis(read_hooks(&self.hooks).disk_delay_millis);
         if !delay.is_zero() {
             // Blocks the thread, as a slow device does.
             std::thread::sleep(delay.min(DELAY_LIMIT));
@@ -110,8 +110,8 @@ impl Disk for SlowDisk {
         self.disk.open(name)
     }
 
-    fn set_aside(&self, bytes: u64) -> Result<u64, DiskError> {
-        self.disk.set_aside(bytes)
+    fn reserve(&self, bytes: u64) -> Result<u64, DiskError> {
+        self.disk.reserve(bytes)
     }
 
     fn sync(&self, name: &str) -> Result<(), DiskError> {
@@ -143,16 +143,16 @@ mod tests {
 
     #[test]
     fn hooks_apply_only_while_file_is_valid() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("hooks.json");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("hooks.json");
         let delay = |text: Option<&str>| {
             match text {
                 Some(text) => std::fs::write(&path, text).unwrap(),
                 None => std::fs::remove_file(&path).unwrap(),
             }
-            look(&path).disk_delay_millis
+            read_hooks(&path).disk_delay_millis
         };
-        assert_eq!(look(&path).disk_delay_millis, 0);
+        assert_eq!(read_hooks(&path).disk_delay_millis, 0);
         assert_eq!(
             [delay(Some(r#"{"diskDelayMillis":20}"#)), delay(Some("{")), delay(Some("{}")), delay(None)],
             [20, 0, 0, 0]
@@ -168,10 +168,10 @@ mod tests {
 
     #[test]
     fn slow_disk_preserves_data() {
-        let folder = tempfile::tempdir().unwrap();
-        let hooks = folder.path().join("hooks.json");
+        let dir = tempfile::tempdir().unwrap();
+        let hooks = dir.path().join("hooks.json");
         std::fs::write(&hooks, r#"{"diskDelayMillis":20}"#).unwrap();
-        let disk = SlowDisk::new(FileDisk::open(&folder.path().join("disk")).unwrap(), hooks);
+        let disk = SlowDisk::new(FileDisk::open(&dir.path().join("disk")).unwrap(), hooks);
         let began = std::time::Instant::now();
         disk.create("a").and_then(|()| disk.write_at("a", 0, b"kept")).and_then(|()| disk.sync("a")).unwrap();
         assert!(began.elapsed() >= Duration::from_millis(20));

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use runtime::{ContainerRuntime, Containerd, ContainerdConfig};
+use container_runtime::{ContainerRuntime, Containerd, ContainerdConfig};
 
 use super::StartError;
 use crate::config::Config;
@@ -20,9 +20,9 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
     if let Some(machine) = &config.machine {
         return Ok(Some(machine.runtime.clone()));
     }
-    let refuse = |error: &dyn Error| StartError::Runtime(chain(error));
+    let runtime_error = |error: &dyn Error| StartError::Runtime(chain(error));
     // The same binary provides the container helpers `mesh logger` and `mesh pause`.
-    let helper = std::env::current_exe().map_err(|error| refuse(&error))?;
+    let helper = std::env::current_exe().map_err(|error| runtime_error(&error))?;
     let containerd = ContainerdConfig {
         socket: config.containerd.socket.clone(),
         namespace: config.containerd.namespace.clone(),
@@ -32,7 +32,7 @@ pub(crate) fn open(config: &Config) -> Result<Option<Arc<dyn ContainerRuntime>>,
         state: config.state_dir.join(STATE),
         helper,
     };
-    let containerd = Containerd::open(containerd).map_err(|error| refuse(&error))?;
+    let containerd = Containerd::open(containerd).map_err(|error| runtime_error(&error))?;
     Ok(Some(Arc::new(containerd)))
 }
 

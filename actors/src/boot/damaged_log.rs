@@ -7,20 +7,20 @@ use membership::Role;
 use net_cluster::NodeId;
 use tracing::error;
 
-use super::{StartError, log_place};
-use crate::home::{Home, HomeError, LOG, Membership};
+use super::{StartError, raft_dir};
+use crate::data_dir::{DataDir, DataDirError, LOG, Membership};
 
 /// Where the most recent damaged log is kept for inspection.
 const DAMAGED_LOG: &str = "raft.damaged";
 
 /// Moves the log and snapshots out of the way, if another voter can replace them.
-pub(super) fn quarantine(home: &Home, known: &Membership, id: NodeId, damage: String) -> Result<(), StartError> {
+pub(super) fn quarantine(home: &DataDir, known: &Membership, id: NodeId, damage: String) -> Result<(), StartError> {
     if !known.members.iter().any(|member| member.id != id && member.role == Role::Voter) {
         return Err(StartError::OnlyLogDamaged(damage));
     }
     let (log, moved) = (home.path(LOG), home.path(DAMAGED_LOG));
     error!(%damage, moved_to = %moved.display(), "the Raft log is damaged; copying it again from the other voters. Check this disk");
-    log_place::discard(&moved)?;
+    raft_dir::discard(&moved)?;
     let renamed = std::fs::rename(&log, &moved).and_then(|()| std::fs::File::open(home.path(""))?.sync_all());
-    Ok(renamed.map_err(|source| HomeError::Io { path: log, source })?)
+    Ok(renamed.map_err(|source| DataDirError::Io { path: log, source })?)
 }

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::log_place::LogPlaceError;
+use super::raft_dir::RaftDirError;
 use crate::config::ConfigError;
-use crate::home::HomeError;
+use crate::data_dir::DataDirError;
 use crate::pki::secrets::SecretsError;
 
 /// The reason why a node failed to start.
@@ -16,10 +16,10 @@ pub enum StartError {
     Config(#[from] ConfigError),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] HomeError),
+    Home(#[from] DataDirError),
     /// The Raft log could not be placed in the configured directory.
     #[error(transparent)]
-    LogPlace(#[from] LogPlaceError),
+    RaftDir(#[from] RaftDirError),
     /// The node's identity cannot be used.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
@@ -39,7 +39,7 @@ pub enum StartError {
     },
     /// `mesh restore` was interrupted.
     #[error("{} holds the remains of an interrupted restore: run `mesh restore` again", .0.display())]
-    Unfinished(PathBuf),
+    UnfinishedRestore(PathBuf),
     /// The data directory holds node data but no `member.json`.
     #[error(
         "{} holds {found} but no member.json, so it is not a member of a cluster. If that file was lost, put it back. \
@@ -58,7 +58,7 @@ pub enum StartError {
          mounted? If the data is permanently lost, run `mesh join --replace` to rejoin the cluster. To create \
          a new cluster, delete {} and start again", path.display(), note.display()
     )]
-    Gone {
+    DataMissing {
         /// The data directory.
         path: PathBuf,
         /// The node that ran here.
@@ -74,7 +74,7 @@ pub enum StartError {
          without it: delete its member.json and run `mesh join --replace`, which keeps the volumes. If it was \
          not rolled back, delete {}", .0.display()
     )]
-    Outdated(PathBuf),
+    RolledBack(PathBuf),
     /// The Raft log is damaged, and no other voter has a copy.
     #[error(
         "{0}. No other voter has a copy of the Raft log, and nothing was changed. If the cluster has a standby, run `mesh \
@@ -118,13 +118,13 @@ pub enum StartError {
     Certificate(#[from] net_cluster::ca::CaError),
     /// Raft failed to start.
     #[error(transparent)]
-    Agreement(#[from] consensus::StartError),
+    Raft(#[from] consensus::StartError),
     /// The Raft log's disk failed.
     #[error(transparent)]
     Disk(#[from] wal::DiskError),
     /// The new cluster's initial state was not committed.
     #[error("failed to create the new cluster: {0}")]
-    Founding(supervisor::Error),
+    Bootstrap(supervisor::Error),
     /// The container runtime could not be opened, usually for lack of privileges.
     #[error("this node cannot run pods ({0}); start it as root, or with --no-pods to serve the API only")]
     Runtime(String),
@@ -141,5 +141,5 @@ pub enum StartError {
     },
     /// The node has no membership record.
     #[error("this node is not part of a cluster")]
-    Unfounded,
+    NoCluster,
 }

@@ -10,8 +10,8 @@ use std::path::Path;
 
 use tracing::info;
 
-use super::vacant::{BEGUN, OF_FILE_SYSTEM};
-use crate::home::{DISK_KEY, MEMBERSHIP, UNFINISHED};
+use super::empty_dir::{LOST_AND_FOUND, STARTED_MARKER};
+use crate::data_dir::{DISK_KEY, MEMBERSHIP, UNFINISHED};
 
 /// Holds one numbered directory for each former node.
 const ARCHIVE: &str = "former";
@@ -19,7 +19,7 @@ const ARCHIVE: &str = "former";
 /// Entries that belong to the machine or its pods, and stay in place for the next node.
 pub(crate) const INHERITED: [&str; 10] = [
     ARCHIVE,
-    OF_FILE_SYSTEM,
+    LOST_AND_FOUND,
     "claims.json",
     "device-resources",
     "history",
@@ -33,7 +33,7 @@ pub(crate) const INHERITED: [&str; 10] = [
 /// Whether the directory holds the remains of a node or of an interrupted restore.
 pub(crate) fn is_present(data_dir: &Path) -> bool {
     let has = |name: &str| data_dir.join(name).exists();
-    !has(MEMBERSHIP) && (has(UNFINISHED) || has(DISK_KEY) && !has(BEGUN))
+    !has(MEMBERSHIP) && (has(UNFINISHED) || has(DISK_KEY) && !has(STARTED_MARKER))
 }
 
 /// Moves a former node's identity, keys and Raft log into `former/N`. Does nothing in any other directory.

@@ -3,19 +3,19 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use net_cluster::wire::{JoinAnswer, JoinRefusal, JoinRequest};
+use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse};
 use net_cluster::{Identity, JoinError, Token};
 use tracing::info;
 
-use super::{StartError, known_level, node_name};
+use super::{StartError, check_feature_level, node_name};
 use crate::config::Config;
-use crate::home::{MEMBERSHIP_VERSION, Membership};
+use crate::data_dir::{MEMBERSHIP_VERSION, Membership};
 
 /// How long a joining node retries while the cluster is busy.
-const JOIN_PATIENCE: Duration = Duration::from_secs(60);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long an existing member that is told to join again waits for confirmation.
-const AGAIN_PATIENCE: Duration = Duration::from_secs(3);
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Requests membership in the cluster.
 pub(super) async fn join(
@@ -28,14 +28,14 @@ pub(super) async fn join(
     let name = node_name(config)?;
     let request = JoinRequest { replace, ..request(config, token, &name) };
     info!(?addresses, "joining");
-    let answer = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_PATIENCE).await?;
-    known_level(answer.feature_level)?;
-    info!(cluster = %answer.cluster, already = answer.already, "joined");
-    Ok(membership(answer, name))
+    let response = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_TIMEOUT).await?;
+    check_feature_level(response.feature_level)?;
+    info!(cluster = %response.cluster, already = response.already, "joined");
+    Ok(membership(response, name))
 }
 
 /// Confirms that this node is still a member. If no member responds, the stored membership is used.
-pub(super) async fn again(
+pub(super) async fn rejoin(
     config: &Config,
     identity: &Identity,
     addresses: &[SocketAddr],
@@ -44,10 +44,10 @@ pub(super) async fn again(
 ) -> Result<Membership, StartError> {
     let cluster = Some(known.cluster.clone());
     let request = JoinRequest { cluster, ..request(config, token, &known.name) };
-    match net_cluster::join(identity, token, addresses, request, clock::system(), AGAIN_PATIENCE).await {
-        Ok(answer) => Ok(membership(answer, known.name)),
-        Err(refusal @ JoinError::Refused(JoinRefusal::Removed(_) | JoinRefusal::OtherCluster { .. })) => {
-            Err(refusal.into())
+    match net_cluster::join(identity, token, addresses, request, clock::system(), REJOIN_TIMEOUT).await {
+        Ok(response) => Ok(membership(response, known.name)),
+        Err(rejection @ JoinError::Refused(JoinRejection::Removed(_) | JoinRejection::OtherCluster { .. })) => {
+            Err(rejection.into())
         }
         Err(error) => {
             info!(%error, "could not confirm membership; continuing with the stored one");
@@ -66,15 +66,15 @@ fn request(config: &Config, token: &Token, name: &str) -> JoinRequest {
     }
 }
 
-fn membership(answer: JoinAnswer, name: String) -> Membership {
+fn membership(response: JoinResponse, name: String) -> Membership {
     Membership {
         version: MEMBERSHIP_VERSION,
-        cluster: answer.cluster,
-        incarnation: answer.incarnation,
+        cluster: response.cluster,
+        incarnation: response.incarnation,
         name,
-        certificate: answer.certificate,
-        authority: answer.authority,
-        members: answer.members,
-        removed: answer.removed,
+        certificate: response.certificate,
+        authority: response.authority,
+        members: response.members,
+        removed: response.removed,
     }
 }

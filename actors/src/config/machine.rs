@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use kubelet_agent::network::Network;
-use runtime::ContainerRuntime;
+use container_runtime::ContainerRuntime;
+use kubelet::network::Network;
 
 /// A node's simulated container runtime and pod network.
 #[derive(Clone)]

@@ -4,17 +4,17 @@ use std::sync::Arc;
 
 use api::kinds::event::CORE_EVENT;
 use api::meta;
+use api_client::events::Sink;
 use apiserver::ApiError;
 use apiserver::client::PatchType;
 use async_trait::async_trait;
 use auth::User;
-use node_api::events::Sink;
 use serde_json::Value;
 
 use crate::context::Context;
 
 /// An Event sink that writes as a control plane component while this node is the leader.
-pub struct Leader {
+pub struct LeaderSink {
     /// The node's shared state.
     pub context: Arc<Context>,
     /// The user that writes the Events.
@@ -23,24 +23,24 @@ pub struct Leader {
     pub manager: &'static str,
 }
 
-impl std::fmt::Debug for Leader {
+impl std::fmt::Debug for LeaderSink {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Leader({})", self.user.name)
     }
 }
 
-impl Leader {
+impl LeaderSink {
     fn client(&self) -> Result<apiserver::Client, ApiError> {
         let serving = self.context.api.borrow().clone();
         let (Some(term), Some(serving)) = (self.context.leading(), serving) else {
             return Err(ApiError::unavailable("this node is not the leader"));
         };
-        Ok(serving.server.client().of(self.user.clone(), self.manager).fenced(term))
+        Ok(serving.server.client().as_user(self.user.clone(), self.manager).fenced(term))
     }
 }
 
 #[async_trait]
-impl Sink for Leader {
+impl Sink for LeaderSink {
     async fn create(&self, event: &Value) -> Result<Value, ApiError> {
         self.client()?.create(&CORE_EVENT, meta::namespace(event), event).await
     }

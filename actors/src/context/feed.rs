@@ -10,7 +10,7 @@ use api::kinds::service_cidr::{self, SERVICE_CIDR};
 use apiserver::object;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
-use kubelet::config;
+use kubelet_core::config;
 use membership::member::Cluster;
 use membership::trust::{self, Authorities, Rotation};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
@@ -54,7 +54,7 @@ pub struct Feed {
     /// The CA rotation in progress.
     #[serde(default)]
     pub rotation: Option<Rotation>,
-    /// The unparsed cluster-wide kubelet configuration; see [`kubelet::config`].
+    /// The unparsed cluster-wide kubelet configuration; see [`kubelet_core::config`].
     #[serde(default)]
     pub kubelet_config: Option<String>,
     /// Load balancer address pools, as the first and last address of each range.
@@ -74,8 +74,8 @@ impl Feed {
 
     /// Returns the member with this ID.
     pub fn member(&self, id: NodeId) -> Option<&Member> {
-        let place = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
-        Some(&self.members[place])
+        let index = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
+        Some(&self.members[index])
     }
 
     /// Builds the feed from a view. Returns `None` if the view predates the cluster's bootstrap.
@@ -85,17 +85,17 @@ impl Feed {
     }
 
     /// Like [`Feed::of`], but reads only what changed since `self`.
-    pub fn then(&self, view: &store::View) -> Option<Self> {
-        let news = (self.revision <= view.revision()).then(|| News::of(view, self.revision)).flatten();
-        news.and_then(|news| news.onto(self)).or_else(|| Self::of(view))
+    pub fn advance(&self, view: &store::View) -> Option<Self> {
+        let update = (self.revision <= view.revision()).then(|| FeedUpdate::of(view, self.revision)).flatten();
+        update.and_then(|update| update.apply_to(self)).or_else(|| Self::of(view))
     }
 
     /// Returns the members that were added or changed, or `None` if any member was removed.
     pub(crate) fn changed_since<'a>(&'a self, before: &Self) -> Option<Vec<&'a Member>> {
         let mut former = before.members.iter().peekable();
-        let is_news =
+        let is_changed =
             |member: &&Arc<Member>| former.next_if(|old| old == member || old.id == member.id) != Some(*member);
-        let changed = self.members.iter().filter(is_news).map(Arc::as_ref).collect();
+        let changed = self.members.iter().filter(is_changed).map(Arc::as_ref).collect();
         (former.peek().is_none() && self.removed == before.removed).then_some(changed)
     }
 
@@ -110,7 +110,7 @@ impl Feed {
             members: member::changed(view, after).into_iter().map(Arc::new).collect(),
             removed: Vec::new(),
             feature_level: features::level(view),
-            features: features::said(view, after).into_iter().collect(),
+            features: features::reported_after(view, after).into_iter().collect(),
             authorities: trust::authorities(view),
             rotation: trust::rotation(view),
             kubelet_config: kubelet_config(view),
@@ -124,14 +124,14 @@ impl Feed {
 /// to every node. Sent as JSON, which may gain fields.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct News {
+pub struct FeedUpdate {
     /// The changed members. Lists all former members if any was newly removed, and none otherwise.
     changed: Feed,
     /// The total number of members, used to detect missed updates.
     members: usize,
 }
 
-impl News {
+impl FeedUpdate {
     /// Returns the changes after revision `after`.
     pub fn of(view: &store::View, after: Revision) -> Option<Self> {
         let mut changed = Feed::after(view, after)?;
@@ -142,11 +142,11 @@ impl News {
     }
 
     /// Applies the update to `known`. Returns `None` if an update was missed or the cluster's incarnation differs.
-    pub fn onto(self, known: &Feed) -> Option<Feed> {
+    pub fn apply_to(self, known: &Feed) -> Option<Feed> {
         let Self { changed, members: count } = self;
-        let gone = || changed.removed.iter().map(|(id, _)| *id);
-        let members = amended(&known.members, changed.members, gone(), |member| member.id);
-        let features = amended(&known.features, changed.features, gone(), |(id, _)| *id);
+        let removed_ids = || changed.removed.iter().map(|(id, _)| *id);
+        let members = amended(&known.members, changed.members, removed_ids(), |member| member.id);
+        let features = amended(&known.features, changed.features, removed_ids(), |(id, _)| *id);
         let removed = if changed.removed.is_empty() { known.removed.clone() } else { changed.removed };
         let whole = members.len() == count && changed.incarnation == known.incarnation;
         whole.then_some(Feed { members, features, removed, ..changed })
@@ -154,17 +154,22 @@ impl News {
 }
 
 /// Applies changes and removals to a list that is sorted by ID.
-fn amended<T: Clone>(known: &[T], changed: Vec<T>, gone: impl Iterator<Item = NodeId>, id: fn(&T) -> NodeId) -> Vec<T> {
+fn amended<T: Clone>(
+    known: &[T],
+    changed: Vec<T>,
+    removed_ids: impl Iterator<Item = NodeId>,
+    id: fn(&T) -> NodeId,
+) -> Vec<T> {
     let mut all = known.to_vec();
     for one in changed {
         match all.binary_search_by_key(&id(&one), id) {
-            Ok(place) => all[place] = one,
-            Err(place) => all.insert(place, one),
+            Ok(index) => all[index] = one,
+            Err(index) => all.insert(index, one),
         }
     }
-    for former in gone {
-        if let Ok(place) = all.binary_search_by_key(&former, id) {
-            all.remove(place);
+    for former in removed_ids {
+        if let Ok(index) = all.binary_search_by_key(&former, id) {
+            all.remove(index);
         }
     }
     all
@@ -186,8 +191,8 @@ pub fn feed_scopes() -> [Scope; 4] {
 
 /// Returns whether an event may change the [`Feed`]. Consistency check records are excluded: every voter writes one per
 /// round, which would resend the feed to all nodes.
-pub(crate) fn concerns_members(event: &Event) -> bool {
-    event.new.as_ref().or(event.old.as_ref()).is_some_and(|record| !record.key.starts_with(keys::AUDIT))
+pub(crate) fn affects_feed(event: &Event) -> bool {
+    event.new.as_ref().or(event.old.as_ref()).is_some_and(|record| !record.key.starts_with(keys::CONSISTENCY_CHECK))
 }
 
 fn pod_ranges(view: &store::View) -> Vec<IpNet> {
@@ -208,7 +213,7 @@ fn more_service_ranges(view: &store::View, cluster: &Cluster) -> Vec<IpNet> {
 fn pools(view: &store::View) -> Vec<(IpAddr, IpAddr)> {
     let record = view.get(&object::key(&CONFIG_MAP, SYSTEM_NAMESPACE, settings::NAME));
     let settings = record.map(|record| Settings::read(Some(&object::decode(record))));
-    settings.iter().flat_map(Settings::ranges_of_all).map(|range| (range.first, range.last)).collect()
+    settings.iter().flat_map(Settings::all_ranges).map(|range| (range.first, range.last)).collect()
 }
 
 /// Truncates an oversized configuration to one character over the limit, so that the node can report the error.

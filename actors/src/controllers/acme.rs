@@ -1,13 +1,13 @@
 //! Obtains ACME certificates (RFC 8555) for the Ingresses and Gateways that request them, once an operator has enabled
 //! it.
 //!
-//! Runs on the leader; every node serves the HTTP-01 challenges. `routing::acme` decides which certificates are due.
+//! Runs on the leader; every node serves the HTTP-01 challenges. `ingress_routes::acme` decides which certificates are due.
 //!
 //! Retry backoff is kept in memory only. A new leader retries immediately, which stays within the CAs' rate limits.
 
 mod account;
 mod order;
-mod reach;
+mod self_check;
 #[cfg(test)]
 mod tests;
 
@@ -15,27 +15,27 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
+pub(crate) use account::ACCOUNT;
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::secret::SECRET;
+use api_client::events::{self, Recorder};
 use apiserver::{Client, object};
 use auth::User;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use ingress_routes::Name;
+use ingress_routes::acme::settings::{NAME, Settings};
+use ingress_routes::acme::{self, DesiredCertificate, Due};
 use instant_acme::Account;
-use node_api::events::{self, Recorder};
 use parking_lot::Mutex;
-use routing::Name;
-use routing::acme::settings::{NAME, Settings};
-use routing::acme::{self, Due, Wish};
 use serde_json::{Value, json};
 use store::{Scope, View};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::context::Context;
-use crate::context::events::Leader;
-use supervisor::{Error, Next, Rules, Work};
-
-pub(crate) use account::ACCOUNT;
+use crate::context::events::LeaderSink;
 
 /// Namespace of the ACME settings and the account Secret.
 pub(crate) const NAMESPACE: &str = "kube-system";
@@ -50,20 +50,20 @@ const MANAGER: &str = "kube-controller-manager";
 const PERIOD: Duration = Duration::from_secs(600);
 
 /// Maximum concurrent orders. `PER_RUN` is the maximum per reconciliation.
-const AT_ONCE: usize = 4;
+const CONCURRENCY: usize = 4;
 const PER_RUN: usize = 16;
 
 /// Initial backoff, doubled after each failure. Let's Encrypt allows five failures per host and hour.
-const PAUSE: Duration = Duration::from_secs(15 * 60);
+const BACKOFF: Duration = Duration::from_secs(15 * 60);
 
 /// Initial backoff if the CA was not reached, which does not count against its rate limits.
-const PAUSE_UNHEARD: Duration = Duration::from_secs(60);
+const BACKOFF_UNREACHABLE: Duration = Duration::from_secs(60);
 
 /// Initial backoff after a rate limit error.
-const PAUSE_LIMITED: Duration = Duration::from_secs(3600);
+const BACKOFF_RATE_LIMITED: Duration = Duration::from_secs(3600);
 
 /// Maximum backoff.
-const PAUSE_MAX: Duration = Duration::from_secs(24 * 3600);
+const BACKOFF_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Supervision settings for [`Acme`]. Each order has its own timeout.
 pub(crate) fn rules() -> Rules<()> {
@@ -78,35 +78,35 @@ pub(crate) fn scope() -> Scope {
 /// The reason why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
 #[error("{words}")]
-struct Trouble {
+struct IssueError {
     words: String,
     /// Backoff after the first failure of this kind.
     pause: Duration,
 }
 
-impl Trouble {
+impl IssueError {
     fn new(words: impl Into<String>) -> Self {
-        Self { words: words.into(), pause: PAUSE }
+        Self { words: words.into(), pause: BACKOFF }
     }
 }
 
 /// The ACME certificate controller.
 pub(crate) struct Acme {
     context: Arc<Context>,
-    tries: Mutex<Tries>,
+    tries: Mutex<RetryState>,
     /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
 /// Failed orders, remembered until the request or the settings change.
 #[derive(Default)]
-struct Tries {
+struct RetryState {
     settings: Settings,
-    failed: BTreeMap<Name, Failed>,
+    failed: BTreeMap<Name, FailedOrder>,
 }
 
-struct Failed {
-    wish: Wish,
+struct FailedOrder {
+    request: DesiredCertificate,
     times: u32,
     next: Instant,
 }
@@ -114,9 +114,9 @@ struct Failed {
 /// A certificate to order.
 struct Order {
     secret: Name,
-    wish: Wish,
+    request: DesiredCertificate,
     /// The current Secret, if it exists.
-    known: Option<Value>,
+    existing: Option<Value>,
 }
 
 impl Acme {
@@ -124,18 +124,19 @@ impl Acme {
         Self { context, tries: Mutex::default(), events: OnceLock::new() }
     }
 
-    async fn look(&self) -> Result<Next, Error> {
+    async fn reconcile(&self) -> Result<Next, Error> {
         let Some(term) = self.context.leading() else {
-            *self.tries.lock() = Tries::default();
+            *self.tries.lock() = RetryState::default();
             return Ok(Next::Done);
         };
         let Some(serving) = self.context.api.borrow().clone() else { return Ok(Next::Done) };
         let view = self.context.view().await?;
         let config = view.get(&scope().prefix).map(|record| object::decode(record));
         let settings = Settings::read(config.as_ref());
-        for (config, words) in config.iter().flat_map(|config| settings.wrong.iter().map(move |words| (config, words)))
+        for (config, message) in
+            config.iter().flat_map(|config| settings.errors.iter().map(move |message| (config, message)))
         {
-            self.tell(config, "Warning", "InvalidSetting", words.clone());
+            self.record_event(config, "Warning", "InvalidSetting", message.clone());
         }
         if !settings.enabled {
             return Ok(Next::Done);
@@ -144,16 +145,16 @@ impl Acme {
         if orders.is_empty() {
             return Ok(next.map_or(Next::Done, Next::After));
         }
-        let client = serving.server.client().of(self.user(), MANAGER).fenced(term);
-        match account::ready(&client, &view, &settings).await {
+        let client = serving.server.client().as_user(self.user(), MANAGER).fenced(term);
+        match account::load_or_register(&client, &view, &settings).await {
             Ok(account) => {
-                let had = orders.into_iter().map(|order| self.have(&client, &view, &settings, &account, order));
-                let waits: Vec<Duration> = stream::iter(had).buffer_unordered(AT_ONCE).collect().await;
+                let issued = orders.into_iter().map(|order| self.obtain(&client, &view, &settings, &account, order));
+                let waits: Vec<Duration> = stream::iter(issued).buffer_unordered(CONCURRENCY).collect().await;
                 next = waits.into_iter().chain(next).min();
             }
             Err(trouble) => {
                 for order in orders {
-                    next = next.into_iter().chain([self.failed(order.secret, order.wish, &trouble)]).min();
+                    next = next.into_iter().chain([self.record_failure(order.secret, order.request, &trouble)]).min();
                 }
             }
         }
@@ -162,17 +163,20 @@ impl Acme {
 
     /// Returns the orders that are due now, and the time until the next one is due.
     fn due(&self, view: &View, settings: &Settings) -> (Vec<Order>, Option<Duration>) {
-        let wanted = self.context.wanted.borrow().clone();
+        let requested = self.context.requested_certificates.borrow().clone();
         let mut tries = self.tries.lock();
         if tries.settings != *settings {
-            *tries = Tries { settings: settings.clone(), failed: BTreeMap::new() };
+            *tries = RetryState { settings: settings.clone(), failed: BTreeMap::new() };
         }
-        tries.failed.retain(|secret, failed| wanted.get(secret).is_some_and(|(wish, _)| *wish == failed.wish));
+        tries
+            .failed
+            .retain(|secret, failed| requested.get(secret).is_some_and(|(request, _)| *request == failed.request));
         let (now, mut orders, mut next) = (clock::now(), Vec::new(), None::<Duration>);
-        for (secret, (wish, _)) in &*wanted {
+        for (secret, (request, _)) in &*requested {
             let record = view.get(&object::key(&SECRET, &secret.namespace, &secret.name));
             let known = record.map(|record| object::decode(record));
-            let due = known.as_ref().map_or(Due::Now, |known| acme::due(known, &wish.hosts, &settings.directory, now));
+            let due =
+                known.as_ref().map_or(Due::Now, |known| acme::due(known, &request.hosts, &settings.directory, now));
             let failed = tries.failed.get(secret).map(|failed| failed.next.saturating_duration_since(Instant::now()));
             let wait = match due {
                 Due::Foreign => continue,
@@ -180,7 +184,7 @@ impl Acme {
                 Due::Now => failed.unwrap_or_default(),
             };
             match wait.is_zero() && orders.len() < PER_RUN {
-                true => orders.push(Order { secret: secret.clone(), wish: wish.clone(), known }),
+                true => orders.push(Order { secret: secret.clone(), request: request.clone(), existing: known }),
                 false => next = next.into_iter().chain([wait]).min(),
             }
         }
@@ -188,7 +192,7 @@ impl Acme {
     }
 
     /// Obtains and stores one certificate. Returns the delay until it should be checked again.
-    async fn have(
+    async fn obtain(
         &self,
         client: &Client,
         view: &View,
@@ -196,40 +200,46 @@ impl Acme {
         account: &Account,
         order: Order,
     ) -> Duration {
-        let Order { secret, wish, known } = order;
-        let had = async {
-            wish.fault().map_or(Ok(()), |fault| Err(Trouble::new(fault)))?;
-            let excluded = self.context.judge.borrow().findings.excluded_nodes.clone();
-            reach::answered(view, &excluded, &wish, account.key_thumbprint()).await?;
-            let had = order::order(account, &wish.hosts).await?;
-            write(client, settings, &secret, known, &had).await
+        let Order { secret, request, existing: known } = order;
+        let issued = async {
+            request.problem().map_or(Ok(()), |fault| Err(IssueError::new(fault)))?;
+            let excluded = self.context.gateway_evaluator.borrow().findings.excluded_nodes.clone();
+            self_check::wait_for_nodes(view, &excluded, &request, account.key_thumbprint()).await?;
+            let issued = order::order(account, &request.hosts).await?;
+            write(client, settings, &secret, known, &issued).await
         };
-        match had.await {
-            Err(trouble) => self.failed(secret, wish, &trouble),
+        match issued.await {
+            Err(trouble) => self.record_failure(secret, request, &trouble),
             Ok(()) => {
                 info!(namespace = secret.namespace, secret = secret.name, "ACME certificate issued");
                 self.tries.lock().failed.remove(&secret);
-                let words = format!("Secret {} has a certificate for {}", secret.name, listed(&wish));
-                wish.about.iter().for_each(|about| self.tell(about, "Normal", "CertificateIssued", words.clone()));
+                let message = format!("Secret {} has a certificate for {}", secret.name, format_hosts(&request));
+                request
+                    .requesters
+                    .iter()
+                    .for_each(|about| self.record_event(about, "Normal", "CertificateIssued", message.clone()));
                 PERIOD
             }
         }
     }
 
     /// Records a warning Event on the requesting objects and returns the exponential backoff.
-    fn failed(&self, secret: Name, wish: Wish, trouble: &Trouble) -> Duration {
+    fn record_failure(&self, secret: Name, request: DesiredCertificate, trouble: &IssueError) -> Duration {
         let times = self.tries.lock().failed.get(&secret).map_or(0, |failed| failed.times);
-        let wait = trouble.pause.saturating_mul(2_u32.saturating_pow(times)).min(PAUSE_MAX);
+        let wait = trouble.pause.saturating_mul(2_u32.saturating_pow(times)).min(BACKOFF_MAX);
         warn!(error = %trouble, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
         let minutes = wait.as_secs().div_ceil(60);
-        let words = format!(
+        let message = format!(
             "no certificate for {}: {trouble}. Retrying in {minutes} min; to retry now, remove and re-add the \
              annotation {}",
-            listed(&wish),
+            format_hosts(&request),
             acme::ANNOTATION
         );
-        wish.about.iter().for_each(|about| self.tell(about, "Warning", "CertificateFailed", words.clone()));
-        self.tries.lock().failed.insert(secret, Failed { wish, times: times + 1, next: Instant::now() + wait });
+        request
+            .requesters
+            .iter()
+            .for_each(|about| self.record_event(about, "Warning", "CertificateFailed", message.clone()));
+        self.tries.lock().failed.insert(secret, FailedOrder { request, times: times + 1, next: Instant::now() + wait });
         wait
     }
 
@@ -237,8 +247,8 @@ impl Acme {
         User::service_account(NAMESPACE, USER, "")
     }
 
-    fn tell(&self, about: &Value, kind: &'static str, reason: &str, message: String) {
-        let sink = || Leader { context: self.context.clone(), user: self.user(), manager: MANAGER };
+    fn record_event(&self, about: &Value, kind: &'static str, reason: &str, message: String) {
+        let sink = || LeaderSink { context: self.context.clone(), user: self.user(), manager: MANAGER };
         let recorder = self.events.get_or_init(|| Recorder::counted(sink(), ""));
         let (involved, reason, at) = (events::involved(about), reason.to_owned(), clock::now());
         recorder.record(events::Event {
@@ -254,8 +264,8 @@ impl Acme {
 }
 
 /// Formats the requested hosts for a message.
-fn listed(wish: &Wish) -> String {
-    wish.hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
+fn format_hosts(request: &DesiredCertificate) -> String {
+    request.hosts.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
 /// Writes a certificate to its Secret. Fails if the Secret was created or changed concurrently.
@@ -264,9 +274,9 @@ async fn write(
     settings: &Settings,
     secret: &Name,
     known: Option<Value>,
-    had: &order::Had,
-) -> Result<(), Trouble> {
-    let data = json!({ "tls.crt": had.certificate, "tls.key": had.key });
+    issued: &order::IssuedCertificate,
+) -> Result<(), IssueError> {
+    let data = json!({ "tls.crt": issued.certificate, "tls.key": issued.key });
     let written = match known {
         Some(mut known) => {
             known["metadata"]["annotations"][acme::DIRECTORY] = settings.directory.as_str().into();
@@ -279,13 +289,13 @@ async fn write(
             client.create(&SECRET, &secret.namespace, &made).await
         }
     };
-    written.map(drop).map_err(|error| Trouble::new(format!("failed to write Secret {}: {error}", secret.name)))
+    written.map(drop).map_err(|error| IssueError::new(format!("failed to write Secret {}: {error}", secret.name)))
 }
 
 impl Work for Acme {
     type Key = ();
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
-        Box::pin(self.look())
+        Box::pin(self.reconcile())
     }
 }

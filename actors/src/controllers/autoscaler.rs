@@ -16,22 +16,24 @@ use api::kinds::read::{items, text};
 use api::kinds::workload::{count, scale};
 use api::meta;
 use api::selector::Labels;
+use api_client::events::{self, Recorder};
 use apiserver::{ApiError, Client, object};
 use auth::User;
 use controllers::Object;
-use controllers::horizontal_pod_autoscaler::{self as decider, Memory, Outcome, Question, Rescale, Seen};
+use controllers::horizontal_pod_autoscaler::{
+    self as decider, MetricScope, Outcome, Rescale, ScalingHistory, ScalingInput,
+};
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
-use node_api::events::{self, Recorder};
 use parking_lot::Mutex;
 use serde_json::Value;
 use store::{Key, Record, Revision, Scope, View};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;
 use tracing::{debug, error, info};
 
 use crate::context::Context;
-use crate::context::events::Leader;
-use supervisor::{Error, Next, Rules, Work};
+use crate::context::events::LeaderSink;
 
 /// The service account of the upstream controller, whose permissions apply.
 const ACCOUNT: (&str, &str) = ("kube-system", "horizontal-pod-autoscaler");
@@ -43,10 +45,10 @@ const MANAGER: &str = "kube-controller-manager";
 const PERIOD: Duration = Duration::from_secs(15);
 
 /// Autoscalers reconciled concurrently. A metrics API may take seconds to respond.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// Attempts to update the scale subresource on conflict.
-const TRIES: usize = 5;
+const MAX_ATTEMPTS: usize = 5;
 
 /// Queried when an autoscaler is new, to make all nodes sample their usage. Its first decision then covers one full
 /// period.
@@ -65,24 +67,24 @@ pub(crate) fn scope() -> Scope {
 /// The HorizontalPodAutoscaler actor.
 pub(crate) struct Autoscaler {
     context: Arc<Context>,
-    known: Mutex<Known>,
+    state: Mutex<TermState>,
     /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
 /// State that is kept for one Raft term.
 #[derive(Default)]
-struct Known {
+struct TermState {
     term: u64,
-    all: HashMap<Key, Own>,
+    all: HashMap<Key, AutoscalerState>,
 }
 
 /// State of one autoscaler.
-struct Own {
+struct AutoscalerState {
     /// Distinguishes it from earlier objects of the same name.
     created: Revision,
     due: Instant,
-    memory: Memory,
+    memory: ScalingHistory,
     /// The target's pod selector at the last reconciliation.
     selector: Labels,
 }
@@ -96,17 +98,17 @@ struct Run {
 
 impl Autoscaler {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context, known: Mutex::default(), events: OnceLock::new() }
+        Self { context, state: Mutex::default(), events: OnceLock::new() }
     }
 
-    async fn look(&self) -> Result<Next, Error> {
+    async fn reconcile(&self) -> Result<Next, Error> {
         let Some(term) = self.context.leading() else {
-            *self.known.lock() = Known::default();
+            *self.state.lock() = TermState::default();
             return Ok(Next::Done);
         };
         let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         let user = User::service_account(ACCOUNT.0, ACCOUNT.1, "");
-        let client = serving.server.client().of(user, MANAGER).fenced(term);
+        let client = serving.server.client().as_user(user, MANAGER).fenced(term);
         let catalog = serving.server.catalog().borrow().clone();
         let run = Run { client, catalog, view: self.context.view().await? };
         let (due, is_new) = self.due(term, &run.view);
@@ -116,33 +118,33 @@ impl Autoscaler {
         }
         let run = &run;
         let each = |record: Arc<Record>| async move {
-            let one = AssertUnwindSafe(self.one(run, &record)).catch_unwind().await;
+            let one = AssertUnwindSafe(self.reconcile_one(run, &record)).catch_unwind().await;
             if one.is_err() {
                 error!(autoscaler = %record.key, "panic while reconciling a HorizontalPodAutoscaler");
             }
         };
-        stream::iter(due).for_each_concurrent(AT_ONCE, each).await;
-        let next = self.known.lock().all.values().map(|own| own.due).min();
+        stream::iter(due).for_each_concurrent(CONCURRENCY, each).await;
+        let next = self.state.lock().all.values().map(|own| own.due).min();
         Ok(next.map_or(Next::Done, |due| Next::After(due.saturating_duration_since(Instant::now()))))
     }
 
     /// Returns the autoscalers that are due, and whether any autoscaler is new.
     fn due(&self, term: u64, view: &View) -> (Vec<Arc<Record>>, bool) {
         let (now, mut is_new, mut due) = (Instant::now(), false, Vec::new());
-        let mut known = self.known.lock();
-        let mut former = std::mem::take(&mut *known);
+        let mut state = self.state.lock();
+        let mut former = std::mem::take(&mut *state);
         if former.term != term {
             former.all.clear();
         }
-        known.term = term;
+        state.term = term;
         for record in view.range(&scope().prefix, None) {
             let own = former.all.remove(&record.key).filter(|own| own.created == record.created);
             let mut own = own.unwrap_or_else(|| {
                 is_new = true;
-                Own {
+                AutoscalerState {
                     created: record.created,
                     due: now + PERIOD,
-                    memory: Memory::default(),
+                    memory: ScalingHistory::default(),
                     selector: Labels::nothing(),
                 }
             });
@@ -150,12 +152,12 @@ impl Autoscaler {
                 own.due = now + PERIOD;
                 due.push(record.clone());
             }
-            known.all.insert(record.key.clone(), own);
+            state.all.insert(record.key.clone(), own);
         }
         (due, is_new)
     }
 
-    async fn one(&self, run: &Run, record: &Record) {
+    async fn reconcile_one(&self, run: &Run, record: &Record) {
         let autoscaler = object::decode(record);
         let mut outcome = Outcome::of(&autoscaler, clock::now());
         if let Err(why) = self.scale(run, record, &autoscaler, &mut outcome).await {
@@ -170,7 +172,7 @@ impl Autoscaler {
                 debug!(%error, autoscaler = %record.key, "failed to update HorizontalPodAutoscaler status");
             }
         }
-        outcome.events(&autoscaler).for_each(|event| self.tell(event));
+        outcome.events(&autoscaler).for_each(|event| self.record_event(event));
     }
 
     /// Scales the autoscaler's target to the desired replica count.
@@ -180,42 +182,51 @@ impl Autoscaler {
     async fn scale(&self, run: &Run, record: &Record, one: &Value, outcome: &mut Outcome) -> Result<(), String> {
         let (namespace, name) = (meta::namespace(one), text(one, "/spec/scaleTargetRef/name"));
         let kind = decider::target(&run.catalog, one)?;
-        let scale = run.client.get_part(kind, namespace, name, scale::NAME).await.map_err(|error| error.to_string())?;
+        let scale =
+            run.client.get_subresource(kind, namespace, name, scale::NAME).await.map_err(|error| error.to_string())?;
         let selector = Labels::parse(text(&scale, "/status/selector")).unwrap_or_else(|_| Labels::nothing());
         let pods = pods(&run.view, namespace, &selector);
-        let rivals = self.rivals(record, selector, &pods);
-        let answers = if decider::wants_figures(one, &scale) { answers(run, one, &scale).await } else { Vec::new() };
-        let Some(mut memory) = self.known.lock().all.get(&record.key).map(|own| own.memory.clone()) else {
+        let rivals = self.overlapping(record, selector, &pods);
+        let metrics =
+            if decider::needs_metrics(one, &scale) { fetch_metrics(run, one, &scale).await } else { Vec::new() };
+        let Some(mut memory) = self.state.lock().all.get(&record.key).map(|own| own.memory.clone()) else {
             return Ok(());
         };
         let now = clock::now();
-        let seen = Seen { autoscaler: one, scale: &scale, pods: &pods, rivals: &rivals, answers: &answers, now };
-        if let Some(wanted) = decider::decide(&seen, &mut memory, outcome) {
-            match resize(&run.client, kind, &scale, &wanted).await {
+        let seen = ScalingInput {
+            autoscaler: one,
+            scale: &scale,
+            pods: &pods,
+            selecting_autoscalers: &rivals,
+            responses: &metrics,
+            now,
+        };
+        if let Some(rescale) = decider::decide(&seen, &mut memory, outcome) {
+            match resize(&run.client, kind, &scale, &rescale).await {
                 Ok(()) => {
                     let from = count(&scale, "/spec/replicas");
-                    info!(autoscaler = %record.key, from, to = wanted.replicas, reason = %wanted.reason, "scaled");
-                    memory.scaled(from, wanted.replicas, now);
-                    outcome.scaled(&wanted);
+                    info!(autoscaler = %record.key, from, to = rescale.replicas, reason = %rescale.reason, "scaled");
+                    memory.scaled(from, rescale.replicas, now);
+                    outcome.scaled(&rescale);
                 }
-                Err(error) => outcome.not_scaled(one, &wanted, &error.to_string()),
+                Err(error) => outcome.not_scaled(one, &rescale, &error.to_string()),
             }
         }
-        if let Some(own) = self.known.lock().all.get_mut(&record.key) {
+        if let Some(own) = self.state.lock().all.get_mut(&record.key) {
             own.memory = memory;
         }
         Ok(())
     }
 
     /// Returns all autoscalers in the namespace that select any of `pods`, including this one.
-    fn rivals(&self, record: &Record, selector: Labels, pods: &[Object]) -> Vec<(String, String)> {
-        let mut known = self.known.lock();
-        if let Some(own) = known.all.get_mut(&record.key) {
+    fn overlapping(&self, record: &Record, selector: Labels, pods: &[Object]) -> Vec<(String, String)> {
+        let mut state = self.state.lock();
+        if let Some(own) = state.all.get_mut(&record.key) {
             own.selector = selector;
         }
         let Some(at) = api::key::parse(&record.key) else { return Vec::new() };
         let labels: Vec<Vec<(&str, &str)>> = pods.iter().map(|pod| meta::labels(pod).collect()).collect();
-        let others = known.all.iter().filter_map(|(key, own)| Some((api::key::parse(key)?, own)));
+        let others = state.all.iter().filter_map(|(key, own)| Some((api::key::parse(key)?, own)));
         let others = others.filter(|(other, own)| {
             other.namespace == at.namespace && labels.iter().any(|labels| own.selector.matches(labels))
         });
@@ -224,9 +235,9 @@ impl Autoscaler {
         all
     }
 
-    fn tell(&self, event: controllers::Event) {
+    fn record_event(&self, event: controllers::Event) {
         let user = || User::service_account(ACCOUNT.0, ACCOUNT.1, "");
-        let sink = || Leader { context: self.context.clone(), user: user(), manager: MANAGER };
+        let sink = || LeaderSink { context: self.context.clone(), user: user(), manager: MANAGER };
         let controllers::Event { about, component, severity, reason, message } = event;
         let (involved, at) = (events::involved(&about), clock::now());
         let event =
@@ -238,32 +249,32 @@ impl Autoscaler {
 /// Returns the pods in `namespace` that match `selector`.
 fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Object> {
     let prefix = object::prefix(&POD, namespace);
-    let wanted = view.range(&prefix, None).filter(|record| selector.matches(&record.labels));
-    wanted.map(|record| Arc::new(object::decode(record))).collect()
+    let matching = view.range(&prefix, None).filter(|record| selector.matches(&record.labels));
+    matching.map(|record| Arc::new(object::decode(record))).collect()
 }
 
 /// Fetches each metric of the autoscaler.
-async fn answers(run: &Run, autoscaler: &Value, scale: &Value) -> Vec<Result<Value, String>> {
+async fn fetch_metrics(run: &Run, autoscaler: &Value, scale: &Value) -> Vec<Result<Value, String>> {
     let (namespace, selector) = (meta::namespace(autoscaler), text(scale, "/status/selector"));
-    let about = Question { namespace, selector, catalog: &run.catalog };
-    let ask = |metric| async move {
-        let path = decider::question(metric, about, |group, version| run.client.is_elsewhere(group, version))?;
+    let about = MetricScope { namespace, selector, catalog: &run.catalog };
+    let fetch = |metric| async move {
+        let path = decider::metric_path(metric, about, |group, version| run.client.is_aggregated(group, version))?;
         run.client.read(&path).await.map_err(|error| error.to_string())
     };
-    join_all(items(autoscaler, "/spec/metrics").iter().map(ask)).await
+    join_all(items(autoscaler, "/spec/metrics").iter().map(fetch)).await
 }
 
-async fn resize(client: &Client, kind: &'static Kind, scale: &Value, wanted: &Rescale) -> Result<(), ApiError> {
+async fn resize(client: &Client, kind: &'static Kind, scale: &Value, rescale: &Rescale) -> Result<(), ApiError> {
     let mut changed = scale.clone();
     let mut tries = 1;
     loop {
-        changed["spec"]["replicas"] = wanted.replicas.into();
+        changed["spec"]["replicas"] = rescale.replicas.into();
         match client.update(kind, scale::NAME, &changed).await {
-            Err(error) if error.code() == 409 && tries < TRIES => {
+            Err(error) if error.code() == 409 && tries < MAX_ATTEMPTS => {
                 tries += 1;
-                changed = client.get_part(kind, meta::namespace(scale), meta::name(scale), scale::NAME).await?;
+                changed = client.get_subresource(kind, meta::namespace(scale), meta::name(scale), scale::NAME).await?;
             }
-            told => return told.map(drop),
+            result => return result.map(drop),
         }
     }
 }
@@ -272,6 +283,6 @@ impl Work for Autoscaler {
     type Key = ();
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
-        Box::pin(self.look())
+        Box::pin(self.reconcile())
     }
 }

@@ -2,6 +2,7 @@
 
 use api::kinds::secret::SECRET;
 use api::meta;
+use api_client::events::{self, Recorder};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
 use controllers::{Action, Event, Patch, Preconditions, Propagation, Target};
@@ -10,10 +11,9 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::controllers::local_volumes;
-use node_api::events::{self, Recorder};
 
 /// Concurrent writes per plan. They share commits but leave capacity for other writers.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// A failed action.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ const AT_ONCE: usize = 16;
 pub(super) struct Failure {
     what: String,
     /// Whether the action creates or deletes an object or volume data.
-    whole: bool,
+    is_create_or_delete: bool,
     source: ApiError,
 }
 
@@ -37,8 +37,8 @@ impl Failure {
     }
 
     /// Returns the API error message if the action was a create or delete.
-    pub(super) fn refused(&self) -> Option<String> {
-        self.whole.then(|| self.source.to_string())
+    pub(super) fn rejection(&self) -> Option<String> {
+        self.is_create_or_delete.then(|| self.source.to_string())
     }
 }
 
@@ -55,15 +55,15 @@ pub(super) struct Executor<'a> {
 /// # Errors
 /// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
-    let under_way = stream::iter(actions).map(|action| one(executor, action));
-    let ended: Vec<Result<(), Failure>> = under_way.buffer_unordered(AT_ONCE).collect().await;
-    let failures = ended.into_iter().filter_map(Result::err);
+    let pending = stream::iter(actions).map(|action| one(executor, action));
+    let results: Vec<Result<(), Failure>> = pending.buffer_unordered(CONCURRENCY).collect().await;
+    let failures = results.into_iter().filter_map(Result::err);
     failures.max_by_key(|failure| (failure.is_unknown(), !failure.is_conflict())).map_or(Ok(()), Err)
 }
 
 /// Executes one action and its follow-up action.
 async fn one(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
-    let (first, second) = action.parted();
+    let (first, second) = action.split();
     single(executor, first).await?;
     match second {
         Some(second) => single(executor, second).await,
@@ -74,28 +74,37 @@ async fn one(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
 async fn single(executor: Executor<'_>, action: Action) -> Result<(), Failure> {
     let client = executor.client;
     let what = describe(&action);
-    let whole = matches!(action, Action::Create { .. } | Action::Delete { .. } | Action::RemoveData { .. });
+    let is_create_or_delete =
+        matches!(action, Action::Create { .. } | Action::Delete { .. } | Action::RemoveData { .. });
     let done = match action {
-        Action::Create { kind, namespace, object } => but(409, client.create(kind, &namespace, &object).await),
+        Action::Create { kind, namespace, object } => {
+            ignore_status(409, client.create(kind, &namespace, &object).await)
+        }
         Action::Update { kind, part, object } => client.update(kind, part, &object).await.map(drop),
-        Action::Patch { target, part, patch, only } => self::patch(client, &target, part, &patch, &only).await,
-        Action::Delete { target, only, propagation } => delete(client, &target, &only, propagation, None).await,
-        Action::ForceDelete { target, only } => delete(client, &target, &only, None, Some(0)).await,
+        Action::Patch { target, part, patch, only: preconditions } => {
+            self::patch(client, &target, part, &patch, &preconditions).await
+        }
+        Action::Delete { target, only: preconditions, propagation } => {
+            delete(client, &target, &preconditions, propagation, None).await
+        }
+        Action::ForceDelete { target, only: preconditions } => {
+            delete(client, &target, &preconditions, None, Some(0)).await
+        }
         Action::RemoveData { node, handle } => remove_data(executor.context, &node, &handle).await,
         Action::SignToken(secret) => sign(executor, secret).await,
         Action::Event(event) => {
-            tell(executor, event);
+            record_event(executor, event);
             Ok(())
         }
         // Already split by the caller. Follow-up actions do not nest.
         Action::Then(..) => Ok(()),
     };
-    done.map_err(|source| Failure { what, whole, source })
+    done.map_err(|source| Failure { what, is_create_or_delete, source })
 }
 
 /// Treats an error with status `code` as success.
-fn but(code: u16, answer: Result<Value, ApiError>) -> Result<(), ApiError> {
-    match answer {
+fn ignore_status(code: u16, result: Result<Value, ApiError>) -> Result<(), ApiError> {
+    match result {
         Err(error) if error.code() != code => Err(error),
         _ => Ok(()),
     }
@@ -106,25 +115,25 @@ async fn patch(
     target: &Target,
     part: &str,
     patch: &Patch,
-    only: &Preconditions,
+    preconditions: &Preconditions,
 ) -> Result<(), ApiError> {
     let how = match patch {
         Patch::Merge(_) => PatchType::MergePatch,
         Patch::Json(_) => PatchType::JsonPatch,
     };
-    let patch = patch.guarded(only);
+    let patch = patch.with_preconditions(preconditions);
     client.patch(target.kind, &target.namespace, &target.name, part, &patch, how).await.map(drop)
 }
 
 async fn delete(
     client: &Client,
     target: &Target,
-    only: &Preconditions,
+    preconditions: &Preconditions,
     propagation: Option<Propagation>,
     grace_seconds: Option<i64>,
 ) -> Result<(), ApiError> {
-    let mut options = json!({ "preconditions": { "uid": only.uid } });
-    if let Some(version) = &only.version {
+    let mut options = json!({ "preconditions": { "uid": preconditions.uid } });
+    if let Some(version) = &preconditions.version {
         options["preconditions"]["resourceVersion"] = version.as_str().into();
     }
     if let Some(propagation) = propagation {
@@ -133,7 +142,7 @@ async fn delete(
     if let Some(seconds) = grace_seconds {
         options["gracePeriodSeconds"] = seconds.into();
     }
-    but(404, client.delete(target.kind, &target.namespace, &target.name, &options).await)
+    ignore_status(404, client.delete(target.kind, &target.namespace, &target.name, &options).await)
 }
 
 /// Removes a local volume's data. After a failure the outcome is unknown, so the removal is retried.
@@ -150,7 +159,7 @@ async fn sign(executor: Executor<'_>, mut secret: Value) -> Result<(), ApiError>
 }
 
 /// Records an Event on a best-effort basis.
-fn tell(executor: Executor<'_>, event: Event) {
+fn record_event(executor: Executor<'_>, event: Event) {
     let Event { about, component, severity, reason, message } = event;
     let involved = events::involved(&about);
     // Use the current time. With the plan's time, its Events would all get the same name.

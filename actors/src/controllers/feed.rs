@@ -15,13 +15,13 @@ use futures::future::BoxFuture;
 use futures::stream::SelectAll;
 use parking_lot::Mutex;
 use store::{Event, Freshness, Record, Scope, Storage, View};
+use supervisor::{Error, Next, Rules, Urgency, Work};
 use tokio::task::JoinSet;
 use tracing::{debug, error, info};
 
-use super::snapshot::Changed;
-use super::{Queues, facts, resync};
+use super::snapshot::ObjectChange;
+use super::{Queues, cluster_state, resync};
 use crate::context::Context;
-use supervisor::{Error, Next, Rules, Urgency, Work};
 
 /// Delay before restarting a failed feed.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl Feed {
     }
 
     fn refresh(&self) {
-        self.queues.objects.pass();
+        self.queues.objects.evict();
         let mut feeding = self.feeding.lock();
         let Some(term) = self.context.leading() else {
             *feeding = None;
@@ -80,12 +80,12 @@ async fn feed(context: Arc<Context>, queues: Queues) {
         if context.api.subscribe().wait_for(Option::is_some).await.is_err() {
             return;
         }
-        let ended = tokio::select! {
-            ended = follow(&context, &queues) => ended,
-            ended = resync::periodically(&context, &queues) => ended,
-            ended = facts::follow(&context, &queues) => ended,
+        let result = tokio::select! {
+            result = follow(&context, &queues) => result,
+            result = resync::periodically(&context, &queues) => result,
+            result = cluster_state::follow(&context, &queues) => result,
         };
-        if let Err(error) = ended {
+        if let Err(error) = result {
             debug!(%error, "controller feed failed; retrying in {PAUSE:?}");
             tokio::time::sleep(PAUSE).await;
         }
@@ -98,7 +98,7 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
     let mut catalogs = context.api.borrow().as_ref().ok_or("the API server stopped")?.server.catalog();
     // Kinds by key prefix. A kind whose definition was deleted stays, because the deletions of its last objects may
     // still arrive.
-    let (mut kinds, mut news, mut walks) = (HashMap::new(), SelectAll::new(), JoinSet::new());
+    let (mut kinds, mut changes, mut walks) = (HashMap::new(), SelectAll::new(), JoinSet::new());
     loop {
         let catalog = catalogs.borrow_and_update().clone();
         let added: Vec<_> =
@@ -106,15 +106,15 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
         let revision = context.view().await?.revision();
         for prefix in added.iter().map(|kind| object::prefix(kind, "")) {
             let batches = context.raft.watch(Scope { prefix: prefix.clone(), index: None }, revision)?;
-            news.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
+            changes.push(batches.map(move |batch| (prefix.clone(), batch)).boxed());
         }
-        walks.spawn(resync::at_once(context.clone(), queues.clone(), added));
+        walks.spawn(resync::immediately(context.clone(), queues.clone(), added));
         // Runs until the catalog changes.
         loop {
             tokio::select! {
-                next = news.next() => {
+                next = changes.next() => {
                     let (prefix, batch) = next.ok_or("the watches ended")?;
-                    tell_batch(context, queues, &catalog, kinds[&prefix], &batch?).await?;
+                    enqueue_batch(context, queues, &catalog, kinds[&prefix], &batch?).await?;
                 }
                 Some(walked) = walks.join_next() => walked??,
                 changed = catalogs.changed() => break changed.map_err(|_| "the API server stopped")?,
@@ -123,7 +123,7 @@ async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
     }
 }
 
-async fn tell_batch(
+async fn enqueue_batch(
     context: &Context,
     queues: &Queues,
     catalog: &Catalog,
@@ -135,14 +135,14 @@ async fn tell_batch(
     let view = context.raft.read(Freshness::AtLeast(first.revision)).await?;
     for event in batch {
         let change = [event.old.as_deref(), event.new.as_deref()];
-        queues.tell(&view, catalog, kind, change, Urgency::Soon);
+        queues.enqueue(&view, catalog, kind, change, Urgency::Soon);
     }
     Ok(())
 }
 
 impl Queues {
     /// Enqueues the keys that a change affects.
-    pub(super) fn tell(
+    pub(super) fn enqueue(
         &self,
         view: &View,
         catalog: &Catalog,
@@ -153,10 +153,10 @@ impl Queues {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
         // Look up the old object before the new one replaces it in the cache.
-        let former = old.and_then(|old| self.objects.known(old)).map_or_else(OnceCell::new, OnceCell::from);
-        let change = Changed { kind, key, old, new, objects: &self.objects, catalog, former, view };
-        for (controller, handle) in &self.rows {
-            let watches = controller.watches.iter().filter(|watch| watch.kinds.take(kind));
+        let former = old.and_then(|old| self.objects.cached(old)).map_or_else(OnceCell::new, OnceCell::from);
+        let change = ObjectChange { kind, key, old, new, objects: &self.objects, catalog, former, view };
+        for (controller, handle) in &self.controllers {
+            let watches = controller.watches.iter().filter(|watch| watch.kinds.includes(kind));
             for key in watches.flat_map(|watch| keys(watch, &change, controller.name)) {
                 handle.refresh_with(key, urgency);
             }
@@ -165,10 +165,10 @@ impl Queues {
 }
 
 /// Maps a change to keys. A panic skips only this change, so that it does not block other objects.
-fn keys(watch: &Watch, change: &Changed<'_>, controller: &str) -> Vec<controllers::Key> {
+fn keys(watch: &Watch, change: &ObjectChange<'_>, controller: &str) -> Vec<controllers::Key> {
     let mut keys = Vec::new();
-    let told = catch_unwind(AssertUnwindSafe(|| (watch.keys)(change, &mut keys)));
-    if told.is_err() {
+    let result = catch_unwind(AssertUnwindSafe(|| (watch.keys)(change, &mut keys)));
+    if result.is_err() {
         error!(controller, kind = change.kind.kind, key = ?change.key, "skipping a change because the controller panicked on it");
     }
     keys

@@ -5,24 +5,24 @@
 
 use std::time::Duration;
 
-use kubelet::volume::is_plain;
-use net_cluster::{Channel, Dial, NodeId, Protocol, calls::REMOVE_VOLUME};
+use kubelet::context::KubeletPaths;
+use kubelet::volumes::mounts::blocking;
+use kubelet::volumes::persistent;
+use kubelet_core::volume::is_plain;
+use net_cluster::calls::REMOVE_VOLUME;
+use net_cluster::{Channel, Dial, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
+use supervisor::Error;
 use tokio::time::timeout;
 use tracing::info;
 
 use crate::context::Context;
-use kubelet_agent::{
-    context::Places,
-    volumes::{kept, mounts::blocking},
-};
-use supervisor::Error;
 
 /// Maximum request size, in bytes. A handle is a directory name.
-const QUESTION_LIMIT: usize = 4 << 10;
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Maximum response size, in bytes. It holds at most an error message.
-const ANSWER_LIMIT: usize = 4 << 10;
+const MAX_RESPONSE_BYTES: usize = 4 << 10;
 
 /// Request timeout. A removal that takes longer continues on the node, and the request is retried.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Question {
+struct RemoveRequest {
     /// The volume's directory name.
     handle: String,
 }
@@ -38,7 +38,7 @@ struct Question {
 /// The response. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Answer {
+struct RemoveResponse {
     /// Why the volume was not removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -56,17 +56,18 @@ pub async fn remove(context: &Context, node: &str, handle: &str) -> Result<(), E
     if member == context.id() {
         return remove_here(context, handle).await;
     }
-    let answer =
-        timeout(TIMEOUT, ask(context, member, handle)).await.map_err(|_| format!("{node} did not respond"))??;
-    answer.error.map_or(Ok(()), |error| Err(error.into()))
+    let response = timeout(TIMEOUT, send_request(context, member, handle))
+        .await
+        .map_err(|_| format!("{node} did not respond"))??;
+    response.error.map_or(Ok(()), |error| Err(error.into()))
 }
 
-async fn ask(context: &Context, node: NodeId, handle: &str) -> Result<Answer, Error> {
+async fn send_request(context: &Context, node: NodeId, handle: &str) -> Result<RemoveResponse, Error> {
     let mut channel = context.endpoint.open(node, Protocol::Rpc, REMOVE_VOLUME).await?;
-    channel.send(&serde_json::to_vec(&Question { handle: handle.to_owned() })?).await?;
+    channel.send(&serde_json::to_vec(&RemoveRequest { handle: handle.to_owned() })?).await?;
     channel.finish().await?;
-    let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("the node closed the stream")?;
-    Ok(serde_json::from_slice(&answer)?)
+    let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the node closed the stream")?;
+    Ok(serde_json::from_slice(&response)?)
 }
 
 /// Handles a voter's removal request.
@@ -74,10 +75,10 @@ async fn ask(context: &Context, node: NodeId, handle: &str) -> Result<Answer, Er
 /// # Errors
 /// Fails if the request is malformed or the channel fails.
 pub async fn serve(context: &Context, mut channel: Channel) -> Result<(), Error> {
-    let question = channel.receive_within(QUESTION_LIMIT).await?.unwrap_or_default();
-    let Question { handle } = serde_json::from_slice(&question)?;
+    let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
+    let RemoveRequest { handle } = serde_json::from_slice(&request)?;
     let error = remove_here(context, &handle).await.err().map(|error| error.to_string());
-    channel.send(&serde_json::to_vec(&Answer { error })?).await?;
+    channel.send(&serde_json::to_vec(&RemoveResponse { error })?).await?;
     Ok(channel.finish().await?)
 }
 
@@ -85,8 +86,8 @@ async fn remove_here(context: &Context, handle: &str) -> Result<(), Error> {
     if !is_plain(handle) {
         return Err(format!("{handle:?} is not a volume of this node").into());
     }
-    let path = Places::within(&context.config.data_dir, &context.config.pod_logs).volumes.join(handle);
-    blocking(move || kept::remove(&path)).await?;
+    let path = KubeletPaths::within(&context.config.data_dir, &context.config.pod_logs).volumes.join(handle);
+    blocking(move || persistent::remove(&path)).await?;
     info!(volume = handle, "volume removed");
     Ok(())
 }
@@ -97,11 +98,11 @@ mod tests {
 
     #[test]
     fn parses_stored_messages_and_ignores_new_fields() {
-        let question = Question { handle: "pvc-1".into() };
-        assert_eq!(serde_json::to_string(&question).unwrap(), r#"{"handle":"pvc-1"}"#);
-        assert_eq!(serde_json::from_str::<Question>(r#"{"handle":"pvc-1","more":1}"#).unwrap(), question);
-        let answer = Answer { error: Some("busy".into()) };
-        assert_eq!(serde_json::to_string(&answer).unwrap(), r#"{"error":"busy"}"#);
-        assert_eq!(serde_json::from_str::<Answer>("{}").unwrap(), Answer::default());
+        let request = RemoveRequest { handle: "pvc-1".into() };
+        assert_eq!(serde_json::to_string(&request).unwrap(), r#"{"handle":"pvc-1"}"#);
+        assert_eq!(serde_json::from_str::<RemoveRequest>(r#"{"handle":"pvc-1","more":1}"#).unwrap(), request);
+        let response = RemoveResponse { error: Some("busy".into()) };
+        assert_eq!(serde_json::to_string(&response).unwrap(), r#"{"error":"busy"}"#);
+        assert_eq!(serde_json::from_str::<RemoveResponse>("{}").unwrap(), RemoveResponse::default());
     }
 }

@@ -13,7 +13,7 @@ use store::{Record, View};
 use supervisor::{Error, Urgency};
 use tokio::time::sleep;
 
-use super::{Queues, facts, snapshot};
+use super::{Queues, cluster_state, snapshot};
 use crate::context::Context;
 
 /// Interval between the end of one resync and the start of the next.
@@ -26,26 +26,32 @@ const STEP: usize = 64;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Enqueues all objects of `kinds` without pausing.
-pub(super) async fn at_once(context: Arc<Context>, queues: Queues, kinds: Vec<&'static Kind>) -> Result<(), Error> {
-    tell_all(&context, &queues, kinds, Duration::ZERO).await
+pub(super) async fn immediately(context: Arc<Context>, queues: Queues, kinds: Vec<&'static Kind>) -> Result<(), Error> {
+    enqueue_all(&context, &queues, kinds, Duration::ZERO).await
 }
 
 /// Resyncs every [`PERIOD`] until reading the store fails.
 pub(super) async fn periodically(context: &Context, queues: &Queues) -> Result<(), Error> {
     loop {
         sleep(PERIOD).await;
-        queues.tell_facts(&facts::of(&context.view().await?, context));
+        queues.enqueue_cluster_change(&cluster_state::of(&context.view().await?, context));
         let kinds = snapshot::catalog(context).stored().collect();
-        tell_all(context, queues, kinds, PAUSE).await?;
+        enqueue_all(context, queues, kinds, PAUSE).await?;
     }
 }
 
 /// Enqueues each object as if it had just been created.
-async fn tell_all(context: &Context, queues: &Queues, kinds: Vec<&'static Kind>, pause: Duration) -> Result<(), Error> {
+async fn enqueue_all(
+    context: &Context,
+    queues: &Queues,
+    kinds: Vec<&'static Kind>,
+    pause: Duration,
+) -> Result<(), Error> {
     for kind in kinds {
         let catalog = snapshot::catalog(context);
-        let tell = |view: &View, one: &Record| queues.tell(view, &catalog, kind, [None, Some(one)], Urgency::Backlog);
-        walk(&object::prefix(kind, ""), pause, || context.view(), tell).await?;
+        let visit =
+            |view: &View, one: &Record| queues.enqueue(view, &catalog, kind, [None, Some(one)], Urgency::Backlog);
+        walk(&object::prefix(kind, ""), pause, || context.view(), visit).await?;
     }
     Ok(())
 }
@@ -56,12 +62,12 @@ async fn walk<F: Future<Output = Result<View, Error>>>(
     prefix: &str,
     pause: Duration,
     newest: impl Fn() -> F,
-    mut tell: impl FnMut(&View, &Record),
+    mut visit: impl FnMut(&View, &Record),
 ) -> Result<(), Error> {
     let mut after: Option<store::Key> = None;
     loop {
         let view = newest().await?;
-        let step = view.range(prefix, after.as_deref()).take(STEP).inspect(|record| tell(&view, record));
+        let step = view.range(prefix, after.as_deref()).take(STEP).inspect(|record| visit(&view, record));
         let Some((STEP, last)) = (1..).zip(step).last() else { return Ok(()) };
         after = Some(last.key.clone());
         drop(view);
@@ -90,17 +96,17 @@ mod tests {
     async fn walk_visits_remaining_records_once_in_steps() {
         let (state, key) = (RefCell::<State>::default(), |at: usize| object::key(&NODE, "", &format!("n{at:03}")));
         write(&state, (0..2 * STEP + 2).map(|at| object::put(&NODE, key(at), &json!({}))).collect());
-        let (began, mut told) = (Instant::now(), Vec::new());
-        let tell = |_: &View, record: &Record| {
-            told.push((record.key.clone(), began.elapsed()));
+        let (began, mut visited) = (Instant::now(), Vec::new());
+        let visit = |_: &View, record: &Record| {
+            visited.push((record.key.clone(), began.elapsed()));
             if record.key == key(0) {
                 write(&state, vec![Op::Delete(key(STEP))]);
             }
         };
         let newest = || std::future::ready(Ok(state.borrow().view()));
-        walk(&object::prefix(&NODE, ""), PAUSE, newest, tell).await.expect("views are available");
+        walk(&object::prefix(&NODE, ""), PAUSE, newest, visit).await.expect("views are available");
         let keys = (0..2 * STEP + 2).filter(|at| *at != STEP).map(key);
         let times = (0..).flat_map(|step| [PAUSE * step; STEP]);
-        assert_eq!(told, keys.zip(times).collect::<Vec<_>>());
+        assert_eq!(visited, keys.zip(times).collect::<Vec<_>>());
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use api_client::events::Recorder;
 use apiserver::Client;
 use auth::User;
 use controllers::{Controller, Key, MANAGER, Plan};
@@ -12,14 +13,13 @@ use futures::future::BoxFuture;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 use store::{Guard, View};
+use supervisor::{Error, Next, Work};
 use tokio::time::Instant;
 
 use super::execute::{self, Executor, Failure};
-use super::snapshot::{Decoded, Snapshot};
+use super::snapshot::{ObjectCache, Snapshot};
 use crate::context::Context;
-use crate::context::events::Leader;
-use node_api::events::Recorder;
-use supervisor::{Error, Next, Work};
+use crate::context::events::LeaderSink;
 
 /// Namespace of the controllers' ServiceAccounts.
 const ACCOUNTS: &str = "kube-system";
@@ -28,15 +28,15 @@ const ACCOUNTS: &str = "kube-system";
 const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A reconciliation that takes longer than this involves many objects, and each change to them triggers another one.
-const LONG: Duration = Duration::from_millis(1);
+const SLOW_THRESHOLD: Duration = Duration::from_millis(1);
 
 /// After a slow reconciliation the key cools down for this many times as long, which batches the changes in between.
 /// This keeps a Deployment of thousands of pods from occupying a core while they start.
-const REST: u32 = 10;
+const COOLDOWN_FACTOR: u32 = 10;
 
 /// Upper bound of the extra cooldown proportional to a plan's execution time. Writes about many objects are sent to
 /// every node.
-const REST_AFTER_WRITES: Duration = Duration::from_millis(300);
+const MAX_WRITE_COOLDOWN: Duration = Duration::from_millis(300);
 
 /// Independent keys reconciled concurrently, so that their writes share disk syncs.
 const WORKERS: usize = 8;
@@ -45,26 +45,26 @@ const WORKERS: usize = 8;
 pub(super) struct Runner {
     controller: &'static Controller,
     context: Arc<Context>,
-    objects: Arc<Decoded>,
+    objects: Arc<ObjectCache>,
     /// Keys with a write whose outcome is unknown.
     unsettled: Mutex<BTreeSet<Key>>,
     /// The API error that rejected each key's last plan.
-    refused: Mutex<BTreeMap<Key, String>>,
+    rejections: Mutex<BTreeMap<Key, String>>,
     /// Keys whose last reconciliation was slow, with the end of their cooldown.
-    resting: Mutex<BTreeMap<Key, Instant>>,
+    cooldowns: Mutex<BTreeMap<Key, Instant>>,
     /// Created on first use.
     events: OnceLock<Recorder>,
 }
 
 impl Runner {
-    pub(super) fn new(controller: &'static Controller, context: Arc<Context>, objects: Arc<Decoded>) -> Self {
+    pub(super) fn new(controller: &'static Controller, context: Arc<Context>, objects: Arc<ObjectCache>) -> Self {
         Self {
             controller,
             context,
             objects,
             unsettled: Mutex::default(),
-            refused: Mutex::default(),
-            resting: Mutex::default(),
+            rejections: Mutex::default(),
+            cooldowns: Mutex::default(),
             events: OnceLock::new(),
         }
     }
@@ -72,12 +72,12 @@ impl Runner {
     async fn reconcile(&self, key: Key) -> Result<Next, Error> {
         let Some(term) = self.context.leading() else {
             self.unsettled.lock().clear();
-            self.refused.lock().clear();
-            self.resting.lock().clear();
+            self.rejections.lock().clear();
+            self.cooldowns.lock().clear();
             return Ok(Next::Done);
         };
-        if let Some(rest) = self.rest(&key) {
-            return Ok(Next::After(rest));
+        if let Some(remaining) = self.cooldown(&key) {
+            return Ok(Next::After(remaining));
         }
         let client = self.client(term)?;
         self.settle(&key, term).await?;
@@ -89,17 +89,17 @@ impl Runner {
         if let Err(failure) = execute::all(executor, actions).await {
             return self.failed(key, failure);
         }
-        self.refused.lock().remove(&key);
-        if let Some(until) = self.resting.lock().get_mut(&key) {
-            let rest = (began.elapsed() * REST).min(REST_AFTER_WRITES);
-            *until = (*until).max(Instant::now() + rest);
+        self.rejections.lock().remove(&key);
+        if let Some(until) = self.cooldowns.lock().get_mut(&key) {
+            let remaining = (began.elapsed() * COOLDOWN_FACTOR).min(MAX_WRITE_COOLDOWN);
+            *until = (*until).max(Instant::now() + remaining);
         }
         Ok(wake_at.map_or(Next::Done, |at| Next::After(Duration::try_from(at.duration_since(now)).unwrap_or_default())))
     }
 
     fn client(&self, term: u64) -> Result<Client, Error> {
         let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        Ok(serving.server.client().of(self.user(), MANAGER).fenced(term))
+        Ok(serving.server.client().as_user(self.user(), MANAGER).fenced(term))
     }
 
     fn user(&self) -> User {
@@ -107,7 +107,7 @@ impl Runner {
     }
 
     fn events(&self) -> &Recorder {
-        let sink = || Leader { context: self.context.clone(), user: self.user(), manager: MANAGER };
+        let sink = || LeaderSink { context: self.context.clone(), user: self.user(), manager: MANAGER };
         self.events.get_or_init(|| Recorder::counted(sink(), ""))
     }
 
@@ -122,33 +122,34 @@ impl Runner {
     }
 
     fn decide(&self, view: View, key: &Key, now: Timestamp) -> Plan {
-        let refused = self.refused.lock().get(key).cloned();
+        let refused = self.rejections.lock().get(key).cloned();
         let began = Instant::now();
         let snapshot = Snapshot::new(view, &self.context, &self.objects, refused);
         let plan = (self.controller.reconcile)(&snapshot, key, now);
         let took = began.elapsed();
-        if took > LONG {
-            self.resting.lock().insert(key.clone(), began + took * (1 + REST));
+        if took > SLOW_THRESHOLD {
+            self.cooldowns.lock().insert(key.clone(), began + took * (1 + COOLDOWN_FACTOR));
         }
         plan
     }
 
     /// Returns the remaining cooldown of a key, if any.
-    fn rest(&self, key: &Key) -> Option<Duration> {
-        let mut resting = self.resting.lock();
-        let rest = resting.get(key)?.checked_duration_since(Instant::now()).filter(|rest| !rest.is_zero());
-        if rest.is_none() {
-            resting.remove(key);
+    fn cooldown(&self, key: &Key) -> Option<Duration> {
+        let mut cooldowns = self.cooldowns.lock();
+        let remaining =
+            cooldowns.get(key)?.checked_duration_since(Instant::now()).filter(|remaining| !remaining.is_zero());
+        if remaining.is_none() {
+            cooldowns.remove(key);
         }
-        rest
+        remaining
     }
 
     fn failed(&self, key: Key, failure: Failure) -> Result<Next, Error> {
         if failure.is_conflict() {
             return Ok(Next::After(CONFLICT_PAUSE));
         }
-        if let Some(why) = failure.refused() {
-            self.refused.lock().insert(key.clone(), why);
+        if let Some(why) = failure.rejection() {
+            self.rejections.lock().insert(key.clone(), why);
         }
         if failure.is_unknown() {
             self.unsettled.lock().insert(key);

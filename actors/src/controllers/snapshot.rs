@@ -10,17 +10,17 @@ use apiserver::object;
 use controllers::{Change, Cluster, Object};
 use membership::member;
 use parking_lot::Mutex;
-use store::{Recent, Record, Revision, View};
+use store::{RecentCache, Record, Revision, View};
 
-use super::facts;
+use super::cluster_state;
 use crate::context::Context;
 
 /// How long an unused object stays in the cache.
-const KEPT_FOR: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// Cached cluster state and the conditions under which it is valid.
 #[derive(Clone, Debug)]
-struct Facts {
+struct CachedClusterState {
     /// The leader's term. Reachability observed in another term may be out of date.
     term: Option<u64>,
     /// Revision of the view that it was read from.
@@ -30,40 +30,40 @@ struct Facts {
 
 /// Cache of recently decoded objects and of the cluster state.
 #[derive(Debug)]
-pub(crate) struct Decoded {
-    objects: Mutex<Recent<store::Key, (Revision, Object)>>,
-    facts: Mutex<Option<Facts>>,
+pub(crate) struct ObjectCache {
+    objects: Mutex<RecentCache<store::Key, (Revision, Object)>>,
+    cluster_state: Mutex<Option<CachedClusterState>>,
 }
 
-impl Decoded {
+impl ObjectCache {
     /// Creates a cache for objects of up to `capacity` stored bytes in total. Decoded objects take about five times as
     /// much memory.
-    pub(crate) fn new(room: usize) -> Self {
-        Self { objects: Mutex::new(Recent::new(room, KEPT_FOR)), facts: Mutex::default() }
+    pub(crate) fn new(capacity: usize) -> Self {
+        Self { objects: Mutex::new(RecentCache::new(capacity, CACHE_TTL)), cluster_state: Mutex::default() }
     }
 
     /// Caches the cluster state read from `view` in `term`.
-    pub(super) fn note(&self, term: Option<u64>, view: &View, cluster: Arc<Cluster>) {
-        *self.facts.lock() = Some(Facts { term, revision: view.revision(), cluster });
+    pub(super) fn set_cluster_state(&self, term: Option<u64>, view: &View, cluster: Arc<Cluster>) {
+        *self.cluster_state.lock() = Some(CachedClusterState { term, revision: view.revision(), cluster });
     }
 
     /// Returns the cached cluster state, or recomputes it if the term or the members have changed.
-    fn facts(&self, view: &View, context: &Context) -> Arc<Cluster> {
-        let known = self.facts.lock().clone().filter(|facts| {
+    fn cluster_state(&self, view: &View, context: &Context) -> Arc<Cluster> {
+        let known = self.cluster_state.lock().clone().filter(|facts| {
             let members = facts.cluster.members.len();
             facts.term.is_some()
                 && facts.term == context.leading()
                 && member::are_unchanged(view, facts.revision, members)
         });
-        known.map_or_else(|| Arc::new(facts::of(view, context)), |facts| facts.cluster)
+        known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |facts| facts.cluster)
     }
 
     fn get(&self, record: &Record) -> Object {
-        self.known(record).unwrap_or_else(|| self.decode(record))
+        self.cached(record).unwrap_or_else(|| self.decode(record))
     }
 
     /// Returns a record's object if it is cached.
-    pub(super) fn known(&self, record: &Record) -> Option<Object> {
+    pub(super) fn cached(&self, record: &Record) -> Option<Object> {
         let (at, object) = self.objects.lock().get(Instant::now(), &record.key)?;
         (at == record.modified).then_some(object)
     }
@@ -76,8 +76,8 @@ impl Decoded {
     }
 
     /// Evicts unused objects. Call it periodically.
-    pub(super) fn pass(&self) {
-        self.objects.lock().pass(Instant::now());
+    pub(super) fn evict(&self) {
+        self.objects.lock().expire(Instant::now());
     }
 }
 
@@ -85,14 +85,14 @@ impl Decoded {
 pub(crate) struct Snapshot<'a> {
     view: View,
     context: &'a Context,
-    objects: &'a Decoded,
+    objects: &'a ObjectCache,
     cluster: OnceCell<Arc<Cluster>>,
     catalog: Arc<Catalog>,
     refused: Option<String>,
 }
 
 impl<'a> Snapshot<'a> {
-    pub(crate) fn new(view: View, context: &'a Context, objects: &'a Decoded, refused: Option<String>) -> Self {
+    pub(crate) fn new(view: View, context: &'a Context, objects: &'a ObjectCache, refused: Option<String>) -> Self {
         Self { view, context, objects, cluster: OnceCell::new(), catalog: catalog(context), refused }
     }
 
@@ -143,11 +143,11 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn cluster(&self) -> &Cluster {
-        self.cluster.get_or_init(|| self.objects.facts(&self.view, self.context))
+        self.cluster.get_or_init(|| self.objects.cluster_state(&self.view, self.context))
     }
 
-    fn judge(&self) -> routing::gateway::Judge {
-        self.context.judge.borrow().clone()
+    fn gateway_evaluator(&self) -> ingress_routes::gateway::GatewayEvaluator {
+        self.context.gateway_evaluator.borrow().clone()
     }
 
     fn failure(&self) -> Option<&str> {
@@ -162,19 +162,19 @@ pub(super) fn catalog(context: &Context) -> Arc<Catalog> {
 }
 
 /// One event of the store, or one record of a resync.
-pub(super) struct Changed<'a> {
+pub(super) struct ObjectChange<'a> {
     pub(super) kind: &'static Kind,
     pub(super) key: api::key::Parts<'a>,
     pub(super) old: Option<&'a Record>,
     pub(super) new: Option<&'a Record>,
-    pub(super) objects: &'a Decoded,
+    pub(super) objects: &'a ObjectCache,
     pub(super) catalog: &'a Catalog,
     pub(super) former: OnceCell<Object>,
     /// Includes the change, and possibly later ones.
     pub(super) view: &'a View,
 }
 
-impl Change for Changed<'_> {
+impl Change for ObjectChange<'_> {
     fn kind(&self) -> &'static Kind {
         self.kind
     }
@@ -209,7 +209,7 @@ impl Change for Changed<'_> {
         self.new.is_none()
     }
 
-    fn neighbours(&self, kind: &'static Kind) -> Vec<Object> {
+    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
         let prefix = object::prefix(kind, self.key.namespace);
         self.view.range(&prefix, None).map(|record| self.objects.get(record)).collect()
     }

@@ -7,18 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::api::kinds::{self, Kind};
+use api_client::informer::{Changes, Key};
+use api_client::{Api, ApiIdentity, Informer, Object};
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
-use kubelet_agent::KubeletContext;
-use kubelet_agent::events::Recorder;
+use kubelet::KubeletContext;
+use kubelet::events::Recorder;
 use membership::{Member, NodeId};
-use net_pod::dataplane::socket::{LinkOrders, LinkReports};
+use net_pod::dataplane::socket::{CommandSender, ReportReceiver};
 use net_pod::dataplane::wire::ObjectRef;
-use net_pod::dataplane::{NodeFacts, ObjectKind, Order, PeerFacts, Report};
-use net_pod::pod::{is_spoken, packet_size};
+use net_pod::dataplane::{DataplaneCommand, DataplaneNode, DataplanePeer, ObjectKind, Report};
+use net_pod::pod::{is_family_supported, pod_mtu};
 use net_pod::services::Pools;
 use parking_lot::Mutex;
 use serde_json::Value;
+use supervisor::{Error, Next, Rules, Work};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
@@ -26,32 +29,29 @@ use super::host_ports::host_ports;
 use super::launch::LaunchError;
 use super::policy_source::PolicySource;
 use super::{Settings, launch};
-use crate::context::Context;
 use crate::context::feed::{Feed, dns_addresses};
-use crate::{context::Published, proxy::routes::changes};
-use node_api::informer::{Changes, Key};
-use node_api::{Api, Face, Informer, Object};
-use supervisor::{Error, Next, Rules, Work};
+use crate::context::{Context, Published};
+use crate::proxy::routes::changes;
 
 /// Maximum interval between full resyncs, which repair missed updates. It is jittered, so nodes that started together
 /// do not resync together.
-const RETELL: Duration = Duration::from_secs(1200);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(1200);
 
 /// Timeout for sending the messages of one change. The data plane reads them as they arrive.
-const ORDER_LIMIT: Duration = Duration::from_secs(10);
+const SEND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the supervision settings for [`Feeder`].
 pub fn rules() -> Rules<()> {
     let resync = Some((Duration::from_secs(30), vec![()]));
-    Rules { name: "dataplane", deadline: RETELL + Duration::from_secs(60), resync }
+    Rules { name: "dataplane", deadline: RESYNC_INTERVAL + Duration::from_secs(60), resync }
 }
 
 /// A change to send to the data plane.
-enum News<'a> {
+enum Update<'a> {
     Members,
     Routes,
     Objects(&'a (ObjectKind, Informer), BTreeSet<Key>),
-    Policies(Vec<Order>),
+    Policies(Vec<DataplaneCommand>),
 }
 
 /// The actor that starts the data plane and keeps its state up to date.
@@ -64,13 +64,14 @@ pub struct Feeder {
     /// MTU of pod interfaces.
     mtu: u16,
     /// The last logged reason why no data plane is running.
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 impl Feeder {
     /// Creates the actor, reading this node's pods from `kubelet`. Must be called within a Tokio runtime.
     pub fn new(context: Arc<Context>, api: &Api, kubelet: Arc<KubeletContext>) -> Self {
-        let some = |kind: &'static Kind, which: &[_]| Informer::start(api.of(Face::Proxy), kind, "", which);
+        let some =
+            |kind: &'static Kind, which: &[_]| Informer::start(api.as_identity(ApiIdentity::Proxy), kind, "", which);
         let collections = [
             (ObjectKind::Service, kubelet.references.services().clone()),
             (ObjectKind::EndpointSlice, some(&kinds::endpoint_slice::ENDPOINT_SLICE, &[])),
@@ -80,7 +81,7 @@ impl Feeder {
         let (events, policies) =
             (kubelet.recorder.clone(), PolicySource::new(api, kubelet, context.routes.subscribe()));
         let addresses: Vec<_> = context.config.addresses().iter().map(|address| address.ip()).collect();
-        Self { mtu: packet_size(&addresses), context, collections, policies, events, trouble: Mutex::default() }
+        Self { mtu: pod_mtu(&addresses), context, collections, policies, events, last_error: Mutex::default() }
     }
 
     fn settings(&self) -> Settings {
@@ -93,36 +94,39 @@ impl Feeder {
         let mut members = self.context.feed.subscribe();
         members.wait_for(Option::is_some).await?;
         let link = launch::connected(&self.settings()).await;
-        self.tell_trouble(link.as_ref().err());
+        self.log_launch_error(link.as_ref().err());
         let link = link?;
         self.context.dataplane.notify_one();
         let (reports, mut orders) = link.split();
         let ended = tokio::select! {
-            heard = self.hear(reports) => heard,
-            told = self.tell(&mut orders, members) => told,
+            result = self.receive_reports(reports) => result,
+            sent = self.send_updates(&mut orders, members) => sent,
         };
         self.context.paths.send_replace(None);
         ended.map(|()| Next::After(Duration::ZERO))
     }
 
     /// Logs a launch error unless it is the same as the last one.
-    fn tell_trouble(&self, error: Option<&LaunchError>) {
-        let words = error.map(|error| crate::errors::words(error));
-        let news = std::mem::replace(&mut *self.trouble.lock(), words.clone()) != words;
-        if let (true, Some(error)) = (news, words) {
-            warn!(error, "the data plane is not running, so Services and pods on other nodes are unreachable; retrying");
+    fn log_launch_error(&self, error: Option<&LaunchError>) {
+        let message = error.map(|error| crate::errors::error_chain(error));
+        let is_new = std::mem::replace(&mut *self.last_error.lock(), message.clone()) != message;
+        if let (true, Some(error)) = (is_new, message) {
+            warn!(
+                error,
+                "the data plane is not running, so Services and pods on other nodes are unreachable; retrying"
+            );
         }
     }
 
     /// Handles the data plane's reports about peer paths and ports.
-    async fn hear(&self, mut reports: LinkReports) -> Result<(), Error> {
+    async fn receive_reports(&self, mut reports: ReportReceiver) -> Result<(), Error> {
         while let Some(report) = reports.next().await? {
             match report {
                 Report::Paths(paths) => {
                     let paths: BTreeMap<NodeId, bool> = paths.into_iter().collect();
                     self.context.paths.send_replace(Some(paths));
                 }
-                Report::Ports(refused) => self.tell_ports(&refused),
+                Report::Ports(unavailable) => self.report_ports(&unavailable),
                 _ => {}
             }
         }
@@ -130,61 +134,61 @@ impl Feeder {
     }
 
     /// Records a warning Event for each ingress port that could not be bound.
-    fn tell_ports(&self, refused: &[(u16, String)]) {
-        for (port, why) in refused {
+    fn report_ports(&self, unavailable: &[(u16, String)]) {
+        for (port, why) in unavailable {
             let message = format!("Ingresses and Gateways are not served at port {port} of this node: {why}");
             self.events.node(&self.context.name, "Warning", "IngressPortUnavailable", &message);
         }
     }
 
-    async fn tell(
+    async fn send_updates(
         &self,
-        orders: &mut LinkOrders,
+        orders: &mut CommandSender,
         mut members: tokio::sync::watch::Receiver<Option<Arc<Feed>>>,
     ) -> Result<(), Error> {
-        let end = Instant::now() + RETELL.mul_f64(rand::random_range(0.5..1.0));
+        let end = Instant::now() + RESYNC_INTERVAL.mul_f64(rand::random_range(0.5..1.0));
         let known = members.borrow_and_update().clone();
-        let mut told = self.tell_members(orders, None, known.clone()).await?;
-        let mut changes = self.tell_all(orders, known.as_deref()).await?;
+        let mut sent = self.send_members(orders, None, known.clone()).await?;
+        let mut changes = self.send_objects(orders, known.as_deref()).await?;
         let mut routes = self.context.routes.subscribe();
         let mut routed = routes.borrow_and_update().clone();
         if let Some(routes) = &routed {
-            tell_routes(orders, routes).await?;
+            send_routes(orders, routes).await?;
         }
         info!("sent all Services to the data plane");
-        let mut policies = self.policies.tell();
+        let mut policies = self.policies.session();
         policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
         loop {
             let [services, slices, pods, excluded] = &mut changes;
             let changed = async {
                 tokio::select! {
-                    changed = members.changed() => changed.map(|()| News::Members).map_err(Error::from),
-                    changed = routes.changed() => changed.map(|()| News::Routes).map_err(Error::from),
-                    keys = services.next() => Ok(News::Objects(&self.collections[0], keys)),
-                    keys = slices.next() => Ok(News::Objects(&self.collections[1], keys)),
-                    keys = pods.next() => Ok(News::Objects(&self.collections[2], keys)),
-                    keys = excluded.next() => Ok(News::Objects(&self.collections[3], keys)),
-                    told = policies.next() => Ok(News::Policies(told)),
+                    changed = members.changed() => changed.map(|()| Update::Members).map_err(Error::from),
+                    changed = routes.changed() => changed.map(|()| Update::Routes).map_err(Error::from),
+                    keys = services.next() => Ok(Update::Objects(&self.collections[0], keys)),
+                    keys = slices.next() => Ok(Update::Objects(&self.collections[1], keys)),
+                    keys = pods.next() => Ok(Update::Objects(&self.collections[2], keys)),
+                    keys = excluded.next() => Ok(Update::Objects(&self.collections[3], keys)),
+                    sent = policies.next() => Ok(Update::Policies(sent)),
                 }
             };
             let Ok(changed) = timeout_at(end, changed).await else { return Ok(()) };
             match changed? {
-                News::Routes => {
+                Update::Routes => {
                     let Some(newest) = routes.borrow_and_update().clone() else { continue };
                     match &routed {
                         Some(before) => send_all(orders, changed_routes(before, &newest)).await?,
-                        None => tell_routes(orders, &newest).await?,
+                        None => send_routes(orders, &newest).await?,
                     }
                     routed = Some(newest);
                 }
-                News::Members => {
+                Update::Members => {
                     let known = members.borrow_and_update().clone();
-                    told = self.tell_members(orders, told, known.clone()).await?;
+                    sent = self.send_members(orders, sent, known.clone()).await?;
                     send(orders, pools(known.as_deref())).await?;
                     policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
                 }
-                News::Policies(told) => send_all(orders, told).await?,
-                News::Objects((kind, informer), keys) => {
+                Update::Policies(sent) => send_all(orders, sent).await?,
+                Update::Objects((kind, informer), keys) => {
                     send_all(orders, keys.into_iter().map(|key| self.order(*kind, informer, key))).await?;
                 }
             }
@@ -192,39 +196,39 @@ impl Feeder {
     }
 
     /// Sends the membership changes since `sent`, and returns the feed that the data plane now has.
-    async fn tell_members(
+    async fn send_members(
         &self,
-        orders: &mut LinkOrders,
-        told: Option<Arc<Feed>>,
+        orders: &mut CommandSender,
+        sent: Option<Arc<Feed>>,
         feed: Option<Arc<Feed>>,
     ) -> Result<Option<Arc<Feed>>, Error> {
-        let Some((node, feed)) = feed.and_then(|feed| Some((self.node(&feed)?, feed))) else { return Ok(told) };
+        let Some((node, feed)) = feed.and_then(|feed| Some((self.node(&feed)?, feed))) else { return Ok(sent) };
         let other = |member: &Member| (member.id != self.context.id()).then(|| peer(member));
-        let peers = match told.and_then(|told| feed.changed_since(&told)) {
-            Some(changed) => Order::SomePeers(changed.into_iter().filter_map(other).collect()),
-            None => Order::Peers(feed.members.iter().map(Arc::as_ref).filter_map(other).collect()),
+        let peers = match sent.and_then(|sent| feed.changed_since(&sent)) {
+            Some(changed) => DataplaneCommand::SomePeers(changed.into_iter().filter_map(other).collect()),
+            None => DataplaneCommand::Peers(feed.members.iter().map(Arc::as_ref).filter_map(other).collect()),
         };
-        send_all(orders, [Order::Node(node), peers]).await?;
+        send_all(orders, [DataplaneCommand::Node(node), peers]).await?;
         Ok(Some(feed))
     }
 
     /// Sends all objects, and returns subscriptions to their later changes.
-    async fn tell_all(&self, orders: &mut LinkOrders, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
+    async fn send_objects(&self, orders: &mut CommandSender, feed: Option<&Feed>) -> Result<[Changes; 4], Error> {
         for (_, informer) in &self.collections {
             informer.wait_synced().await;
         }
         let mut changes = self.collections.each_ref().map(|(_, informer)| informer.changes());
-        send(orders, Order::Begin).await?;
+        send(orders, DataplaneCommand::Begin).await?;
         send(orders, pools(feed)).await?;
         for ((kind, informer), changes) in self.collections.iter().zip(&mut changes) {
             send_all(orders, changes.take().into_iter().map(|key| self.order(*kind, informer, key))).await?;
         }
-        send(orders, Order::Synced).await?;
+        send(orders, DataplaneCommand::Synced).await?;
         Ok(changes)
     }
 
-    fn order(&self, kind: ObjectKind, informer: &Informer, key: Key) -> Order {
-        let json = informer.look(&key, |found| match kind {
+    fn order(&self, kind: ObjectKind, informer: &Informer, key: Key) -> DataplaneCommand {
+        let json = informer.with_object(&key, |found| match kind {
             ObjectKind::Service => Some(trimmed(found, self.context.config.allow_external_ips)),
             ObjectKind::EndpointSlice => Some(trimmed(found, true)),
             ObjectKind::Pod => host_ports(found.value()).map(|ports| ports.write()),
@@ -237,20 +241,20 @@ impl Feeder {
             ObjectKind::Route | ObjectKind::Certificate | ObjectKind::ClusterPolicy => None,
         });
         let (namespace, name) = key;
-        Order::Object { object: ObjectRef { kind, namespace, name }, json: json.flatten() }
+        DataplaneCommand::Object { object: ObjectRef { kind, namespace, name }, json: json.flatten() }
     }
 
-    fn node(&self, feed: &Feed) -> Option<NodeFacts> {
+    fn node(&self, feed: &Feed) -> Option<DataplaneNode> {
         let own = feed.member(self.context.id())?;
         let cluster = feed.cluster.as_ref()?;
-        Some(NodeFacts {
+        Some(DataplaneNode {
             id: own.id,
             name: self.context.name.clone(),
             zone: own.zone.clone(),
-            pod_ranges: own.pod_ranges.iter().filter(|range| is_spoken(range.addr())).copied().collect(),
+            pod_ranges: own.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
             all_pod_ranges: cluster.pod_ranges.clone(),
             service_ranges: [&cluster.service_ranges[..], &feed.more_service_ranges[..]].concat(),
-            dns: dns(feed).into_iter().filter(|address| is_spoken(*address)).collect(),
+            dns: dns(feed).into_iter().filter(|address| is_family_supported(*address)).collect(),
             domain: cluster.domain.clone(),
             listen: self.context.config.pods_listen,
             mtu: self.mtu,
@@ -258,19 +262,19 @@ impl Feeder {
     }
 }
 
-async fn send(orders: &mut LinkOrders, order: Order) -> Result<(), Error> {
+async fn send(orders: &mut CommandSender, order: DataplaneCommand) -> Result<(), Error> {
     send_all(orders, [order]).await
 }
 
-async fn send_all(orders: &mut LinkOrders, all: impl IntoIterator<Item = Order>) -> Result<(), Error> {
-    Ok(timeout(ORDER_LIMIT, orders.send(all)).await??)
+async fn send_all(orders: &mut CommandSender, all: impl IntoIterator<Item = DataplaneCommand>) -> Result<(), Error> {
+    Ok(timeout(SEND_TIMEOUT, orders.send(all)).await??)
 }
 
 /// Builds the message with the load balancer address pools from the membership feed.
-fn pools(feed: Option<&Feed>) -> Order {
+fn pools(feed: Option<&Feed>) -> DataplaneCommand {
     let pools = Pools::new(feed.map(|feed| feed.pools.clone()).unwrap_or_default());
     let object = ObjectRef { kind: ObjectKind::Pools, namespace: String::new(), name: String::new() };
-    Order::Object { object, json: (!pools.is_empty()).then(|| pools.write()) }
+    DataplaneCommand::Object { object, json: (!pools.is_empty()).then(|| pools.write()) }
 }
 
 /// Returns the cluster DNS addresses.
@@ -279,22 +283,22 @@ pub(crate) fn dns(feed: &Feed) -> Vec<IpAddr> {
 }
 
 /// Sends all routes and certificates. The data plane deletes any others.
-async fn tell_routes(orders: &mut LinkOrders, routes: &Published) -> Result<(), Error> {
-    send(orders, Order::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
+async fn send_routes(orders: &mut CommandSender, routes: &Published) -> Result<(), Error> {
+    send(orders, DataplaneCommand::BeginOf(ObjectKind::ROUTES.to_vec())).await?;
     send_all(orders, changed_routes(&Published::new(), routes)).await?;
-    send(orders, Order::Synced).await
+    send(orders, DataplaneCommand::Synced).await
 }
 
 /// Returns the messages that update the routes from `old` to `new`.
-fn changed_routes(old: &Published, new: &Published) -> Vec<Order> {
+fn changed_routes(old: &Published, new: &Published) -> Vec<DataplaneCommand> {
     // Policies are sent separately, after compilation.
     let all = changes(old, new).filter(|(object, _)| ObjectKind::ROUTES.contains(&object.kind));
     let all = all.map(|(object, json)| (object.clone(), json.map(|json| json.to_vec())));
-    all.map(|(object, json)| Order::Object { object, json }).collect()
+    all.map(|(object, json)| DataplaneCommand::Object { object, json }).collect()
 }
 
-fn peer(member: &Member) -> PeerFacts {
-    PeerFacts {
+fn peer(member: &Member) -> DataplanePeer {
+    DataplanePeer {
         id: member.id,
         name: member.name.clone(),
         key: member.key,

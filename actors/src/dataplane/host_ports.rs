@@ -8,16 +8,18 @@ use serde_json::Value;
 /// Returns the host ports of a running pod, or `None` if it has none. A host-network pod is returned without addresses:
 /// nothing is forwarded to it, but its ports are reserved.
 pub(super) fn host_ports(pod: &Value) -> Option<HostPorts> {
-    let is_over = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
+    let is_terminal = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
     let sidecar = |container: &&Value| text(container, "/restartPolicy") == "Always";
     let containers =
         items(pod, "/spec/containers").iter().chain(items(pod, "/spec/initContainers").iter().filter(sidecar));
     let ports: Vec<HostPort> = containers.flat_map(|one| items(one, "/ports")).filter_map(port).collect();
-    let on_node = is_true(pod, "/spec/hostNetwork");
-    let addresses = items(pod, "/status/podIPs").iter().filter(|_| !on_node);
+    let host_network = is_true(pod, "/spec/hostNetwork");
+    let addresses = items(pod, "/status/podIPs").iter().filter(|_| !host_network);
     let addresses = addresses.filter_map(|one| text(one, "/ip").parse().ok()).collect();
-    let wanted = HostPorts { uid: meta::uid(pod).to_owned(), addresses, ports };
-    Some(wanted).filter(|wanted| !is_over && !wanted.ports.is_empty() && (on_node || !wanted.addresses.is_empty()))
+    let requested = HostPorts { uid: meta::uid(pod).to_owned(), addresses, ports };
+    Some(requested).filter(|requested| {
+        !is_terminal && !requested.ports.is_empty() && (host_network || !requested.addresses.is_empty())
+    })
 }
 
 fn port(port: &Value) -> Option<HostPort> {

@@ -1,52 +1,53 @@
 //! Traces a pod's connection through network policies, Services and the overlay, and reports what drops it. This module
 //! gathers the same inputs that the data plane receives; a submodule evaluates them.
 
-mod way;
+mod trace;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ::api::kinds::{self, Kind};
+use api_client::{ApiIdentity, Informer};
 use net_pod::services::{ObjectKey, Service, Slice};
 use network_policy::{ClusterPolicy, Pod, Policy};
-use node_api::{Face, Informer};
 use serde_json::Value;
 use supervisor::Error;
 use tokio::time::timeout;
+pub use trace::{ConnectionTrace, Step, TracePath};
 
 use crate::context::Context;
 use crate::dataplane::feeder;
 use crate::dataplane::policy_source::{cluster_dns, cluster_policies};
 use crate::kubelet;
 
-pub use way::{Inspected, Step, Way};
-
 /// Timeout for listing each kind from the API.
-const GATHER_LIMIT: Duration = Duration::from_secs(10);
+const LIST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Traces a connection from a pod (`namespace/name`) to a pod, Service or address (`target:port`).
 ///
 /// # Errors
 /// Fails with a message for the user if the API is unavailable or either end does not exist.
-pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &str) -> Result<Inspected, Error> {
+pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &str) -> Result<ConnectionTrace, Error> {
     let api = kubelet::api(context);
-    let all = async |face: Face, kind: &'static Kind| {
-        let informer = Informer::start(api.of(face), kind, "", &[]);
-        let synced = timeout(GATHER_LIMIT, informer.wait_synced()).await;
-        synced.map(|()| informer.list()).map_err(|_| format!("timed out listing the cluster's {} from the voters", kind.plural))
+    let all = async |face: ApiIdentity, kind: &'static Kind| {
+        let informer = Informer::start(api.as_identity(face), kind, "", &[]);
+        let synced = timeout(LIST_TIMEOUT, informer.wait_synced()).await;
+        synced
+            .map(|()| informer.list())
+            .map_err(|_| format!("timed out listing the cluster's {} from the voters", kind.plural))
     };
     let (pods, namespaces, policies, services, slices) = tokio::try_join!(
-        all(Face::Policies, &kinds::pod::POD),
-        all(Face::Policies, &kinds::namespace::NAMESPACE),
-        all(Face::Policies, &kinds::network_policy::NETWORK_POLICY),
-        all(Face::Proxy, &kinds::service::SERVICE),
-        all(Face::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
+        all(ApiIdentity::Policies, &kinds::pod::POD),
+        all(ApiIdentity::Policies, &kinds::namespace::NAMESPACE),
+        all(ApiIdentity::Policies, &kinds::network_policy::NETWORK_POLICY),
+        all(ApiIdentity::Proxy, &kinds::service::SERVICE),
+        all(ApiIdentity::Proxy, &kinds::endpoint_slice::ENDPOINT_SLICE),
     )?;
     let feed = context.feed.borrow().clone().ok_or("no members are known yet")?;
     let labels = |object: &Value| ::api::meta::labels(object).map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
     let ((namespace, name), dns) = cluster_dns(&feeder::dns(&feed));
-    let mut facts = way::Facts {
+    let mut inputs = trace::TraceInputs {
         on_node: pods.iter().filter(|pod| Pod::read(pod).is_none()).map(|pod| key(pod)).collect(),
         pods: pods.iter().filter_map(|pod| Some((key(pod), Pod::read(pod)?))).collect(),
         namespaces: namespaces.iter().map(|one| (::api::meta::name(one).to_owned(), labels(one))).collect(),
@@ -61,8 +62,8 @@ pub async fn inspect(context: &Arc<Context>, from: &str, to: &str, protocol: &st
         own: context.id(),
         paths: context.paths.borrow().clone().unwrap_or_default(),
     };
-    facts.pods.insert(ObjectKey::new(&namespace, &name), dns);
-    Ok(way::follow(&facts, from, to, protocol)?)
+    inputs.pods.insert(ObjectKey::new(&namespace, &name), dns);
+    Ok(trace::trace(&inputs, from, to, protocol)?)
 }
 
 fn key(object: &Value) -> ObjectKey {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use net_pod::dataplane::{Link, LinkError, Order, connect};
+use net_pod::dataplane::{DataplaneCommand, Link, LinkError, connect};
 use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -33,13 +33,13 @@ const BY_NODE: &str = "--by-node";
 const LOG_LIMIT: u64 = 16 << 20;
 
 /// Timeout for the data plane to respond or to exit.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a new data plane to respond, which includes starting DNS and waiting for its predecessor to exit.
-const TAKEOVER_LIMIT: Duration = Duration::from_secs(30);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Interval for polling the socket of a starting or exiting data plane. There is no event to wait for.
-pub(super) const LOOK_PERIOD: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Suffix of the path of an executable that was replaced (proc(5), `/proc/pid/exe`).
 const REPLACED: &str = " (deleted)";
@@ -55,7 +55,7 @@ pub enum LaunchError {
     Start(#[source] io::Error),
     /// The process exited during startup.
     #[error("the data plane exited during startup, {status}: see {}", log.display())]
-    Ended {
+    Exited {
         /// The exit status.
         status: std::process::ExitStatus,
         /// Path of its log file.
@@ -78,13 +78,13 @@ pub async fn connected(settings: &Settings) -> Result<Link, LaunchError> {
         Ok(link) => {
             info!(theirs = link.build, ours = build(), "replacing a data plane of another build");
             if supervised(settings) {
-                end(link, &settings.state_dir, false).await?;
+                stop(link, &settings.state_dir, false).await?;
             }
         }
         Err(LinkError::Absent(_)) => {}
         Err(error) => return Err(error.into()),
     }
-    match started_again(settings).await {
+    match wait_for_supervisor(settings).await {
         Some(link) => Ok(link),
         None => start(settings).await,
     }
@@ -95,13 +95,13 @@ fn supervised(settings: &Settings) -> bool {
 }
 
 /// Waits for the external supervisor, if there is one, to start the data plane.
-async fn started_again(settings: &Settings) -> Option<Link> {
+async fn wait_for_supervisor(settings: &Settings) -> Option<Link> {
     let supervised = supervised(settings);
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while supervised && Instant::now() < deadline {
         match connect(&settings.state_dir, build()).await {
             Ok(link) if link.build == build() => return Some(link),
-            _ => sleep(LOOK_PERIOD).await,
+            _ => sleep(POLL_INTERVAL).await,
         }
     }
     None
@@ -111,30 +111,30 @@ async fn started_again(settings: &Settings) -> Option<Link> {
 ///
 /// # Errors
 /// See [`LaunchError`].
-pub async fn end(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), LaunchError> {
+pub async fn stop(mut link: Link, state_dir: &Path, remove: bool) -> Result<(), LaunchError> {
     let theirs = link.build.clone();
-    link.send(Order::Stop { remove }).await?;
-    let deadline = Instant::now() + PATIENCE;
+    link.send(DataplaneCommand::Stop { remove }).await?;
+    let deadline = Instant::now() + TIMEOUT;
     while Instant::now() < deadline {
         if matches!(connect(state_dir, build()).await, Err(LinkError::Absent(_))) {
             return Ok(());
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(LaunchError::Stuck(theirs))
 }
 
 async fn start(settings: &Settings) -> Result<Link, LaunchError> {
-    let program = program().map_err(LaunchError::Start)?;
+    let executable = executable().map_err(LaunchError::Start)?;
     let path = settings.data_dir.join(LOG);
     let log = log(&path).map_err(LaunchError::Start)?;
-    let mut command = Command::new(program);
+    let mut command = Command::new(executable);
     command.arg("dataplane").arg("--data-dir").arg(&settings.data_dir).arg("--state-dir").arg(&settings.state_dir);
     command.arg(BY_NODE);
     command.stdin(Stdio::null()).stdout(log.try_clone().map_err(LaunchError::Start)?).stderr(log);
     let mut child = command.spawn().map_err(LaunchError::Start)?;
     info!(pid = child.id(), log = %path.display(), "the data plane was started");
-    let deadline = Instant::now() + TAKEOVER_LIMIT;
+    let deadline = Instant::now() + TAKEOVER_TIMEOUT;
     let link = loop {
         let late = Instant::now() > deadline;
         match connect(&settings.state_dir, build()).await {
@@ -145,9 +145,9 @@ async fn start(settings: &Settings) -> Result<Link, LaunchError> {
             Ok(_) => {}
         }
         if let Some(status) = child.try_wait().map_err(LaunchError::Start)? {
-            return Err(LaunchError::Ended { status, log: path });
+            return Err(LaunchError::Exited { status, log: path });
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     };
     // Reap the child so that it does not remain a zombie.
     tokio::spawn(async move {
@@ -160,7 +160,7 @@ async fn start(settings: &Settings) -> Result<Link, LaunchError> {
 }
 
 /// Returns the path of this executable, or of the file that has replaced it.
-pub(super) fn program() -> io::Result<PathBuf> {
+pub(super) fn executable() -> io::Result<PathBuf> {
     let path = std::env::current_exe()?;
     let name = path.as_os_str().to_string_lossy();
     Ok(name.strip_suffix(REPLACED).map_or(path.clone(), |name| OsString::from(name).into()))

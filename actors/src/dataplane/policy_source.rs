@@ -9,13 +9,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::api::kinds::{namespace::NAMESPACE, network_policy::NETWORK_POLICY, pod::POD};
+use ::api::kinds::namespace::NAMESPACE;
+use ::api::kinds::network_policy::NETWORK_POLICY;
+use ::api::kinds::pod::POD;
 use ::api::meta;
-use kubelet_agent::KubeletContext;
+use api_client::{Api, ApiIdentity, Changes, Informer, Key};
+use kubelet::KubeletContext;
 use net_pod::dataplane::wire::ObjectRef;
-use net_pod::dataplane::{ObjectKind, Order};
-use network_policy::{About, Change, Compiler, NamedPort, Pod, Protocol};
-use node_api::{Api, Changes, Face, Informer, Key};
+use net_pod::dataplane::{DataplaneCommand, ObjectKind};
+use network_policy::{Change, ChangeKind, Compiler, NamedPort, Pod, Protocol};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -28,7 +30,7 @@ const DNS: (&str, &str) = ("kube-system", "the cluster's DNS");
 const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
 
 /// How long to wait for cluster-wide policies. A voter of an earlier release never sends any.
-const PATIENCE: Duration = Duration::from_secs(5);
+const CLUSTER_POLICY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Named ports of the DNS pseudo-pod.
 const DNS_PORTS: [(&str, Protocol); 2] = [("dns", Protocol::Udp), ("dns-tcp", Protocol::Tcp)];
@@ -41,18 +43,18 @@ pub(super) struct PolicySource {
     /// Includes the cluster-wide policies.
     published: watch::Receiver<Option<Arc<Published>>>,
     /// Present only while policies exist.
-    around: Mutex<Option<Around>>,
+    informers: Mutex<Option<PeerInformers>>,
 }
 
 /// Informers for the objects that policies can select.
 #[derive(Clone)]
-struct Around {
+struct PeerInformers {
     pods: Informer,
     namespaces: Informer,
 }
 
 /// The policy state of one data plane connection.
-pub(super) struct Told<'a> {
+pub(super) struct PolicySession<'a> {
     source: &'a PolicySource,
     dns: Vec<IpAddr>,
     compiler: Compiler,
@@ -61,24 +63,24 @@ pub(super) struct Told<'a> {
     pending: BTreeSet<Key>,
     published: watch::Receiver<Option<Arc<Published>>>,
     /// Deadline for receiving the cluster-wide policies.
-    patience: Instant,
+    deadline: Instant,
     /// The cluster-wide policies that the compiler has.
     cluster: BTreeMap<String, Arc<[u8]>>,
-    following: Option<Following>,
+    following: Option<Subscriptions>,
     /// Whether the initial full sync was sent.
-    is_whole: bool,
+    sent_full_sync: bool,
 }
 
 /// Change subscriptions that are active while policies exist.
-struct Following {
-    around: Around,
+struct Subscriptions {
+    informers: PeerInformers,
     pods: Changes,
     namespaces: Changes,
     /// Pods bound to this node.
     bound: Changes,
     /// Notified when a local pod gains or loses addresses.
     attached: Option<watch::Receiver<u64>>,
-    has_moved: bool,
+    attachments_changed: bool,
     /// The pods of this node that have addresses.
     local: BTreeSet<Key>,
 }
@@ -90,59 +92,60 @@ impl PolicySource {
         kubelet: Arc<KubeletContext>,
         published: watch::Receiver<Option<Arc<Published>>>,
     ) -> Self {
-        let api = api.of(Face::Policies);
+        let api = api.as_identity(ApiIdentity::Policies);
         Self {
             policies: Informer::start(api.clone(), &NETWORK_POLICY, "", &[]),
             api,
             kubelet,
             published,
-            around: Mutex::default(),
+            informers: Mutex::default(),
         }
     }
 
     /// Starts a session for a newly connected data plane.
-    pub(super) fn tell(&self) -> Told<'_> {
-        Told {
+    pub(super) fn session(&self) -> PolicySession<'_> {
+        PolicySession {
             source: self,
             dns: Vec::new(),
             compiler: Compiler::default(),
             policies: self.policies.changes(),
             pending: BTreeSet::new(),
             published: self.published.clone(),
-            patience: Instant::now() + PATIENCE,
+            deadline: Instant::now() + CLUSTER_POLICY_TIMEOUT,
             cluster: BTreeMap::new(),
             following: None,
-            is_whole: false,
+            sent_full_sync: false,
         }
     }
 
-    fn follow(&self) -> Following {
+    fn follow(&self) -> Subscriptions {
         let informer = |kind| Informer::start(self.api.clone(), kind, "", &[]);
-        let mut around = self.around.lock();
-        let around = around.get_or_insert_with(|| Around { pods: informer(&POD), namespaces: informer(&NAMESPACE) });
-        Following {
-            pods: around.pods.changes(),
-            namespaces: around.namespaces.changes(),
-            around: around.clone(),
+        let mut informers = self.informers.lock();
+        let informers =
+            informers.get_or_insert_with(|| PeerInformers { pods: informer(&POD), namespaces: informer(&NAMESPACE) });
+        Subscriptions {
+            pods: informers.pods.changes(),
+            namespaces: informers.namespaces.changes(),
+            informers: informers.clone(),
             bound: self.kubelet.pods.bound().changes(),
             attached: None,
-            has_moved: true,
+            attachments_changed: true,
             local: BTreeSet::new(),
         }
     }
 }
 
-impl Told<'_> {
+impl PolicySession<'_> {
     /// Sets the cluster DNS addresses. Takes effect in the next call of [`PolicySession::next`].
     pub(super) fn set_dns(&mut self, dns: Vec<IpAddr>) {
         self.dns = dns;
     }
 
     /// Waits for the next messages to send. This method is cancel safe.
-    pub(super) async fn next(&mut self) -> Vec<Order> {
+    pub(super) async fn next(&mut self) -> Vec<DataplaneCommand> {
         self.source.policies.wait_synced().await;
         // Without the cluster-wide policies, the rules would briefly allow too much.
-        drop(timeout_at(self.patience, self.published.wait_for(Option::is_some)).await);
+        drop(timeout_at(self.deadline, self.published.wait_for(Option::is_some)).await);
         loop {
             self.pending.extend(self.policies.take());
             let policies = &self.source.policies;
@@ -152,13 +155,13 @@ impl Told<'_> {
             if are_any && self.following.is_none() {
                 self.following = Some(self.source.follow());
             }
-            if let Some(Following { around, .. }) = &self.following {
-                around.pods.wait_synced().await;
-                around.namespaces.wait_synced().await;
+            if let Some(Subscriptions { informers, .. }) = &self.following {
+                informers.pods.wait_synced().await;
+                informers.namespaces.wait_synced().await;
                 self.source.kubelet.pods.wait_synced().await;
             }
             let changes = self.compile(cluster);
-            if !self.is_whole || !changes.is_empty() {
+            if !self.sent_full_sync || !changes.is_empty() {
                 return self.orders(changes);
             }
             self.wait().await;
@@ -187,24 +190,24 @@ impl Told<'_> {
             self.compiler = Compiler::default();
             self.cluster.clear();
             self.following = None;
-            *self.source.around.lock() = None;
+            *self.source.informers.lock() = None;
         }
         changes
     }
 
-    fn orders(&mut self, changes: Vec<Change>) -> Vec<Order> {
-        let objects = changes.into_iter().map(|Change { about, pod: (namespace, name), json }| {
+    fn orders(&mut self, changes: Vec<Change>) -> Vec<DataplaneCommand> {
+        let objects = changes.into_iter().map(|Change { kind: about, pod: (namespace, name), json }| {
             let kind = match about {
-                About::Rules => ObjectKind::PodRules,
-                About::Member => ObjectKind::PolicyMember,
+                ChangeKind::Rules => ObjectKind::PodRules,
+                ChangeKind::Member => ObjectKind::PolicyMember,
             };
-            Order::Object { object: ObjectRef { kind, namespace, name }, json }
+            DataplaneCommand::Object { object: ObjectRef { kind, namespace, name }, json }
         });
-        if std::mem::replace(&mut self.is_whole, true) {
+        if std::mem::replace(&mut self.sent_full_sync, true) {
             return objects.collect();
         }
-        let begin = Order::BeginOf(ObjectKind::POLICIES.to_vec());
-        [begin].into_iter().chain(objects).chain([Order::Synced]).collect()
+        let begin = DataplaneCommand::BeginOf(ObjectKind::POLICIES.to_vec());
+        [begin].into_iter().chain(objects).chain([DataplaneCommand::Synced]).collect()
     }
 
     async fn wait(&mut self) {
@@ -228,7 +231,7 @@ impl Told<'_> {
     }
 }
 
-impl Following {
+impl Subscriptions {
     async fn wait(&mut self, kubelet: &KubeletContext) {
         let attached = async {
             match &mut self.attached {
@@ -241,22 +244,22 @@ impl Following {
             () = self.pods.wait() => {}
             () = self.namespaces.wait() => {}
             () = self.bound.wait() => {}
-            () = attached => self.has_moved = true,
+            () = attached => self.attachments_changed = true,
         }
     }
 
     /// Passes pending changes to the compiler.
     fn compile(&mut self, kubelet: &KubeletContext, compiler: &mut Compiler) {
         for (_, name) in self.namespaces.take() {
-            compiler.set_namespace(&name, self.around.namespaces.get("", &name).as_deref());
+            compiler.set_namespace(&name, self.informers.namespaces.get("", &name).as_deref());
         }
         let bound = self.bound.take();
         let mut changed = self.pods.take();
-        if std::mem::take(&mut self.has_moved) || !bound.is_empty() {
+        if std::mem::take(&mut self.attachments_changed) || !bound.is_empty() {
             changed.extend(self.compile_local(kubelet, compiler));
         }
         for key in changed.difference(&self.local) {
-            let pod = self.around.pods.get(&key.0, &key.1);
+            let pod = self.informers.pods.get(&key.0, &key.1);
             compiler.set_pod(key.clone(), pod.as_deref().and_then(Pod::read));
         }
     }
@@ -320,11 +323,11 @@ mod tests {
         } });
         compiler.set_policy(("a".into(), "n".into()), Some(&policy));
         let (mut isolated, mut members) = (0, 0);
-        for Change { about, json, .. } in compiler.changes() {
+        for Change { kind: about, json, .. } in compiler.changes() {
             let json = json.unwrap();
             match about {
-                About::Rules => isolated += usize::from(PodRules::read(&json).unwrap().is_isolated()),
-                About::Member => members += Member::read(&json).unwrap().ports.len(),
+                ChangeKind::Rules => isolated += usize::from(PodRules::read(&json).unwrap().is_isolated()),
+                ChangeKind::Member => members += Member::read(&json).unwrap().ports.len(),
             }
         }
         assert_eq!((isolated, members), (1, 1));

@@ -5,36 +5,34 @@ use std::io::ErrorKind;
 use std::os::unix::fs::OpenOptionsExt;
 use std::sync::Arc;
 
-use net_pod::dataplane::{DataplaneListener, HandoverListener, Kept, handover};
-use net_pod::overlay::Carriage;
+use net_pod::dataplane::{DataplaneListener, HandoverListener, PersistedState, handover};
+use net_pod::overlay::TransportMode;
 use nix::fcntl::Flock;
+use supervisor::{ActorSystem, Handle};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
-use super::api_keeper::ApiKeeper;
+use super::api_socket::ApiSocket;
 use super::launch::SUPERVISED;
-use super::memory;
-use super::server::{End, Server};
+use super::server::{Server, StopMode};
 use super::settings::{ProcessError, Settings};
-use super::{actors, takeover};
+use super::{actors, persist, takeover};
 use crate::dns::Dns;
 use crate::proxy::ingress::Ingress;
-use crate::proxy::knowledge::Knowledge;
 use crate::proxy::overlay::Tunnels;
 use crate::proxy::policies::Policies;
 use crate::proxy::services::Services;
-use supervisor::ActorSystem;
-use supervisor::Handle;
+use crate::proxy::state::DataPlaneState;
 
 /// A running data plane. Dropping it stops it and leaves the kernel state in place.
 pub struct Process {
-    knowledge: Arc<Knowledge>,
-    end: watch::Receiver<Option<End>>,
+    state: Arc<DataPlaneState>,
+    end: watch::Receiver<Option<StopMode>>,
     actors: Vec<Handle<()>>,
     tunnels: Arc<Tunnels>,
     ingress: Arc<Ingress>,
-    api: Arc<ApiKeeper>,
+    api: Arc<ApiSocket>,
     tasks: JoinSet<()>,
     settings: Settings,
     _lock: Flock<File>,
@@ -57,41 +55,40 @@ impl Process {
         system: &ActorSystem,
         settings: Settings,
         by_node: bool,
-        carriage: Carriage,
+        carriage: TransportMode,
     ) -> Result<Self, ProcessError> {
-        let knowledge = Arc::new(Knowledge::new(remembered(&settings)));
-        let dns = Arc::new(Dns::new(knowledge.clone()));
-        let ingress = Arc::new(Ingress::new(knowledge.clone()));
+        let state = Arc::new(DataPlaneState::new(load_persisted(&settings)));
+        let dns = Arc::new(Dns::new(state.clone()));
+        let ingress = Arc::new(Ingress::new(state.clone()));
         let lock = takeover::lock(&settings, &dns, &ingress).await?;
-        mark(&settings, by_node)?;
-        info!(remembered = knowledge.node().is_some(), build = super::build(), "starting the data plane");
-        let tunnels = Arc::new(Tunnels::new(knowledge.clone(), settings.data_dir.clone(), carriage));
-        let parts =
-            actors::Parts { knowledge: knowledge.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
+        mark_supervised(&settings, by_node)?;
+        info!(remembered = state.node().is_some(), build = super::build(), "starting the data plane");
+        let tunnels = Arc::new(Tunnels::new(state.clone(), settings.data_dir.clone(), carriage));
+        let parts = actors::Parts { state: state.clone(), data_dir: settings.data_dir.clone(), tunnels, dns, ingress };
         let actors: Vec<_> = actors::ACTORS.iter().map(|start| start(system, parts.clone())).collect();
         let actors::Parts { tunnels, ingress, .. } = parts;
         let (end, ended) = watch::channel(None);
-        let server = Arc::new(Server { knowledge: knowledge.clone(), end });
-        let (api, handover) = (Arc::new(ApiKeeper::default()), HandoverListener::open(&settings.state_dir)?);
+        let server = Arc::new(Server { state: state.clone(), end });
+        let (api, handover) = (Arc::new(ApiSocket::default()), HandoverListener::open(&settings.state_dir)?);
         let listener = DataplaneListener::open(&settings.state_dir)?;
         let mut tasks = JoinSet::new();
-        tasks.spawn(api.clone().hear(handover));
+        tasks.spawn(api.clone().accept_control(handover));
         tasks.spawn(api.clone().run());
         tasks.spawn(async move {
             let error = server.run(listener).await;
             warn!(%error, "the data plane's control socket failed");
         });
-        tasks.spawn(refresh_on(knowledge.version.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(knowledge.synced.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(knowledge.policies_synced.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(knowledge.withdrawn.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(knowledge.dns_port.subscribe(), actors.clone()));
-        tasks.spawn(refresh_on(knowledge.paths.subscribe(), actors.clone()));
-        Ok(Self { knowledge, end: ended, actors, tunnels, ingress, api, tasks, settings, _lock: lock })
+        tasks.spawn(refresh_on(state.version.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.synced.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.policies_synced.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.withdrawn.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.dns_port.subscribe(), actors.clone()));
+        tasks.spawn(refresh_on(state.paths.subscribe(), actors.clone()));
+        Ok(Self { state, end: ended, actors, tunnels, ingress, api, tasks, settings, _lock: lock })
     }
 
     /// Waits until a stop is requested.
-    pub async fn asked_to_end(&self) {
+    pub async fn stop_requested(&self) {
         let mut end = self.end.clone();
         if end.wait_for(Option::is_some).await.is_err() {
             std::future::pending::<()>().await;
@@ -101,16 +98,16 @@ impl Process {
     /// Stops the data plane. Kernel state is removed only if the stop request said so, never after a signal. Returns
     /// whether it was removed.
     pub async fn stop(mut self) -> bool {
-        let removed = *self.end.borrow() == Some(End::Removed);
+        let removed = *self.end.borrow() == Some(StopMode::Removed);
         if !removed {
-            self.api.end().await;
+            self.api.shutdown().await;
         }
         for actor in &self.actors {
             actor.stop().await;
         }
-        self.ingress.end().await;
+        self.ingress.shutdown().await;
         // Do this before releasing the lock, because the successor needs the port and device immediately.
-        self.tunnels.end(removed).await;
+        self.tunnels.shutdown(removed).await;
         if removed {
             let _ = std::fs::remove_file(self.settings.state_dir.join(SUPERVISED)); // It will not be restarted.
             if let Err(error) = Services::remove().await {
@@ -119,7 +116,7 @@ impl Process {
             if let Err(error) = Policies::remove().await {
                 warn!(%error, "failed to remove the network policy table");
             }
-            if let Some(node) = self.knowledge.node() {
+            if let Some(node) = self.state.node() {
                 Dns::remove(&node).await;
             }
         }
@@ -133,18 +130,18 @@ impl Process {
     }
 }
 
-fn remembered(settings: &Settings) -> Option<Kept> {
-    let kept = memory::file(&settings.data_dir).and_then(|file| match file {
+fn load_persisted(settings: &Settings) -> Option<PersistedState> {
+    let persisted = persist::file(&settings.data_dir).and_then(|file| match file {
         Some(file) => Ok(file.load()?),
         None => Ok(None),
     });
-    kept.unwrap_or_else(|error| {
+    persisted.unwrap_or_else(|error| {
         warn!(%error, "failed to read the persisted state; waiting for the control process");
         None
     })
 }
 
-fn mark(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {
+fn mark_supervised(settings: &Settings, by_node: bool) -> Result<(), ProcessError> {
     let path = settings.state_dir.join(SUPERVISED);
     let marked = match by_node {
         false => OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path).map(drop),

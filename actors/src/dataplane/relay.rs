@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 /// Timeout for the ClientHello, the same as the API server's.
-const GREETING_LIMIT: Duration = Duration::from_secs(10);
+const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for a voter's response while there is another voter to try.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// TLS record type of a handshake message (RFC 8446 §5.1).
 const HANDSHAKE: u8 = 22;
@@ -37,7 +37,7 @@ const BUFFER: usize = 16 << 10;
 #[derive(Debug, Default)]
 pub(super) struct Relay {
     /// ClientHellos that are waiting for a response.
-    greetings: Mutex<HashSet<Vec<u8>>>,
+    pending_hellos: Mutex<HashSet<Vec<u8>>>,
     turn: AtomicUsize,
 }
 
@@ -46,7 +46,7 @@ struct Waiting<'a>(&'a Relay, &'a [u8]);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.greetings.lock().remove(self.1);
+        self.0.pending_hellos.lock().remove(self.1);
     }
 }
 
@@ -59,18 +59,18 @@ impl Relay {
         &self,
         client: &mut TcpStream,
         voters: &[SocketAddr],
-        patience: Duration,
+        last_timeout: Duration,
     ) -> io::Result<TcpStream> {
-        let greeting = timeout(GREETING_LIMIT, greeting(client)).await??;
-        if !self.greetings.lock().insert(greeting.clone()) {
+        let hello = timeout(CLIENT_HELLO_TIMEOUT, read_client_hello(client)).await??;
+        if !self.pending_hellos.lock().insert(hello.clone()) {
             return Err(io::Error::other("relay loop detected: no voter responds"));
         }
-        let _waiting = Waiting(self, &greeting);
+        let _waiting = Waiting(self, &hello);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         for at in 0..voters.len() {
             let voter = voters[(at + turn) % voters.len()];
-            let limit = if at + 1 == voters.len() { patience } else { ANSWER_LIMIT };
-            match timeout(limit, greet(voter, &greeting)).await {
+            let limit = if at + 1 == voters.len() { last_timeout } else { RESPONSE_TIMEOUT };
+            match timeout(limit, send_client_hello(voter, &hello)).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(error)) => debug!(%voter, %error, "skipping a voter"),
                 Err(_) => debug!(%voter, "skipping a voter: no response within {limit:?}"),
@@ -81,7 +81,7 @@ impl Relay {
 }
 
 /// Reads the client's first TLS record.
-async fn greeting(client: &mut TcpStream) -> io::Result<Vec<u8>> {
+async fn read_client_hello(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut record = vec![0; HEADER];
     client.read_exact(&mut record).await?;
     if record[0] != HANDSHAKE {
@@ -94,10 +94,10 @@ async fn greeting(client: &mut TcpStream) -> io::Result<Vec<u8>> {
 }
 
 /// Sends the ClientHello and returns once the first byte of a response is available, without consuming it.
-async fn greet(voter: SocketAddr, greeting: &[u8]) -> io::Result<TcpStream> {
+async fn send_client_hello(voter: SocketAddr, hello: &[u8]) -> io::Result<TcpStream> {
     let mut stream = TcpStream::connect(voter).await?;
     stream.set_nodelay(true)?;
-    stream.write_all(greeting).await?;
+    stream.write_all(hello).await?;
     match stream.peek(&mut [0]).await? {
         0 => Err(ErrorKind::UnexpectedEof.into()),
         _ => Ok(stream),
@@ -110,11 +110,12 @@ async fn greet(voter: SocketAddr, greeting: &[u8]) -> io::Result<TcpStream> {
 /// # Errors
 /// Fails if either connection fails.
 pub(super) async fn carry(client: &mut TcpStream, voter: &mut TcpStream, leave: &CancellationToken) -> io::Result<()> {
-    let ((asked, answers), (answered, questions)) = (client.split(), voter.split());
-    tokio::try_join!(carry_one_way(asked, questions, leave), carry_one_way(answered, answers, leave)).map(drop)
+    let ((client_read, client_write), (voter_read, voter_write)) = (client.split(), voter.split());
+    tokio::try_join!(copy_one_way(client_read, voter_write, leave), copy_one_way(voter_read, client_write, leave))
+        .map(drop)
 }
 
-async fn carry_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &CancellationToken) -> io::Result<()> {
+async fn copy_one_way(from: ReadHalf<'_>, mut to: WriteHalf<'_>, leave: &CancellationToken) -> io::Result<()> {
     loop {
         tokio::select! {
             biased;
@@ -163,9 +164,9 @@ mod tests {
             stream.write_all(b"hello").await.unwrap();
             stream
         };
-        let (voter, (), mut server) = tokio::join!(relay.connect(&mut far, &voters, ANSWER_LIMIT), refuse, answer);
+        let (voter, (), mut server) = tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), refuse, answer);
         let (mut voter, leave) = (voter.unwrap(), CancellationToken::new());
-        assert!(relay.greetings.lock().is_empty());
+        assert!(relay.pending_hellos.lock().is_empty());
         let talk = async {
             let mut read = [0; 5];
             near.read_exact(&mut read).await.unwrap();
@@ -197,11 +198,14 @@ mod tests {
         near.write_all(HELLO).await.unwrap();
         let round = async {
             let mut again = own.accept().await.unwrap().0;
-            relay.connect(&mut again, &voters, ANSWER_LIMIT).await.unwrap_err()
+            relay.connect(&mut again, &voters, RESPONSE_TIMEOUT).await.unwrap_err()
         };
-        let (first, second) = tokio::join!(relay.connect(&mut far, &voters, ANSWER_LIMIT), round);
+        let (first, second) = tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), round);
         assert!(first.is_err() && second.to_string().contains("relay loop"), "{second}");
         near.write_all(b"GET / HTTP/1.1").await.unwrap();
-        assert_eq!(relay.connect(&mut far, &voters, ANSWER_LIMIT).await.unwrap_err().kind(), ErrorKind::InvalidData);
+        assert_eq!(
+            relay.connect(&mut far, &voters, RESPONSE_TIMEOUT).await.unwrap_err().kind(),
+            ErrorKind::InvalidData
+        );
     }
 }

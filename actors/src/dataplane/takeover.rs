@@ -14,10 +14,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use super::build;
-use super::launch::{self, LOOK_PERIOD, PATIENCE};
+use super::launch::{self, POLL_INTERVAL, TIMEOUT};
 use super::settings::{ProcessError, Settings};
 use crate::dns::Dns;
-use crate::errors::words;
+use crate::errors::error_chain;
 use crate::proxy::ingress::Ingress;
 
 /// Lock file in the state directory that ensures one data plane per node.
@@ -33,33 +33,33 @@ pub(super) async fn lock(settings: &Settings, dns: &Dns, ingress: &Ingress) -> R
         return Ok(lock);
     }
     let running = || ProcessError::Running(settings.state_dir.join(LOCK));
-    let old = other(settings).await.ok_or_else(running)?;
+    let old = other_build(settings).await.ok_or_else(running)?;
     info!(theirs = old.build, ours = build(), "taking over from a data plane of another build");
-    match timeout(PATIENCE, dns.keep()).await {
+    match timeout(TIMEOUT, dns.reconcile()).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => warn!(error = words(error.as_ref()), "DNS will be briefly unavailable"),
+        Ok(Err(error)) => warn!(error = error_chain(error.as_ref()), "DNS will be briefly unavailable"),
         Err(_) => warn!("DNS will be briefly unavailable: timed out starting the server"),
     }
     // Do the same for ingress. The old process gets a moment to finish its requests.
-    match timeout(PATIENCE, ingress.sync()).await {
+    match timeout(TIMEOUT, ingress.sync()).await {
         Ok(Ok(_)) => {}
-        Ok(Err(error)) => warn!(error = words(error.as_ref()), "ingress will be briefly unavailable"),
+        Ok(Err(error)) => warn!(error = error_chain(error.as_ref()), "ingress will be briefly unavailable"),
         Err(_) => warn!("ingress will be briefly unavailable: timed out starting the proxy"),
     }
-    launch::end(old, &settings.state_dir, false).await?;
-    let deadline = Instant::now() + PATIENCE;
+    launch::stop(old, &settings.state_dir, false).await?;
+    let deadline = Instant::now() + TIMEOUT;
     // The old process has closed its socket but not yet exited.
     while Instant::now() < deadline {
         if let Some(lock) = try_lock(settings)? {
             return Ok(lock);
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
     Err(running())
 }
 
 /// Connects to the running data plane if it is of another build.
-async fn other(settings: &Settings) -> Option<Link> {
+async fn other_build(settings: &Settings) -> Option<Link> {
     connect(&settings.state_dir, build()).await.ok().filter(|link| link.build != build())
 }
 

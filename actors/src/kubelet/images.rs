@@ -10,26 +10,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use container_runtime::{BlobSource, BlobStream, Image};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered};
+use kubelet::pull_records::{FetchImage, ImageSource};
 use net_cluster::calls::{FIND_IMAGE, IMAGE_PART};
 use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
-use runtime::{Image, ImageSource, Part};
 use serde::{Deserialize, Serialize};
+use supervisor::Error;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::context::Context;
-use kubelet_agent::pulled::{FetchImage, Standing};
-use supervisor::Error;
 
 /// Maximum request size in bytes, for a reference and a digest.
-const QUESTION_LIMIT: usize = 4 << 10;
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Maximum size of a response to [`FIND_IMAGE`], in bytes.
-const ANSWER_LIMIT: usize = 1 << 10;
+const MAX_RESPONSE_BYTES: usize = 1 << 10;
 
 /// Maximum frame size of a blob, in bytes. Comfortably more than containerd reads at once.
 const FRAME_LIMIT: usize = 4 << 20;
@@ -48,11 +48,11 @@ static PARTS: Semaphore = Semaphore::const_new(PARTS_MAX);
 /// An image request. Sent as JSON, which may gain fields.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Question {
+struct ImageRequest {
     /// The fully qualified image reference.
     reference: String,
     /// How the image must have been obtained.
-    standing: Standing,
+    standing: ImageSource,
     /// Digest of the requested blob.
     #[serde(default)]
     digest: String,
@@ -61,7 +61,7 @@ struct Question {
 /// The response to [`FIND_IMAGE`]. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Found {
+struct FindImageResponse {
     /// The manifest's digest, or `None` if there is no such shareable image.
     digest: Option<String>,
 }
@@ -71,19 +71,19 @@ struct Found {
 /// # Errors
 /// Fails if the request is malformed, or if the channel or the runtime fails.
 pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let question = channel.receive_within(QUESTION_LIMIT).await?.unwrap_or_default();
-    let question: Question = serde_json::from_slice(&question)?;
+    let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
+    let request: ImageRequest = serde_json::from_slice(&request)?;
     let runtime = context.runtime.as_deref().ok_or("this node runs no pods")?;
-    let image = runtime.image(&question.reference).await?;
+    let image = runtime.image(&request.reference).await?;
     let image = image.filter(|image| {
-        let standing = context.pulled.standing(&image.reference, &image.digest);
-        standing.is_some_and(|standing| standing == question.standing)
+        let standing = context.pulled.image_source(&image.reference, &image.digest);
+        standing.is_some_and(|standing| standing == request.standing)
     });
     if method == FIND_IMAGE {
-        channel.send(&serde_json::to_vec(&Found { digest: image.map(|image| image.digest) })?).await?;
+        channel.send(&serde_json::to_vec(&FindImageResponse { digest: image.map(|image| image.digest) })?).await?;
     } else if image.is_some() {
-        let _place = PARTS.acquire().await?;
-        let mut part = runtime.part(&question.reference, &question.digest).await?.ok_or("no such blob")?;
+        let _permit = PARTS.acquire().await?;
+        let mut part = runtime.blob(&request.reference, &request.digest).await?.ok_or("no such blob")?;
         while let Some(frame) = part.next().await {
             timeout(STALL_TIMEOUT, channel.send(&frame?)).await??;
         }
@@ -104,18 +104,18 @@ impl PeerImages {
     }
 
     /// Fetches the image from the first voter that has it.
-    async fn fetch_from_voters(&self, reference: &str, standing: Standing) -> Option<Image> {
+    async fn fetch_from_voters(&self, reference: &str, standing: ImageSource) -> Option<Image> {
         let runtime = self.context.runtime.as_deref()?;
         let peers = self.context.peers.load();
         let voters = peers.voters().filter(|peer| peer.id != self.context.id());
-        let voters = voters.filter(|peer| self.context.liveness.silence(peer.id).is_none());
-        let asked: FuturesUnordered<_> = voters
+        let voters = voters.filter(|peer| self.context.liveness.unreachable_for(peer.id).is_none());
+        let lookups: FuturesUnordered<_> = voters
             .map(|peer| async {
                 let digest = timeout(FIND_TIMEOUT, self.find(peer.id, reference, standing)).await.ok()?.ok()??;
                 Some((peer.id, peer.name.clone(), digest))
             })
             .collect();
-        let mut found = asked.filter_map(futures::future::ready);
+        let mut found = lookups.filter_map(futures::future::ready);
         while let Some((node, name, digest)) = found.next().await {
             let source = PeerImage { context: self.context.clone(), node, reference: reference.to_owned(), standing };
             match runtime.receive(reference, &digest, &source).await {
@@ -123,22 +123,24 @@ impl PeerImages {
                     info!(image = reference, digest, from = name, "image fetched from another node");
                     return Some(image);
                 }
-                Err(error) => warn!(image = reference, from = name, %error, "failed to fetch an image from another node"),
+                Err(error) => {
+                    warn!(image = reference, from = name, %error, "failed to fetch an image from another node")
+                }
             }
         }
         None
     }
 
-    async fn find(&self, node: NodeId, reference: &str, standing: Standing) -> Result<Option<String>, Error> {
-        let question = Question { reference: reference.to_owned(), standing, digest: String::new() };
-        let mut channel = ask(&self.context, node, FIND_IMAGE, &question).await?;
-        let answer = channel.receive_within(ANSWER_LIMIT).await?.ok_or("the voter closed the stream")?;
-        Ok(serde_json::from_slice::<Found>(&answer)?.digest)
+    async fn find(&self, node: NodeId, reference: &str, standing: ImageSource) -> Result<Option<String>, Error> {
+        let request = ImageRequest { reference: reference.to_owned(), standing, digest: String::new() };
+        let mut channel = send_request(&self.context, node, FIND_IMAGE, &request).await?;
+        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the voter closed the stream")?;
+        Ok(serde_json::from_slice::<FindImageResponse>(&response)?.digest)
     }
 }
 
 impl FetchImage for PeerImages {
-    fn fetch<'a>(&'a self, reference: &'a str, standing: Standing) -> BoxFuture<'a, Option<Image>> {
+    fn fetch<'a>(&'a self, reference: &'a str, standing: ImageSource) -> BoxFuture<'a, Option<Image>> {
         Box::pin(self.fetch_from_voters(reference, standing))
     }
 }
@@ -148,16 +150,16 @@ struct PeerImage {
     context: Arc<Context>,
     node: NodeId,
     reference: String,
-    standing: Standing,
+    standing: ImageSource,
 }
 
 #[async_trait]
-impl ImageSource for PeerImage {
-    async fn part(&self, digest: &str) -> io::Result<Part> {
+impl BlobSource for PeerImage {
+    async fn blob(&self, digest: &str) -> io::Result<BlobStream> {
         let (reference, standing) = (self.reference.clone(), self.standing);
-        let question = Question { reference, standing, digest: digest.to_owned() };
-        let asking = timeout(STALL_TIMEOUT, ask(&self.context, self.node, IMAGE_PART, &question)).await?;
-        let channel = asking.map_err(|error| io::Error::other(error.to_string()))?;
+        let request = ImageRequest { reference, standing, digest: digest.to_owned() };
+        let opened = timeout(STALL_TIMEOUT, send_request(&self.context, self.node, IMAGE_PART, &request)).await?;
+        let channel = opened.map_err(|error| io::Error::other(error.to_string()))?;
         Ok(stream::try_unfold(channel, |mut channel| async {
             let frame = channel.receive_within(FRAME_LIMIT).await.map_err(io::Error::other)?;
             Ok(frame.map(|frame| (frame, channel)))
@@ -166,9 +168,14 @@ impl ImageSource for PeerImage {
     }
 }
 
-async fn ask(context: &Context, node: NodeId, method: Method, question: &Question) -> Result<Channel, Error> {
+async fn send_request(
+    context: &Context,
+    node: NodeId,
+    method: Method,
+    request: &ImageRequest,
+) -> Result<Channel, Error> {
     let mut channel = context.endpoint.open(node, Protocol::Rpc, method).await?;
-    channel.send(&serde_json::to_vec(question)?).await?;
+    channel.send(&serde_json::to_vec(request)?).await?;
     channel.finish().await?;
     Ok(channel)
 }
@@ -179,13 +186,13 @@ mod tests {
 
     #[test]
     fn parses_stored_messages_and_ignores_new_fields() {
-        let question =
-            Question { reference: "a.test/b:1".into(), standing: Standing::Imported, digest: "sha256:1".into() };
+        let request =
+            ImageRequest { reference: "a.test/b:1".into(), standing: ImageSource::Imported, digest: "sha256:1".into() };
         let text = r#"{"reference":"a.test/b:1","standing":"imported","digest":"sha256:1"}"#;
-        assert_eq!(serde_json::to_string(&question).unwrap(), text);
-        assert_eq!(serde_json::from_str::<Question>(&text.replace('}', r#","more":1}"#)).unwrap(), question);
-        let found = Found { digest: Some("sha256:1".into()) };
+        assert_eq!(serde_json::to_string(&request).unwrap(), text);
+        assert_eq!(serde_json::from_str::<ImageRequest>(&text.replace('}', r#","more":1}"#)).unwrap(), request);
+        let found = FindImageResponse { digest: Some("sha256:1".into()) };
         assert_eq!(serde_json::to_string(&found).unwrap(), r#"{"digest":"sha256:1"}"#);
-        assert_eq!(serde_json::from_str::<Found>("{}").unwrap(), Found::default());
+        assert_eq!(serde_json::from_str::<FindImageResponse>("{}").unwrap(), FindImageResponse::default());
     }
 }

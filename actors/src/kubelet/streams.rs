@@ -10,80 +10,79 @@ mod wire;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Place, Process, StreamError};
+use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Process, Seat, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use net_cluster::NodeId;
-
 pub use serve::serve;
 pub use wire::METHODS;
 
 use crate::context::Context;
-use crate::membership::echo;
+use crate::membership::ping;
 
 /// Timeout of the ping that checks the connection to a node. The request is sent even if the ping fails.
-const ECHO_LIMIT: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Routes stream requests to the node that runs the pod.
-pub struct Nodes {
+pub struct NodeStreams {
     context: Arc<Context>,
 }
 
 /// Where a pod runs.
-enum Way {
-    Here,
-    There(NodeId),
+enum PodLocation {
+    Local,
+    Remote(NodeId),
 }
 
-impl Nodes {
+impl NodeStreams {
     /// Creates a router for this node.
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    async fn way(&self, place: &Place) -> Result<Way, StreamError> {
-        if place.node == self.context.name {
-            return Ok(Way::Here);
+    async fn locate(&self, target: &Seat) -> Result<PodLocation, StreamError> {
+        if target.node == self.context.name {
+            return Ok(PodLocation::Local);
         }
         let peers = self.context.peers.load();
-        let node = peers.iter().find(|peer| peer.name == place.node).map(|peer| peer.id);
-        let missing = || StreamError::Unreachable(format!("node {:?} is not a member of this cluster", place.node));
+        let node = peers.iter().find(|peer| peer.name == target.node).map(|peer| peer.id);
+        let missing = || StreamError::Unreachable(format!("node {:?} is not a member of this cluster", target.node));
         let node = node.ok_or_else(missing)?;
         // A connection to a process that has exited appears open until its successor rejects a packet. Ping first, so
         // that the rejected packet is not a command, which must not be retried.
-        let _ = echo::ask(&self.context, node, ECHO_LIMIT).await;
-        Ok(Way::There(node))
+        let _ = ping::ping(&self.context, node, PING_TIMEOUT).await;
+        Ok(PodLocation::Remote(node))
     }
 }
 
 #[async_trait]
-impl Kubelets for Nodes {
-    async fn logs(&self, place: &Place, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
-        match self.way(place).await? {
-            Way::Here => self.context.streams.logs(place, options).await,
-            Way::There(node) => remote::logs(&self.context.endpoint, node, place, options).await,
+impl Kubelets for NodeStreams {
+    async fn logs(&self, target: &Seat, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+        match self.locate(target).await? {
+            PodLocation::Local => self.context.streams.logs(target, options).await,
+            PodLocation::Remote(node) => remote::logs(&self.context.endpoint, node, target, options).await,
         }
     }
 
-    async fn exec(&self, place: &Place, command: &Command) -> Result<Process, StreamError> {
-        match self.way(place).await? {
-            Way::Here => self.context.streams.exec(place, command).await,
-            Way::There(node) => remote::exec(&self.context.endpoint, node, place, command).await,
+    async fn exec(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+        match self.locate(target).await? {
+            PodLocation::Local => self.context.streams.exec(target, command).await,
+            PodLocation::Remote(node) => remote::exec(&self.context.endpoint, node, target, command).await,
         }
     }
 
-    async fn attach(&self, place: &Place, command: &Command) -> Result<Process, StreamError> {
-        match self.way(place).await? {
-            Way::Here => self.context.streams.attach(place, command).await,
-            Way::There(node) => remote::attach(&self.context.endpoint, node, place, command).await,
+    async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+        match self.locate(target).await? {
+            PodLocation::Local => self.context.streams.attach(target, command).await,
+            PodLocation::Remote(node) => remote::attach(&self.context.endpoint, node, target, command).await,
         }
     }
 
-    async fn port_forward(&self, place: &Place, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
-        match self.way(place).await? {
-            Way::Here => self.context.streams.port_forward(place, port).await,
-            Way::There(node) => remote::port_forward(&self.context.endpoint, node, place, port).await,
+    async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+        match self.locate(target).await? {
+            PodLocation::Local => self.context.streams.port_forward(target, port).await,
+            PodLocation::Remote(node) => remote::port_forward(&self.context.endpoint, node, target, port).await,
         }
     }
 }

@@ -51,7 +51,7 @@ struct OwnAddresses {
 /// Returns this node's current addresses, which its member record may not show yet.
 pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
     let recorded = Addresses::of(feed.member(context.id())?);
-    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.home)))
+    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.data_dir)))
 }
 
 /// The pod and Service ranges.
@@ -62,7 +62,7 @@ fn reserved(feed: &Feed) -> Vec<IpNet> {
 
 /// Runs until it is dropped. While no address changes and a quorum is reachable, no timer is set.
 pub(crate) async fn run(context: Arc<Context>) {
-    let cluster = match context.home.membership() {
+    let cluster = match context.data_dir.membership() {
         Ok(Some(known)) => known.cluster,
         Ok(None) => return,
         Err(error) => return warn!(%error, "address changes will not be followed"),
@@ -125,14 +125,14 @@ async fn remember_local(context: &Context, Addresses { control, api, pods }: &Ad
     if !external.is_empty() && context.config.advertise.is_empty() {
         warn!(?external, "keeping an address that no interface has; if it is wrong, start mesh once with --advertise");
     }
-    let home = context.home.clone();
+    let home = context.data_dir.clone();
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::add(&home, &local)).await {
         warn!(%error, "failed to save this node's addresses; it may not follow their next change");
     }
 }
 
 fn load_hints(context: &Context) -> Result<(), Error> {
-    let Some(bytes) = context.home.read(HINTS_FILE)? else { return Ok(()) };
+    let Some(bytes) = context.data_dir.read(HINTS_FILE)? else { return Ok(()) };
     for (node, addresses) in serde_json::from_slice::<BTreeMap<NodeId, Vec<SocketAddr>>>(&bytes)? {
         context.endpoint.hints().add(node, Source::Stored, &addresses);
     }
@@ -142,9 +142,9 @@ fn load_hints(context: &Context) -> Result<(), Error> {
 async fn save_hints(context: &Context) {
     let mut changes = context.endpoint.hints().changes();
     // After `mesh leave` the data directory is emptied and must stay empty.
-    let is_member = || context.home.path(crate::home::MEMBERSHIP).exists();
+    let is_member = || context.data_dir.path(crate::data_dir::MEMBERSHIP).exists();
     while changes.changed().await.is_ok() && is_member() {
-        let (home, hints) = (context.home.clone(), context.endpoint.hints().all());
+        let (home, hints) = (context.data_dir.clone(), context.endpoint.hints().all());
         let save = move || -> Result<(), Error> { Ok(home.write(HINTS_FILE, &serde_json::to_vec(&hints)?)?) };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
             warn!(%error, "failed to save address hints");

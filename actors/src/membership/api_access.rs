@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::kinds::node::NODE;
+use api_client::backend::EventStream;
+use api_client::{Api, Backend, Call};
 use apiserver::ApiError;
 use futures::future::{BoxFuture, join_all};
 use net_cluster::calls::API_UNREACHABLE;
 use net_cluster::{Caller, Channel, Dial, NodeId, Protocol, Role};
-use node_api::backend::Feed;
-use node_api::{Api, Backend, Call};
 use serde_json::Value;
 use store::{Freshness, Storage};
 use supervisor::Error;
@@ -58,7 +58,7 @@ impl<B: Backend> Backend for Monitored<B> {
         Box::pin(async move { self.observe(self.backend.call(call).await) })
     }
 
-    fn watch(&self, call: Call) -> BoxFuture<'_, Result<Feed, ApiError>> {
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<EventStream, ApiError>> {
         Box::pin(async move { self.observe(self.backend.watch(call).await) })
     }
 }

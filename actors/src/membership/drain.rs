@@ -6,29 +6,30 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/administer-cluster/safely-drain-node/>.
 
-use api::kinds::{node::NODE, pod::POD, read::items};
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::read::items;
 use api::meta;
+use api_client::Api;
 use apiserver::ApiError;
 use apiserver::client::PatchType;
+use filter::{Verdict, classify};
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use judge::{Verdict, judge};
-use node_api::Api;
+mod filter;
 
-mod judge;
-
-pub use judge::{Options, Reason};
+pub use filter::{Options, Reason};
 
 /// Concurrent evictions. Each may wait for its disruption budget.
-const AT_ONCE: usize = 8;
+const CONCURRENCY: usize = 8;
 
 /// An error while draining a node.
 #[derive(Debug, thiserror::Error)]
 pub enum DrainError {
     /// Some pods or their data would be lost, and the options do not allow that.
-    #[error("{}", refusals(.0))]
+    #[error("{}", format_rejections(.0))]
     Refused(Vec<(Reason, Vec<String>)>),
     /// An API request failed.
     #[error("{what}")]
@@ -62,14 +63,14 @@ pub struct Pass {
 /// See [`DrainError`]. A pod that cannot be evicted yet is reported in [`Pass::refused`] instead.
 pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, DrainError> {
     let pods = pods(api, node).await?;
-    let mut told = Pass::default();
-    let mut going = Vec::new();
+    let mut report = Pass::default();
+    let mut to_evict = Vec::new();
     let mut refused: Vec<(Reason, Vec<String>)> = Vec::new();
     for pod in pods {
-        match judge(&pod, options) {
-            Verdict::Goes => going.push(pod),
-            Verdict::Stays(why) => told.skipped.push((name(&pod), why.to_owned())),
-            Verdict::Lost(reason) => match refused.iter_mut().find(|(known, _)| *known == reason) {
+        match classify(&pod, options) {
+            Verdict::Evict => to_evict.push(pod),
+            Verdict::Skip(why) => report.skipped.push((name(&pod), why.to_owned())),
+            Verdict::Reject(reason) => match refused.iter_mut().find(|(known, _)| *known == reason) {
                 Some((_, names)) => names.push(name(&pod)),
                 None => refused.push((reason, vec![name(&pod)])),
             },
@@ -79,23 +80,23 @@ pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, Drain
         return Err(DrainError::Refused(refused));
     }
     cordon(api, node).await?;
-    told.left = going.iter().map(name).collect();
-    let asked = going.into_iter().filter(|pod| !meta::is_being_deleted(pod)).map(|pod| evict(api.clone(), pod));
-    let answers: Vec<_> = stream::iter(asked).buffer_unordered(AT_ONCE).collect().await;
-    for answer in answers {
-        match answer? {
-            (pod, Asked::Goes) => told.evicted.push(pod),
-            (pod, Asked::NotYet(why)) => told.refused.push((pod, why)),
-            (pod, Asked::Gone) => told.left.retain(|left| *left != pod),
+    report.left = to_evict.iter().map(name).collect();
+    let evictions = to_evict.into_iter().filter(|pod| !meta::is_being_deleted(pod)).map(|pod| evict(api.clone(), pod));
+    let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENCY).collect().await;
+    for result in results {
+        match result? {
+            (pod, EvictionOutcome::Evicted) => report.evicted.push(pod),
+            (pod, EvictionOutcome::Blocked(why)) => report.refused.push((pod, why)),
+            (pod, EvictionOutcome::Gone) => report.left.retain(|left| *left != pod),
         }
     }
-    Ok(told)
+    Ok(report)
 }
 
 /// The outcome of an eviction request.
-enum Asked {
-    Goes,
-    NotYet(String),
+enum EvictionOutcome {
+    Evicted,
+    Blocked(String),
     Gone,
 }
 
@@ -118,7 +119,7 @@ async fn cordon(api: &Api, node: &str) -> Result<(), DrainError> {
     }
 }
 
-async fn evict(api: Api, pod: Value) -> Result<(String, Asked), DrainError> {
+async fn evict(api: Api, pod: Value) -> Result<(String, EvictionOutcome), DrainError> {
     let eviction = json!({
         "apiVersion": "policy/v1",
         "kind": "Eviction",
@@ -126,23 +127,26 @@ async fn evict(api: Api, pod: Value) -> Result<(String, Asked), DrainError> {
         // Do not evict a different pod of the same name.
         "deleteOptions": { "preconditions": { "uid": meta::uid(&pod) } },
     });
-    let asked = match api.create_part(&POD, meta::namespace(&pod), meta::name(&pod), "eviction", &eviction).await {
-        Ok(_) => Asked::Goes,
+    let outcome = match api
+        .create_subresource(&POD, meta::namespace(&pod), meta::name(&pod), "eviction", &eviction)
+        .await
+    {
+        Ok(_) => EvictionOutcome::Evicted,
         Err(error) => match error.code() {
-            404 => Asked::Gone,
+            404 => EvictionOutcome::Gone,
             // A disruption budget, a concurrent change and an overloaded cluster are all temporary.
-            409 | 429 | 500 | 503 | 504 => Asked::NotYet(error.to_string()),
+            409 | 429 | 500 | 503 | 504 => EvictionOutcome::Blocked(error.to_string()),
             _ => return Err(DrainError::Api { what: format!("failed to evict pod {}", name(&pod)), source: error }),
         },
     };
-    Ok((name(&pod), asked))
+    Ok((name(&pod), outcome))
 }
 
 fn name(pod: &Value) -> String {
     format!("{}/{}", meta::namespace(pod), meta::name(pod))
 }
 
-fn refusals(refused: &[(Reason, Vec<String>)]) -> String {
-    let words = refused.iter().map(|(reason, pods)| format!("{reason}: {}", pods.join(", ")));
-    words.collect::<Vec<_>>().join("; ")
+fn format_rejections(refused: &[(Reason, Vec<String>)]) -> String {
+    let lines = refused.iter().map(|(reason, pods)| format!("{reason}: {}", pods.join(", ")));
+    lines.collect::<Vec<_>>().join("; ")
 }

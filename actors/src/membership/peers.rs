@@ -6,24 +6,22 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use membership::{Role, features};
+use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
 use net_cluster::{Dial, Method, NodeId, Protocol};
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use store::{Revision, Storage};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
 use crate::context::Context;
-use crate::home::FEED;
-use crate::membership::joining::{peer, peers, removed};
-use crate::membership::settings::{Settings, settle};
+use crate::context::feed::{Feed, FeedUpdate};
+use crate::data_dir::FEED;
+use crate::membership::feed_server::LONG_POLL_TIMEOUT;
+use crate::membership::join::{peer, peers, removed};
+use crate::membership::settings::{Settings, update_settings};
 use crate::pki::certificate;
-use crate::{
-    context::feed::{Feed, News},
-    membership::teller::FEED_PATIENCE,
-};
-use net_cluster::calls::{MEMBERS, MEMBERS_SINCE, SETTINGS};
-use supervisor::{Error, Next, Rules, Work};
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -32,19 +30,19 @@ const PERIOD: Duration = Duration::from_secs(30);
 const LEFT_BEHIND: Duration = Duration::from_secs(2);
 
 /// Timeout of one request, covering the long poll and a slow network.
-const QUESTION_LIMIT: Duration = Duration::from_secs(25);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Delay before retrying a failed write, which is usually due to an election.
-const TELL_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Timeout for publishing this node's settings.
-const SETTINGS_LIMIT: Duration = Duration::from_secs(5);
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Minimum interval between writes of the member files, per member. Each file lists all members, and hundreds may join
 /// at once. A node that restarts in between catches up within a second.
-const WRITTEN_PER_MEMBER: Duration = Duration::from_millis(30);
+const WRITE_INTERVAL_PER_MEMBER: Duration = Duration::from_millis(30);
 
-const _: () = assert!(FEED_PATIENCE.as_secs() < QUESTION_LIMIT.as_secs());
+const _: () = assert!(LONG_POLL_TIMEOUT.as_secs() < REQUEST_TIMEOUT.as_secs());
 
 /// Returns the supervision settings for [`Peers`].
 pub fn rules() -> Rules<()> {
@@ -75,31 +73,31 @@ impl Peers {
         let own = self.holds_log().then(|| self.context.feed_of(&view)).flatten();
         let feed = if let Some(feed) = own.filter(|feed| feed.incarnation >= self.incarnation()) {
             let feed = self.newer_than(&feed).unwrap_or_else(|| self.publish(feed));
-            let rest = self.write(&feed)?;
-            let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
+            let remaining = self.write(&feed)?;
+            let synced = self.sync_settings(&feed).await & self.renew_certificate(&feed).await;
             // Only the voters know if this node was demoted while it was off, or left behind by a recovery.
             let behind = self.context.raft.behind();
             if behind.is_none_or(|age| age < LEFT_BEHIND) {
                 let recheck = (is_first || behind.is_some()).then_some(LEFT_BEHIND);
-                let pauses = [rest, recheck, (!told).then_some(TELL_AGAIN)];
+                let pauses = [remaining, recheck, (!synced).then_some(RETRY_DELAY)];
                 return Ok(pauses.into_iter().flatten().min().map_or(Next::Done, Next::After));
             }
-            let asked = tokio::select! {
-                asked = self.ask(feed.revision) => asked,
+            let fetched = tokio::select! {
+                fetched = self.fetch(feed.revision) => fetched,
                 () = self.leader_is_back() => return Ok(Next::After(Duration::ZERO)),
             };
-            match asked {
+            match fetched {
                 Ok(feed) => feed,
                 // Expected while there is no quorum.
                 Err(_) => return Ok(Next::After(LEFT_BEHIND)),
             }
         } else {
-            self.ask(Revision(0)).await?
+            self.fetch(Revision(0)).await?
         };
         let feed = self.publish(feed);
         self.write(&feed)?;
-        let told = self.tell_settings(&feed).await & self.renew_certificate(&feed).await;
-        Ok(Next::After(if told { Duration::ZERO } else { TELL_AGAIN }))
+        let synced = self.sync_settings(&feed).await & self.renew_certificate(&feed).await;
+        Ok(Next::After(if synced { Duration::ZERO } else { RETRY_DELAY }))
     }
 
     /// Returns the known feed if it is newer than this node's own state, because the node is catching up or no longer
@@ -111,7 +109,7 @@ impl Peers {
 
     async fn leader_is_back(&self) {
         while self.context.raft.behind().is_some() {
-            sleep(TELL_AGAIN).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -128,10 +126,10 @@ impl Peers {
     }
 
     /// Queries the voters in turn until one returns a feed of at least this revision.
-    async fn ask(&self, at_least: Revision) -> Result<Feed, Error> {
+    async fn fetch(&self, at_least: Revision) -> Result<Feed, Error> {
         let mut last = Error::from("no voter is known");
         for voter in self.voters() {
-            match timeout(QUESTION_LIMIT, self.ask_one(voter)).await {
+            match timeout(REQUEST_TIMEOUT, self.fetch_from(voter)).await {
                 Ok(Ok(feed)) if feed.incarnation < self.incarnation() => {
                     last = format!("{voter} does not know about the recovery yet").into();
                 }
@@ -147,25 +145,25 @@ impl Peers {
 
     /// Requests an incremental update. Falls back to the full feed if there is no base, an update was missed, or the
     /// voter's release has no incremental updates.
-    async fn ask_one(&self, voter: NodeId) -> Result<Feed, Error> {
+    async fn fetch_from(&self, voter: NodeId) -> Result<Feed, Error> {
         let (seen, known) = (*self.seen.lock(), self.context.feed.borrow().clone());
         if let Some(known) = known.filter(|_| seen > Revision(0)) {
-            let news: Result<News, Error> = self.question(voter, MEMBERS_SINCE, seen).await;
-            match news.map(|news| news.onto(&known)) {
+            let update: Result<FeedUpdate, Error> = self.request(voter, MEMBERS_SINCE, seen).await;
+            match update.map(|update| update.apply_to(&known)) {
                 Ok(Some(feed)) => return Ok(feed),
-                Ok(None) => return self.question(voter, MEMBERS, Revision(0)).await,
+                Ok(None) => return self.request(voter, MEMBERS, Revision(0)).await,
                 Err(error) => debug!(%voter, %error, "failed to fetch an incremental membership update"),
             }
         }
-        self.question(voter, MEMBERS, seen).await
+        self.request(voter, MEMBERS, seen).await
     }
 
-    async fn question<T: DeserializeOwned>(&self, voter: NodeId, method: Method, seen: Revision) -> Result<T, Error> {
+    async fn request<T: DeserializeOwned>(&self, voter: NodeId, method: Method, seen: Revision) -> Result<T, Error> {
         let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, method).await?;
         channel.send(&serde_json::to_vec(&seen)?).await?;
         channel.finish().await?;
-        let answer = channel.receive().await?.ok_or("the voter sent no response")?;
-        Ok(serde_json::from_slice(&answer)?)
+        let response = channel.receive().await?.ok_or("the voter sent no response")?;
+        Ok(serde_json::from_slice(&response)?)
     }
 
     fn voters(&self) -> Vec<NodeId> {
@@ -206,12 +204,12 @@ impl Peers {
             if revision == feed.revision {
                 return Ok(None);
             }
-            let pace = WRITTEN_PER_MEMBER * u32::try_from(feed.members.len()).unwrap_or(u32::MAX);
-            if let Some(rest) = pace.checked_sub(at.elapsed()).filter(|rest| !rest.is_zero()) {
-                return Ok(Some(rest));
+            let pace = WRITE_INTERVAL_PER_MEMBER * u32::try_from(feed.members.len()).unwrap_or(u32::MAX);
+            if let Some(remaining) = pace.checked_sub(at.elapsed()).filter(|remaining| !remaining.is_zero()) {
+                return Ok(Some(remaining));
             }
         }
-        let home = &self.context.home;
+        let home = &self.context.data_dir;
         home.write(FEED, &serde_json::to_vec(feed)?)?;
         if let Some(mut known) = home.membership()? {
             let before = known.clone();
@@ -230,7 +228,7 @@ impl Peers {
     /// Publishes this node's settings if its member record differs, as after a restart with new settings or a new
     /// release. Returns whether the record is up to date. A failure is retried soon and must not block the membership
     /// feed.
-    async fn tell_settings(&self, feed: &Feed) -> bool {
+    async fn sync_settings(&self, feed: &Feed) -> bool {
         let id = self.context.id();
         let Some(own) = feed.member(id) else { return true };
         let config = &self.context.config;
@@ -240,13 +238,13 @@ impl Peers {
         if own.leaving || (known && settings.applied(own) == *own) {
             return true;
         }
-        let told = timeout(SETTINGS_LIMIT, self.settle(&settings)).await;
-        match &told {
+        let result = timeout(SETTINGS_TIMEOUT, self.send_settings(&settings)).await;
+        match &result {
             Ok(Ok(())) => info!(?settings, "updated this node's settings in the cluster"),
             Ok(Err(error)) => warn!(%error, ?settings, "failed to update this node's settings in the cluster"),
             Err(_) => warn!(?settings, "timed out updating this node's settings in the cluster"),
         }
-        matches!(told, Ok(Ok(())))
+        matches!(result, Ok(Ok(())))
     }
 
     /// Renews the node certificate if needed. Returns whether it is current.
@@ -255,10 +253,10 @@ impl Peers {
         renewed.inspect_err(|error| warn!(%error, "failed to renew this node's certificate; retrying")).is_ok()
     }
 
-    async fn settle(&self, settings: &Settings) -> Result<(), Error> {
+    async fn send_settings(&self, settings: &Settings) -> Result<(), Error> {
         // Only voters may propose.
         if self.context.raft.status().voters.contains(&self.context.id()) {
-            return settle(&self.context, self.context.id(), settings.clone()).await;
+            return update_settings(&self.context, self.context.id(), settings.clone()).await;
         }
         let voter = self.voters().into_iter().next().ok_or("no voter is known")?;
         let mut channel = self.context.endpoint.open(voter, Protocol::Rpc, SETTINGS).await?;

@@ -7,19 +7,19 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::voters::{Unremovable, removable};
+use membership::voters::{RemovalError, removable};
 use membership::{Member, NodeId, keys, member};
 use store::{Freshness, Guard, Scope, Storage};
+use supervisor::Error;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tracing::info;
 
 use crate::context::Context;
 use crate::membership::voters::quorum;
-use supervisor::Error;
 
 /// How long [`forget`] waits for the removal, which takes a voter change and a few writes.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The reason why a member was not removed.
 #[derive(Debug, thiserror::Error)]
@@ -43,13 +43,15 @@ pub enum RemoveError {
     Alive(String),
     /// The remaining members could not keep a quorum.
     #[error(transparent)]
-    Needed(#[from] Unremovable),
+    Needed(#[from] RemovalError),
     /// There is no quorum.
     #[error("there is no quorum, because too few voters are reachable: start the voters that are down, then try again")]
     NoQuorum(#[source] Error),
     /// The voter set did not change in time.
-    #[error("node {name} is marked as leaving, and will be removed as soon as the voter set can change; see `mesh \
-     status`")]
+    #[error(
+        "node {name} is marked as leaving, and will be removed as soon as the voter set can change; see `mesh \
+     status`"
+    )]
     Waiting {
         /// The member's name.
         name: String,
@@ -63,25 +65,25 @@ pub enum RemoveError {
 ///
 /// # Errors
 /// Returns a [`RemoveError`] with the reason and a suggested fix.
-pub async fn remove(context: &Context, asked: &str, force: bool) -> Result<Member, RemoveError> {
+pub async fn remove(context: &Context, name_or_id: &str, force: bool) -> Result<Member, RemoveError> {
     let read = context.raft.read(Freshness::Linearizable).await;
     let view = read.map_err(|error| RemoveError::NoQuorum(error.into()))?;
     let members = member::members(&view);
-    let found = members.iter().find(|member| member.name == asked || member.id.to_string() == asked);
+    let found = members.iter().find(|member| member.name == name_or_id || member.id.to_string() == name_or_id);
     let Some(leaver) = found else {
         // Sort by name, because the order by ID means nothing to the user.
         let mut known: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         known.sort_unstable();
-        return Err(RemoveError::Unknown { asked: asked.to_owned(), known: known.join(", ") });
+        return Err(RemoveError::Unknown { asked: name_or_id.to_owned(), known: known.join(", ") });
     };
     if leaver.id == context.id() {
         return Err(RemoveError::Itself(leaver.name.clone()));
     }
-    let silent = silent(context, &members);
-    if !force && !silent.contains(&leaver.id) {
+    let unreachable = unreachable(context, &members);
+    if !force && !unreachable.contains(&leaver.id) {
         return Err(RemoveError::Alive(leaver.name.clone()));
     }
-    removable(&members, &quorum(&context.raft.status()), &silent, leaver, context.config.max_voters)?;
+    removable(&members, &quorum(&context.raft.status()), &unreachable, leaver, context.config.max_voters)?;
     info!(node = leaver.name, id = %leaver.id, force, "removing a member");
     let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
     forget(context, leaver.id).await.map_err(waiting)?;
@@ -89,9 +91,9 @@ pub async fn remove(context: &Context, asked: &str, force: bool) -> Result<Membe
 }
 
 /// Returns the members that are currently unreachable.
-fn silent(context: &Context, members: &[Member]) -> BTreeSet<NodeId> {
+fn unreachable(context: &Context, members: &[Member]) -> BTreeSet<NodeId> {
     let others = members.iter().map(|member| member.id).filter(|id| *id != context.id());
-    others.filter(|id| context.liveness.silence(*id).is_some()).collect()
+    others.filter(|id| context.liveness.unreachable_for(*id).is_some()).collect()
 }
 
 /// Marks a member as leaving and waits until it is removed. Succeeds if it is already gone.
@@ -103,16 +105,16 @@ pub async fn forget(context: &Context, id: NodeId) -> Result<(), Error> {
     let Some(member) = member::member(&view, id) else { return Ok(()) };
     let key = keys::member(id);
     let scope = Scope { prefix: key.clone(), index: None };
-    let mut news = context.raft.watch(scope, view.revision())?;
+    let mut changes = context.raft.watch(scope, view.revision())?;
     let leaving = Member { leaving: true, ..member };
     context.write(vec![Guard::Present(key.clone())], vec![member::put(key, &leaving)]).await?;
-    let gone = async {
-        while let Some(events) = news.next().await {
+    let removed = async {
+        while let Some(events) = changes.next().await {
             if events?.iter().any(|event| event.new.is_none()) {
                 return Ok(());
             }
         }
         Err(Error::from("this node lost contact with the cluster"))
     };
-    timeout(PATIENCE, gone).await?
+    timeout(TIMEOUT, removed).await?
 }

@@ -25,7 +25,7 @@ impl Settings {
     pub(crate) fn applied(&self, member: &Member) -> Member {
         let mut member = member.clone();
         member.zone = self.zone.clone().unwrap_or(member.zone);
-        member.voter = self.voter.map_or(member.voter, |wish| member.voter.wishing(wish));
+        member.voter = self.voter.map_or(member.voter, |preference| member.voter.with_request(preference));
         member
     }
 }
@@ -34,14 +34,14 @@ impl Settings {
 ///
 /// # Errors
 /// Fails if there is no quorum, `id` is not a member, or the zone is not a valid label value.
-pub(crate) async fn settle(context: &Context, id: NodeId, settings: Settings) -> Result<(), Error> {
+pub(crate) async fn update_settings(context: &Context, id: NodeId, settings: Settings) -> Result<(), Error> {
     let view = context.view().await?;
     let key = keys::member(id);
     let record = view.get(&key).ok_or("no such member")?;
     let member: Member = member::decode(record).ok_or("its record is unreadable")?;
     let set = settings.applied(&member);
-    let news = settings.features.filter(|level| features::known(&view).get(&id) != Some(level));
-    let mut ops: Vec<_> = news.map(|level| features::say(id, level)).into_iter().collect();
+    let new_level = settings.features.filter(|level| features::known(&view).get(&id) != Some(level));
+    let mut ops: Vec<_> = new_level.map(|level| features::report(id, level)).into_iter().collect();
     if set != member {
         ops.push(member::put(key.clone(), &set));
     }

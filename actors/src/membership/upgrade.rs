@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use api::condition;
 use api::kinds::node::NODE;
+use api_client::{Api, ClusterBackend};
 use apiserver::ApiError;
 use apiserver::client::{Client, PatchType};
 use auth::User;
 use membership::Role;
-use node_api::{Api, Members};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ pub struct MemberState {
 /// See [`UpgradeError`].
 pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError> {
     let client = client(context)?;
-    let heard = context.liveness.live().borrow().clone();
+    let reachable = context.liveness.live().borrow().clone();
     let leader = context.raft.status().leader;
     let mut members = Vec::new();
     for peer in context.peers.load().iter() {
@@ -70,7 +70,7 @@ pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError
             address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
             role: peer.role,
             leads: leader == Some(peer.id),
-            heard: peer.id == context.id() || heard.contains(&peer.id),
+            heard: peer.id == context.id() || reachable.contains(&peer.id),
             release: node.as_ref().map(release),
             ready: node.as_ref().map(|node| condition::holds(node, "Ready")),
         });
@@ -88,7 +88,8 @@ pub async fn drain(context: &Arc<Context>, node: String, options: Options) -> Re
     let serving = context.clone();
     let local = move || serving.api.borrow().as_ref().map(|serving| serving.server.client());
     // Do not fall back to other voters, which would treat the request as coming from this node.
-    let members = Members::new(node.clone(), Arc::new(local), Arc::new(context.endpoint.clone()), Arc::new(Vec::new));
+    let members =
+        ClusterBackend::new(node.clone(), Arc::new(local), Arc::new(context.endpoint.clone()), Arc::new(Vec::new));
     Ok(drain::pass(&Api::new(Arc::new(members)), &node, options).await?)
 }
 
@@ -104,11 +105,11 @@ pub async fn uncordon(context: &Context, node: &str) -> Result<Value, UpgradeErr
 fn client(context: &Context) -> Result<Client, UpgradeError> {
     let client = context.api.borrow().as_ref().map(|serving| serving.server.client());
     let client = client.ok_or(UpgradeError::NotServing)?;
-    Ok(client.of(User::new("mesh:upgrade", &["system:masters"]), "mesh"))
+    Ok(client.as_user(User::new("mesh:upgrade", &["system:masters"]), "mesh"))
 }
 
-fn found(answer: Result<Value, ApiError>) -> Result<Option<Value>, ApiError> {
-    match answer {
+fn found(result: Result<Value, ApiError>) -> Result<Option<Value>, ApiError> {
+    match result {
         Ok(object) => Ok(Some(object)),
         Err(error) if error.code() == 404 => Ok(None),
         Err(error) => Err(error),

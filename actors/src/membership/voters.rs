@@ -14,25 +14,25 @@ use membership::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::{Dial, Protocol, calls};
 use parking_lot::Mutex;
 use store::{Guard, View};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
 use crate::context::{Context, request_id};
-use supervisor::{Error, Next, Rules, Work};
 
 /// Resync interval. It bounds how late a dead voter is noticed.
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Resync interval while all members are reachable and caught up. An unreachable member triggers a run by itself, but a
 /// rolled-back disk does not.
-const PERIOD_AT_REST: Duration = Duration::from_secs(5);
+const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 /// Resync interval while a learner is catching up.
 const CATCHING_UP: Duration = Duration::from_millis(50);
 
 /// Timeout for a new voter to store the cluster key.
-const HAND_OVER_LIMIT: Duration = Duration::from_secs(5);
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Supervision settings for [`Voters`].
 pub const RULES: Rules<()> = Rules { name: "voters", deadline: Duration::from_secs(30), resync: None };
@@ -41,18 +41,18 @@ pub const RULES: Rules<()> = Rules { name: "voters", deadline: Duration::from_se
 pub struct Voters {
     context: Arc<Context>,
     live: watch::Receiver<BTreeSet<NodeId>>,
-    silent_since: Mutex<BTreeMap<NodeId, Instant>>,
+    unreachable_since: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Voters {
     /// Creates the actor. `live` is the set of reachable members.
     pub fn new(context: Arc<Context>, live: watch::Receiver<BTreeSet<NodeId>>) -> Self {
-        Self { context, live, silent_since: Mutex::default() }
+        Self { context, live, unreachable_since: Mutex::default() }
     }
 
     async fn step(&self) -> Result<Next, Error> {
         let Some(term) = self.context.leading() else {
-            self.silent_since.lock().clear();
+            self.unreachable_since.lock().clear();
             return Ok(Next::Done);
         };
         let view = self.context.view().await?;
@@ -79,15 +79,15 @@ impl Voters {
         if !quorum.learners.is_subset(&quorum.caught_up) {
             return CATCHING_UP;
         }
-        let is_well = quorum.voters.is_subset(&quorum.caught_up) && self.silent_since.lock().is_empty();
-        clock::until_tick(if is_well { PERIOD_AT_REST } else { PERIOD })
+        let is_healthy = quorum.voters.is_subset(&quorum.caught_up) && self.unreachable_since.lock().is_empty();
+        clock::until_tick(if is_healthy { IDLE_PERIOD } else { PERIOD })
     }
 
     async fn raise_features(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
         let (known, now) = (features::known(view), features::level(view));
         let Some(level) = features::raise(members.iter().map(|member| member.id), &known, now) else { return Ok(()) };
         info!(from = now, to = level, "raising the feature level");
-        let (guard, op) = features::put_in_force(view, level);
+        let (guard, op) = features::activate(view, level);
         self.context.write(vec![Guard::Term(term), guard], vec![op]).await
     }
 
@@ -109,13 +109,13 @@ impl Voters {
     fn dead(&self, members: &[Member]) -> BTreeSet<NodeId> {
         let dead_after = Duration::from_secs(self.context.config.voter_dead_seconds);
         let live = self.live.borrow().clone();
-        let mut silent = self.silent_since.lock();
-        silent.retain(|id, _| !live.contains(id) && members.iter().any(|member| member.id == *id));
-        let mute = members.iter().filter(|member| !live.contains(&member.id) && member.id != self.context.id());
-        for member in mute {
-            silent.entry(member.id).or_insert_with(Instant::now);
+        let mut unreachable = self.unreachable_since.lock();
+        unreachable.retain(|id, _| !live.contains(id) && members.iter().any(|member| member.id == *id));
+        let missing = members.iter().filter(|member| !live.contains(&member.id) && member.id != self.context.id());
+        for member in missing {
+            unreachable.entry(member.id).or_insert_with(Instant::now);
         }
-        silent.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect()
+        unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect()
     }
 
     async fn execute(&self, step: Step, members: &[Member], term: u64) -> Result<(), Error> {
@@ -152,17 +152,17 @@ impl Voters {
             let mut channel = self.context.endpoint.open(to, Protocol::Rpc, calls::TAKE_KEY).await?;
             channel.send(&key.to_bytes()).await?;
             channel.finish().await?;
-            let answer = channel.receive().await?;
-            answer.map(drop).ok_or_else(|| Error::from(format!("{to} did not accept the cluster key")))
+            let response = channel.receive().await?;
+            response.map(drop).ok_or_else(|| Error::from(format!("{to} did not accept the cluster key")))
         };
-        timeout(HAND_OVER_LIMIT, hand_over).await?
+        timeout(HAND_OVER_TIMEOUT, hand_over).await?
     }
 }
 
 /// Converts the Raft status to the planner's input.
 pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
-    let ready = status.followers.iter().filter(|follower| follower.caught_up && !follower.rewound);
-    let rewound = status.followers.iter().filter(|follower| follower.rewound);
+    let ready = status.followers.iter().filter(|follower| follower.caught_up && !follower.rolled_back);
+    let rewound = status.followers.iter().filter(|follower| follower.rolled_back);
     Quorum {
         leader: status.leader,
         voters: status.voters.clone(),
@@ -170,7 +170,7 @@ pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
         // The leader has the whole log even if it is not a voter, which happens if it was elected during its own
         // demotion.
         caught_up: ready.map(|follower| follower.id).chain(status.leader).collect(),
-        rewound: rewound.map(|follower| follower.id).collect(),
+        rolled_back: rewound.map(|follower| follower.id).collect(),
     }
 }
 
@@ -184,8 +184,9 @@ impl Work for Voters {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use std::collections::BTreeSet;
+
+    use super::*;
 
     #[test]
     fn non_voting_leader_counts_as_caught_up() {

@@ -13,7 +13,10 @@ use membership::Role;
 use net_cluster::NodeId;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge, histogram::Histogram};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::metrics::histogram::Histogram;
 use tokio::sync::watch;
 
 use crate::context::Context;
@@ -23,17 +26,17 @@ pub(crate) async fn count(context: Arc<Context>, live: watch::Receiver<BTreeSet<
     let counts = &context.counts;
     tokio::join!(
         tally(context.raft.leadership(), &counts.leader_changes, leader_changes),
-        tally(live, &counts.silences, fallen_silent),
+        tally(live, &counts.silences, became_unreachable),
         tally(context.paths.subscribe(), &counts.paths_lost, paths_lost),
     );
 }
 
 /// Adds the weight of each change to a counter.
-async fn tally<T: Clone>(mut news: watch::Receiver<T>, into: &AtomicU64, worth: fn(&T, &T) -> usize) {
-    let mut before = news.borrow_and_update().clone();
-    while news.changed().await.is_ok() {
-        let now = news.borrow_and_update().clone();
-        into.fetch_add(number(worth(&before, &now)), Ordering::Relaxed);
+async fn tally<T: Clone>(mut changes: watch::Receiver<T>, into: &AtomicU64, weight: fn(&T, &T) -> usize) {
+    let mut before = changes.borrow_and_update().clone();
+    while changes.changed().await.is_ok() {
+        let now = changes.borrow_and_update().clone();
+        into.fetch_add(number(weight(&before, &now)), Ordering::Relaxed);
         before = now;
     }
 }
@@ -43,7 +46,7 @@ fn leader_changes(before: &Leadership, now: &Leadership) -> usize {
     usize::from(now.leader.is_some() && now.leader != before.leader)
 }
 
-fn fallen_silent(before: &BTreeSet<NodeId>, now: &BTreeSet<NodeId>) -> usize {
+fn became_unreachable(before: &BTreeSet<NodeId>, now: &BTreeSet<NodeId>) -> usize {
     before.difference(now).count()
 }
 
@@ -60,7 +63,7 @@ fn number(count: usize) -> u64 {
 
 /// The metric values at one moment.
 #[derive(Debug, Default)]
-struct Reading {
+struct Sample {
     has_leader: bool,
     is_leader: bool,
     term: u64,
@@ -70,7 +73,7 @@ struct Reading {
     /// Each member's name, role and reachability.
     members: Vec<(String, Role, bool)>,
     leader: Option<String>,
-    heard: u64,
+    reachable: u64,
     reached: u64,
     leader_changes: u64,
     silences: u64,
@@ -83,13 +86,13 @@ struct Reading {
     timings: Timings,
 }
 
-impl Reading {
+impl Sample {
     fn of(context: &Context) -> Self {
         let (status, peers) = (context.raft.status(), context.peers.load());
         let name = |id: NodeId| peers.get(id).map(|peer| peer.name.clone());
         let lags = status.followers.iter().filter_map(|follower| Some((name(follower.id)?, follower.lag)));
         let paths = context.paths.borrow();
-        let hears = |id: NodeId| id == context.id() || context.liveness.silence(id).is_none();
+        let is_reachable = |id: NodeId| id == context.id() || context.liveness.unreachable_for(id).is_none();
         let others = peers.iter().filter(|peer| peer.id != context.id());
         let count = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Self {
@@ -98,9 +101,9 @@ impl Reading {
             term: status.term,
             applied: status.last_applied,
             lags: lags.collect(),
-            members: peers.iter().map(|peer| (peer.name.clone(), peer.role, hears(peer.id))).collect(),
+            members: peers.iter().map(|peer| (peer.name.clone(), peer.role, is_reachable(peer.id))).collect(),
             leader: status.leader.and_then(name),
-            heard: number(others.filter(|peer| context.liveness.silence(peer.id).is_none()).count()),
+            reachable: number(others.filter(|peer| context.liveness.unreachable_for(peer.id).is_none()).count()),
             reached: number(paths.iter().flatten().filter(|(_, reached)| **reached).count()),
             leader_changes: count(&context.counts.leader_changes),
             silences: count(&context.counts.silences),
@@ -116,7 +119,7 @@ impl Reading {
 /// Returns this process's resident memory and CPU time. See proc(5).
 fn process() -> Option<(u64, u64)> {
     let [status, stat] = ["status", "stat"].map(|file| std::fs::read_to_string(format!("/proc/self/{file}")));
-    Some((resident(&status.ok()?)?, computed(&stat.ok()?)?))
+    Some((resident(&status.ok()?)?, cpu_ticks(&stat.ok()?)?))
 }
 
 fn resident(status: &str) -> Option<u64> {
@@ -126,106 +129,106 @@ fn resident(status: &str) -> Option<u64> {
 
 /// Returns the CPU time in ticks, which are hundredths of a second on Linux. The process name can contain any
 /// character, so parsing starts after the last parenthesis.
-fn computed(stat: &str) -> Option<u64> {
+fn cpu_ticks(stat: &str) -> Option<u64> {
     let mut rest = stat.rsplit_once(") ")?.1.split(' ').skip(11);
     let mut ticks = || rest.next()?.parse::<u64>().ok();
     Some(ticks()? + ticks()?)
 }
 
 /// A metric without labels.
-struct Row {
+struct Metric {
     /// The metric name. The text format appends `_total` for a counter.
     name: &'static str,
     help: &'static str,
     kind: MetricType,
-    value: fn(&Reading) -> u64,
+    value: fn(&Sample) -> u64,
 }
 
 /// All metrics except [`CPU_SECONDS`], [`MEMBER`], [`LEADER`], [`LAG`] and [`HISTOGRAMS`].
-const ROWS: &[Row] = &[
-    Row {
+const METRICS: &[Metric] = &[
+    Metric {
         name: "etcd_server_has_leader",
         help: "Whether a leader is known",
         kind: MetricType::Gauge,
-        value: |reading| reading.has_leader.into(),
+        value: |sample| sample.has_leader.into(),
     },
-    Row {
+    Metric {
         name: "etcd_server_is_leader",
         help: "Whether this node is the leader",
         kind: MetricType::Gauge,
-        value: |reading| reading.is_leader.into(),
+        value: |sample| sample.is_leader.into(),
     },
-    Row {
+    Metric {
         name: "etcd_server_leader_changes_seen",
         help: "Number of leader changes seen",
         kind: MetricType::Counter,
-        value: |reading| reading.leader_changes,
+        value: |sample| sample.leader_changes,
     },
-    Row {
+    Metric {
         name: "etcd_server_proposals_applied_total",
         help: "Index of the last applied log entry",
         kind: MetricType::Gauge,
-        value: |reading| reading.applied,
+        value: |sample| sample.applied,
     },
-    Row {
+    Metric {
         name: "etcd_mvcc_db_total_size_in_bytes",
         help: "Total size of the stored objects in bytes",
         kind: MetricType::Gauge,
-        value: |reading| reading.usage.0,
+        value: |sample| sample.usage.0,
     },
-    Row {
+    Metric {
         name: "etcd_server_quota_backend_bytes",
         help: "Storage quota in bytes, above which writes are rejected",
         kind: MetricType::Gauge,
-        value: |reading| reading.usage.1,
+        value: |sample| sample.usage.1,
     },
-    Row {
+    Metric {
         name: "process_resident_memory_bytes",
         help: "Resident memory size in bytes",
         kind: MetricType::Gauge,
-        value: |reading| reading.process.0,
+        value: |sample| sample.process.0,
     },
-    Row {
+    Metric {
         name: "mesh_consensus_term",
         help: "Highest Raft term seen; increases with every election",
         kind: MetricType::Gauge,
-        value: |reading| reading.term,
+        value: |sample| sample.term,
     },
-    Row {
+    Metric {
         name: "mesh_gossip_members_reachable",
         help: "Number of other members that are reachable",
         kind: MetricType::Gauge,
-        value: |reading| reading.heard,
+        value: |sample| sample.reachable,
     },
-    Row {
+    Metric {
         name: "mesh_gossip_member_failures",
         help: "Number of times that a member became unreachable",
         kind: MetricType::Counter,
-        value: |reading| reading.silences,
+        value: |sample| sample.silences,
     },
-    Row {
+    Metric {
         name: "mesh_dataplane_peers_reachable",
         help: "Number of other members whose pods are reachable",
         kind: MetricType::Gauge,
-        value: |reading| reading.reached,
+        value: |sample| sample.reached,
     },
-    Row {
+    Metric {
         name: "mesh_dataplane_path_failures",
         help: "Number of overlay path failures; each withdraws the peer's endpoints from this node's Services, \
          unless none or most peers remain",
         kind: MetricType::Counter,
-        value: |reading| reading.paths_lost,
+        value: |sample| sample.paths_lost,
     },
-    Row {
+    Metric {
         name: "mesh_consensus_inconsistent_voters",
         help: "Number of voters whose state differs from the majority; alert if it is not 0",
         kind: MetricType::Gauge,
-        value: |reading| reading.differing,
+        value: |sample| sample.differing,
     },
 ];
 
 /// CPU time of the process. The text format appends `_total`.
-const COMPUTED: (&str, &str) = ("process_cpu_seconds", "Total user and system CPU time in seconds");
+const CPU_SECONDS: (&str, &str) = ("process_cpu_seconds", "Total user and system CPU time in seconds");
 
 /// Replication lag of each other member. Exported only by the leader.
 const LAG: (&str, &str) =
@@ -238,11 +241,11 @@ const MEMBER: (&str, &str) = ("mesh_member_reachable", "Whether a member is reac
 const LEADER: (&str, &str) = ("mesh_consensus_leader", "1 for the member that is the leader");
 
 /// A histogram without labels: name, help text and accessor.
-type Times = (&'static str, &'static str, fn(&Timings) -> &Histogram);
+type HistogramMetric = (&'static str, &'static str, fn(&Timings) -> &Histogram);
 
 /// Disk and state machine latencies. The state is in memory, so the equivalent of etcd's backend commit is persisting a
 /// log entry.
-const TIMES: &[Times] = &[
+const HISTOGRAMS: &[HistogramMetric] = &[
     ("etcd_disk_wal_fsync_duration_seconds", "Latency of one fsync of the Raft log", |timings| &timings.log_sync),
     (
         "etcd_disk_backend_commit_duration_seconds",
@@ -254,9 +257,9 @@ const TIMES: &[Times] = &[
 ];
 
 /// A collector that samples the values at each scrape.
-struct Told(Box<dyn Fn() -> Reading + Send + Sync>);
+struct NodeCollector(Box<dyn Fn() -> Sample + Send + Sync>);
 
-impl fmt::Debug for Told {
+impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("NodeCollector").finish_non_exhaustive()
     }
@@ -264,40 +267,40 @@ impl fmt::Debug for Told {
 
 /// Returns the collector of this node's metrics.
 pub(crate) fn collector(context: Arc<Context>) -> Box<dyn Collector> {
-    Box::new(Told(Box::new(move || Reading::of(&context))))
+    Box::new(NodeCollector(Box::new(move || Sample::of(&context))))
 }
 
-impl Collector for Told {
+impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let reading = (self.0)();
-        for row in ROWS {
+        let sample = (self.0)();
+        for row in METRICS {
             for name in all_names(row.name) {
                 let metric = encoder.encode_descriptor(name, row.help, None, row.kind)?;
                 match row.kind {
-                    MetricType::Counter => ConstCounter::new((row.value)(&reading)).encode(metric)?,
-                    _ => gauge((row.value)(&reading)).encode(metric)?,
+                    MetricType::Counter => ConstCounter::new((row.value)(&sample)).encode(metric)?,
+                    _ => gauge((row.value)(&sample)).encode(metric)?,
                 }
             }
         }
-        let (name, help) = COMPUTED;
-        let seconds = ConstCounter::new(reading.process.1 as f64 / 100.0);
+        let (name, help) = CPU_SECONDS;
+        let seconds = ConstCounter::new(sample.process.1 as f64 / 100.0);
         seconds.encode(encoder.encode_descriptor(name, help, None, MetricType::Counter)?)?;
-        for (name, help, of) in TIMES {
-            of(&reading.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
+        for (name, help, of) in HISTOGRAMS {
+            of(&sample.timings).encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)?;
         }
         for name in all_names(MEMBER.0) {
             let mut family = encoder.encode_descriptor(name, MEMBER.1, None, MetricType::Gauge)?;
-            for (member, role, heard) in &reading.members {
-                let labels = [("member", member.as_str()), ("role", part(*role))];
-                gauge((*heard).into()).encode(family.encode_family(&labels)?)?;
+            for (member, role, reachable) in &sample.members {
+                let labels = [("member", member.as_str()), ("role", role_label(*role))];
+                gauge((*reachable).into()).encode(family.encode_family(&labels)?)?;
             }
         }
         let mut family = encoder.encode_descriptor(LEADER.0, LEADER.1, None, MetricType::Gauge)?;
-        if let Some(leader) = &reading.leader {
+        if let Some(leader) = &sample.leader {
             gauge(1).encode(family.encode_family(&[("member", leader.as_str())])?)?;
         }
         let mut family = encoder.encode_descriptor(LAG.0, LAG.1, None, MetricType::Gauge)?;
-        for (member, lag) in &reading.lags {
+        for (member, lag) in &sample.lags {
             gauge(*lag).encode(family.encode_family(&[("member", member.as_str())])?)?;
         }
         Ok(())
@@ -305,7 +308,7 @@ impl Collector for Told {
 }
 
 /// Returns the role as spelled in `mesh status -o json`.
-fn part(role: Role) -> &'static str {
+fn role_label(role: Role) -> &'static str {
     match role {
         Role::Worker => "worker",
         Role::Standby => "standby",
@@ -335,7 +338,8 @@ fn gauge(value: u64) -> ConstGauge<i64> {
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::{encoding::text::encode, registry::Registry};
+    use prometheus_client::encoding::text::encode;
+    use prometheus_client::registry::Registry;
 
     use super::*;
 
@@ -345,7 +349,7 @@ mod tests {
     #[test]
     fn exports_every_metric() {
         let lags = vec![("node-2".to_owned(), 3), ("node-3".to_owned(), 0)];
-        let reading = move || Reading {
+        let sample = move || Sample {
             has_leader: true,
             is_leader: true,
             term: 7,
@@ -353,7 +357,7 @@ mod tests {
             lags: lags.clone(),
             members: vec![("node-1".into(), Role::Voter, true), ("node-4".into(), Role::Worker, false)],
             leader: Some("node-1".into()),
-            heard: 2,
+            reachable: 2,
             reached: 1,
             leader_changes: 5,
             silences: 6,
@@ -364,7 +368,7 @@ mod tests {
             timings: Timings::default(),
         };
         let mut registry = Registry::default();
-        registry.register_collector(Box::new(Told(Box::new(reading))));
+        registry.register_collector(Box::new(NodeCollector(Box::new(sample))));
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
         let told = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{") && !line.contains("_sum ");
@@ -408,7 +412,7 @@ mod tests {
     fn parses_process_usage() {
         assert_eq!(resident("Name:\tmesh\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 5 0 0 0 120 30 0 0 20 0 9 0 8 1 2";
-        assert_eq!(computed(stat), Some(150));
+        assert_eq!(cpu_ticks(stat), Some(150));
         assert!(process().is_some_and(|(bytes, _)| bytes > 0));
     }
 
@@ -424,7 +428,10 @@ mod tests {
 
     #[test]
     fn counts_lost_members_and_paths() {
-        assert_eq!([fallen_silent(&[A, B].into(), &[A].into()), fallen_silent(&[A].into(), &[A, B].into())], [1, 0]);
+        assert_eq!(
+            [became_unreachable(&[A, B].into(), &[A].into()), became_unreachable(&[A].into(), &[A, B].into())],
+            [1, 0]
+        );
         let paths = |reached: &[(NodeId, bool)]| Some(reached.iter().copied().collect());
         let both = paths(&[(A, true), (B, true)]);
         assert_eq!(paths_lost(&both, &paths(&[(A, false), (B, true)])), 1);

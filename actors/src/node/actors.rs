@@ -8,11 +8,11 @@ use store::Scope;
 use supervisor::{ActorSystem, Handle, Rules, Work};
 
 use crate::context::Context;
-use crate::controllers::{self, Queues, acme, autoscaler, certificate_requests, event_expiry};
+use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl};
 use crate::membership::{peers, voters};
-use crate::pki::secret_tokens;
+use crate::pki::token_secrets;
 use crate::proxy::routes;
-use crate::store::audit;
+use crate::store::consistency_check;
 use crate::{api, dataplane, kubelet, scheduler};
 
 /// How to start one actor, and what wakes it.
@@ -42,12 +42,15 @@ pub(super) const ACTORS: &[Actor] = &[
     },
     Actor { start: |node| node.host_with_queues(controllers::feed_rules(), controllers::Feed::new), wakes_on: &[] },
     Actor { start: |node| node.host(scheduler::rules(), scheduler::Scheduler::new), wakes_on: &[] },
-    Actor { start: |node| node.host(audit::RULES, audit::Audit::new), wakes_on: &[] },
-    Actor { start: |node| node.host(event_expiry::rules(), event_expiry::EventExpiry::new), wakes_on: &[] },
-    Actor { start: |node| node.host(secret_tokens::RULES, secret_tokens::SecretTokens::new), wakes_on: &[] },
     Actor {
-        start: |node| node.host(certificate_requests::rules(), certificate_requests::CertificateRequests),
-        wakes_on: &[Trigger::Store(certificate_requests::scope)],
+        start: |node| node.host(consistency_check::RULES, consistency_check::ConsistencyCheck::new),
+        wakes_on: &[],
+    },
+    Actor { start: |node| node.host(event_ttl::rules(), event_ttl::EventExpiry::new), wakes_on: &[] },
+    Actor { start: |node| node.host(token_secrets::RULES, token_secrets::SecretTokens::new), wakes_on: &[] },
+    Actor {
+        start: |node| node.host(csr_signer::rules(), csr_signer::CertificateRequests),
+        wakes_on: &[Trigger::Store(csr_signer::scope)],
     },
     Actor {
         start: |node| node.host(autoscaler::rules(), autoscaler::Autoscaler::new),
@@ -61,7 +64,7 @@ pub(super) const ACTORS: &[Actor] = &[
 ];
 
 /// Starts the actor that feeds the data plane. It is not in the table because only nodes with a kubelet run it.
-pub(super) fn start_feeder(node: &Parts<'_>, running: &kubelet_agent::Running) -> Handle<()> {
+pub(super) fn start_feeder(node: &Parts<'_>, running: &::kubelet::Running) -> Handle<()> {
     let (api, kubelet) = (kubelet::api(node.context), running.context.clone());
     node.host(dataplane::feeder::rules(), move |context| dataplane::Feeder::new(context, &api, kubelet.clone()))
 }

@@ -10,29 +10,28 @@ use net_cluster::calls::{
     IMAGE_PART, LEAVE, MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS,
     TAKE_KEY, WHOSE,
 };
-use net_cluster::gossip::Heard;
+use net_cluster::gossip::LastContact;
 use net_cluster::seal::SealKey;
 use net_cluster::{Caller, Channel, Method, Serve};
+use supervisor::Error;
 use tracing::{debug, info};
 
 use crate::context::Context;
-use crate::home::KeyBytes;
+use crate::context::feed::FeedUpdate;
+use crate::controllers::local_volumes;
+use crate::data_dir::KeyBytes;
+use crate::kubelet::{images, streams};
 use crate::membership::addresses::record;
-use crate::membership::settings::settle;
+use crate::membership::feed_server::MembershipFeed;
+use crate::membership::settings::update_settings;
+use crate::membership::{failure_detector, heartbeats, ping, removal};
+use crate::monitoring::history;
 use crate::pki::secrets::Secrets;
-use crate::{context::feed::News, membership::teller::Teller};
-use crate::{
-    controllers::local_volumes,
-    kubelet::{images, streams},
-    membership::{echo, heartbeats, liveness, removal},
-    monitoring::records,
-    pki::{certificate, cluster_key, rotation},
-    proxy::routes,
-};
-use supervisor::Error;
+use crate::pki::{certificate, cluster_key, rotation};
+use crate::proxy::routes;
 
 /// The unary methods that [`Rpc::handle`] serves.
-const OURS: [Method; 14] = [
+const UNARY_METHODS: [Method; 14] = [
     MEMBERS,
     MEMBERS_SINCE,
     LEAVE,
@@ -50,28 +49,28 @@ const OURS: [Method; 14] = [
 ];
 
 /// The error for a state without a cluster record.
-const UNFOUNDED: &str = "this node has no cluster record";
+const NO_CLUSTER: &str = "this node has no cluster record";
 
 /// Maximum request size, in bytes.
-const QUESTION_LIMIT: usize = 4 << 10;
+const MAX_REQUEST_BYTES: usize = 4 << 10;
 
 /// Serves [`net::Protocol::Rpc`], and passes unknown methods to Raft.
 pub struct Rpc {
     /// The node's shared state.
     pub context: Arc<Context>,
     /// Time of the last direct contact with each member.
-    pub heard: Arc<Heard>,
+    pub last_contact: Arc<LastContact>,
     /// Serves long polls of the membership feed.
-    pub(crate) teller: Teller,
+    pub(crate) membership_feed: MembershipFeed,
     /// Serves members' API requests.
-    pub api: node_api::Server,
+    pub api: api_client::Server,
     /// Raft's RPC service.
-    pub agreement: Arc<dyn Serve>,
+    pub raft: Arc<dyn Serve>,
 }
 
 impl Serve for Rpc {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
-        if node_api::Server::serves(method) {
+        if api_client::Server::serves(method) {
             return self.api.serve(caller, method, channel);
         }
         if streams::METHODS.contains(&method.0) {
@@ -90,14 +89,14 @@ impl Serve for Rpc {
         }
         if method == RECORDS {
             return Box::pin(async move {
-                if let Err(error) = records::serve(&self.context, channel).await {
+                if let Err(error) = history::serve(&self.context, channel).await {
                     debug!(?caller, %error, "failed to serve a monitoring query");
                 }
             });
         }
         if let (HEARTBEAT, Caller::Member(id, _)) = (method, caller) {
             return Box::pin(async move {
-                if let Err(error) = heartbeats::serve(&self.context, &self.heard, id, channel).await {
+                if let Err(error) = heartbeats::serve(&self.context, &self.last_contact, id, channel).await {
                     debug!(?caller, %error, "heartbeats ended");
                 }
             });
@@ -126,70 +125,75 @@ impl Serve for Rpc {
                 }
             });
         }
-        if !OURS.contains(&method) {
-            return self.agreement.clone().serve(caller, method, channel);
+        if !UNARY_METHODS.contains(&method) {
+            return self.raft.clone().serve(caller, method, channel);
         }
         Box::pin(async move {
-            if let Err(error) = self.answer(caller, method, channel).await {
+            if let Err(error) = self.handle(caller, method, channel).await {
                 debug!(?caller, ?method, %error, "failed to handle a request");
             }
         })
     }
 
-    fn pulse(&self, from: NodeId, _: u64) {
-        self.heard.note(from);
+    fn on_heartbeat(&self, from: NodeId, _: u64) {
+        self.last_contact.record(from);
     }
 }
 
 impl Rpc {
-    async fn answer(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
-        let question = channel.receive_within(QUESTION_LIMIT).await?.unwrap_or_default();
-        let answer = match (method, caller) {
-            (TAKE_KEY, _) => self.take_key(&question)?,
+    async fn handle(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), Error> {
+        let request = channel.receive_within(MAX_REQUEST_BYTES).await?.unwrap_or_default();
+        let response = match (method, caller) {
+            (TAKE_KEY, _) => self.take_key(&request)?,
             (CERTIFY, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign(&self.context, id, &question).await?)?
+                serde_json::to_vec(&certificate::sign(&self.context, id, &request).await?)?
             }
             (CERTIFY_KUBELET, Caller::Member(id, _)) => {
-                serde_json::to_vec(&certificate::sign_kubelet(&self.context, id, &question).await?)?
+                serde_json::to_vec(&certificate::sign_kubelet(&self.context, id, &request).await?)?
             }
-            (WHOSE, _) => serde_json::to_vec(&certificate::look_up(&self.context, &question).await?)?,
+            (WHOSE, _) => serde_json::to_vec(&certificate::authenticate_locally(&self.context, &request).await?)?,
             (GIVE_KEY, _) => {
                 let held = self.context.cluster_key.borrow().clone().ok_or("this node has no cluster key")?;
-                let key = Secrets::key_of(&self.context.view().await?, &held).ok_or("this node's cluster key is out of date")?;
+                let key = Secrets::key_of(&self.context.view().await?, &held)
+                    .ok_or("this node's cluster key is out of date")?;
                 key.to_bytes().to_vec()
             }
-            (ROTATION, _) => serde_json::to_vec(&rotation::Known::here(&self.context))?,
+            (ROTATION, _) => serde_json::to_vec(&rotation::VoterStatus::local(&self.context))?,
             (ANSWERS, _) => {
-                let about = serde_json::from_slice(&question)?;
-                serde_json::to_vec(&liveness::vouch(&self.context, about).await)?
+                let about = serde_json::from_slice(&request)?;
+                serde_json::to_vec(&failure_detector::probe_for_voter(&self.context, about).await)?
             }
-            (ECHO, _) => echo::answer(&self.context)?,
+            (ECHO, _) => ping::encode_response(&self.context)?,
             (LEAVE, Caller::Member(id, _)) => {
                 removal::forget(&self.context, id).await?;
                 Vec::new()
             }
             (SETTINGS, Caller::Member(id, _)) => {
-                settle(&self.context, id, serde_json::from_slice(&question)?).await?;
+                update_settings(&self.context, id, serde_json::from_slice(&request)?).await?;
                 Vec::new()
             }
             (ANNOUNCE, Caller::Member(id, _)) => {
-                record::set_pods(&self.context, id, serde_json::from_slice(&question)?).await?;
+                record::set_pods(&self.context, id, serde_json::from_slice(&request)?).await?;
                 Vec::new()
             }
             (SET_ADDRESSES, Caller::Member(id, _)) => {
-                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(&question)?).await?)?
+                serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(&request)?).await?)?
             }
             (MEMBERS, _) => {
-                let view = self.teller.news(&self.context, serde_json::from_slice(&question)?).await?;
-                serde_json::to_vec(&self.context.feed_of(&view).ok_or(UNFOUNDED)?)?
+                let view =
+                    self.membership_feed.wait_for_change(&self.context, serde_json::from_slice(&request)?).await?;
+                serde_json::to_vec(&self.context.feed_of(&view).ok_or(NO_CLUSTER)?)?
             }
             (MEMBERS_SINCE, _) => {
-                let seen = serde_json::from_slice(&question)?;
-                serde_json::to_vec(&News::of(&self.teller.news(&self.context, seen).await?, seen).ok_or(UNFOUNDED)?)?
+                let seen = serde_json::from_slice(&request)?;
+                serde_json::to_vec(
+                    &FeedUpdate::of(&self.membership_feed.wait_for_change(&self.context, seen).await?, seen)
+                        .ok_or(NO_CLUSTER)?,
+                )?
             }
             _ => return Err("unknown method".into()),
         };
-        channel.send(&answer).await?;
+        channel.send(&response).await?;
         Ok(channel.finish().await?)
     }
 
@@ -202,7 +206,7 @@ impl Rpc {
         // A key from an earlier time as a voter may have been rotated since, or the caller's may be about to be. Save
         // both; whichever decrypts the secrets is kept later.
         let key = SealKey::from_bytes(key).succeeded_by(ours);
-        cluster_key::save(&self.context.home, &key)?;
+        cluster_key::save(&self.context.data_dir, &key)?;
         self.context.cluster_key.send_replace(Some(key));
         info!("received the cluster key before promotion to voter");
         Ok(Vec::new())

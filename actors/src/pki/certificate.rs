@@ -10,23 +10,24 @@ use auth::certificate::Revoked;
 use membership::{NodeId, VoterPreference, member, trust};
 use net_cluster::ca::{Ca, CaKind, Profile, San, csr, csr_fingerprint};
 use net_cluster::{Dial, KeyPairP256, Method, Protocol, calls, key};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use supervisor::Error;
 use tokio::time::timeout;
 use tracing::info;
 
 use crate::context::Context;
 use crate::context::feed::Feed;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets};
-use supervisor::Error;
 
 /// Timeout for a voter to sign or verify a certificate.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A certificate and its CA's certificate, in DER. Sent as JSON, which may gain fields.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Signed {
+pub(crate) struct SignedCertificate {
     certificate: Vec<u8>,
     authority: Vec<u8>,
 }
@@ -36,44 +37,44 @@ pub(crate) struct Signed {
 /// # Errors
 /// Fails if no voter can sign it now.
 pub(crate) async fn renew(context: &Context, feed: &Feed) -> Result<(), Error> {
-    let wanted = feed.authorities.map(|authorities| authorities.node);
+    let current_ca = feed.authorities.map(|authorities| authorities.node);
     // Read the membership file only if needed, because it lists all members.
-    let Some(mut known) = wanted.and_then(|_| context.home.membership().transpose()).transpose()? else {
+    let Some(mut known) = current_ca.and_then(|_| context.data_dir.membership().transpose()).transpose()? else {
         return Ok(());
     };
-    if key::of_certificate(&known.authority) == wanted {
+    if key::of_certificate(&known.authority) == current_ca {
         return Ok(());
     }
     let request = csr(context.identity.key())?;
     let signed = match sign(context, context.id(), &request).await {
         Ok(signed) => signed,
-        Err(_) => ask(context, calls::CERTIFY, &request).await?,
+        Err(_) => call_voter(context, calls::CERTIFY, &request).await?,
     };
-    if key::of_certificate(&signed.authority) != wanted {
+    if key::of_certificate(&signed.authority) != current_ca {
         return Err("the certificate was issued by a CA that this node does not know yet".into());
     }
     context.endpoint.set_certificate(signed.certificate.clone(), signed.authority.clone())?;
     (known.certificate, known.authority) = (signed.certificate, signed.authority);
-    context.home.save_membership(&known)?;
+    context.data_dir.save_membership(&known)?;
     info!("renewed the node certificate with the cluster's new CA");
     Ok(())
 }
 
-async fn ask<T: DeserializeOwned>(context: &Context, call: Method, request: &[u8]) -> Result<T, Error> {
+async fn call_voter<T: DeserializeOwned>(context: &Context, call: Method, request: &[u8]) -> Result<T, Error> {
     let mut last = Error::from("no voter is known");
     let peers = context.peers.load();
     for voter in peers.voters().filter(|peer| peer.id != context.id()) {
-        let asked = async {
+        let attempt = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, call).await?;
             channel.send(request).await?;
             channel.finish().await?;
-            let answer = channel.receive().await?.ok_or("the voter sent no response")?;
-            Ok::<T, Error>(serde_json::from_slice(&answer)?)
+            let response = channel.receive().await?.ok_or("the voter sent no response")?;
+            Ok::<T, Error>(serde_json::from_slice(&response)?)
         };
-        match timeout(ANSWER_LIMIT, asked).await {
-            Ok(Ok(answer)) => return Ok(answer),
+        match timeout(REQUEST_TIMEOUT, attempt).await {
+            Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => last = error,
-            Err(late) => last = late.into(),
+            Err(elapsed) => last = elapsed.into(),
         }
     }
     Err(last)
@@ -88,13 +89,13 @@ pub(crate) async fn kubelet(context: &Context) -> Result<(Vec<Vec<u8>>, KeyPairP
     let request = csr(&key)?;
     let signed = match sign_kubelet(context, context.id(), &request).await {
         Ok(signed) => signed,
-        Err(_) => ask(context, calls::CERTIFY_KUBELET, &request).await?,
+        Err(_) => call_voter(context, calls::CERTIFY_KUBELET, &request).await?,
     };
     Ok((vec![signed.certificate, signed.authority], key))
 }
 
 /// Signs a kubelet serving certificate for the member's recorded name and addresses. Runs on a voter.
-pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) -> Result<Signed, Error> {
+pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
     // The member sends its request as soon as it sees its new address recorded, possibly by another voter.
     let view = context.newest_view().await?;
     let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
@@ -109,11 +110,11 @@ pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) 
     let sans = addresses.chain([San::Dns(member.name.clone())]).collect();
     let profile = Profile::Server { name: format!("system:node:{}", member.name), sans };
     let certificate = authority.issue_from_csr(&profile, request, clock::system(), CERTIFICATE_VALIDITY)?;
-    Ok(Signed { certificate, authority: authority.certificate().to_vec() })
+    Ok(SignedCertificate { certificate, authority: authority.certificate().to_vec() })
 }
 
 /// Signs a member's node certificate, only for the key that the member joined with. Runs on a voter.
-pub(crate) async fn sign(context: &Context, id: NodeId, request: &[u8]) -> Result<Signed, Error> {
+pub(crate) async fn sign(context: &Context, id: NodeId, request: &[u8]) -> Result<SignedCertificate, Error> {
     let view = context.view().await?;
     let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let secrets = Secrets::open(&view, &held)?;
@@ -123,7 +124,7 @@ pub(crate) async fn sign(context: &Context, id: NodeId, request: &[u8]) -> Resul
         return Err("the request's key does not match the member's key".into());
     }
     let certificate = secrets.node_certificate(&cluster.id, id, &member.name, request)?;
-    Ok(Signed { certificate, authority: secrets.node.certificate().to_vec() })
+    Ok(SignedCertificate { certificate, authority: secrets.node.certificate().to_vec() })
 }
 
 /// Returns the user that a client certificate authenticates, as a `UserInfo` object, or `None` if the certificate is
@@ -131,18 +132,18 @@ pub(crate) async fn sign(context: &Context, id: NodeId, request: &[u8]) -> Resul
 ///
 /// # Errors
 /// Fails if no voter responds.
-pub(crate) async fn whose(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
-    match look_up(context, certificate).await {
+pub(crate) async fn authenticate(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
+    match authenticate_locally(context, certificate).await {
         Ok(user) => Ok(user),
-        Err(_) => ask(context, calls::WHOSE, certificate).await,
+        Err(_) => call_voter(context, calls::WHOSE, certificate).await,
     }
 }
 
 /// Implements [`authenticate`] on a voter, which knows the CAs and the revocations.
-pub(crate) async fn look_up(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
+pub(crate) async fn authenticate_locally(context: &Context, certificate: &[u8]) -> Result<Option<Value>, Error> {
     let view = context.view().await?;
     let held = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let revoked = Revoked { users: trust::revoked_users(&view), certificates: trust::revoked_certificates(&view) };
-    let read = Secrets::open(&view, &held)?.client(certificate, clock::system())?;
+    let read = Secrets::open(&view, &held)?.verify_client(certificate, clock::system())?;
     Ok(read.filter(|one| !revoked.covers(one)).map(|one| one.user.to_value()))
 }

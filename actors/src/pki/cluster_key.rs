@@ -10,13 +10,13 @@ use membership::keys;
 use net_cluster::seal::SealKey;
 use net_cluster::{Dial, Protocol, calls};
 use store::View;
+use supervisor::Error;
 use tokio::time::timeout;
 use tracing::{debug, info};
 
 use crate::context::Context;
-use crate::home::{CLUSTER_KEY, Home, HomeError, KeyBytes};
+use crate::data_dir::{CLUSTER_KEY, DataDir, DataDirError, KeyBytes};
 use crate::pki::secrets::{NEXT, Secrets};
-use supervisor::Error;
 
 /// File name of the next key.
 const SUCCESSOR: &str = "cluster.key.next";
@@ -25,26 +25,26 @@ const SUCCESSOR: &str = "cluster.key.next";
 pub(crate) const SECRET: &str = "cluster-key";
 
 /// Timeout of a request to another voter.
-const ANSWER_LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
+const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Loads the cluster key and its successor from disk.
 ///
 /// # Errors
 /// Fails if a key file cannot be read.
-pub(crate) fn load(home: &Home) -> Result<Option<SealKey>, HomeError> {
+pub(crate) fn load(home: &DataDir) -> Result<Option<SealKey>, DataDirError> {
     let successor = home.key(SUCCESSOR)?;
     Ok(home.key(CLUSTER_KEY)?.map(|key| SealKey::from_bytes(key).succeeded_by(successor)))
 }
 
 /// Saves the current key first, so that after an interruption one of the two files still decrypts the secrets.
-pub(crate) fn save(home: &Home, key: &SealKey) -> Result<(), HomeError> {
+pub(crate) fn save(home: &DataDir, key: &SealKey) -> Result<(), DataDirError> {
     if home.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
         home.save_key(CLUSTER_KEY, &key.to_bytes())?;
     }
     let Some(successor) = key.successor() else {
         let path = home.path(SUCCESSOR);
         return match std::fs::remove_file(&path) {
-            Err(source) if source.kind() != ErrorKind::NotFound => Err(HomeError::Io { path, source }),
+            Err(source) if source.kind() != ErrorKind::NotFound => Err(DataDirError::Io { path, source }),
             _ => Ok(()),
         };
     };
@@ -55,22 +55,22 @@ pub(crate) fn save(home: &Home, key: &SealKey) -> Result<(), HomeError> {
 ///
 /// # Errors
 /// Fails if no local key decrypts the secrets and no other voter provides one that does.
-pub(crate) async fn keep(context: &Context, view: &View, held: SealKey) -> Result<SealKey, Error> {
+pub(crate) async fn sync(context: &Context, view: &View, held: SealKey) -> Result<SealKey, Error> {
     let key = match Secrets::key_of(view, &held) {
         Some(key) => key,
         None => fetch(context, view).await?,
     };
-    let kept = key.succeeded_by(successor(view, &key)?);
-    if kept != held {
-        save(&context.home, &kept)?;
-        context.cluster_key.send_replace(Some(kept.clone()));
+    let updated = key.succeeded_by(successor(view, &key)?);
+    if updated != held {
+        save(&context.data_dir, &updated)?;
+        context.cluster_key.send_replace(Some(updated.clone()));
         info!(
-            replaced = kept.to_bytes() != held.to_bytes(),
-            successor = kept.successor().is_some(),
+            replaced = updated.to_bytes() != held.to_bytes(),
+            successor = updated.successor().is_some(),
             "saved the cluster key"
         );
     }
-    Ok(kept)
+    Ok(updated)
 }
 
 fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
@@ -84,16 +84,16 @@ fn successor(view: &View, key: &SealKey) -> Result<Option<KeyBytes>, Error> {
 async fn fetch(context: &Context, view: &View) -> Result<SealKey, Error> {
     let peers = context.peers.load();
     for voter in peers.voters().filter(|peer| peer.id != context.id()) {
-        let asked = async {
+        let attempt = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::GIVE_KEY).await?;
             channel.finish().await?;
             let key = channel.receive().await?.ok_or("the voter sent no key")?;
             Ok::<_, Error>(SealKey::from_bytes(key.as_ref().try_into()?))
         };
-        match timeout(ANSWER_LIMIT, asked).await {
+        match timeout(REQUEST_TIMEOUT, attempt).await {
             Ok(Ok(key)) if Secrets::key_of(view, &key).is_some() => return Ok(key),
-            answer => {
-                debug!(voter = voter.name, error = ?answer.map(|answer| answer.err()), "failed to fetch the cluster key from this voter")
+            result => {
+                debug!(voter = voter.name, error = ?result.map(|result| result.err()), "failed to fetch the cluster key from this voter")
             }
         }
     }
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn saves_key_and_successor() {
         let dir = tempfile::tempdir().unwrap();
-        let home = Home::open(dir.path()).unwrap();
+        let home = DataDir::open(dir.path()).unwrap();
         assert_eq!(load(&home).unwrap(), None);
         let (old, new) = (SealKey::from_bytes([1; 32]), SealKey::from_bytes([2; 32]));
         for key in [old.clone(), old.succeeded_by(Some([2; 32])), new] {

@@ -8,11 +8,11 @@ use auth::certificate::Certificate;
 use membership::trust::{RevokedCertificate, RevokedUser};
 use membership::{features, keys, member};
 use store::{Op, View};
+use supervisor::Error;
 use tracing::info;
 
 use crate::context::{Context, unix_now};
 use crate::pki::secrets::CERTIFICATE_VALIDITY;
-use supervisor::Error;
 
 /// How far certificates are backdated, in seconds.
 const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;
@@ -22,9 +22,9 @@ const BACKDATED: i64 = net_cluster::ca::BACKDATE.as_secs() as i64;
 /// # Errors
 /// Fails if the revocation cannot be written.
 pub async fn user(context: &Context, name: &str) -> Result<(), Error> {
-    let view = level(context).await?;
+    let view = view_if_supported(context).await?;
     let key = format!("{}{name}", keys::REVOKED_USERS);
-    let mut ops = passed(&view, unix_now());
+    let mut ops = delete_expired(&view, unix_now());
     ops.push(member::put(key.into(), &RevokedUser { before: unix_now() - BACKDATED + 1 }));
     context.write(Vec::new(), ops).await?;
     info!(user = name, "revoked all certificates of a user");
@@ -36,11 +36,11 @@ pub async fn user(context: &Context, name: &str) -> Result<(), Error> {
 /// # Errors
 /// Fails if it is not a client certificate or the revocation cannot be written.
 pub async fn certificate(context: &Context, der: &[u8]) -> Result<String, Error> {
-    let view = level(context).await?;
+    let view = view_if_supported(context).await?;
     let read = Certificate::read(der)?;
     let user = read.user.name.clone();
-    let record = RevokedCertificate { user: user.clone(), expires: read.until };
-    let mut ops = passed(&view, unix_now());
+    let record = RevokedCertificate { user: user.clone(), expires: read.not_after };
+    let mut ops = delete_expired(&view, unix_now());
     ops.push(member::put(format!("{}{}", keys::REVOKED_CERTIFICATES, read.id).into(), &record));
     context.write(Vec::new(), ops).await?;
     info!(user, id = read.id, "revoked a certificate");
@@ -56,16 +56,18 @@ pub fn valid_from(view: &View, user: &str, now: std::time::SystemTime) -> std::t
     earliest.map_or(now, |earliest| earliest.max(now))
 }
 
-async fn level(context: &Context) -> Result<View, Error> {
+async fn view_if_supported(context: &Context) -> Result<View, Error> {
     let view = context.view().await?;
     match features::level(&view) >= features::TRUST {
         true => Ok(view),
-        false => Err("not all members support certificate revocation: upgrade each of them to this release first".into()),
+        false => {
+            Err("not all members support certificate revocation: upgrade each of them to this release first".into())
+        }
     }
 }
 
 /// Returns the operations that delete revocation records of expired certificates.
-fn passed(view: &View, now: i64) -> Vec<Op> {
+fn delete_expired(view: &View, now: i64) -> Vec<Op> {
     let validity = CERTIFICATE_VALIDITY.as_secs() as i64;
     let users = view.range(keys::REVOKED_USERS, None);
     let users = users.filter(|record| {

@@ -9,9 +9,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;
 
-use api::kinds::{pod::POD, read::items, read::text};
+use api::kinds::pod::POD;
+use api::kinds::read::{items, text};
 use api::meta;
-use apiserver::credentials::client_certificates::Seen;
+use apiserver::credentials::client_certificates::CredentialUsage;
 use apiserver::object;
 use auth::token::Signer;
 use futures::future::join_all;
@@ -22,24 +23,24 @@ use net_cluster::{Dial, Protocol, calls};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store::{Guard, Op, View};
+use supervisor::Error;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::context::{Context, unix_now};
 use crate::pki::cluster_key::SECRET;
-use crate::pki::secret_tokens;
 use crate::pki::secrets::{NAMES, NEXT, Secrets, sealed};
-use supervisor::Error;
+use crate::pki::token_secrets;
 
 /// Time allowed for new CAs to propagate, in seconds. API servers check every 10 s, and kubelets renew tokens and files
 /// within a minute.
-pub const HEARD_SECONDS: i64 = 180;
+pub const PROPAGATION_SECONDS: i64 = 180;
 
 /// Timeout of a request to another voter.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum names listed per blocker. The rest are counted.
-const NAMES_TOLD: usize = 5;
+const MAX_NAMES: usize = 5;
 
 /// The reason why a rotation step failed.
 #[derive(Debug, thiserror::Error)]
@@ -49,20 +50,20 @@ pub enum RotationError {
     Level,
     /// A rotation is already in progress.
     #[error("a CA rotation is already in progress: see `mesh rotate status`")]
-    UnderWay,
+    InProgress,
     /// No rotation is in progress.
     #[error("no CA rotation is in progress: start one with `mesh rotate begin`")]
-    Idle,
+    NotStarted,
     /// The old CAs or keys are still in use.
     #[error("the old CAs and keys are still needed:\n{}\nresolve these first, or use --force to cut off their access", list(.0))]
-    Needed(Vec<String>),
+    StillInUse(Vec<String>),
     /// The cluster could not be read or written.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
 
-fn list(needs: &[String]) -> String {
-    needs.iter().map(|need| format!("- {need}")).collect::<Vec<_>>().join("\n")
+fn list(blockers: &[String]) -> String {
+    blockers.iter().map(|need| format!("- {need}")).collect::<Vec<_>>().join("\n")
 }
 
 /// Adds new CAs and keys next to the old ones.
@@ -70,12 +71,12 @@ fn list(needs: &[String]) -> String {
 /// # Errors
 /// See [`RotationError`].
 pub async fn begin(context: &Context) -> Result<(), RotationError> {
-    let (view, key) = held(context).await?;
+    let (view, key) = view_and_key(context).await?;
     if features::level(&view) < features::TRUST {
         return Err(RotationError::Level);
     }
     if trust::rotation(&view).is_some() {
-        return Err(RotationError::UnderWay);
+        return Err(RotationError::InProgress);
     }
     let cluster = member::cluster(&view).ok_or_else(|| Error::from("this node has no cluster record"))?;
     let next = Secrets::create(&cluster.id, clock::system()).map_err(Error::from)?;
@@ -94,21 +95,22 @@ pub async fn begin(context: &Context) -> Result<(), RotationError> {
 /// # Errors
 /// See [`RotationError`].
 pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError> {
-    let needs = needs(context).await?.ok_or(RotationError::Idle)?;
-    if !force && !needs.is_empty() {
-        return Err(RotationError::Needed(needs));
+    let blockers = blockers(context).await?.ok_or(RotationError::NotStarted)?;
+    if !force && !blockers.is_empty() {
+        return Err(RotationError::StillInUse(blockers));
     }
-    let (view, key) = held(context).await?;
-    let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::Idle)?;
-    let successor =
-        key.successor().ok_or_else(|| Error::from("this voter does not have the next cluster key yet"))?;
-    let others = ask_voters(context).await;
+    let (view, key) = view_and_key(context).await?;
+    let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::NotStarted)?;
+    let successor = key.successor().ok_or_else(|| Error::from("this voter does not have the next cluster key yet"))?;
+    let others = query_voters(context).await;
     // If only a few disks hold the new key, losing them would lose the secrets.
     let holders = 1 + others.values().flatten().filter(|known| known.has_successor).count();
     if holders * 2 <= others.len() + 1 {
-        return Err(Error::from("a majority of the voters does not have the next cluster key yet: start them first").into());
+        return Err(
+            Error::from("a majority of the voters does not have the next cluster key yet: start them first").into()
+        );
     }
-    let now = Authorities { node: next.secrets.node.fingerprint(), since: next.begun };
+    let now = Authorities { node: next.secrets.node.fingerprint(), since: next.started };
     let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
     ops.extend(next.secrets.seal(&successor).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
     ops.extend(without_next());
@@ -128,23 +130,23 @@ pub(crate) fn without_next() -> impl Iterator<Item = Op> {
 ///
 /// # Errors
 /// Fails if this node's state cannot be read.
-pub async fn needs(context: &Context) -> Result<Option<Vec<String>>, Error> {
+pub async fn blockers(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let view = context.view().await?;
     let Some(rotation) = trust::rotation(&view) else { return Ok(None) };
-    let mut told = ask_voters(context).await;
-    told.insert(context.id(), Some(Known::here(context)));
+    let mut statuses = query_voters(context).await;
+    statuses.insert(context.id(), Some(VoterStatus::local(context)));
     let now = unix_now();
-    let mut needs = Vec::new();
-    let left = rotation.begun + HEARD_SECONDS - now;
+    let mut blockers = Vec::new();
+    let left = rotation.begun + PROPAGATION_SECONDS - now;
     if left > 0 {
-        needs.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
+        blockers.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
     }
     let tokens = token::tokens(&view).into_iter().filter(|token| token.usable(now)).map(|token| token.id);
-    needs.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
-    let seen = merged(told.values().flatten());
+    blockers.extend(named("join tokens pin the old node CA (`mesh token revoke`)", tokens));
+    let seen = merged(statuses.values().flatten());
     let behind = seen.iter().filter(|(_, seen)| seen.old > seen.new).map(|(user, _)| user.clone());
-    needs.extend(named("users last connected with old credentials (`mesh kubeconfig` creates new ones)", behind));
-    needs.extend(named(
+    blockers.extend(named("users last connected with old credentials (`mesh kubeconfig` creates new ones)", behind));
+    blockers.extend(named(
         "Secrets hold tokens signed with the old key (re-signed within a minute; recreate immutable ones)",
         old_tokens(context, &view)?.into_iter(),
     ));
@@ -153,11 +155,11 @@ pub async fn needs(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let pods = view.range(&pods, None).map(|record| object::decode(record));
     let pods = pods.filter(|pod| reads_old_authority(pod, &users, rotation.begun));
     let pods = pods.map(|pod| format!("{}/{}", meta::namespace(&pod), meta::name(&pod)));
-    needs.extend(named(
+    blockers.extend(named(
         "pods use the API and started before the new CA was published (`kubectl rollout restart`)",
         pods,
     ));
-    Ok(Some(needs))
+    Ok(Some(blockers))
 }
 
 /// Returns the Secrets whose tokens are signed with the old key.
@@ -165,45 +167,45 @@ fn old_tokens(context: &Context, view: &View) -> Result<Vec<String>, Error> {
     let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     let Some(next) = Secrets::open(view, &key)?.next else { return Ok(Vec::new()) };
     let signer = Signer::from_pem(&next.secrets.tokens.to_pem(), "")?;
-    let secrets = secret_tokens::signed_by_others(view, &signer);
+    let secrets = token_secrets::signed_by_others(view, &signer);
     Ok(secrets.iter().map(|secret| format!("{}/{}", meta::namespace(secret), meta::name(secret))).collect())
 }
 
 fn named(what: &str, names: impl Iterator<Item = String>) -> Option<String> {
     let names: Vec<String> = names.collect();
-    let more = names.len().saturating_sub(NAMES_TOLD);
-    let told = names[..names.len() - more].join(", ");
+    let more = names.len().saturating_sub(MAX_NAMES);
+    let listed = names[..names.len() - more].join(", ");
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!names.is_empty()).then(|| format!("{what}: {told}{more}"))
+    (!names.is_empty()).then(|| format!("{what}: {listed}{more}"))
 }
 
 /// Returns whether the pod runs as one of `users` and has a container that started before its CA bundle included the
 /// new CA. Most clients read the bundle only once.
-fn reads_old_authority(pod: &Value, users: &BTreeSet<&str>, begun: i64) -> bool {
+fn reads_old_authority(pod: &Value, users: &BTreeSet<&str>, started: i64) -> bool {
     let account = Some(text(pod, "/spec/serviceAccountName")).filter(|name| !name.is_empty()).unwrap_or("default");
     let user = auth::user::service_account_name(meta::namespace(pod), account);
     let before = |time: &str, limit: i64| meta::parse_time(time).is_some_and(|at| at.as_second() < limit);
     let began = |status: &Value| text(status, "/state/running/startedAt").to_owned();
     users.contains(user.as_str())
-        && before(text(pod, "/metadata/creationTimestamp"), begun + 1)
+        && before(text(pod, "/metadata/creationTimestamp"), started + 1)
         && items(pod, "/status/containerStatuses")
             .iter()
-            .any(|status| before(&began(status), begun + HEARD_SECONDS / 2))
+            .any(|status| before(&began(status), started + PROPAGATION_SECONDS / 2))
 }
 
 /// One voter's view of a rotation in progress. Sent as JSON, which may gain fields.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(crate) struct Known {
+pub(crate) struct VoterStatus {
     /// Whether its disk holds the next cluster key.
     has_successor: bool,
     /// When each user last authenticated with old and with new credentials, in Unix seconds.
     seen: BTreeMap<String, (i64, i64)>,
 }
 
-impl Known {
-    pub(crate) fn here(context: &Context) -> Self {
-        let seen = context.api.borrow().as_ref().map(|serving| serving.server.seen()).unwrap_or_default();
+impl VoterStatus {
+    pub(crate) fn local(context: &Context) -> Self {
+        let seen = context.api.borrow().as_ref().map(|serving| serving.server.credential_usage()).unwrap_or_default();
         Self {
             has_successor: context.cluster_key.borrow().as_ref().is_some_and(|key| key.successor().is_some()),
             seen: seen.into_iter().map(|(user, seen)| (user, (seen.old, seen.new))).collect(),
@@ -212,36 +214,36 @@ impl Known {
 }
 
 /// Merges the voters' records of each user's last use of old and new credentials.
-fn merged<'a>(told: impl Iterator<Item = &'a Known>) -> HashMap<String, Seen> {
-    let mut all: HashMap<String, Seen> = HashMap::new();
-    for (user, (old, new)) in told.flat_map(|known| &known.seen) {
+fn merged<'a>(statuses: impl Iterator<Item = &'a VoterStatus>) -> HashMap<String, CredentialUsage> {
+    let mut all: HashMap<String, CredentialUsage> = HashMap::new();
+    for (user, (old, new)) in statuses.flat_map(|known| &known.seen) {
         let seen = all.entry(user.clone()).or_default();
-        *seen = Seen { old: seen.old.max(*old), new: seen.new.max(*new) };
+        *seen = CredentialUsage { old: seen.old.max(*old), new: seen.new.max(*new) };
     }
     all
 }
 
 /// Queries the other voters. A voter that does not respond maps to `None`.
-async fn ask_voters(context: &Context) -> BTreeMap<NodeId, Option<Known>> {
+async fn query_voters(context: &Context) -> BTreeMap<NodeId, Option<VoterStatus>> {
     let peers = context.peers.load();
     let voters = peers.voters().filter(|peer| peer.id != context.id());
-    let asked = voters.map(|voter| async {
+    let queries = voters.map(|voter| async {
         let exchange = async {
             let mut channel = context.endpoint.open(voter.id, Protocol::Rpc, calls::ROTATION).await?;
             channel.finish().await?;
-            let answer = channel.receive().await?.ok_or("the voter sent no response")?;
-            Ok::<Known, Error>(serde_json::from_slice(&answer)?)
+            let response = channel.receive().await?.ok_or("the voter sent no response")?;
+            Ok::<VoterStatus, Error>(serde_json::from_slice(&response)?)
         };
-        let answer = timeout(ANSWER_LIMIT, exchange).await.unwrap_or_else(|late| Err(late.into()));
-        let answer = answer.inspect_err(
+        let response = timeout(REQUEST_TIMEOUT, exchange).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let response = response.inspect_err(
             |error| warn!(voter = voter.name, %error, "failed to query this voter for users of the old CAs"),
         );
-        (voter.id, answer.ok())
+        (voter.id, response.ok())
     });
-    join_all(asked).await.into_iter().collect()
+    join_all(queries).await.into_iter().collect()
 }
 
-async fn held(context: &Context) -> Result<(View, SealKey), Error> {
+async fn view_and_key(context: &Context) -> Result<(View, SealKey), Error> {
     let view = context.view().await?;
     let key = context.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
     Ok((view, key))
@@ -267,13 +269,13 @@ mod tests {
 
     #[test]
     fn user_blocks_until_new_credentials_reach_any_voter() {
-        let known = |seen: &[(&str, (i64, i64))]| Known {
+        let known = |seen: &[(&str, (i64, i64))]| VoterStatus {
             has_successor: true,
             seen: seen.iter().map(|(user, seen)| ((*user).to_owned(), *seen)).collect(),
         };
-        let told = [known(&[("ann", (10, 0)), ("bob", (10, 0))]), known(&[("ann", (0, 11))])];
-        let merged = merged(told.iter());
-        assert_eq!(merged["ann"], Seen { old: 10, new: 11 });
+        let statuses = [known(&[("ann", (10, 0)), ("bob", (10, 0))]), known(&[("ann", (0, 11))])];
+        let merged = merged(statuses.iter());
+        assert_eq!(merged["ann"], CredentialUsage { old: 10, new: 11 });
         assert!(merged["bob"].old > merged["bob"].new);
     }
 
@@ -286,15 +288,15 @@ mod tests {
                 "status": { "containerStatuses": [{ "state": { "running": { "startedAt": began } } }] },
             })
         };
-        let (begun, users) = (3600, BTreeSet::from(["system:serviceaccount:ns:default"]));
+        let (started, users) = (3600, BTreeSet::from(["system:serviceaccount:ns:default"]));
         let rows = [
             ("from before", "1970-01-01T00:10:00Z", "1970-01-01T00:10:01Z", true),
             ("its container began anew since", "1970-01-01T00:10:00Z", "1970-01-01T01:30:00Z", false),
             ("made since", "1970-01-01T01:00:05Z", "1970-01-01T01:00:06Z", false),
         ];
         for (what, created, began, expected) in rows {
-            assert_eq!(reads_old_authority(&pod(created, began), &users, begun), expected, "{what}");
-            assert!(!reads_old_authority(&pod(created, began), &BTreeSet::new(), begun), "{what}, without the API");
+            assert_eq!(reads_old_authority(&pod(created, began), &users, started), expected, "{what}");
+            assert!(!reads_old_authority(&pod(created, began), &BTreeSet::new(), started), "{what}, without the API");
         }
     }
 

@@ -5,14 +5,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use apiserver::http::tls::{self, TlsError};
 use auth::certificate::Certificate;
+pub use kubeconfig::KubeconfigUser;
 use membership::{NodeId, keys, trust};
 use net_cluster::ca::{Ca, CaError, CaKind, Profile, San};
 use net_cluster::seal::{OpenError, SealKey};
 use net_cluster::{KeyError, KeyPairP256};
 use rustls_pki_types::UnixTime;
 use store::View;
-
-pub use kubeconfig::Holder;
 
 mod kubeconfig;
 use crate::context::feed::SETTLED_SECONDS;
@@ -37,16 +36,16 @@ pub struct Secrets {
     /// Signs ServiceAccount tokens.
     pub tokens: KeyPairP256,
     /// The replacements, during a rotation.
-    pub next: Option<Box<Next>>,
+    pub next: Option<Box<NextSecrets>>,
 }
 
 /// The secrets that a rotation will switch to.
 #[derive(Debug)]
-pub struct Next {
+pub struct NextSecrets {
     /// The new secrets.
     pub secrets: Secrets,
     /// When the rotation started, in Unix seconds.
-    pub begun: i64,
+    pub started: i64,
 }
 
 /// An error while creating or loading the secrets.
@@ -119,7 +118,7 @@ impl Secrets {
     pub fn open(view: &View, key: &SealKey) -> Result<Self, SecretsError> {
         let next = match trust::rotation(view) {
             Some(rotation) => {
-                Some(Box::new(Next { secrets: Self::open_named(view, key, NEXT)?, begun: rotation.begun }))
+                Some(Box::new(NextSecrets { secrets: Self::open_named(view, key, NEXT)?, started: rotation.begun }))
             }
             None => None,
         };
@@ -181,7 +180,7 @@ impl Secrets {
             serving_ca_pem: self.api_authority_pem(),
             token_key_pem: signer.to_pem(),
             more_token_keys_pem: other.map(KeyPairP256::to_pem).into_iter().collect(),
-            fading_root: self.next.as_ref().map(|_| authority.to_vec().into()),
+            retiring_root: self.next.as_ref().map(|_| authority.to_vec().into()),
             revoked,
             front_proxy: Some(front_proxy),
         })
@@ -189,12 +188,12 @@ impl Secrets {
 
     /// Issues a serving certificate. It uses the old CA while that exists, because some clients do not trust the new
     /// one yet.
-    fn serving(&self, name: &str, sans: Vec<San>, now: SystemTime) -> Result<apiserver::Named, SecretsError> {
+    fn serving(&self, name: &str, sans: Vec<San>, now: SystemTime) -> Result<apiserver::SniCertificate, SecretsError> {
         let names = sans.iter().filter_map(|san| if let San::Dns(name) = san { Some(name.clone()) } else { None });
         let names = names.collect();
         let issued = self.api.issue(&Profile::Server { name: name.into(), sans }, now, CERTIFICATE_VALIDITY)?;
         let chain = vec![issued.certificate.into(), self.api.certificate().to_vec().into()];
-        Ok(apiserver::Named {
+        Ok(apiserver::SniCertificate {
             names,
             chain,
             key: rustls_pki_types::PrivatePkcs8KeyDer::from(issued.key.to_pkcs8()).into(),
@@ -203,7 +202,7 @@ impl Secrets {
 
     /// Returns the fingerprints of the API CAs and the signing key. If they change, the API server must be
     /// reconfigured.
-    pub(crate) fn edition(&self, now: SystemTime) -> Vec<net_cluster::KeyFingerprint> {
+    pub(crate) fn fingerprints(&self, now: SystemTime) -> Vec<net_cluster::KeyFingerprint> {
         let signer = self.token_keys(now).0.fingerprint();
         self.api_authorities().map(Ca::fingerprint).chain([signer]).collect()
     }
@@ -212,7 +211,7 @@ impl Secrets {
     pub(crate) fn token_keys(&self, now: SystemTime) -> (&KeyPairP256, Option<&KeyPairP256>) {
         let Some(next) = &self.next else { return (&self.tokens, None) };
         let now = now.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs() as i64);
-        match now - next.begun >= SETTLED_SECONDS {
+        match now - next.started >= SETTLED_SECONDS {
             true => (&next.secrets.tokens, Some(&self.tokens)),
             false => (&self.tokens, Some(&next.secrets.tokens)),
         }
@@ -227,7 +226,7 @@ impl Secrets {
     ///
     /// # Errors
     /// Fails if a CA certificate is invalid.
-    pub(crate) fn client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
+    pub(crate) fn verify_client(&self, certificate: &[u8], now: SystemTime) -> Result<Option<Certificate>, TlsError> {
         let roots: Vec<_> = self.api_authorities().map(|ca| ca.certificate().to_vec().into()).collect();
         let verifier = tls::signed_by(&roots)?;
         let now = UnixTime::since_unix_epoch(now.duration_since(UNIX_EPOCH).unwrap_or_default());
@@ -282,7 +281,7 @@ mod tests {
     }
 
     /// Runs an in-memory TLS handshake for the server name `name`.
-    fn greet(server: &apiserver::Secrets, name: &str) -> Result<(), rustls::Error> {
+    fn handshake(server: &apiserver::Secrets, name: &str) -> Result<(), rustls::Error> {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(server.serving_chain[1].clone())?;
         let client = rustls::ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into());
@@ -310,24 +309,34 @@ mod tests {
         let sans = (0..3000).flat_map(sans).collect();
         let server = secrets().for_api_server("n", sans, Default::default(), SystemTime::now()).unwrap();
         for asked in [&name(0), &name(128), &name(2999).to_uppercase(), "10.0.0.0", "10.0.11.183"] {
-            assert_eq!(greet(&server, asked), Ok(()), "{asked}");
+            assert_eq!(handshake(&server, asked), Ok(()), "{asked}");
         }
-        assert!(greet(&server, &name(3000)).is_err());
+        assert!(handshake(&server, &name(3000)).is_err());
     }
 
     #[test]
     fn rotation_trusts_both_and_delays_new_signing_key() {
         let (next, at) = (secrets(), |second| UNIX_EPOCH + Duration::from_secs(second));
         let new = next.tokens.to_pem();
-        let both = Secrets { next: Some(Next { secrets: next, begun: 1_000 }.into()), ..secrets() };
+        let both = Secrets { next: Some(NextSecrets { secrets: next, started: 1_000 }.into()), ..secrets() };
         let old = both.tokens.to_pem();
         let server = |second| both.for_api_server("n", Vec::new(), Default::default(), at(second)).unwrap();
         for (second, signs, is_taken) in [(1_009, &old, &new), (1_010, &new, &old)] {
-            let told = server(second);
-            assert_eq!((&told.token_key_pem, &told.more_token_keys_pem[..]), (signs, &[is_taken.clone()][..]));
-            assert_eq!((told.client_roots.len(), told.serving_ca_pem.matches("BEGIN").count()), (2, 2));
-            assert_eq!(told.serving_chain[1].as_ref(), both.api.certificate(), "clients may trust only the old CA");
+            let issued_secrets = server(second);
+            assert_eq!(
+                (&issued_secrets.token_key_pem, &issued_secrets.more_token_keys_pem[..]),
+                (signs, &[is_taken.clone()][..])
+            );
+            assert_eq!(
+                (issued_secrets.client_roots.len(), issued_secrets.serving_ca_pem.matches("BEGIN").count()),
+                (2, 2)
+            );
+            assert_eq!(
+                issued_secrets.serving_chain[1].as_ref(),
+                both.api.certificate(),
+                "clients may trust only the old CA"
+            );
         }
-        assert_ne!(both.edition(at(1_009)), both.edition(at(1_010)));
+        assert_ne!(both.fingerprints(at(1_009)), both.fingerprints(at(1_010)));
     }
 }

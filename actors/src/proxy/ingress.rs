@@ -7,29 +7,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use backends::Backends;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
-use ingress::{Certificates, Proxy};
+use ingress_proxy::{Certificates, Proxy};
+use ingress_routes::regex::budget::RegexCache;
+use ingress_routes::{Name, Source, Table};
 use ipnet::IpNet;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
-use routing::regex::budget::RegexCache;
-use routing::{Name, Source, Table};
 use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
 
-use super::knowledge::{Follower, Knowledge};
-use backends::Backends;
+use super::state::{DataPlaneState, Follower};
 
 /// Interval between attempts to bind a port that is in use.
-const TRY_AGAIN: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time allowed for in-flight requests at shutdown.
-const DRAIN_LIMIT: Duration = Duration::from_secs(3);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Supervision settings for [`Ingress`].
 pub(crate) fn rules() -> Rules<()> {
@@ -38,13 +38,13 @@ pub(crate) fn rules() -> Rules<()> {
 
 /// The actor that configures the ingress proxy.
 pub(crate) struct Ingress {
-    knowledge: Arc<Knowledge>,
+    state: Arc<DataPlaneState>,
     proxy: Proxy,
-    known: Mutex<Known>,
+    config: Mutex<ProxyConfig>,
 }
 
 #[derive(Default)]
-struct Known {
+struct ProxyConfig {
     sources: BTreeMap<ObjectRef, Source>,
     regexes: RegexCache,
     certificates: Certificates,
@@ -52,106 +52,108 @@ struct Known {
     /// Ports used by this node's host-network pods.
     pods: BTreeMap<ObjectRef, BTreeSet<u16>>,
     /// Ports that could not be bound at the last attempt.
-    refused: Vec<(u16, String)>,
-    around: (Topology, Vec<IpNet>),
+    unavailable: Vec<(u16, String)>,
+    topology: (Topology, Vec<IpNet>),
 }
 
 impl Ingress {
-    pub(crate) fn new(knowledge: Arc<Knowledge>) -> Self {
+    pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
         // A previous instance of this actor may have consumed some changes.
-        knowledge.all_changed(Follower::Ingress);
-        Self { knowledge, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), known: Mutex::default() }
+        state.mark_all_changed(Follower::Ingress);
+        Self { state, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), config: Mutex::default() }
     }
 
     /// Shuts down, waiting briefly for in-flight requests.
-    pub(crate) async fn end(&self) {
-        self.proxy.drain(DRAIN_LIMIT).await;
+    pub(crate) async fn shutdown(&self) {
+        self.proxy.drain(DRAIN_TIMEOUT).await;
     }
 
     /// Updates the proxy to match the data plane state.
     pub(crate) async fn sync(&self) -> Result<Next, Error> {
-        if !*self.knowledge.synced.borrow() {
+        if !*self.state.synced.borrow() {
             return Ok(Next::Done);
         }
-        let mut known = self.known.lock().await;
-        let known = &mut *known;
-        let (mut routed, mut certified, mut reached) = (false, false, false);
-        for (object, json) in self.knowledge.take_changed(Follower::Ingress) {
+        let mut config = self.config.lock().await;
+        let config = &mut *config;
+        let (mut routes_changed, mut certificates_changed, mut backends_changed) = (false, false, false);
+        for (object, json) in self.state.take_changed(Follower::Ingress) {
             match object.kind {
                 ObjectKind::Route => {
-                    routed = true;
-                    known.route(object, json);
+                    routes_changed = true;
+                    config.update_route(object, json);
                 }
                 ObjectKind::Certificate => {
-                    certified = true;
-                    known.certify(&object, json);
+                    certificates_changed = true;
+                    config.update_certificate(&object, json);
                 }
                 ObjectKind::Service | ObjectKind::EndpointSlice => {
-                    reached |= known.backends.take(&object, json.as_deref())
+                    backends_changed |= config.backends.update(&object, json.as_deref())
                 }
-                ObjectKind::Pod => routed |= known.take_ports(object, json),
+                ObjectKind::Pod => routes_changed |= config.update_ports(object, json),
                 _ => {}
             }
         }
-        if certified {
-            self.proxy.certify(known.certificates.clone());
+        if certificates_changed {
+            self.proxy.set_certificates(config.certificates.clone());
         }
-        let table = (routed || !known.refused.is_empty()).then(|| known.table());
+        let table = (routes_changed || !config.unavailable.is_empty()).then(|| config.table());
         if let Some(table) = &table {
-            reached |= known.backends.want(table.services(), &self.knowledge);
+            backends_changed |= config.backends.set_services(table.services(), &self.state);
         }
-        let around = self.around();
-        if reached || (known.around != around && !known.sources.is_empty()) {
-            self.proxy.reach(known.backends.places(&around.0), &around.1);
-            known.around = around;
+        let topology = self.topology();
+        if backends_changed || (config.topology != topology && !config.sources.is_empty()) {
+            self.proxy.set_endpoints(config.backends.resolve(&topology.0), &topology.1);
+            config.topology = topology;
         }
         // Update the routes last, so that their backends are already known.
         if let Some(table) = table {
-            let taken: BTreeSet<u16> = known.pods.values().flatten().copied().collect();
+            let taken: BTreeSet<u16> = config.pods.values().flatten().copied().collect();
             let lost = table.ports().filter(|(port, _)| taken.contains(port));
-            let lost: Vec<_> =
-                lost.map(|(port, _)| (port, "a host-network pod uses this port".to_owned())).collect();
-            let refused = self.proxy.route(table, &taken).await;
-            known.refused = refused.into_iter().map(|(port, error)| (port, error.to_string())).chain(lost).collect();
-            self.tell(&known.refused);
+            let lost: Vec<_> = lost.map(|(port, _)| (port, "a host-network pod uses this port".to_owned())).collect();
+            let unavailable = self.proxy.set_table(table, &taken).await;
+            config.unavailable =
+                unavailable.into_iter().map(|(port, error)| (port, error.to_string())).chain(lost).collect();
+            self.report_ports(&config.unavailable);
         }
-        Ok(if known.refused.is_empty() { Next::Done } else { Next::After(TRY_AGAIN) })
+        Ok(if config.unavailable.is_empty() { Next::Done } else { Next::After(RETRY_INTERVAL) })
     }
 
     /// Returns the node's topology and the pod ranges of unreachable nodes.
-    fn around(&self) -> (Topology, Vec<IpNet>) {
-        let Some(node) = self.knowledge.node() else { return Default::default() };
-        let withdrawn = self.knowledge.withdrawn.borrow().clone();
-        let dead: Vec<_> = self.knowledge.peers().into_iter().filter(|peer| withdrawn.contains(&peer.id)).collect();
+    fn topology(&self) -> (Topology, Vec<IpNet>) {
+        let Some(node) = self.state.node() else { return Default::default() };
+        let withdrawn = self.state.withdrawn.borrow().clone();
+        let dead: Vec<_> = self.state.peers().into_iter().filter(|peer| withdrawn.contains(&peer.id)).collect();
         let names: BTreeSet<String> = dead.iter().map(|peer| peer.name.clone()).collect();
         let ranges = dead.into_iter().flat_map(|peer| peer.pod_ranges).collect();
         (Topology { node: node.name, zone: node.zone, dead: names }, ranges)
     }
 
     /// Logs and publishes the unavailable ports if they changed. The control process records an Event for them.
-    fn tell(&self, refused: &[(u16, String)]) {
-        let news = self.knowledge.ports.send_if_modified(|told| {
-            let news = told != refused;
-            *told = refused.to_vec();
-            news
+    fn report_ports(&self, unavailable: &[(u16, String)]) {
+        let changed = self.state.ports.send_if_modified(|reported| {
+            let changed = reported != unavailable;
+            *reported = unavailable.to_vec();
+            changed
         });
-        if news {
-            for (port, error) in refused {
+        if changed {
+            for (port, error) in unavailable {
                 warn!(port, error, "cannot accept ingress traffic on this port; retrying");
             }
-            let words =
-                refused.iter().map(|(port, error)| format!("port {port}: {error}")).collect::<Vec<_>>().join(", ");
-            self.knowledge.trouble("ingress", Some(words).filter(|words| !words.is_empty()));
+            let message =
+                unavailable.iter().map(|(port, error)| format!("port {port}: {error}")).collect::<Vec<_>>().join(", ");
+            self.state.set_error("ingress", Some(message).filter(|message| !message.is_empty()));
         }
     }
 }
 
-impl Known {
+impl ProxyConfig {
     /// Records the TCP ports of a host-network pod. Returns whether they changed.
-    fn take_ports(&mut self, pod: ObjectRef, json: Option<Vec<u8>>) -> bool {
-        let wanted =
-            json.and_then(|json| HostPorts::read(&json).ok().flatten()).filter(|wanted| wanted.addresses.is_empty());
-        let ports = wanted.into_iter().flat_map(|wanted| wanted.ports).filter(|port| port.protocol == Protocol::Tcp);
+    fn update_ports(&mut self, pod: ObjectRef, json: Option<Vec<u8>>) -> bool {
+        let requested = json
+            .and_then(|json| HostPorts::read(&json).ok().flatten())
+            .filter(|requested| requested.addresses.is_empty());
+        let ports =
+            requested.into_iter().flat_map(|requested| requested.ports).filter(|port| port.protocol == Protocol::Tcp);
         let ports: BTreeSet<u16> = ports.map(|port| port.port).collect();
         match ports.is_empty() {
             true => self.pods.remove(&pod).is_some(),
@@ -159,7 +161,7 @@ impl Known {
         }
     }
 
-    fn route(&mut self, object: ObjectRef, json: Option<Vec<u8>>) {
+    fn update_route(&mut self, object: ObjectRef, json: Option<Vec<u8>>) {
         let read = json.map(|json| Source::decode(&json)).transpose();
         match read {
             Ok(Some(source)) => _ = self.sources.insert(object, source),
@@ -173,7 +175,7 @@ impl Known {
         }
     }
 
-    fn certify(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
+    fn update_certificate(&mut self, object: &ObjectRef, json: Option<Vec<u8>>) {
         let secret = Name::new(&object.namespace, &object.name);
         let Some(json) = json else { return self.certificates.remove(&secret) };
         let value: Value = serde_json::from_slice(&json).unwrap_or_default();

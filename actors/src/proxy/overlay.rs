@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use net_cluster::{Identity, NodeId};
-use net_pod::dataplane::{NodeFacts, Reach};
-use net_pod::overlay::{Carriage, Overlay, OverlayConfig, OverlayPeer, Paths};
-use net_pod::services::ways;
+use net_pod::dataplane::{DataplaneNode, PeerReachability};
+use net_pod::overlay::{Overlay, OverlayConfig, OverlayPeer, Paths, TransportMode};
+use net_pod::services::host_routes;
 use parking_lot::Mutex;
+use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::knowledge::Knowledge;
-use supervisor::{Error, Next, Rules, Work};
+use super::state::DataPlaneState;
 
 /// Resync interval.
 const PERIOD: Duration = Duration::from_secs(10);
@@ -30,9 +30,9 @@ pub(crate) fn rules() -> Rules<()> {
 
 /// The actor that runs the overlay. Dropping it stops forwarding but leaves the kernel state in place.
 pub(crate) struct Tunnels {
-    knowledge: Arc<Knowledge>,
+    state: Arc<DataPlaneState>,
     data_dir: PathBuf,
-    carriage: Carriage,
+    carriage: TransportMode,
     peers: watch::Sender<Vec<OverlayPeer>>,
     running: Mutex<Option<Running>>,
 }
@@ -51,19 +51,19 @@ struct WrongNode {
 }
 
 struct Running {
-    node: NodeFacts,
+    node: DataplaneNode,
     overlay: Overlay,
     _tasks: JoinSet<()>,
 }
 
 impl Tunnels {
-    pub(crate) fn new(knowledge: Arc<Knowledge>, data_dir: PathBuf, carriage: Carriage) -> Self {
-        Self { knowledge, data_dir, carriage, peers: watch::Sender::default(), running: Mutex::default() }
+    pub(crate) fn new(state: Arc<DataPlaneState>, data_dir: PathBuf, carriage: TransportMode) -> Self {
+        Self { state, data_dir, carriage, peers: watch::Sender::default(), running: Mutex::default() }
     }
 
-    async fn keep(&self) -> Result<Next, Error> {
-        let Some(node) = self.knowledge.node() else { return Ok(Next::Done) };
-        let peers: Vec<_> = self.knowledge.peers().iter().map(net_pod::dataplane::PeerFacts::overlay).collect();
+    async fn reconcile(&self) -> Result<Next, Error> {
+        let Some(node) = self.state.node() else { return Ok(Next::Done) };
+        let peers: Vec<_> = self.state.peers().iter().map(net_pod::dataplane::DataplanePeer::overlay).collect();
         self.peers.send_if_modified(|before| {
             let changed = *before != peers;
             *before = peers;
@@ -74,16 +74,16 @@ impl Tunnels {
             return Ok(Next::Done);
         }
         let started = self.start(&node).await;
-        self.knowledge.trouble("overlay", started.as_ref().err().map(|error| crate::errors::words(error.as_ref())));
+        self.state.set_error("overlay", started.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
         started?;
         Ok(Next::Done)
     }
 
     /// Returns whether the overlay is running with the settings of `node`. Stops it if they differ.
-    async fn runs_for(&self, node: &NodeFacts) -> bool {
+    async fn runs_for(&self, node: &DataplaneNode) -> bool {
         let Some(mut running) = self.running.lock().take() else { return false };
         let ended = timeout(Duration::ZERO, running.overlay.ended()).await.is_ok();
-        if !ended && same(&running.node, node) {
+        if !ended && same_settings(&running.node, node) {
             *self.running.lock() = Some(running);
             return true;
         }
@@ -96,12 +96,14 @@ impl Tunnels {
     }
 
     /// Updates the routes of the Service ranges, which can change while the overlay runs.
-    async fn route(&self, node: NodeFacts) -> Result<(), Error> {
+    async fn route(&self, node: DataplaneNode) -> Result<(), Error> {
         let before = self.running.lock().as_ref().map(|running| running.node.service_ranges.clone());
         let Some(before) = before.filter(|before| *before != node.service_ranges) else { return Ok(()) };
         let (ranges, addresses) = (node.service_ranges.clone(), overlay_addresses(&node));
-        let gone: Vec<IpNet> = before.into_iter().filter(|range| !ranges.contains(range)).collect();
-        let change = move || ways::forget_services(&gone).and_then(|()| ways::route_services(&ranges, &addresses));
+        let removed: Vec<IpNet> = before.into_iter().filter(|range| !ranges.contains(range)).collect();
+        let change = move || {
+            host_routes::remove_service_routes(&removed).and_then(|()| host_routes::route_services(&ranges, &addresses))
+        };
         tokio::task::spawn_blocking(change).await??;
         if let Some(running) = self.running.lock().as_mut() {
             running.node = node;
@@ -109,36 +111,36 @@ impl Tunnels {
         Ok(())
     }
 
-    async fn start(&self, node: &NodeFacts) -> Result<(), Error> {
-        let (data_dir, facts, peers) = (self.data_dir.clone(), node.clone(), self.peers.subscribe());
+    async fn start(&self, node: &DataplaneNode) -> Result<(), Error> {
+        let (data_dir, info, peers) = (self.data_dir.clone(), node.clone(), self.peers.subscribe());
         let carriage = self.carriage;
         let start = move || -> Result<Overlay, Error> {
             let identity = Identity::load_or_create(&data_dir.join("identity"), &mut rand::rng())?;
-            if identity.id() != facts.id {
-                return Err(WrongNode { data_dir, ours: identity.id(), theirs: facts.id }.into());
+            if identity.id() != info.id {
+                return Err(WrongNode { data_dir, ours: identity.id(), theirs: info.id }.into());
             }
             let config = OverlayConfig {
-                listen: facts.listen,
+                listen: info.listen,
                 identity: Arc::new(identity),
-                ranges: facts.pod_ranges.clone(),
-                addresses: overlay_addresses(&facts),
-                mtu: facts.mtu,
-                carriage,
+                ranges: info.pod_ranges.clone(),
+                addresses: overlay_addresses(&info),
+                mtu: info.mtu,
+                mode: carriage,
             };
             let overlay = Overlay::start(config, peers)?;
-            ways::route_services(&facts.service_ranges, &overlay_addresses(&facts))?;
+            host_routes::route_services(&info.service_ranges, &overlay_addresses(&info))?;
             Ok(overlay)
         };
         let overlay = tokio::task::spawn_blocking(start).await??;
         info!(listen = %node.listen, "the pod overlay is listening");
         let mut tasks = JoinSet::new();
-        tasks.spawn(judge(self.knowledge.clone(), overlay.paths()));
+        tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
         *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
         Ok(())
     }
 
     /// Stops the overlay and frees its port and device. With `remove`, also deletes its routes.
-    pub(crate) async fn end(&self, remove: bool) {
+    pub(crate) async fn shutdown(&self, remove: bool) {
         let running = self.running.lock().take();
         match running {
             Some(running) if remove => running.overlay.stop().await,
@@ -149,29 +151,29 @@ impl Tunnels {
 }
 
 /// Returns whether two node descriptions have the same overlay settings.
-fn same(one: &NodeFacts, other: &NodeFacts) -> bool {
-    let of = |node: &NodeFacts| (node.listen, node.mtu, node.pod_ranges.clone(), node.id);
+fn same_settings(one: &DataplaneNode, other: &DataplaneNode) -> bool {
+    let of = |node: &DataplaneNode| (node.listen, node.mtu, node.pod_ranges.clone(), node.id);
     of(one) == of(other)
 }
 
 /// Returns this node's own addresses in its pod ranges.
-pub(crate) fn overlay_addresses(node: &NodeFacts) -> Vec<IpAddr> {
+pub(crate) fn overlay_addresses(node: &DataplaneNode) -> Vec<IpAddr> {
     node.pod_ranges.iter().filter_map(|range| net_pod::pod::overlay_address(*range)).collect()
 }
 
 /// Tracks peer reachability until the overlay stops.
-async fn judge(knowledge: Arc<Knowledge>, mut paths: Paths) {
-    let (started, mut reach) = (Instant::now(), Reach::default());
+async fn track_reachability(state: Arc<DataPlaneState>, mut paths: Paths) {
+    let (started, mut reach) = (Instant::now(), PeerReachability::default());
     loop {
         let states = paths.borrow_and_update().clone();
         let again = reach.observe(&states, started.elapsed());
-        knowledge.paths.send_if_modified(|before| {
+        state.paths.send_if_modified(|before| {
             let changed = *before != states;
             *before = states;
             changed
         });
         let withdrawn = reach.withdrawn();
-        knowledge.withdrawn.send_if_modified(|before| {
+        state.withdrawn.send_if_modified(|before| {
             let changed = *before != withdrawn;
             if changed {
                 info!(?withdrawn, frozen = reach.is_frozen(), "the set of nodes whose endpoints are withdrawn changed");
@@ -193,6 +195,6 @@ impl Work for Tunnels {
     type Key = ();
 
     fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
-        Box::pin(self.keep())
+        Box::pin(self.reconcile())
     }
 }

@@ -5,78 +5,78 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use net_pod::dataplane::{NodeFacts, ObjectKind};
+use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::policies::{Enforcer, Member, PodRules, Table};
 use net_pod::services::{Nft, ObjectKey};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
 
-use super::knowledge::{Follower, Knowledge};
 use super::services::facts;
-use supervisor::{Error, Next, Rules, Work};
+use super::state::{DataPlaneState, Follower};
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
-const LOOK_PERIOD: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Supervision settings for [`Policies`].
 pub(crate) fn rules() -> Rules<()> {
-    Rules { name: "policies", deadline: Duration::from_secs(120), resync: Some((LOOK_PERIOD, vec![()])) }
+    Rules { name: "policies", deadline: Duration::from_secs(120), resync: Some((CHECK_INTERVAL, vec![()])) }
 }
 
 /// The actor that enforces network policies.
 pub(crate) struct Policies {
-    knowledge: Arc<Knowledge>,
+    state: Arc<DataPlaneState>,
     enforcing: Mutex<Option<Enforcing>>,
 }
 
 struct Enforcing {
-    node: NodeFacts,
+    node: DataplaneNode,
     enforcer: Enforcer,
-    looked: Instant,
+    last_check: Instant,
 }
 
 impl Policies {
-    pub(crate) fn new(knowledge: Arc<Knowledge>) -> Self {
-        Self { knowledge, enforcing: Mutex::default() }
+    pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
+        Self { state, enforcing: Mutex::default() }
     }
 
     /// Leaves the kernel's rules unchanged until the policies are fully synced, because the old rules may be stricter
     /// than a partial set.
     async fn sync(&self) -> Result<Next, Error> {
-        let Some(node) = self.knowledge.node().filter(|_| *self.knowledge.policies_synced.borrow()) else {
+        let Some(node) = self.state.node().filter(|_| *self.state.policies_synced.borrow()) else {
             return Ok(Next::Done);
         };
         let mut enforcing = self.enforcing.lock().await;
         if enforcing.as_ref().is_none_or(|known| known.node != node) {
-            self.knowledge.all_changed(Follower::Policies);
+            self.state.mark_all_changed(Follower::Policies);
             let enforcer = Enforcer::new(Table::new(facts(&node)), Nft::default());
-            *enforcing = Some(Enforcing { node, enforcer, looked: Instant::now() });
+            *enforcing = Some(Enforcing { node, enforcer, last_check: Instant::now() });
         }
-        let Some(Enforcing { enforcer, looked, .. }) = enforcing.as_mut() else { return Ok(Next::Done) };
-        self.tell(&mut enforcer.table);
+        let Some(Enforcing { enforcer, last_check, .. }) = enforcing.as_mut() else { return Ok(Next::Done) };
+        self.update_table(&mut enforcer.table);
         // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
-        let outcome = if looked.elapsed() >= LOOK_PERIOD / 2 {
-            *looked = Instant::now();
-            enforcer.look().await
+        let outcome = if last_check.elapsed() >= CHECK_INTERVAL / 2 {
+            *last_check = Instant::now();
+            enforcer.verify().await
         } else {
             Ok(())
         };
         let outcome = match outcome {
             Ok(()) => enforcer.sync().await.map(drop),
-            refused => refused,
+            failed => failed,
         };
-        self.knowledge.trouble("policies", outcome.as_ref().err().map(|error| crate::errors::words(error)));
+        self.state.set_error("policies", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
         Ok(Next::Done)
     }
 
     /// Applies pending changes to the table.
-    fn tell(&self, table: &mut Table) {
-        for (object, json) in self.knowledge.take_changed(Follower::Policies) {
+    fn update_table(&self, table: &mut Table) {
+        for (object, json) in self.state.take_changed(Follower::Policies) {
             let key = ObjectKey::new(&object.namespace, &object.name);
             let read = match object.kind {
                 ObjectKind::PodRules if object.name.is_empty() => {
-                    table.set_wanted(json.is_some());
+                    table.set_enabled(json.is_some());
                     Ok(())
                 }
                 ObjectKind::PodRules => {

@@ -16,17 +16,16 @@ mod workers;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub(crate) use claims::CLAIMS;
 use futures::future::BoxFuture;
 use imbl::ordmap::DiffItem;
 use net_pod::dataplane::wire::ObjectRef;
 use supervisor::{Error, Next, Rules, Work};
+pub use wire::serve;
+pub(crate) use workers::ExcludedNodes;
 
 use crate::context::{Context, Published};
 use crate::controllers::Queues;
-
-pub(crate) use claims::CLAIMS;
-pub use wire::serve;
-pub(crate) use workers::ExcludedNodes;
 
 /// Returns the changes from `old` to `new`. A deleted object has no value.
 pub(crate) fn changes<'a>(
@@ -40,7 +39,7 @@ pub(crate) fn changes<'a>(
 }
 
 /// Interval between full resyncs, which repair missed updates.
-const ANEW: Duration = Duration::from_secs(600);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(600);
 
 /// Delay before trying the voters again. A voter of an older release sends no routes.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -49,7 +48,7 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub fn rules() -> Rules<()> {
     Rules {
         name: "routes",
-        deadline: ANEW + Duration::from_secs(60),
+        deadline: RESYNC_INTERVAL + Duration::from_secs(60),
         resync: Some((Duration::from_secs(30), vec![()])),
     }
 }
@@ -70,7 +69,7 @@ impl Routes {
     async fn run(&self) -> Result<Next, Error> {
         let mut api = self.context.api.subscribe();
         let serves = api.borrow_and_update().is_some();
-        let told = async {
+        let task = async {
             match serves {
                 true => publish::run(&self.context, &self.queues).await,
                 false if self.context.runtime.is_some() => follow::run(&self.context).await,
@@ -79,9 +78,9 @@ impl Routes {
             }
         };
         tokio::select! {
-            ended = told => ended.map(|()| Next::After(PAUSE)),
+            ended = task => ended.map(|()| Next::After(PAUSE)),
             _ = api.wait_for(|api| api.is_some() != serves) => Ok(Next::After(Duration::ZERO)),
-            () = tokio::time::sleep(ANEW) => Ok(Next::After(Duration::ZERO)),
+            () = tokio::time::sleep(RESYNC_INTERVAL) => Ok(Next::After(Duration::ZERO)),
         }
     }
 }

@@ -8,35 +8,37 @@ use std::time::{Duration, Instant};
 use futures::future::BoxFuture;
 use ipnet::IpNet;
 use net_cluster::NodeId;
-use net_pod::announce::Wanted;
-use net_pod::dataplane::{NodeFacts, ObjectKind};
-use net_pod::pod::admit_loopback;
+use net_pod::announce::ServiceAddress;
+use net_pod::dataplane::{DataplaneNode, ObjectKind};
+use net_pod::pod::enable_route_localnet;
 use net_pod::services::conntrack::Conntrack;
-use net_pod::services::{Facts, HostPorts, Nft, NftError, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology};
+use net_pod::services::{
+    HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
+};
+use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::{Mutex, OnceCell};
 use tracing::{info, warn};
 
 use super::announcer::Announcer;
-use super::health::HealthChecks;
-use super::knowledge::{Follower, Knowledge};
+use super::health_check::HealthChecks;
 use super::overlay::overlay_addresses;
+use super::state::{DataPlaneState, Follower};
 use crate::proxy::routes::ExcludedNodes;
-use supervisor::{Error, Next, Rules, Work};
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
-const LOOK_PERIOD: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Supervision settings for [`Services`].
 pub(crate) fn rules() -> Rules<()> {
-    Rules { name: "services", deadline: Duration::from_secs(120), resync: Some((LOOK_PERIOD, vec![()])) }
+    Rules { name: "services", deadline: Duration::from_secs(120), resync: Some((CHECK_INTERVAL, vec![()])) }
 }
 
 /// The actor that programs Services into nftables.
 pub(crate) struct Services {
-    knowledge: Arc<Knowledge>,
+    state: Arc<DataPlaneState>,
     proxy: Mutex<Option<Serving>>,
     /// When the table was last checked in the kernel.
-    looked: parking_lot::Mutex<Option<Instant>>,
+    last_check: parking_lot::Mutex<Option<Instant>>,
     /// Nodes whose connections were reset.
     reset: parking_lot::Mutex<BTreeSet<NodeId>>,
     health: HealthChecks,
@@ -46,17 +48,17 @@ pub(crate) struct Services {
 }
 
 struct Serving {
-    node: NodeFacts,
+    node: DataplaneNode,
     proxy: Proxy,
 }
 
 impl Services {
-    pub(crate) fn new(knowledge: Arc<Knowledge>) -> Self {
+    pub(crate) fn new(state: Arc<DataPlaneState>) -> Self {
         Self {
-            announcer: Announcer::new(knowledge.clone()),
-            knowledge,
+            announcer: Announcer::new(state.clone()),
+            state,
             proxy: Mutex::default(),
-            looked: Default::default(),
+            last_check: Default::default(),
             reset: Default::default(),
             health: HealthChecks::default(),
             knows_listeners: OnceCell::new(),
@@ -64,26 +66,27 @@ impl Services {
     }
 
     async fn sync(&self) -> Result<Next, Error> {
-        let Some(node) = self.knowledge.node().filter(|_| *self.knowledge.synced.borrow()) else {
+        let Some(node) = self.state.node().filter(|_| *self.state.synced.borrow()) else {
             return Ok(Next::Done);
         };
         let mut serving = self.proxy.lock().await;
-        let facts = Facts { knows_listeners: self.knows_listeners().await, pools: self.pools(), ..facts(&node) };
-        if serving.as_ref().is_none_or(|serving| serving.node != node || *serving.proxy.table.facts() != facts) {
-            self.knowledge.all_changed(Follower::Services);
-            let table = Table::new(facts, around(&node));
+        let facts =
+            NodeNetwork { supports_socket_match: self.knows_listeners().await, pools: self.pools(), ..facts(&node) };
+        if serving.as_ref().is_none_or(|serving| serving.node != node || *serving.proxy.table.node_network() != facts) {
+            self.state.mark_all_changed(Follower::Services);
+            let table = Table::new(facts, topology(&node));
             *serving = Some(Serving { node, proxy: Proxy::new(table, Nft::default()) });
         }
         let Some(Serving { proxy, node }) = serving.as_mut() else { return Ok(Next::Done) };
-        self.tell(&mut proxy.table);
-        let outcome = self.put_in_force(proxy).await;
-        *self.knowledge.served.lock() = (proxy.table.services(), proxy.table.elements());
-        self.knowledge.trouble("services", outcome.as_ref().err().map(|error| crate::errors::words(error)));
+        self.update_table(&mut proxy.table);
+        let outcome = self.apply(proxy).await;
+        *self.state.served.lock() = (proxy.table.services(), proxy.table.elements());
+        self.state.set_error("services", outcome.as_ref().err().map(|error| crate::errors::error_chain(error)));
         outcome?;
-        let announced = self.announcer.keep(node, &self.announced(node, &proxy.table));
-        self.knowledge.trouble("load balancers", announced.err().map(|error| error.to_string()));
+        let announced = self.announcer.reconcile(node, &self.announced(node, &proxy.table));
+        self.state.set_error("load balancers", announced.err().map(|error| error.to_string()));
         for pod in proxy.table.local_pods() {
-            match admit_loopback(pod) {
+            match enable_route_localnet(pod) {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
                 _ => {}
             }
@@ -94,22 +97,22 @@ impl Services {
     }
 
     /// Returns the load balancer addresses, each with the nodes that can serve it.
-    fn announced(&self, node: &NodeFacts, table: &Table) -> Vec<Wanted> {
-        let (mut wanted, object) = (table.announced(), ExcludedNodes::object());
-        if wanted.is_empty() {
-            return wanted;
+    fn announced(&self, node: &DataplaneNode, table: &Table) -> Vec<ServiceAddress> {
+        let (mut requested, object) = (table.announced(), ExcludedNodes::object());
+        if requested.is_empty() {
+            return requested;
         }
-        if let Some((_, json)) = self.knowledge.objects(object.kind, &object.namespace).pop() {
+        if let Some((_, json)) = self.state.objects(object.kind, &object.namespace).pop() {
             let excluded: ExcludedNodes = serde_json::from_slice(&json).unwrap_or_default();
-            let nodes = self.knowledge.peers().into_iter().map(|peer| peer.name).chain([node.name.clone()]).collect();
-            excluded.restrict(&mut wanted, &table.gateway_addresses(), &nodes);
+            let nodes = self.state.peers().into_iter().map(|peer| peer.name).chain([node.name.clone()]).collect();
+            excluded.restrict(&mut requested, &table.gateway_addresses(), &nodes);
         }
-        wanted
+        requested
     }
 
     async fn knows_listeners(&self) -> bool {
-        let ask = async || {
-            let knows = Nft::default().knows_listeners().await;
+        let probe = async || {
+            let knows = Nft::default().supports_socket_match().await;
             if !knows {
                 warn!(
                     "the kernel lacks nft_socket: a load balancer may take over ports that processes use on \
@@ -118,12 +121,12 @@ impl Services {
             }
             knows
         };
-        *self.knows_listeners.get_or_init(ask).await
+        *self.knows_listeners.get_or_init(probe).await
     }
 
     fn pools(&self) -> Pools {
-        let told = self.knowledge.objects(ObjectKind::Pools, "").pop();
-        let pools = told.map(|(_, json)| Pools::read(&json)).transpose();
+        let stored = self.state.objects(ObjectKind::Pools, "").pop();
+        let pools = stored.map(|(_, json)| Pools::read(&json)).transpose();
         pools
             .inspect_err(|error| warn!(%error, "failed to parse the address pools; serving no load balancer addresses"))
             .ok()
@@ -131,25 +134,25 @@ impl Services {
             .unwrap_or_default()
     }
 
-    async fn put_in_force(&self, proxy: &mut Proxy) -> Result<usize, NftError> {
+    async fn apply(&self, proxy: &mut Proxy) -> Result<usize, NftError> {
         // Use half the interval, so that every periodic resync checks even if changes triggered runs in between.
-        let due = self.looked.lock().is_none_or(|at| at.elapsed() >= LOOK_PERIOD / 2);
+        let due = self.last_check.lock().is_none_or(|at| at.elapsed() >= CHECK_INTERVAL / 2);
         if due {
-            proxy.look().await?;
-            *self.looked.lock() = Some(Instant::now());
+            proxy.verify().await?;
+            *self.last_check.lock() = Some(Instant::now());
         }
         proxy.sync().await
     }
 
     /// Resets connections to nodes that became unreachable since the last call, so that their clients do not hang.
     async fn reset_flows(&self) {
-        let withdrawn = self.knowledge.withdrawn.borrow().clone();
+        let withdrawn = self.state.withdrawn.borrow().clone();
         let before = std::mem::replace(&mut *self.reset.lock(), withdrawn.clone());
         let new: BTreeSet<NodeId> = withdrawn.difference(&before).copied().collect();
         if new.is_empty() {
             return;
         }
-        let dead = self.knowledge.peers().into_iter().filter(|peer| new.contains(&peer.id));
+        let dead = self.state.peers().into_iter().filter(|peer| new.contains(&peer.id));
         let ranges: Vec<IpNet> = dead.flat_map(|peer| peer.pod_ranges).collect();
         let reset = tokio::task::spawn_blocking(move || Conntrack::open()?.reset(&ranges)).await;
         match reset.map_err(std::io::Error::other).flatten() {
@@ -159,8 +162,8 @@ impl Services {
     }
 
     /// Applies pending changes to the table.
-    fn tell(&self, table: &mut Table) {
-        for (object, json) in self.knowledge.take_changed(Follower::Services) {
+    fn update_table(&self, table: &mut Table) {
+        for (object, json) in self.state.take_changed(Follower::Services) {
             let key = ObjectKey::new(&object.namespace, &object.name);
             let read = match object.kind {
                 ObjectKind::Pools | ObjectKind::Excluded => continue,
@@ -173,12 +176,12 @@ impl Services {
                 warn!(%error, object = %object.name, namespace = %object.namespace, "failed to parse an object; keeping its previous version");
             }
         }
-        let withdrawn = self.knowledge.withdrawn.borrow().clone();
-        let peers = self.knowledge.peers();
+        let withdrawn = self.state.withdrawn.borrow().clone();
+        let peers = self.state.peers();
         let dead: BTreeSet<_> =
             peers.into_iter().filter(|peer| withdrawn.contains(&peer.id)).map(|peer| peer.name).collect();
         table.set_dead(dead);
-        table.set_dns_port(*self.knowledge.dns_port.borrow());
+        table.set_dns_port(*self.state.dns_port.borrow());
     }
 
     /// Deletes the table from the kernel.
@@ -191,18 +194,18 @@ fn read<T, E>(json: Option<Vec<u8>>, read: impl Fn(&[u8]) -> Result<Option<T>, E
     json.map_or(Ok(None), |json| read(&json))
 }
 
-pub(crate) fn facts(node: &NodeFacts) -> Facts {
-    Facts {
+pub(crate) fn facts(node: &DataplaneNode) -> NodeNetwork {
+    NodeNetwork {
         own_pods: node.pod_ranges.clone(),
         all_pods: node.all_pod_ranges.clone(),
         services: node.service_ranges.clone(),
         overlay: overlay_addresses(node),
         own_services: node.dns.clone(),
-        ..Facts::default()
+        ..NodeNetwork::default()
     }
 }
 
-fn around(node: &NodeFacts) -> Topology {
+fn topology(node: &DataplaneNode) -> Topology {
     Topology { node: node.name.clone(), zone: node.zone.clone(), dead: BTreeSet::new() }
 }
 

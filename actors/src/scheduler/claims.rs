@@ -11,10 +11,10 @@ use api::meta;
 use apiserver::client::PatchType;
 use scheduler::Grant;
 use serde_json::{Value, json};
+use supervisor::Error;
 use tracing::debug;
 
 use super::client::SchedulerClient;
-use supervisor::Error;
 
 /// Delay before retrying a write whose outcome is unknown.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ impl SchedulerClient {
             };
         };
         // Add the finalizer first, because the claim must not be deleted while it has devices.
-        let mut claim = if grant.made.is_some() { self.make(claim).await? } else { claim.clone() };
+        let mut claim = if grant.made.is_some() { self.create_claim(claim).await? } else { claim.clone() };
         if !meta::finalizers(&claim).any(|one| one == FINALIZER) {
             let all: Vec<&str> = meta::finalizers(&claim).chain([FINALIZER]).collect();
             let change = json!({ "metadata": { "uid": meta::uid(&claim), "resourceVersion": meta::resource_version(&claim), "finalizers": all } });
@@ -50,13 +50,13 @@ impl SchedulerClient {
         let change = json!({ "metadata": only, "status": { "allocation": allocation, "reservedFor": [consumer] } });
         self.write(&claim, "status", &change, PatchType::MergePatch).await?;
         match &grant.made {
-            Some(made) => self.tell_made(&made.status, pod).await,
+            Some(made) => self.write_extended_resource_status(&made.status, pod).await,
             None => Ok(()),
         }
     }
 
     /// Creates the claim for a pod's extended resources, or returns the one created earlier.
-    async fn make(&self, claim: &Value) -> Result<Value, Error> {
+    async fn create_claim(&self, claim: &Value) -> Result<Value, Error> {
         let (client, namespace) = (self.client()?, meta::namespace(claim));
         match client.create(&RESOURCE_CLAIM, namespace, claim).await {
             Err(error) if error.code() == CONFLICT => {
@@ -67,7 +67,7 @@ impl SchedulerClient {
     }
 
     /// Writes the pod's `extendedResourceClaimStatus`, which maps the claim's requests to containers.
-    async fn tell_made(&self, status: &Value, pod: &Value) -> Result<(), Error> {
+    async fn write_extended_resource_status(&self, status: &Value, pod: &Value) -> Result<(), Error> {
         let change =
             json!({ "metadata": { "uid": meta::uid(pod) }, "status": { "extendedResourceClaimStatus": status } });
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
@@ -81,8 +81,8 @@ impl SchedulerClient {
         let is_shared = items(claim, "/status/reservedFor").iter().any(|one| one["uid"] != pod);
         let (change, how) = match is_shared {
             true => {
-                let gone = json!([{ "$patch": "delete", "uid": pod }]);
-                (json!({ "metadata": { "uid": uid }, "status": { "reservedFor": gone } }), PatchType::StrategicPatch)
+                let removal = json!([{ "$patch": "delete", "uid": pod }]);
+                (json!({ "metadata": { "uid": uid }, "status": { "reservedFor": removal } }), PatchType::StrategicPatch)
             }
             false => {
                 let only = json!({ "uid": uid, "resourceVersion": meta::resource_version(claim) });

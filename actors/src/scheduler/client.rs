@@ -2,24 +2,22 @@
 
 use std::sync::Arc;
 
-use api::kinds::{
-    persistent_volume::{BOUND_BY_CONTROLLER, PERSISTENT_VOLUME},
-    persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE},
-    pod::{self, Condition, POD},
-    read,
-};
+use api::kinds::persistent_volume::{BOUND_BY_CONTROLLER, PERSISTENT_VOLUME};
+use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE};
+use api::kinds::pod::{self, Condition, POD};
+use api::kinds::read;
 use api::meta;
+use api_client::events::{self, Event, Recorder};
 use apiserver::Client;
 use apiserver::client::PatchType;
 use auth::User;
 use scheduler::Pod;
 use serde_json::{Value, json};
+use supervisor::Error;
 use tracing::debug;
 
 use crate::context::Context;
-use crate::context::events::Leader;
-use node_api::events::{self, Event, Recorder};
-use supervisor::Error;
+use crate::context::events::LeaderSink;
 
 /// The scheduler's user. `auth::bootstrap` defines its role.
 const USER: &str = "system:kube-scheduler";
@@ -28,7 +26,7 @@ const USER: &str = "system:kube-scheduler";
 const MANAGER: &str = "kube-scheduler";
 
 /// HTTP status of a missing object.
-const GONE: u16 = 404;
+const NOT_FOUND: u16 = 404;
 
 /// The `schedulerName` that this scheduler serves, and its name in Events.
 pub(super) const NAME: &str = "default-scheduler";
@@ -44,7 +42,7 @@ pub(super) struct SchedulerClient {
 impl SchedulerClient {
     /// Creates a client whose writes succeed only while this node is the leader in `term`.
     pub(super) fn new(context: Arc<Context>, term: u64) -> Self {
-        let sink = Leader { context: context.clone(), user: user(), manager: MANAGER };
+        let sink = LeaderSink { context: context.clone(), user: user(), manager: MANAGER };
         let events = Recorder::series(sink, &context.name);
         Self { context, term, events }
     }
@@ -60,7 +58,7 @@ impl SchedulerClient {
 
     pub(super) fn client(&self) -> Result<Client, Error> {
         let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        Ok(serving.server.client().of(user(), MANAGER).fenced(self.term))
+        Ok(serving.server.client().as_user(user(), MANAGER).fenced(self.term))
     }
 
     /// Binds a pod to a node.
@@ -72,7 +70,7 @@ impl SchedulerClient {
         let metadata = json!({ "name": name, "namespace": namespace, "uid": meta::uid(pod) });
         let target = json!({ "kind": "Node", "name": node });
         let binding = json!({ "apiVersion": "v1", "kind": "Binding", "metadata": metadata, "target": target });
-        self.client()?.create_part(&POD, namespace, name, "binding", &binding).await?;
+        self.client()?.create_subresource(&POD, namespace, name, "binding", &binding).await?;
         Ok(())
     }
 
@@ -81,12 +79,12 @@ impl SchedulerClient {
     ///
     /// # Errors
     /// Returns the API error, including a conflict if the claim or volume has changed.
-    pub(super) async fn choose(&self, claim: &Value, volume: Option<&Value>, node: &str) -> Result<(), Error> {
+    pub(super) async fn bind_claim(&self, claim: &Value, volume: Option<&Value>, node: &str) -> Result<(), Error> {
         let client = self.client()?;
         let (namespace, name) = (meta::namespace(claim), meta::name(claim));
         match volume {
             Some(volume) => {
-                let change = promise(volume, claim);
+                let change = claim_ref_patch(volume, claim);
                 client.patch(&PERSISTENT_VOLUME, "", meta::name(volume), "", &change, PatchType::MergePatch).await?;
             }
             None if meta::annotation(claim, SELECTED_NODE) == Some(node) => {}
@@ -100,32 +98,38 @@ impl SchedulerClient {
     }
 
     /// Records the `Scheduled` Event.
-    pub(super) fn tell_bound(&self, pod: &Value, node: &str) {
+    pub(super) fn report_bound(&self, pod: &Value, node: &str) {
         let message = format!("Successfully assigned {}/{} to {node}", meta::namespace(pod), meta::name(pod));
-        self.tell(pod, ("Normal", "Scheduled", "Binding"), message);
+        self.record_event(pod, ("Normal", "Scheduled", "Binding"), message);
     }
 
     /// Reports why a pod is not scheduled, in its status and as an Event.
-    pub(super) async fn tell_failed(&self, pod: &Value, reason: &'static str, message: &str) {
-        self.tell_waiting(pod, reason, message, None).await;
+    pub(super) async fn report_failed(&self, pod: &Value, reason: &'static str, message: &str) {
+        self.report_unschedulable(pod, reason, message, None).await;
     }
 
     /// Like `report_failed`, and also sets the nominated node if pods are being preempted there.
-    pub(super) async fn tell_waiting(&self, pod: &Value, reason: &'static str, message: &str, kept: Option<&str>) {
+    pub(super) async fn report_unschedulable(
+        &self,
+        pod: &Value,
+        reason: &'static str,
+        message: &str,
+        nominated: Option<&str>,
+    ) {
         let known = condition(pod);
         let field = |name: &str| known.map_or("", |known| read::text(known, name));
         let observed = known.and_then(|known| known.get("observedGeneration")?.as_i64()).unwrap_or_default();
-        let told = (field("/status"), field("/reason"), field("/message"), observed);
-        if kept.is_some() || told != ("False", reason, message, meta::generation(pod)) {
+        let current = (field("/status"), field("/reason"), field("/message"), observed);
+        if nominated.is_some() || current != ("False", reason, message, meta::generation(pod)) {
             let mut change = change(pod, field("/status") == "False", reason, message);
-            if let Some(node) = kept {
+            if let Some(node) = nominated {
                 change["status"]["nominatedNodeName"] = node.into();
             }
             if let Err(error) = self.patch_status(pod, &change).await {
                 debug!(%error, pod = meta::name(pod), "failed to update the PodScheduled condition");
             }
         }
-        self.tell(pod, ("Warning", "FailedScheduling", "Scheduling"), message.to_owned());
+        self.record_event(pod, ("Warning", "FailedScheduling", "Scheduling"), message.to_owned());
     }
 
     /// Preempts a pod to make room for one with a higher priority.
@@ -136,7 +140,7 @@ impl SchedulerClient {
         let client = self.client()?;
         let pod = match client.get(&POD, &victim.namespace, &victim.name).await {
             Ok(pod) if meta::uid(&pod) == victim.uid => pod,
-            Err(error) if error.code() != GONE => return Err(error.into()),
+            Err(error) if error.code() != NOT_FOUND => return Err(error.into()),
             _ => return Ok(()),
         };
         let why = Condition {
@@ -146,22 +150,26 @@ impl SchedulerClient {
             message: "default-scheduler: preempting to accommodate a higher priority pod",
             observed_generation: meta::generation(&pod),
         };
-        let mut told = pod.clone();
-        pod::set_condition(&mut told, why, clock::now());
-        let conditions = &told["status"]["conditions"];
+        let mut updated = pod.clone();
+        pod::set_condition(&mut updated, why, clock::now());
+        let conditions = &updated["status"]["conditions"];
         let change = json!({ "metadata": { "uid": victim.uid }, "status": { "conditions": conditions } });
         self.patch_status(&pod, &change).await?;
         let only = json!({ "preconditions": { "uid": victim.uid } });
         match client.delete(&POD, &victim.namespace, &victim.name, &only).await {
-            Err(error) if error.code() != GONE => return Err(error.into()),
+            Err(error) if error.code() != NOT_FOUND => return Err(error.into()),
             _ => {}
         }
-        self.tell(&pod, ("Normal", "Preempted", "Preempting"), format!("Preempted by pod {preemptor} on node {node}"));
+        self.record_event(
+            &pod,
+            ("Normal", "Preempted", "Preempting"),
+            format!("Preempted by pod {preemptor} on node {node}"),
+        );
         Ok(())
     }
 
     /// Clears a pod's nominated node, because a higher-priority pod was nominated for it.
-    pub(super) async fn outdone(&self, pod: &Pod) {
+    pub(super) async fn clear_nomination(&self, pod: &Pod) {
         let change = json!({ "metadata": { "uid": pod.uid }, "status": { "nominatedNodeName": null } });
         let client = self.client();
         if let Ok(client) = client {
@@ -175,7 +183,7 @@ impl SchedulerClient {
         Ok(())
     }
 
-    fn tell(&self, pod: &Value, (kind, reason, action): (&'static str, &str, &'static str), message: String) {
+    fn record_event(&self, pod: &Value, (kind, reason, action): (&'static str, &str, &'static str), message: String) {
         let (involved, reason) = (events::involved(pod), reason.to_owned());
         self.events.record(Event { involved, component: NAME, kind, reason, action, message, at: clock::now() });
     }
@@ -187,7 +195,7 @@ fn user() -> User {
 
 /// Returns the patch that binds a volume to a claim. A volume that its author pre-bound is not marked as bound by the
 /// controller.
-fn promise(volume: &Value, claim: &Value) -> Value {
+fn claim_ref_patch(volume: &Value, claim: &Value) -> Value {
     let mut metadata = json!({ "uid": meta::uid(volume), "resourceVersion": meta::resource_version(volume) });
     if !volume.pointer("/spec/claimRef").is_some_and(Value::is_object) {
         metadata["annotations"] = json!({ (BOUND_BY_CONTROLLER): "yes" });

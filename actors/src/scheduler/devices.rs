@@ -2,25 +2,25 @@
 
 use scheduler::Grant;
 use serde_json::Value;
-
-use super::round::{Ended, Round};
 use supervisor::Error;
 
+use super::round::{Round, WriteResult};
+
 /// Returns the key under which pods wait for a ResourceClaim, in the same index as PersistentVolumeClaims.
-pub(super) fn awaited(claim: &str) -> String {
+pub(super) fn wait_key(claim: &str) -> String {
     format!("resourceclaims/{claim}")
 }
 
 impl Round {
-    pub(super) fn hear_device(&mut self, kind: &str, key: &str, object: Option<Value>) {
-        self.helped.devices = true;
+    pub(super) fn on_device_change(&mut self, kind: &str, key: &str, object: Option<Value>) {
+        self.hints.devices = true;
         let devices = &mut self.snapshot.devices;
         match kind {
             "ResourceSlice" => devices.set_slice(key, object.as_ref()),
             "DeviceClass" => devices.set_class(key, object.as_ref()),
             _ => {
                 devices.set_claim(key, object);
-                self.reserved.waiting_for(&awaited(key)).iter().for_each(|pod| self.go_on(pod));
+                self.reserved.waiting_for(&wait_key(key)).iter().for_each(|pod| self.bind_if_ready(pod));
             }
         }
     }
@@ -31,7 +31,7 @@ impl Round {
             return;
         }
         let devices = &mut self.snapshot.devices;
-        grants.iter().for_each(|grant| devices.promise(grant));
+        grants.iter().for_each(|grant| devices.assume(grant));
         let known = |grant: Grant| {
             let made = grant.made.as_ref().map(|made| made.claim.as_ref());
             let claim = made.or_else(|| devices.claim(&grant.claim))?.clone();
@@ -43,19 +43,19 @@ impl Round {
             for (at, (claim, grant)) in todo.iter().enumerate() {
                 if let Err(error) = client.grant(claim, grant, &pod).await {
                     let lost = todo[at..].iter().map(|(_, grant)| grant.claim.clone()).collect();
-                    return Ended::Granted(key, Err((lost, error)));
+                    return WriteResult::Granted(key, Err((lost, error)));
                 }
             }
-            Ended::Granted(key, Ok(()))
+            WriteResult::Granted(key, Ok(()))
         });
     }
 
     pub(super) fn granted(&mut self, pod: &str, result: Result<(), (Vec<String>, Error)>) {
         match result {
-            Ok(()) => self.go_on(pod),
+            Ok(()) => self.bind_if_ready(pod),
             Err((lost, error)) => {
                 lost.iter().for_each(|claim| self.snapshot.devices.forget(claim));
-                self.give_up(pod, "DynamicResources", &error.to_string());
+                self.unreserve(pod, "DynamicResources", &error.to_string());
             }
         }
     }
@@ -77,7 +77,7 @@ impl Round {
     pub(super) fn free(&mut self, pod: &str, claims: &[String]) {
         for claim in claims.iter().filter_map(|claim| self.snapshot.devices.claim(claim)).cloned().collect::<Vec<_>>() {
             let (client, pod) = (self.client.clone(), pod.to_owned());
-            self.tell(async move { client.free(&claim, &pod).await });
+            self.spawn_status_write(async move { client.free(&claim, &pod).await });
         }
     }
 }

@@ -2,18 +2,26 @@
 
 use std::sync::Arc;
 
-use api::kinds::{
-    Kind, csi_driver::CSI_DRIVER, csi_node::CSI_NODE, csi_storage_capacity::CSI_STORAGE_CAPACITY,
-    device_class::DEVICE_CLASS, namespace::NAMESPACE, node::NODE, persistent_volume::PERSISTENT_VOLUME,
-    persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD, pod_disruption_budget::POD_DISRUPTION_BUDGET,
-    resource_claim::RESOURCE_CLAIM, resource_slice::RESOURCE_SLICE, storage_class::STORAGE_CLASS,
-};
+use api::kinds::Kind;
+use api::kinds::csi_driver::CSI_DRIVER;
+use api::kinds::csi_node::CSI_NODE;
+use api::kinds::csi_storage_capacity::CSI_STORAGE_CAPACITY;
+use api::kinds::device_class::DEVICE_CLASS;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
+use api::kinds::pod_disruption_budget::POD_DISRUPTION_BUDGET;
+use api::kinds::resource_claim::RESOURCE_CLAIM;
+use api::kinds::resource_slice::RESOURCE_SLICE;
+use api::kinds::storage_class::STORAGE_CLASS;
 use apiserver::object;
 use futures::stream::{BoxStream, StreamExt, select_all};
 use store::{Record, Scope, Storage, View};
+use supervisor::Error;
 
 use crate::context::Context;
-use supervisor::Error;
 
 /// The kinds that affect scheduling. Pods come last, so that their dependencies are already loaded.
 pub(super) const KINDS: [&Kind; 13] = [
@@ -43,9 +51,9 @@ pub(super) struct Change {
 }
 
 /// A stream of change batches.
-pub(super) struct News(BoxStream<'static, Result<Vec<Change>, Error>>);
+pub(super) struct ChangeStream(BoxStream<'static, Result<Vec<Change>, Error>>);
 
-impl News {
+impl ChangeStream {
     /// Watches for changes after `view`.
     ///
     /// # Errors
@@ -76,7 +84,7 @@ impl News {
 }
 
 /// Lists all objects of a kind.
-pub(super) fn everything<'a>(view: &'a View, kind: &'static Kind) -> impl Iterator<Item = Change> + 'a {
+pub(super) fn list<'a>(view: &'a View, kind: &'static Kind) -> impl Iterator<Item = Change> + 'a {
     let prefix = object::prefix(kind, "");
     view.range(&prefix, None)
         .filter_map(move |record| change(kind, &record.key, Some(record.clone())))

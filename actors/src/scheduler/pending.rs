@@ -14,17 +14,17 @@ use scheduler::Pod;
 use serde_json::Value;
 
 /// Initial backoff. It doubles with each failure, as upstream.
-const BACKOFF_FIRST: Duration = Duration::from_secs(1);
+const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
 
 /// Maximum backoff.
-const BACKOFF_LONGEST: Duration = Duration::from_secs(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 /// A parked pod is retried after this time even without a change, as upstream.
-const PARKED_LONGEST: Duration = Duration::from_secs(300);
+const PARKED_MAX: Duration = Duration::from_secs(300);
 
 /// A pod in the queue.
 #[derive(Clone, Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedPod {
     /// The pod as the scheduling algorithm sees it.
     pub(super) pod: Arc<Pod>,
     /// The stored object.
@@ -41,12 +41,12 @@ enum Stage {
     /// Unschedulable: no node fits.
     Parked { since: Duration, refused_by: BTreeSet<&'static str> },
     /// Being scheduled or bound.
-    Taken,
+    InFlight,
 }
 
 #[derive(Debug)]
 struct Entry {
-    waiting: Waiting,
+    waiting: QueuedPod,
     stage: Stage,
     attempts: u32,
     failed_at: Duration,
@@ -54,7 +54,7 @@ struct Entry {
 
 /// The queue of unscheduled pods.
 #[derive(Debug, Default)]
-pub(super) struct Pending {
+pub(super) struct SchedulingQueue {
     pods: HashMap<String, Entry>,
     ready: BTreeSet<(Reverse<i32>, u64, String)>,
     /// Backing-off and parked pods, by the time of their unconditional retry.
@@ -63,26 +63,26 @@ pub(super) struct Pending {
     next: u64,
 }
 
-impl Pending {
+impl SchedulingQueue {
     /// Adds or updates a pod.
-    pub(super) fn set(&mut self, key: &str, waiting: Waiting) {
+    pub(super) fn set(&mut self, key: &str, waiting: QueuedPod) {
         let Some(entry) = self.pods.get_mut(key).filter(|entry| entry.waiting.pod.uid == waiting.pod.uid) else {
             self.remove(key);
-            let entry = Entry { waiting, stage: Stage::Taken, attempts: 0, failed_at: Duration::ZERO };
+            let entry = Entry { waiting, stage: Stage::InFlight, attempts: 0, failed_at: Duration::ZERO };
             self.pods.insert(key.to_owned(), entry);
             return self.make_ready(key);
         };
-        let wants_else = |field| entry.waiting.object.pointer(field) != waiting.object.pointer(field);
-        let changed = wants_else("/spec") || wants_else("/metadata/labels");
+        let differs = |field| entry.waiting.object.pointer(field) != waiting.object.pointer(field);
+        let changed = differs("/spec") || differs("/metadata/labels");
         entry.waiting = waiting;
-        if changed && !matches!(entry.stage, Stage::Taken) {
+        if changed && !matches!(entry.stage, Stage::InFlight) {
             self.unqueue(key);
             self.make_ready(key);
         }
     }
 
     /// Returns the latest version of a queued pod.
-    pub(super) fn get(&self, key: &str) -> Option<&Waiting> {
+    pub(super) fn get(&self, key: &str) -> Option<&QueuedPod> {
         self.pods.get(key).map(|entry| &entry.waiting)
     }
 
@@ -93,11 +93,11 @@ impl Pending {
     }
 
     /// Pops the next pod to schedule.
-    pub(super) fn take(&mut self, now: Duration) -> Option<(String, Waiting)> {
+    pub(super) fn take(&mut self, now: Duration) -> Option<(String, QueuedPod)> {
         self.due(now);
         let (_, _, key) = self.ready.pop_first()?;
         let entry = self.pods.get_mut(&key)?;
-        entry.stage = Stage::Taken;
+        entry.stage = Stage::InFlight;
         Some((key, entry.waiting.clone()))
     }
 
@@ -106,7 +106,7 @@ impl Pending {
         let Some(entry) = self.pods.get_mut(key) else { return };
         entry.fail(now);
         entry.stage = Stage::Parked { since: now, refused_by };
-        self.timed.insert((now + PARKED_LONGEST, key.to_owned()));
+        self.timed.insert((now + PARKED_MAX, key.to_owned()));
         self.parked.insert(key.to_owned());
     }
 
@@ -167,15 +167,15 @@ impl Pending {
 
     fn unqueue(&mut self, key: &str) {
         let Some(entry) = self.pods.get_mut(key) else { return };
-        match std::mem::replace(&mut entry.stage, Stage::Taken) {
+        match std::mem::replace(&mut entry.stage, Stage::InFlight) {
             // The priority of a pod cannot change.
             Stage::Ready(at) => _ = self.ready.remove(&(Reverse(entry.waiting.pod.priority), at, key.to_owned())),
             Stage::Backoff(at) => _ = self.timed.remove(&(at, key.to_owned())),
             Stage::Parked { since, .. } => {
-                self.timed.remove(&(since + PARKED_LONGEST, key.to_owned()));
+                self.timed.remove(&(since + PARKED_MAX, key.to_owned()));
                 self.parked.remove(key);
             }
-            Stage::Taken => {}
+            Stage::InFlight => {}
         }
     }
 }
@@ -188,7 +188,7 @@ impl Entry {
 
     fn backoff(&self) -> Duration {
         let doublings = self.attempts.saturating_sub(1).min(16);
-        BACKOFF_FIRST.saturating_mul(1 << doublings).min(BACKOFF_LONGEST)
+        BACKOFF_INITIAL.saturating_mul(1 << doublings).min(BACKOFF_MAX)
     }
 }
 
@@ -202,15 +202,15 @@ mod tests {
         Duration::from_secs(seconds)
     }
 
-    fn pod(name: &str, priority: i32, spec: u32) -> (String, Waiting) {
+    fn pod(name: &str, priority: i32, spec: u32) -> (String, QueuedPod) {
         let metadata = json!({ "name": name, "namespace": "n", "uid": name });
         let object = json!({ "metadata": metadata, "spec": { "priority": priority, "x": spec } });
         let pod = Arc::new(Pod::read(&object).unwrap());
-        (pod.key(), Waiting { pod, object: object.into() })
+        (pod.key(), QueuedPod { pod, object: object.into() })
     }
 
-    fn queue(pods: &[(&str, i32)]) -> Pending {
-        let mut pending = Pending::default();
+    fn queue(pods: &[(&str, i32)]) -> SchedulingQueue {
+        let mut pending = SchedulingQueue::default();
         for (name, priority) in pods {
             let (key, waiting) = pod(name, *priority, 0);
             pending.set(&key, waiting);
@@ -218,7 +218,7 @@ mod tests {
         pending
     }
 
-    fn taken(pending: &mut Pending, now: Duration) -> Vec<String> {
+    fn taken(pending: &mut SchedulingQueue, now: Duration) -> Vec<String> {
         std::iter::from_fn(|| pending.take(now).map(|(_, waiting)| waiting.pod.name.clone())).collect()
     }
 

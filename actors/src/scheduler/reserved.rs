@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use scheduler::Choice;
 
-use super::devices::awaited;
-use super::pending::Waiting;
+use super::devices::wait_key;
+use super::pending::QueuedPod;
 
 /// How long a pod holds its node while its volumes are provisioned, as upstream.
-const LONGEST: Duration = Duration::from_secs(600);
+const BIND_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A pod that waits for its claims.
 #[derive(Clone, Debug)]
 pub(super) struct Reservation {
-    pub(super) waiting: Waiting,
+    pub(super) waiting: QueuedPod,
     /// The assigned node.
     pub(super) node: String,
     /// The binding or provisioning decision for each claim.
@@ -32,30 +32,30 @@ impl Reservation {
     /// Returns the keys of all claims that the pod waits for.
     fn claims(&self) -> impl Iterator<Item = String> {
         let storage = self.choices.iter().map(|choice| choice.claim().to_owned());
-        storage.chain(self.devices.iter().map(|claim| awaited(claim)))
+        storage.chain(self.devices.iter().map(|claim| wait_key(claim)))
     }
 }
 
 /// The reservations, indexed by pod, claim and deadline.
 #[derive(Debug, Default)]
-pub(super) struct Reserved {
+pub(super) struct Reservations {
     pods: HashMap<String, Reservation>,
     /// The pods that wait for each claim.
     by_claim: HashMap<String, BTreeSet<String>>,
     timed: BTreeSet<(Duration, String)>,
 }
 
-impl Reserved {
+impl Reservations {
     /// Adds a pod that has a node and waits for its claims.
     pub(super) fn add(
         &mut self,
         key: &str,
-        waiting: Waiting,
+        waiting: QueuedPod,
         node: String,
         (choices, devices): (Vec<Choice>, Vec<String>),
         now: Duration,
     ) {
-        let until = now + LONGEST;
+        let until = now + BIND_TIMEOUT;
         let pod = Reservation { waiting, node, choices, devices, until };
         for claim in pod.claims() {
             self.by_claim.entry(claim).or_default().insert(key.to_owned());
@@ -71,16 +71,16 @@ impl Reserved {
 
     /// Removes a pod's reservation.
     pub(super) fn remove(&mut self, key: &str) -> Option<Reservation> {
-        let gone = self.pods.remove(key)?;
-        self.timed.remove(&(gone.until, key.to_owned()));
-        for claim in gone.claims() {
+        let removed = self.pods.remove(key)?;
+        self.timed.remove(&(removed.until, key.to_owned()));
+        for claim in removed.claims() {
             let Some(pods) = self.by_claim.get_mut(&claim) else { continue };
             pods.remove(key);
             if pods.is_empty() {
                 self.by_claim.remove(&claim);
             }
         }
-        Some(gone)
+        Some(removed)
     }
 
     /// Returns the pods that wait for a claim.
@@ -110,12 +110,12 @@ mod tests {
 
     #[test]
     fn finds_pod_by_claim_until_removed_or_overdue() {
-        let mut reserved = Reserved::default();
-        let waiting = Waiting { pod: Arc::new(Pod::default()), object: Arc::new(Value::Null) };
+        let mut reserved = Reservations::default();
+        let waiting = QueuedPod { pod: Arc::new(Pod::default()), object: Arc::new(Value::Null) };
         let choices = ["n/c", "n/d"].map(|claim| Choice::Provision { claim: claim.into() });
         reserved.add("n/p", waiting, "a".into(), (choices.into(), vec!["n/c".into()]), Duration::from_secs(1));
-        assert_eq!([reserved.waiting_for("n/d"), reserved.waiting_for(&awaited("n/c"))], [["n/p"], ["n/p"]]);
-        assert!(reserved.waiting_for(&awaited("n/d")).is_empty());
+        assert_eq!([reserved.waiting_for("n/d"), reserved.waiting_for(&wait_key("n/c"))], [["n/p"], ["n/p"]]);
+        assert!(reserved.waiting_for(&wait_key("n/d")).is_empty());
         assert_eq!(reserved.next_due(), Some(Duration::from_secs(601)));
         assert!(reserved.overdue(Duration::from_secs(600)).is_empty());
         assert_eq!(reserved.overdue(Duration::from_secs(601)), ["n/p"]);

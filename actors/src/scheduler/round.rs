@@ -8,33 +8,33 @@ use api::meta;
 use apiserver::object;
 use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, Preemption, Unschedulable, place, preempt};
 use serde_json::Value;
+use supervisor::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
 use super::client::{NAME, SchedulerClient};
-use super::follow::{Change, KINDS, News, everything};
-use super::pending::{Pending, Waiting};
-use super::reserved::Reserved;
-use supervisor::Error;
+use super::follow::{Change, ChangeStream, KINDS, list};
+use super::pending::{QueuedPod, SchedulingQueue};
+use super::reserved::Reservations;
 
 /// Concurrent bindings. They share commits but leave capacity for other writers.
-const BINDS_AT_ONCE: usize = 64;
+const MAX_BINDS: usize = 64;
 
 /// Concurrent status writes. Beyond this limit they are skipped until the pod's next attempt.
-const TOLD_AT_ONCE: usize = 256;
+const MAX_STATUS_WRITES: usize = 256;
 
 /// Pods scheduled between yields to the runtime.
-const PLACED_AT_ONCE: usize = 32;
+const SCHEDULE_BATCH: usize = 32;
 
 /// Records loaded between yields during the initial list.
-const RECORDS_AT_ONCE: usize = 256;
+const LIST_BATCH: usize = 256;
 
 /// Filters that may pass after a pod is bound or its labels change.
 const BY_PODS: &[&str] = &["InterPodAffinity", "PodTopologySpread"];
 
 /// Additional filters that may pass after a pod is removed.
-const BY_ROOM: &[&str] = &["NodePorts", "NodeResourcesFit", "VolumeRestrictions", "NodeVolumeLimits"];
+const BY_RESOURCES: &[&str] = &["NodePorts", "NodeResourcesFit", "VolumeRestrictions", "NodeVolumeLimits"];
 
 /// Filters that may pass after a change to a PersistentVolumeClaim, volume, StorageClass or CSI driver.
 const BY_STORAGE: &[&str] = &["VolumeBinding", "VolumeZone", "NodeVolumeLimits"];
@@ -46,37 +46,37 @@ const BY_DEVICES: &[&str] = &["DynamicResources"];
 pub(super) struct Round {
     pub(super) client: SchedulerClient,
     pub(super) snapshot: ClusterSnapshot,
-    pending: Pending,
-    pub(super) reserved: Reserved,
-    pub(super) binds: JoinSet<Ended>,
-    told: JoinSet<()>,
-    pub(super) helped: Helped,
+    pending: SchedulingQueue,
+    pub(super) reserved: Reservations,
+    pub(super) binds: JoinSet<WriteResult>,
+    status_writes: JoinSet<()>,
+    pub(super) hints: RequeueHints,
     started: Instant,
 }
 
 /// Which unschedulable pods the changes of one iteration may help.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Helped {
+pub(super) struct RequeueHints {
     /// Pods rejected because of other pods' placement.
     pods: bool,
     /// Pods rejected because of resources that other pods use.
-    room: bool,
+    resources: bool,
     /// Pods rejected because of their volumes.
     pub(super) storage: bool,
     /// Pods rejected because of devices.
     pub(super) devices: bool,
-    everybody: bool,
+    all: bool,
 }
 
-impl Helped {
+impl RequeueHints {
     /// Returns the filters whose rejections may no longer apply. `None` means no filter, and an empty list means all.
     fn filters(self) -> Option<Vec<&'static str>> {
         let mut filters = Vec::new();
         if self.pods {
             filters.extend(BY_PODS);
         }
-        if self.room {
-            filters.extend(BY_ROOM);
+        if self.resources {
+            filters.extend(BY_RESOURCES);
         }
         if self.storage {
             filters.extend(BY_STORAGE);
@@ -84,13 +84,13 @@ impl Helped {
         if self.devices {
             filters.extend(BY_DEVICES);
         }
-        if self.everybody { Some(Vec::new()) } else { Some(filters).filter(|filters| !filters.is_empty()) }
+        if self.all { Some(Vec::new()) } else { Some(filters).filter(|filters| !filters.is_empty()) }
     }
 }
 
 /// The result of a background write.
-pub(super) enum Ended {
-    Bound(Bound),
+pub(super) enum WriteResult {
+    BindResult(BindResult),
     /// The volume decisions for these claims were written.
     Chosen(Vec<String>, Result<(), Error>),
     /// A pod's ResourceClaims were reserved. An error lists the claims whose assumed allocation was not written.
@@ -100,7 +100,7 @@ pub(super) enum Ended {
 }
 
 /// The result of a binding.
-pub(super) struct Bound {
+pub(super) struct BindResult {
     key: String,
     object: Arc<Value>,
     node: String,
@@ -112,47 +112,47 @@ impl Round {
     pub(super) async fn run(client: SchedulerClient) -> Result<Infallible, Error> {
         client.ready().await?;
         let view = client.context.view().await?;
-        let mut news = News::after(&view, &client.context)?;
+        let mut updates = ChangeStream::after(&view, &client.context)?;
         let mut round = Self {
             client,
             snapshot: ClusterSnapshot::default(),
-            pending: Pending::default(),
-            reserved: Reserved::default(),
+            pending: SchedulingQueue::default(),
+            reserved: Reservations::default(),
             binds: JoinSet::new(),
-            told: JoinSet::new(),
-            helped: Helped::default(),
+            status_writes: JoinSet::new(),
+            hints: RequeueHints::default(),
             started: Instant::now(),
         };
         for kind in KINDS {
-            for (at, change) in everything(&view, kind).enumerate() {
-                round.hear(change);
-                if at % RECORDS_AT_ONCE == RECORDS_AT_ONCE - 1 {
+            for (at, change) in list(&view, kind).enumerate() {
+                round.on_change(change);
+                if at % LIST_BATCH == LIST_BATCH - 1 {
                     tokio::task::yield_now().await;
                 }
             }
         }
         drop(view);
         loop {
-            round.turn(&mut news).await?;
+            round.step(&mut updates).await?;
         }
     }
 
     /// Waits for one event, then schedules the pods that are ready.
-    async fn turn(&mut self, news: &mut News) -> Result<(), Error> {
+    async fn step(&mut self, updates: &mut ChangeStream) -> Result<(), Error> {
         let due = [self.pending.next_due(), self.reserved.next_due()].into_iter().flatten().min();
         let due = due.map(|due| self.started + due);
-        let may_place = self.pending.is_ready() && self.binds.len() < BINDS_AT_ONCE;
+        let may_place = self.pending.is_ready() && self.binds.len() < MAX_BINDS;
         tokio::select! {
             biased;
-            changes = news.next() => changes?.into_iter().for_each(|change| self.hear(change)),
-            Some(ended) = self.binds.join_next() => self.ended(ended?),
-            Some(_) = self.told.join_next() => {}
+            changes = updates.next() => changes?.into_iter().for_each(|change| self.on_change(change)),
+            Some(ended) = self.binds.join_next() => self.on_write_result(ended?),
+            Some(_) = self.status_writes.join_next() => {}
             () = tokio::task::yield_now(), if may_place => {}
             () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
         }
         self.expire();
         self.wake();
-        self.place_some();
+        self.schedule_batch();
         Ok(())
     }
 
@@ -160,60 +160,62 @@ impl Round {
         self.started.elapsed()
     }
 
-    fn hear(&mut self, change: Change) {
+    fn on_change(&mut self, change: Change) {
         let object = change.record.as_deref().map(object::decode);
         match change.kind.kind {
-            "Pod" => self.hear_pod(&change.key, object),
-            "Namespace" => self.hear_namespace(&change.key, object.as_ref()),
-            "Node" => self.hear_node(&change.key, object.as_ref()),
-            "PersistentVolumeClaim" => self.hear_claim(&change.key, object),
-            "PersistentVolume" => self.hear_volume(&change.key, object),
-            "PodDisruptionBudget" => self.hear_budget(change.key, object.as_ref()),
+            "Pod" => self.on_pod_change(&change.key, object),
+            "Namespace" => self.on_namespace_change(&change.key, object.as_ref()),
+            "Node" => self.on_node_change(&change.key, object.as_ref()),
+            "PersistentVolumeClaim" => self.on_claim_change(&change.key, object),
+            "PersistentVolume" => self.on_volume_change(&change.key, object),
+            "PodDisruptionBudget" => self.on_budget_change(change.key, object.as_ref()),
             kind @ ("CSINode" | "CSIDriver" | "CSIStorageCapacity") => {
-                self.hear_driver(kind, &change.key, object.as_ref())
+                self.on_driver_change(kind, &change.key, object.as_ref())
             }
-            kind @ ("ResourceSlice" | "DeviceClass" | "ResourceClaim") => self.hear_device(kind, &change.key, object),
-            _ => self.hear_class(&change.key, object.as_ref()),
+            kind @ ("ResourceSlice" | "DeviceClass" | "ResourceClaim") => {
+                self.on_device_change(kind, &change.key, object)
+            }
+            _ => self.on_class_change(&change.key, object.as_ref()),
         }
     }
 
-    fn hear_namespace(&mut self, name: &str, object: Option<&Value>) {
+    fn on_namespace_change(&mut self, name: &str, object: Option<&Value>) {
         let Some(object) = object else { return self.snapshot.remove_namespace(name) };
         let labels = meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         self.snapshot.set_namespace(name, labels);
     }
 
-    fn hear_budget(&mut self, key: String, object: Option<&Value>) {
+    fn on_budget_change(&mut self, key: String, object: Option<&Value>) {
         match object {
             Some(object) => _ = self.snapshot.budgets.insert(key, Budget::read(object)),
             None => _ = self.snapshot.budgets.remove(&key),
         }
     }
 
-    fn hear_node(&mut self, name: &str, object: Option<&Value>) {
+    fn on_node_change(&mut self, name: &str, object: Option<&Value>) {
         let Some(object) = object else { return self.snapshot.remove_node(name) };
         match Node::read(object) {
             Ok(node) => {
                 if self.snapshot.set_node(node) {
-                    self.helped.everybody = true;
+                    self.hints.all = true;
                 }
             }
             Err(error) => warn!(%error, node = name, "failed to parse a Node; scheduling no pods on it"),
         }
     }
 
-    fn hear_pod(&mut self, key: &str, object: Option<Value>) {
+    fn on_pod_change(&mut self, key: &str, object: Option<Value>) {
         let pod = object.as_ref().map(Pod::read).transpose().inspect_err(|error| warn!(%error, pod = key));
-        let (Ok(Some(pod)), Some(object)) = (pod, object) else { return self.gone(key) };
+        let (Ok(Some(pod)), Some(object)) = (pod, object) else { return self.forget_pod(key) };
         if pod.finished {
-            return self.gone(key);
+            return self.forget_pod(key);
         }
         if !pod.node.is_empty() {
             self.release(key);
             self.pending.remove(key);
             self.snapshot.withdraw(key);
             self.snapshot.set_pod(pod);
-            self.helped.pods = true;
+            self.hints.pods = true;
             return;
         }
         let mine = pod.scheduler == NAME && !pod.deleting && !pod.gated;
@@ -223,37 +225,37 @@ impl Round {
             if self.pending.get(key).is_none_or(|known| known.pod.nominated != pod.nominated) {
                 self.snapshot.nominate(&pod, &pod.nominated);
             }
-            self.pending.set(key, Waiting { pod, object: object.into() });
+            self.pending.set(key, QueuedPod { pod, object: object.into() });
         } else {
-            self.gone(key);
+            self.forget_pod(key);
         }
     }
 
     /// Handles a pod that does not need a node, or no longer does.
-    fn gone(&mut self, key: &str) {
+    fn forget_pod(&mut self, key: &str) {
         self.pending.remove(key);
         self.release(key);
         self.snapshot.withdraw(key);
         if self.snapshot.holds(key) {
             self.snapshot.remove_pod(key);
-            self.made_room();
+            self.on_resources_freed();
         }
     }
 
     /// Records that a pod's resources were freed.
-    fn made_room(&mut self) {
-        (self.helped.pods, self.helped.room) = (true, true);
+    fn on_resources_freed(&mut self) {
+        (self.hints.pods, self.hints.resources) = (true, true);
     }
 
     fn wake(&mut self) {
-        if let Some(filters) = std::mem::take(&mut self.helped).filters() {
+        if let Some(filters) = std::mem::take(&mut self.hints).filters() {
             self.pending.wake(self.now(), &filters);
         }
     }
 
-    fn place_some(&mut self) {
-        for _ in 0..PLACED_AT_ONCE {
-            if self.binds.len() >= BINDS_AT_ONCE {
+    fn schedule_batch(&mut self) {
+        for _ in 0..SCHEDULE_BATCH {
+            if self.binds.len() >= MAX_BINDS {
                 return;
             }
             let Some((key, waiting)) = self.pending.take(self.now()) else { return };
@@ -264,7 +266,7 @@ impl Round {
         }
     }
 
-    fn bind(&mut self, key: String, waiting: Waiting, placement: Placement) {
+    fn bind(&mut self, key: String, waiting: QueuedPod, placement: Placement) {
         let Placement { node, score, feasible, choices, grants } = placement;
         debug!(pod = key, node, score, feasible, "selected a node for a pod");
         self.snapshot.withdraw(&key);
@@ -284,98 +286,100 @@ impl Round {
         let client = self.client.clone();
         self.binds.spawn(async move {
             let result = client.bind(&object, &node).await;
-            Ended::Bound(Bound { key, object, node, result })
+            WriteResult::BindResult(BindResult { key, object, node, result })
         });
     }
 
     /// Starts writing the volume decisions for a pod's claims. The pod is bound once the claims are.
     fn choose(&mut self, node: String, choices: &[Choice]) {
-        let todo = self.promise(choices, &node);
+        let todo = self.assume_volumes(choices, &node);
         let claims = choices.iter().map(|choice| choice.claim().to_owned()).collect();
         let client = self.client.clone();
         self.binds.spawn(async move {
             for (claim, volume) in &todo {
-                if let Err(error) = client.choose(claim, volume.as_ref(), &node).await {
-                    return Ended::Chosen(claims, Err(error));
+                if let Err(error) = client.bind_claim(claim, volume.as_ref(), &node).await {
+                    return WriteResult::Chosen(claims, Err(error));
                 }
             }
-            Ended::Chosen(claims, Ok(()))
+            WriteResult::Chosen(claims, Ok(()))
         });
     }
 
-    fn ended(&mut self, ended: Ended) {
+    fn on_write_result(&mut self, ended: WriteResult) {
         match ended {
-            Ended::Bound(bound) => self.bound(bound),
-            Ended::Chosen(claims, result) => self.chosen(&claims, &result),
-            Ended::Granted(pod, result) => self.granted(&pod, result),
-            Ended::Evicted(pod, Err(error)) => {
+            WriteResult::BindResult(bound) => self.bound(bound),
+            WriteResult::Chosen(claims, result) => self.chosen(&claims, &result),
+            WriteResult::Granted(pod, result) => self.granted(&pod, result),
+            WriteResult::Evicted(pod, Err(error)) => {
                 debug!(%error, pod, "failed to preempt a pod");
                 self.snapshot.withdraw(&pod);
             }
-            Ended::Evicted(_, Ok(())) => {}
+            WriteResult::Evicted(_, Ok(())) => {}
         }
     }
 
     /// Unreserves the node of a pod that waited for volumes or devices, and requeues the pod.
-    pub(super) fn give_up(&mut self, key: &str, plugin: &str, why: &str) {
-        let Some(gone) = self.release(key) else { return };
+    pub(super) fn unreserve(&mut self, key: &str, plugin: &str, why: &str) {
+        let Some(reservation) = self.release(key) else { return };
         self.snapshot.forget(key);
         self.pending.failed(key, self.now());
-        self.made_room();
-        self.free(&gone.waiting.pod.uid, &gone.devices);
-        let binding = if gone.choices.is_empty() { "" } else { "binding volumes: " };
+        self.on_resources_freed();
+        self.free(&reservation.waiting.pod.uid, &reservation.devices);
+        let binding = if reservation.choices.is_empty() { "" } else { "binding volumes: " };
         let message = format!("running PreBind plugin {plugin:?}: {binding}{why}");
-        let (client, object) = (self.client.clone(), gone.waiting.object);
-        self.tell(async move { client.tell_failed(&object, "SchedulerError", &message).await });
+        let (client, object) = (self.client.clone(), reservation.waiting.object);
+        self.spawn_status_write(async move { client.report_failed(&object, "SchedulerError", &message).await });
     }
 
-    fn bound(&mut self, bound: Bound) {
-        let Bound { key, object, node, result } = bound;
+    fn bound(&mut self, bound: BindResult) {
+        let BindResult { key, object, node, result } = bound;
         match result {
-            Ok(()) => self.client.tell_bound(&object, &node),
+            Ok(()) => self.client.report_bound(&object, &node),
             Err(error) => {
                 debug!(%error, pod = key, node, "failed to bind a pod");
                 self.snapshot.forget(&key);
                 self.pending.failed(&key, self.now());
-                self.made_room();
+                self.on_resources_freed();
             }
         }
     }
 
-    fn park(&mut self, key: &str, waiting: &Waiting, mut why: Unschedulable) {
+    fn park(&mut self, key: &str, waiting: &QueuedPod, mut why: Unschedulable) {
         let preemption = preempt(&waiting.pod, &mut self.snapshot, &mut why);
-        let nominated = preemption.map(|preemption| self.make_room_for(&waiting.pod, preemption));
+        let nominated = preemption.map(|preemption| self.start_preemption(&waiting.pod, preemption));
         let message = why.to_string();
         debug!(pod = key, message, "pod is unschedulable");
         self.free(&waiting.pod.uid, why.to_free.as_slice());
-        self.pending.park(key, self.now(), why.refused_by);
+        self.pending.park(key, self.now(), why.rejected_by);
         let (client, object) = (self.client.clone(), waiting.object.clone());
-        self.tell(async move { client.tell_waiting(&object, "Unschedulable", &message, nominated.as_deref()).await });
+        self.spawn_status_write(async move {
+            client.report_unschedulable(&object, "Unschedulable", &message, nominated.as_deref()).await
+        });
     }
 
     /// Starts evicting the victims, and returns the nominated node.
-    fn make_room_for(&mut self, pod: &Arc<Pod>, preemption: Preemption) -> String {
-        let Preemption { node, victims, outdone, .. } = preemption;
+    fn start_preemption(&mut self, pod: &Arc<Pod>, preemption: Preemption) -> String {
+        let Preemption { node, victims, displaced: outdone, .. } = preemption;
         debug!(pod = pod.key(), node, victims = victims.len(), "preempting pods");
         self.snapshot.nominate(pod, &node);
         for other in outdone {
             self.snapshot.withdraw(&other.key());
             let client = self.client.clone();
-            self.tell(async move { client.outdone(&other).await });
+            self.spawn_status_write(async move { client.clear_nomination(&other).await });
         }
         for victim in victims {
             let (client, pod, node) = (self.client.clone(), pod.clone(), node.clone());
             self.binds.spawn(async move {
                 let result = client.evict(&victim, &pod.uid, &node).await;
-                Ended::Evicted(pod.key(), result)
+                WriteResult::Evicted(pod.key(), result)
             });
         }
         node
     }
 
-    pub(super) fn tell(&mut self, telling: impl Future<Output = ()> + Send + 'static) {
-        if self.told.len() < TOLD_AT_ONCE {
-            self.told.spawn(telling);
+    pub(super) fn spawn_status_write(&mut self, write: impl Future<Output = ()> + Send + 'static) {
+        if self.status_writes.len() < MAX_STATUS_WRITES {
+            self.status_writes.spawn(write);
         }
     }
 }

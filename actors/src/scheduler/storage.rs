@@ -7,55 +7,55 @@ use api::kinds::read::text;
 use api::meta;
 use scheduler::{Choice, reaches};
 use serde_json::Value;
+use supervisor::Error;
 
 use super::reserved::Reservation;
 use super::round::Round;
-use supervisor::Error;
 
 /// The upstream scheduler plugin that waits for volumes.
 const STORAGE: &str = "VolumeBinding";
 
 impl Round {
-    pub(super) fn hear_class(&mut self, name: &str, object: Option<&Value>) {
+    pub(super) fn on_class_change(&mut self, name: &str, object: Option<&Value>) {
         self.snapshot.storage.set_class(name, object);
-        self.helped.storage = true;
+        self.hints.storage = true;
     }
 
-    pub(super) fn hear_driver(&mut self, kind: &str, key: &str, object: Option<&Value>) {
+    pub(super) fn on_driver_change(&mut self, kind: &str, key: &str, object: Option<&Value>) {
         self.snapshot.storage.set_driver(kind, key, object);
-        self.helped.storage = true;
+        self.hints.storage = true;
     }
 
     /// A volume's change may arrive before or after its claim's.
-    pub(super) fn hear_volume(&mut self, name: &str, object: Option<Value>) {
+    pub(super) fn on_volume_change(&mut self, name: &str, object: Option<Value>) {
         let reference = |field: &str| object.as_ref().map_or("", |one| text(one, &format!("/spec/claimRef/{field}")));
         let claim = format!("{}/{}", reference("namespace"), reference("name"));
         self.snapshot.storage.set_volume(name, object);
-        self.helped.storage = true;
-        self.reserved.waiting_for(&claim).iter().for_each(|pod| self.go_on(pod));
+        self.hints.storage = true;
+        self.reserved.waiting_for(&claim).iter().for_each(|pod| self.bind_if_ready(pod));
     }
 
-    pub(super) fn hear_claim(&mut self, key: &str, object: Option<Value>) {
+    pub(super) fn on_claim_change(&mut self, key: &str, object: Option<Value>) {
         let selected = |claim: Option<&Value>| claim.is_some_and(|one| meta::annotation(one, SELECTED_NODE).is_some());
         let before = selected(self.snapshot.storage.claim(key));
         let given_back = before && !selected(object.as_ref());
         self.snapshot.storage.set_claim(key, object);
-        self.helped.storage = true;
+        self.hints.storage = true;
         let name = key.rsplit('/').next().unwrap_or_default();
         for pod in self.reserved.waiting_for(key) {
             match given_back {
                 // The pod may get another node. The message is upstream's.
-                true => self.give_up(&pod, STORAGE, &format!("provisioning failed for PVC {name:?}")),
-                false => self.go_on(&pod),
+                true => self.unreserve(&pod, STORAGE, &format!("provisioning failed for PVC {name:?}")),
+                false => self.bind_if_ready(&pod),
             }
         }
     }
 
     /// Assumes the volume decisions, so that other pods cannot take them. Returns those that no other pod is already
     /// writing: each claim with its volume, if it has one.
-    pub(super) fn promise(&mut self, choices: &[Choice], node: &str) -> Vec<(Value, Option<Value>)> {
+    pub(super) fn assume_volumes(&mut self, choices: &[Choice], node: &str) -> Vec<(Value, Option<Value>)> {
         let storage = &mut self.snapshot.storage;
-        let news: Vec<&Choice> = choices.iter().filter(|choice| storage.promise(choice, node)).collect();
+        let unwritten: Vec<&Choice> = choices.iter().filter(|choice| storage.assume(choice, node)).collect();
         let chosen = |choice: &Choice| {
             let volume = match choice {
                 Choice::Bind { volume, .. } => Some(storage.volume(volume)?.clone()),
@@ -63,7 +63,7 @@ impl Round {
             };
             Some((storage.claim(choice.claim())?.clone(), volume))
         };
-        news.into_iter().filter_map(chosen).collect()
+        unwritten.into_iter().filter_map(chosen).collect()
     }
 
     /// Handles the result of writing volume decisions. After a failure, every pod that waits for one of the claims is
@@ -72,26 +72,26 @@ impl Round {
         let waiting: BTreeSet<String> = claims.iter().flat_map(|claim| self.reserved.waiting_for(claim)).collect();
         for pod in waiting {
             match result {
-                Ok(()) => self.go_on(&pod),
-                Err(error) => self.give_up(&pod, STORAGE, &error.to_string()),
+                Ok(()) => self.bind_if_ready(&pod),
+                Err(error) => self.unreserve(&pod, STORAGE, &error.to_string()),
             }
         }
     }
 
     /// Binds a pod once all its claims are bound to volumes that its node can access, and its devices are ready.
-    pub(super) fn go_on(&mut self, key: &str) {
+    pub(super) fn bind_if_ready(&mut self, key: &str) {
         let storage = &self.snapshot.storage;
         let Some(pod) = self.reserved.get(key) else { return };
         if !pod.choices.iter().all(|choice| storage.is_bound(choice.claim())) {
             return;
         }
         if !reaches(&pod.waiting.pod, &pod.node, &self.snapshot) {
-            return self.give_up(key, STORAGE, "its claims were bound to volumes that the node cannot access");
+            return self.unreserve(key, STORAGE, "its claims were bound to volumes that the node cannot access");
         }
         match self.has_devices(&pod.waiting.pod.uid, &pod.devices) {
             Ok(true) => {}
             Ok(false) => return,
-            Err(why) => return self.give_up(key, "DynamicResources", &why),
+            Err(why) => return self.unreserve(key, "DynamicResources", &why),
         }
         if let Some(pod) = self.release(key) {
             self.bind_to(key.to_owned(), pod.waiting.object, pod.node);
@@ -100,9 +100,9 @@ impl Round {
 
     /// Removes a pod's reservation and its assumed volumes.
     pub(super) fn release(&mut self, key: &str) -> Option<Reservation> {
-        let gone = self.reserved.remove(key)?;
-        gone.choices.iter().for_each(|choice| self.snapshot.storage.forget(choice));
-        Some(gone)
+        let reservation = self.reserved.remove(key)?;
+        reservation.choices.iter().for_each(|choice| self.snapshot.storage.forget(choice));
+        Some(reservation)
     }
 
     /// Unreserves the pods whose deadline has passed.
@@ -110,8 +110,8 @@ impl Round {
         for key in self.reserved.overdue(self.now()) {
             let waits_for_devices = self.reserved.get(&key).is_some_and(|pod| pod.choices.is_empty());
             match waits_for_devices {
-                true => self.give_up(&key, "DynamicResources", "device binding timeout"),
-                false => self.give_up(&key, STORAGE, "timed out waiting for the condition"),
+                true => self.unreserve(&key, "DynamicResources", "device binding timeout"),
+                false => self.unreserve(&key, STORAGE, "timed out waiting for the condition"),
             }
         }
     }

@@ -22,7 +22,7 @@ pub use archive::Header;
 pub enum BackupError {
     /// The node does not hold the state or the cluster key.
     #[error("node {node} is not a voter and does not hold the cluster's secrets: run this on {voters}")]
-    NoVoter {
+    NotVoter {
         /// Name of this node.
         node: String,
         /// Names of the voters.
@@ -30,13 +30,13 @@ pub enum BackupError {
     },
     /// The latest state could not be confirmed or read.
     #[error("cannot take a backup ({0}): run `mesh status` to check that a majority of the voters is up")]
-    State(#[from] consensus::PictureError),
+    State(#[from] consensus::BackupSnapshotError),
     /// The cluster key was rotated, and this node does not have the new one yet.
     #[error("the cluster key was just rotated: try again in a moment")]
     KeyReplaced,
     /// The state contains no cluster record.
     #[error("this node is not part of a cluster")]
-    Unfounded,
+    NoCluster,
 }
 
 /// A snapshot of the cluster's state, ready to be written.
@@ -60,10 +60,10 @@ impl Backup {
     pub async fn take(context: &Context) -> Result<Self, BackupError> {
         // Check the role first: the leader would reject a non-voter's request anyway.
         let held = key(context).await?;
-        let state = context.raft.picture().await?;
+        let state = context.raft.backup_snapshot().await?;
         let cluster_key = Secrets::key_of(&state.view(), &held).ok_or(BackupError::KeyReplaced)?;
-        let view = context.view().await.map_err(|_| BackupError::Unfounded)?;
-        let cluster = member::cluster(&view).ok_or(BackupError::Unfounded)?;
+        let view = context.view().await.map_err(|_| BackupError::NoCluster)?;
+        let cluster = member::cluster(&view).ok_or(BackupError::NoCluster)?;
         let header = Header {
             cluster: cluster.id,
             node: context.name.clone(),
@@ -82,19 +82,19 @@ impl Backup {
     }
 
     /// Returns the archive's bytes in order. Each chunk is produced lazily.
-    pub fn pieces(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
+    pub fn chunks(&self) -> impl Iterator<Item = io::Result<Vec<u8>>> {
         archive::write(&self.header, self.state.chunks().map(|chunk| chunk.map_err(io::Error::other)))
     }
 }
 
 /// Returns the cluster key, which only voters hold.
 async fn key(context: &Context) -> Result<SealKey, BackupError> {
-    let view = context.view().await.map_err(|_| BackupError::Unfounded)?;
+    let view = context.view().await.map_err(|_| BackupError::NoCluster)?;
     let votes = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);
     if let (true, Some(key)) = (votes, context.cluster_key.borrow().clone()) {
         return Ok(key);
     }
     let peers = context.peers.load();
     let voters: Vec<_> = peers.voters().map(|peer| peer.name.clone()).collect();
-    Err(BackupError::NoVoter { node: context.name.clone(), voters: voters.join(" or ") })
+    Err(BackupError::NotVoter { node: context.name.clone(), voters: voters.join(" or ") })
 }

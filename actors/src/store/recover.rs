@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use membership::recover::{Recovery, RecoveryRefused, survive};
+use membership::recover::{Recovery, RecoveryError, survive};
 use membership::trust::{Authorities, put_secret};
 use membership::{keys, member, token};
 use net_cluster::ca::Profile;
@@ -18,8 +18,8 @@ use store::{Incarnation, Op, RECOVERY_JUMP, State, View};
 use wal::{FileDisk, KeyRing};
 
 use crate::context::{request_id, unix_now};
-use crate::home::{DISK_KEY, DISK_KEY_ID, FEED, Home, HomeError, LOG, Membership};
-use crate::membership::joining::peer;
+use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, LOG, Membership};
+use crate::membership::join::peer;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::pki::{cluster_key, rotation};
 
@@ -40,7 +40,7 @@ pub enum RecoverError {
     NoNode(PathBuf),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] HomeError),
+    Home(#[from] DataDirError),
     /// The node's identity cannot be loaded.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
@@ -56,7 +56,7 @@ pub enum RecoverError {
         /// The data directory.
         path: PathBuf,
         /// The reason.
-        source: RecoveryRefused,
+        source: RecoveryError,
     },
     /// The cluster's secrets could not be created.
     #[error(transparent)]
@@ -76,11 +76,11 @@ pub enum RecoverError {
 
 /// A stopped node's state and the planned recovery.
 pub struct Survivor {
-    home: Home,
+    home: DataDir,
     identity: Identity,
     known: Membership,
     media: consensus::Media,
-    recorded: consensus::Recorded,
+    recorded: consensus::RecordedState,
     recovery: Recovery,
     key: Option<SealKey>,
 }
@@ -110,11 +110,11 @@ impl Survivor {
         if !data_dir.join(LOG).is_dir() {
             return Err(no_node());
         }
-        let home = Home::open(data_dir)?;
+        let home = DataDir::open(data_dir)?;
         let known = home.membership()?.ok_or_else(no_node)?;
         let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng())?;
         let media = media(&home, LOG, &home.key(DISK_KEY)?.ok_or_else(no_node)?)?;
-        let recorded = consensus::Recorded::read(&media)?;
+        let recorded = consensus::RecordedState::read(&media)?;
         let view = recorded.state.view();
         let incarnation = next_incarnation(member::cluster(&view).map_or(0, |cluster| cluster.incarnation));
         let recovery = survive(&view, identity.id(), &recorded.voters, incarnation, request_id());
@@ -145,7 +145,7 @@ impl Survivor {
     }
 
     /// Returns whether this node was a voter according to its own log. A non-voter may be far behind.
-    pub fn voted(&self) -> bool {
+    pub fn was_voter(&self) -> bool {
         self.recorded.voters.contains(&self.identity.id())
     }
 
@@ -166,19 +166,19 @@ impl Survivor {
         let Self { home, identity, mut known, media: old, recorded, recovery, .. } = self;
         let disk_key = home.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(home.path("")))?;
         let state = write(&home, &disk_key, recorded, identity.id(), &recovery)?;
-        let kept = home.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
+        let old_dir = home.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
         swap(&home.path(NEW_LOG), &home.path(LOG))?;
         drop(old);
-        moved(&home.path(NEW_LOG), std::fs::rename(home.path(NEW_LOG), &kept))?;
-        remember(&home, &mut known, &state, recovery.cluster.incarnation)?;
-        Ok(Recovered { revision: state.revision().0, old: kept })
+        moved(&home.path(NEW_LOG), std::fs::rename(home.path(NEW_LOG), &old_dir))?;
+        save_membership(&home, &mut known, &state, recovery.cluster.incarnation)?;
+        Ok(Recovered { revision: state.revision().0, old: old_dir })
     }
 
     /// Generates new secrets for a cluster whose key is lost.
     fn renew_secrets(&mut self) -> Result<(), RecoverError> {
         let secrets = Secrets::create(&self.recovery.cluster.id, clock::system())?;
         let key = SealKey::random(&mut rand::rng());
-        self.recovery.command.ops.extend(in_force(&secrets, &key, &self.recorded.state.view()));
+        self.recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &self.recorded.state.view()));
         self.known.certificate = certificate(&secrets, &self.recovery, &self.identity)?;
         self.known.authority = secrets.node.certificate().to_vec();
         cluster_key::save(&self.home, &key)?;
@@ -188,7 +188,7 @@ impl Survivor {
 
 /// Returns the operations that replace the cluster's secrets. Members then get new certificates, ServiceAccount tokens
 /// are renewed, and join tokens are deleted because they pin the old CA.
-pub(crate) fn in_force(secrets: &Secrets, key: &SealKey, view: &View) -> Vec<Op> {
+pub(crate) fn replace_secrets_ops(secrets: &Secrets, key: &SealKey, view: &View) -> Vec<Op> {
     let now = Authorities { node: secrets.node.fingerprint(), since: unix_now() };
     let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
     ops.extend(secrets.seal(key).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
@@ -224,9 +224,9 @@ fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
 
 /// Writes the new log and snapshot to the staging directory.
 pub(crate) fn write(
-    home: &Home,
+    home: &DataDir,
     disk_key: &[u8; 32],
-    mut recorded: consensus::Recorded,
+    mut recorded: consensus::RecordedState,
     voter: NodeId,
     recovery: &Recovery,
 ) -> Result<State, RecoverError> {
@@ -239,12 +239,12 @@ pub(crate) fn write(
     let incarnation = Incarnation(recovery.cluster.incarnation.into());
     let now = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
     recorded.revision_jump = revision_jump(recorded.state.revision().0, now, rand::random());
-    Ok(consensus::found_anew(&media, recorded, voter, &recovery.command, incarnation)?)
+    Ok(consensus::start_new_history(&media, recorded, voter, &recovery.command, incarnation)?)
 }
 
 /// Updates the files that the node reads before it opens its log.
-pub(crate) fn remember(
-    home: &Home,
+pub(crate) fn save_membership(
+    home: &DataDir,
     known: &mut Membership,
     state: &State,
     incarnation: u64,
@@ -262,7 +262,7 @@ pub(crate) fn remember(
     }
 }
 
-fn media(home: &Home, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
+fn media(home: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(*disk_key));
     Ok(consensus::Media::new(Arc::new(FileDisk::open(&home.path(name))?), keys))
 }
@@ -271,8 +271,8 @@ fn media(home: &Home, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Medi
 fn swap(new: &Path, old: &Path) -> Result<(), RecoverError> {
     let swapped = renameat2(AT_FDCWD, new, AT_FDCWD, old, RenameFlags::RENAME_EXCHANGE);
     moved(old, swapped.map_err(Into::into))?;
-    let folder = old.parent().unwrap_or(old);
-    moved(folder, std::fs::File::open(folder).and_then(|folder| folder.sync_all()))
+    let dir = old.parent().unwrap_or(old);
+    moved(dir, std::fs::File::open(dir).and_then(|dir| dir.sync_all()))
 }
 
 fn moved(path: &Path, done: std::io::Result<()>) -> Result<(), RecoverError> {

@@ -11,20 +11,20 @@ use std::io::{self, BufReader, Read, Seek};
 use std::path::{Path, PathBuf};
 
 use membership::member;
-use membership::recover::{Recovery, RecoveryRefused, restore};
+use membership::recover::{Recovery, RecoveryError, restore};
 use net_cluster::Identity;
 use net_cluster::seal::SealKey;
 use store::State;
 
-use crate::boot::vacant::anything;
+use crate::boot::empty_dir::first_entry;
 use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
 use crate::context::request_id;
-use crate::home::{CLUSTER_KEY, DISK_KEY, Home, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
+use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::store::backup::Header;
 use crate::store::backup::archive::{self, ArchiveError};
-use crate::store::recover::{self, RecoverError, certificate, in_force, next_incarnation, remember};
+use crate::store::recover::{self, RecoverError, certificate, next_incarnation, replace_secrets_ops, save_membership};
 
 /// Read buffer size.
 const READ_BYTES: usize = 1 << 20;
@@ -61,7 +61,7 @@ pub enum RestoreError {
         /// Path of the backup.
         path: PathBuf,
         /// The reason.
-        source: RecoveryRefused,
+        source: RecoveryError,
     },
     /// The data directory is not empty.
     #[error("{path} is not empty (it holds {found}): specify an empty data directory with --data-dir")]
@@ -84,7 +84,7 @@ pub enum RestoreError {
     Start(#[from] StartError),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] crate::home::HomeError),
+    Home(#[from] crate::data_dir::DataDirError),
     /// The node's identity could not be created.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
@@ -105,7 +105,7 @@ pub struct Restore {
     state: State,
     recovery: Recovery,
     identity: Identity,
-    home: Home,
+    home: DataDir,
     into: PathBuf,
 }
 
@@ -120,23 +120,23 @@ impl Restore {
     ///
     /// # Errors
     /// See [`RestoreError`]. Nothing was deleted.
-    pub fn open(path: &Path, config: &Config, heard: impl FnMut(u64)) -> Result<Self, RestoreError> {
+    pub fn open(path: &Path, config: &Config, progress: impl FnMut(u64)) -> Result<Self, RestoreError> {
         let into = &config.data_dir;
         if !former_node::is_present(into) {
-            empty(into)?;
+            check_empty(into)?;
         }
         let name = node_name(config)?;
-        let (header, state) = load(path, heard)?;
+        let (header, state) = load(path, progress)?;
         let view = state.view();
-        let refused = |source| RestoreError::Refused { path: path.into(), source };
-        let cluster = member::cluster(&view).ok_or_else(|| refused(RecoveryRefused::Unfounded))?;
+        let rejected = |source| RestoreError::Refused { path: path.into(), source };
+        let cluster = member::cluster(&view).ok_or_else(|| rejected(RecoveryError::NoCluster))?;
         io(into, former_node::archive(into))?;
         // The next steps may fail for lack of disk space. In that case, leave only the empty directory.
-        let home = Home::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
+        let home = DataDir::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
         let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng());
         let identity = identity.inspect_err(|_| discard(into))?;
         let voter = first_member(config, &identity, &cluster, &name);
-        let recovery = restore(&view, voter, next_incarnation(cluster.incarnation), request_id()).map_err(refused);
+        let recovery = restore(&view, voter, next_incarnation(cluster.incarnation), request_id()).map_err(rejected);
         let recovery = recovery.inspect_err(|_| discard(into))?;
         Ok(Self { header, state, recovery, identity, home, into: into.clone() })
     }
@@ -159,7 +159,7 @@ impl Restore {
     pub fn restore(self, new_authorities: bool) -> Result<u64, RestoreError> {
         let (home, into) = (self.home.clone(), self.into.clone());
         let revision = self.write(new_authorities).inspect_err(|_| discard(&into))?;
-        take_place(&home, &into)?;
+        move_into_place(&home, &into)?;
         Ok(revision)
     }
 
@@ -169,7 +169,7 @@ impl Restore {
             true => {
                 let key = SealKey::random(&mut rand::rng());
                 let secrets = Secrets::create(&recovery.cluster.id, clock::system())?;
-                recovery.command.ops.extend(in_force(&secrets, &key, &state.view()));
+                recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &state.view()));
                 (key, secrets)
             }
             false => {
@@ -181,7 +181,7 @@ impl Restore {
         home.save_key(CLUSTER_KEY, &key.to_bytes())?;
         let disk_key = SealKey::random(&mut rand::rng()).to_bytes();
         home.save_key(DISK_KEY, &disk_key)?;
-        let recorded = consensus::Recorded::of(state);
+        let recorded = consensus::RecordedState::of(state);
         let state = recover::write(&home, &disk_key, recorded, identity.id(), &recovery)?;
         let mut known = Membership {
             version: MEMBERSHIP_VERSION,
@@ -193,7 +193,7 @@ impl Restore {
             members: Vec::new(),
             removed: Vec::new(),
         };
-        remember(&home, &mut known, &state, recovery.cluster.incarnation)?;
+        save_membership(&home, &mut known, &state, recovery.cluster.incarnation)?;
         Ok(state.revision().0)
     }
 }
@@ -214,11 +214,11 @@ pub struct Verified {
 ///
 /// # Errors
 /// Returns the reason why the backup could not be restored.
-pub fn verify(path: &Path, heard: impl FnMut(u64)) -> Result<Verified, RestoreError> {
-    let (header, state) = load(path, heard)?;
+pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, RestoreError> {
+    let (header, state) = load(path, progress)?;
     let view = state.view();
     if member::cluster(&view).is_none() {
-        return Err(RestoreError::Refused { path: path.into(), source: RecoveryRefused::Unfounded });
+        return Err(RestoreError::Refused { path: path.into(), source: RecoveryError::NoCluster });
     }
     Secrets::open(&view, &SealKey::from_bytes(header.cluster_key))?;
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
@@ -227,7 +227,7 @@ pub fn verify(path: &Path, heard: impl FnMut(u64)) -> Result<Verified, RestoreEr
 }
 
 /// Moves the staged files into the data directory. `member.json` goes last, because it marks the directory as a node's.
-fn take_place(home: &Home, into: &Path) -> Result<(), RestoreError> {
+fn move_into_place(home: &DataDir, into: &Path) -> Result<(), RestoreError> {
     let moves = [
         ("identity", "identity"),
         (CLUSTER_KEY, CLUSTER_KEY),
@@ -239,12 +239,12 @@ fn take_place(home: &Home, into: &Path) -> Result<(), RestoreError> {
         io(into, std::fs::rename(home.path(from), into.join(to)))?;
     }
     io(into, std::fs::remove_dir(home.path("")))?;
-    io(into, File::open(into).and_then(|folder| folder.sync_all()))
+    io(into, File::open(into).and_then(|dir| dir.sync_all()))
 }
 
 /// Rejects a data directory that holds anything except what a former node's pods left, such as volumes.
-fn empty(path: &Path) -> Result<(), RestoreError> {
-    match io(path, anything(path, &former_node::INHERITED))? {
+fn check_empty(path: &Path) -> Result<(), RestoreError> {
+    match io(path, first_entry(path, &former_node::INHERITED))? {
         Some(found) => Err(RestoreError::NotEmpty { path: path.into(), found }),
         None => Ok(()),
     }
@@ -256,9 +256,9 @@ fn discard(into: &Path) {
 }
 
 /// Reads the file twice: first to verify its checksum and feature level, then to load its content.
-fn load(path: &Path, heard: impl FnMut(u64)) -> Result<(Header, State), RestoreError> {
+fn load(path: &Path, progress: impl FnMut(u64)) -> Result<(Header, State), RestoreError> {
     let failed = |source| RestoreError::Archive { path: path.into(), source };
-    let mut source = Heard { from: io(path, File::open(path))?, heard };
+    let mut source = ProgressReader { from: io(path, File::open(path))?, progress };
     let header = archive::read(BufReader::with_capacity(READ_BYTES, &mut source), |_| Ok(())).map_err(failed)?;
     let (level, ours) = (header.feature_level, membership::features::NEWEST);
     if level > ours {
@@ -274,15 +274,15 @@ fn load(path: &Path, heard: impl FnMut(u64)) -> Result<(Header, State), RestoreE
 }
 
 /// A reader that reports its progress.
-struct Heard<F> {
+struct ProgressReader<F> {
     from: File,
-    heard: F,
+    progress: F,
 }
 
-impl<F: FnMut(u64)> Read for Heard<F> {
+impl<F: FnMut(u64)> Read for ProgressReader<F> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.from.read(buffer)?;
-        (self.heard)(length as u64);
+        (self.progress)(length as u64);
         Ok(length)
     }
 }

@@ -5,12 +5,10 @@ use async_trait::async_trait;
 use auth::User;
 use serde_json::Value;
 
+use crate::ApiError;
 /// The format of a patch.
 pub use crate::request::BodyType as PatchType;
-use crate::{
-    ApiError,
-    request::{ChangeStream, Items},
-};
+use crate::request::{ChangeStream, Items};
 
 /// Sends requests to the API server in this process. They are authorized and admitted like HTTP requests.
 #[async_trait]

@@ -2,11 +2,9 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/status/>.
 
-use api::{
-    field::Errors,
-    kinds::Kind,
-    status::{Cause, Details, GroupResource, Status},
-};
+use api::field::Errors;
+use api::kinds::Kind;
+use api::status::{Cause, Details, GroupResource, Status};
 use serde_json::{Value, json};
 use store::{ReadError, WatchError, WriteError};
 
@@ -151,7 +149,7 @@ impl ApiError {
 
     /// 405 for a create while the kind's CRD is terminating.
     #[must_use]
-    pub fn ending(kind: &Kind) -> Self {
+    pub fn crd_terminating(kind: &Kind) -> Self {
         let message = "create not allowed while custom resource definition is terminating";
         let details = Details { kind: kind.plural.to_owned(), group: kind.group.to_owned(), ..Details::default() };
         Status::failure(405, "MethodNotAllowed", message, Some(details)).into()
@@ -188,11 +186,11 @@ impl ApiError {
 
     /// 504: the requested revision has not been reached.
     #[must_use]
-    pub fn too_large_version(wanted: u64, newest: u64) -> Self {
+    pub fn too_large_version(requested: u64, newest: u64) -> Self {
         let cause = ("ResourceVersionTooLarge".into(), "Too large resource version".into());
         let causes = vec![Cause { reason: cause.0, message: cause.1, field: String::new() }];
         let details = Details { causes, retry_after_seconds: RETRY_SECONDS, ..Details::default() };
-        let message = format!("Timeout: Too large resource version: {wanted}, current: {newest}");
+        let message = format!("Timeout: Too large resource version: {requested}, current: {newest}");
         Status::failure(504, "Timeout", message, Some(details)).into()
     }
 

@@ -39,14 +39,14 @@ pub fn nth(first: IpAddr, offset: u32) -> IpAddr {
 /// Returns a warning if a valid IPv6 address is not in canonical form. Such addresses can make controllers that compare
 /// strings loop.
 #[must_use]
-pub fn odd(text: &str) -> Option<String> {
+pub fn non_canonical_warning(text: &str) -> Option<String> {
     let usual = text.parse::<Ipv6Addr>().ok()?.to_string();
     (usual != text).then(|| format!("IPv6 address {text:?} should be in RFC 5952 canonical format ({usual:?})"))
 }
 
 /// Like [`non_canonical_warning`], for a CIDR.
 #[must_use]
-pub fn odd_range(text: &str) -> Option<String> {
+pub fn non_canonical_cidr_warning(text: &str) -> Option<String> {
     let (address, length) = text.split_once('/')?;
     let usual = format!("{}/{length}", address.parse::<Ipv6Addr>().ok()?);
     (usual != text).then(|| format!("IPv6 CIDR value {text:?} should be in RFC 5952 canonical format ({usual:?})"))
@@ -79,11 +79,11 @@ fn is_link_local(address: IpAddr) -> bool {
 fn is_link_local_multicast(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(four) => four.octets()[..3] == [224, 0, 0],
-        IpAddr::V6(six) => first_two(six) & 0xff0f == 0xff02,
+        IpAddr::V6(six) => first_segment(six) & 0xff0f == 0xff02,
     }
 }
 
-const fn first_two(six: Ipv6Addr) -> u16 {
+const fn first_segment(six: Ipv6Addr) -> u16 {
     six.segments()[0]
 }
 

@@ -5,17 +5,18 @@
 //! defaulting and validation are left to the caller. See
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
-#![allow(clippy::result_large_err, reason = "an error ends the request and is moved only once, so boxing gains nothing")]
+#![allow(
+    clippy::result_large_err,
+    reason = "an error ends the request and is moved only once, so boxing gains nothing"
+)]
 
 use serde_json::{Value, json};
 
-use crate::{
-    facts::Type,
-    managed::{self, Entry, Operation, Set, Writer, fields_of, walk},
-    meta,
-    schema::{Kind, Node},
-    status::{Cause, Status},
-};
+use crate::managed::{self, Entry, Operation, Set, Writer, fields_of, walk};
+use crate::meta;
+use crate::schema::{Kind, Node};
+use crate::status::{Cause, Status};
+use crate::type_info::Type;
 
 mod client_side;
 mod merge;
@@ -56,7 +57,7 @@ pub fn apply(
     if let Some(last) = &last {
         after = prune(&after, &last.fields, &stated, &others, node);
     }
-    let others = settle(&before, &after, ty, others, writer, force)?;
+    let others = resolve_conflicts(&before, &after, ty, others, writer, force)?;
     client_side::record(&mut after, config, writer);
     finish(live, before, after, stated, last, others, writer)
 }
@@ -66,12 +67,12 @@ fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node)
     let mut owned = stated.clone();
     others.iter().for_each(|entry| owned.extend(&entry.fields));
     owned.insert(&["f:metadata"]);
-    let gone = named(last, node).difference(&named(&owned, node));
-    walk::remove(merged, &gone, node).unwrap_or_else(|| json!({}))
+    let removed = with_parents(last, node).difference(&with_parents(&owned, node));
+    walk::remove(merged, &removed, node).unwrap_or_else(|| json!({}))
 }
 
 /// Adds the declared parent fields of each member to the set, so that objects left empty can be removed.
-fn named(set: &Set, node: Node) -> Set {
+fn with_parents(set: &Set, node: Node) -> Set {
     set.map_members(&|path| declared(path, node))
 }
 
@@ -94,7 +95,7 @@ fn declared(path: &[&str], node: Node) -> bool {
 }
 
 /// Fails on conflicts unless forced. Otherwise removes the changed fields from the other managers' entries.
-fn settle(
+fn resolve_conflicts(
     before: &Value,
     after: &Value,
     ty: &'static Type,
@@ -107,9 +108,9 @@ fn settle(
     if !force {
         let conflicts = others.iter().map(|entry| (entry, entry.fields.intersection(&touched)));
         let conflicts: Vec<(&Entry, Set)> = conflicts.filter(|(_, shared)| !shared.is_empty()).collect();
-        let conflicts = client_side::settle(conflicts, before, ty, writer);
+        let conflicts = client_side::filter_conflicts(conflicts, before, ty, writer);
         if !conflicts.is_empty() {
-            return Err(refusal(&conflicts));
+            return Err(conflict_status(&conflicts));
         }
     }
     let left = others.into_iter().map(|mut entry| {
@@ -150,7 +151,7 @@ fn finish(
 }
 
 /// Builds the 409 status with upstream's conflict message.
-fn refusal(conflicts: &[(&Entry, Set)]) -> Status {
+fn conflict_status(conflicts: &[(&Entry, Set)]) -> Status {
     let mut causes = Vec::new();
     let mut lines = Vec::new();
     for (entry, shared) in conflicts {
@@ -179,7 +180,7 @@ fn describe(entry: &Entry) -> String {
     if !entry.subresource.is_empty() {
         who = format!("{who} with subresource {:?}", entry.subresource);
     }
-    let version = crate::bounds::shown(&entry.api_version);
+    let version = crate::bounds::abbreviate(&entry.api_version);
     match (entry.operation, entry.time.as_str()) {
         (Operation::Apply, _) => who,
         (Operation::Update, "") => format!("{who} using {version}"),

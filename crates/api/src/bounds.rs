@@ -113,7 +113,7 @@ pub fn parse_stored(json: &[u8]) -> serde_json::Result<Value> {
 
 /// Replaces each object or list below [`CUT_DEPTH`] with `null`, without recursion.
 fn cut(json: &[u8]) -> Vec<u8> {
-    let mut kept = Vec::with_capacity(json.len());
+    let mut output = Vec::with_capacity(json.len());
     let (mut level, mut in_string, mut escaped) = (0_usize, false, false);
     for &byte in json {
         let before = level;
@@ -126,16 +126,16 @@ fn cut(json: &[u8]) -> Vec<u8> {
             _ => {}
         }
         if before.max(level) <= CUT_DEPTH {
-            kept.push(byte);
+            output.push(byte);
         } else if before == CUT_DEPTH {
-            kept.extend_from_slice(b"null");
+            output.extend_from_slice(b"null");
         }
     }
-    kept
+    output
 }
 
 /// Shortens a name for a message that may be repeated many times.
-pub(crate) fn shown(name: &str) -> Cow<'_, str> {
+pub(crate) fn abbreviate(name: &str) -> Cow<'_, str> {
     match name.len() > SHOWN_BYTES {
         true => format!("{}...", &name[..name.floor_char_boundary(SHOWN_BYTES)]).into(),
         false => name.into(),

@@ -9,15 +9,15 @@ use std::sync::{Arc, OnceLock};
 use crate::kinds::{GROUPS, KINDS, Kind};
 
 /// Group, version, and resource or kind name.
-type Place = (&'static str, &'static str, &'static str);
+type LookupKey = (&'static str, &'static str, &'static str);
 
 /// A snapshot of the served API groups and kinds.
 #[derive(Debug, Default)]
 pub struct Catalog {
     groups: Vec<Group>,
     kinds: Vec<&'static Kind>,
-    by_resource: HashMap<Place, &'static Kind>,
-    by_kind: HashMap<Place, &'static Kind>,
+    by_resource: HashMap<LookupKey, &'static Kind>,
+    by_kind: HashMap<LookupKey, &'static Kind>,
 }
 
 /// An API group and its served versions.

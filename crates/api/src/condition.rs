@@ -6,10 +6,8 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    kinds::read::{child, items, text},
-    meta,
-};
+use crate::kinds::read::{child, items, text};
+use crate::meta;
 
 /// Finds the condition of the given type in a list.
 #[must_use]
@@ -31,7 +29,7 @@ pub fn holds(object: &Value, kind: &str) -> bool {
 
 /// Returns the `lastTransitionTime` for a condition: the previous one if the status is unchanged, otherwise `now`.
 #[must_use]
-pub fn since(before: Option<&Value>, status: &str, now: Timestamp) -> String {
+pub fn transition_time(before: Option<&Value>, status: &str, now: Timestamp) -> String {
     let same = before.filter(|one| text(one, "/status") == status).map(|one| text(one, "/lastTransitionTime"));
     same.filter(|time| !time.is_empty()).map_or_else(|| meta::time(now), str::to_owned)
 }
@@ -51,7 +49,7 @@ pub fn set(status: &mut Value, mut condition: Value, now: Timestamp) {
     let known = list.iter().position(|one| one["type"] == condition["type"]);
     if condition.get("lastTransitionTime").is_none() {
         let before = known.map(|at| &list[at]);
-        condition["lastTransitionTime"] = since(before, text(&condition, "/status"), now).into();
+        condition["lastTransitionTime"] = transition_time(before, text(&condition, "/status"), now).into();
     }
     match known {
         Some(at) => list[at] = condition,
@@ -86,12 +84,14 @@ mod tests {
         let mut pod = json!({ "status": { "conditions": [{ "type": "Own", "status": "True" }] } });
         set_in(&mut pod, ready("True", "a"), at(0));
         set_in(&mut pod, json!({ "type": "Last", "status": "False" }), at(0));
-        for (status, reason, now, since) in [("True", "b", 60, 0), ("False", "b", 70, 70), ("False", "c", 80, 70)] {
+        for (status, reason, now, transition_time) in
+            [("True", "b", 60, 0), ("False", "b", 70, 70), ("False", "c", 80, 70)]
+        {
             set_in(&mut pod, ready(status, reason), at(now));
             let told = &pod["status"]["conditions"][1];
             assert_eq!(
                 (text(told, "/reason"), text(told, "/lastTransitionTime")),
-                (reason, meta::time(at(since)).as_str())
+                (reason, meta::time(at(transition_time)).as_str())
             );
         }
         assert!(holds(&pod, "Own") && !holds(&pod, "Ready") && !holds(&pod, "Unknown"));

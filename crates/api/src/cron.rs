@@ -6,9 +6,10 @@
 //! Time zones come from a built-in database, so all cluster members agree. A time skipped by a clock change does not
 //! fire; a repeated time fires twice.
 
-use jiff::{Timestamp, civil::Date, tz::TimeZone};
-
 use field::{Bounds, Field};
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
 
 pub mod duration;
 mod field;
@@ -16,7 +17,7 @@ mod field;
 mod tests;
 
 /// How many years to search for the next time. A schedule with no match by then, such as 31 February, never fires.
-const YEARS: i16 = 5;
+const SEARCH_YEARS: i16 = 5;
 
 /// Minimum interval of `@every`.
 const SHORTEST_SECONDS: i64 = 1;
@@ -44,7 +45,7 @@ pub enum ScheduleError {
     Zone(String),
     /// The `@` descriptor is unknown.
     #[error("unrecognized descriptor: {0}")]
-    Word(String),
+    Descriptor(String),
     /// The duration after `@every` is invalid.
     #[error("failed to parse duration {0}: {1}")]
     Duration(String, String),
@@ -57,7 +58,7 @@ pub enum ScheduleError {
 }
 
 /// Descriptors and the fields they expand to.
-const WORDS: &[(&str, &str)] = &[
+const DESCRIPTORS: &[(&str, &str)] = &[
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
     ("@monthly", "0 0 1 * *"),
@@ -86,18 +87,18 @@ impl Schedule {
         if text.is_empty() {
             return Err(ScheduleError::Empty);
         }
-        let (text, zone) = own_zone(text, zone)?;
+        let (text, zone) = split_zone(text, zone)?;
         if let Some(duration) = text.strip_prefix("@every ") {
             let wrong = |why| ScheduleError::Duration(text.to_owned(), why);
             let seconds = duration::parse(duration).map_err(wrong)?;
             return Ok(Self(Form::Every(seconds.max(SHORTEST_SECONDS))));
         }
         if text.starts_with('@') {
-            let known = WORDS.iter().find(|(word, _)| *word == text);
-            let (_, fields) = known.ok_or_else(|| ScheduleError::Word(text.to_owned()))?;
-            return fields_of(fields, zone);
+            let known = DESCRIPTORS.iter().find(|(word, _)| *word == text);
+            let (_, fields) = known.ok_or_else(|| ScheduleError::Descriptor(text.to_owned()))?;
+            return parse_fields(fields, zone);
         }
-        fields_of(text, zone)
+        parse_fields(text, zone)
     }
 
     /// Returns the first scheduled time after `after`, or `None` if there is none within five years.
@@ -107,7 +108,7 @@ impl Schedule {
             Form::Every(seconds) => Timestamp::from_second(after.as_second().checked_add(*seconds)?).ok(),
             Form::At { minute, hour, day, month, weekday, zone } => {
                 let mut second = (after.as_second().div_euclid(60) + 1) * 60;
-                let last = after.to_zoned(zone.clone()).year().checked_add(YEARS)?;
+                let last = after.to_zoned(zone.clone()).year().checked_add(SEARCH_YEARS)?;
                 loop {
                     let at = Timestamp::from_second(second).ok()?;
                     let local = at.to_zoned(zone.clone());
@@ -117,7 +118,7 @@ impl Schedule {
                     }
                     second = if !month.has(local.month()) {
                         start(date.last_of_month().tomorrow().ok()?, zone)?
-                    } else if !is_day(date, day, weekday) {
+                    } else if !day_matches(date, day, weekday) {
                         start(date.tomorrow().ok()?, zone)?
                     } else if !hour.has(local.hour()) {
                         second + (60 - i64::from(local.minute())) * 60
@@ -133,7 +134,7 @@ impl Schedule {
 }
 
 /// Strips a leading `TZ=...` and returns the rest with the time zone to use.
-fn own_zone<'a>(text: &'a str, given: &TimeZone) -> Result<(&'a str, TimeZone), ScheduleError> {
+fn split_zone<'a>(text: &'a str, given: &TimeZone) -> Result<(&'a str, TimeZone), ScheduleError> {
     let Some(named) = text.strip_prefix("TZ=").or_else(|| text.strip_prefix("CRON_TZ=")) else {
         return Ok((text, given.clone()));
     };
@@ -142,7 +143,7 @@ fn own_zone<'a>(text: &'a str, given: &TimeZone) -> Result<(&'a str, TimeZone), 
     Ok((rest.trim(), zone))
 }
 
-fn fields_of(text: &str, zone: TimeZone) -> Result<Schedule, ScheduleError> {
+fn parse_fields(text: &str, zone: TimeZone) -> Result<Schedule, ScheduleError> {
     let fields: Vec<&str> = text.split_whitespace().collect();
     let [minute, hour, day, month, weekday] = fields[..] else {
         return Err(ScheduleError::Fields(fields.into_iter().map(str::to_owned).collect()));
@@ -164,7 +165,7 @@ fn start(date: Date, zone: &TimeZone) -> Option<i64> {
 }
 
 /// If both the day and the weekday are restricted, a date needs to match only one of them.
-fn is_day(date: Date, day: &Field, weekday: &Field) -> bool {
+fn day_matches(date: Date, day: &Field, weekday: &Field) -> bool {
     let (by_day, by_weekday) = (day.has(date.day()), weekday.has(date.weekday().to_sunday_zero_offset()));
     if day.is_star() || weekday.is_star() { by_day && by_weekday } else { by_day || by_weekday }
 }

@@ -8,7 +8,6 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 
 use serde_json::{Value, json};
 
-use crate::facts::{Field, ListKind, Shape, Type};
 use crate::field::Errors;
 use crate::kinds::read::{is_true, items, text};
 use crate::kinds::workload::scale;
@@ -16,7 +15,8 @@ use crate::kinds::{
     ALL_VERBS, Column, Kind, NameRule, OWNER_INDEXES, OtherVersion, SelectableField, Storage, Subresource,
 };
 use crate::strict::DecodeError;
-use crate::{condition, default, facts, meta, strict};
+use crate::type_info::{Field, ListKind, Shape, Type};
+use crate::{condition, default, meta, strict, type_info};
 
 pub mod definition;
 mod deprecation;
@@ -32,7 +32,7 @@ mod validation;
 mod values;
 
 use path::JsonPath;
-use schema::{Is, Schema};
+use schema::{JsonType, Schema};
 
 /// The type name of `ObjectMeta`.
 const OBJECT_META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
@@ -45,13 +45,13 @@ pub struct Custom {
     /// The schema in the form used for merging.
     ty: &'static Type,
     /// The JSON that this version was compiled from; also its interning key.
-    made_of: &'static str,
+    source: &'static str,
     /// The JSONPath and type of each additional printer column.
     columns: Vec<(JsonPath, &'static str)>,
     /// Whether version conversion requires a webhook.
     pub converts: bool,
     /// The field paths of the scale subresource, if it is enabled.
-    pub scale: Option<scale::Places>,
+    pub scale: Option<scale::ScalePaths>,
     /// The warning for clients, if this version is deprecated.
     pub deprecation: Option<&'static str>,
     /// Whether the CRD's spec was ever updated. If so, stored objects may lack defaults or contain removed fields.
@@ -83,92 +83,96 @@ pub fn stored(definition: &Value) -> Option<&'static Kind> {
 }
 
 fn interned(definition: &Value, version: &Value, stored: Option<&'static Kind>) -> &'static Kind {
-    static KNOWN: LazyLock<Mutex<HashMap<&'static str, &'static Kind>>> = LazyLock::new(Mutex::default);
+    static INTERNED: LazyLock<Mutex<HashMap<&'static str, &'static Kind>>> = LazyLock::new(Mutex::default);
     let (spec, names) = (&definition["spec"], &definition["status"]["acceptedNames"]);
     let stored_version = stored.map(|kind| kind.version);
     let converts = text(definition, "/spec/conversion/strategy") == "Webhook";
     let has_changed = meta::generation(definition) > 1;
     let deprecation = deprecation::warning(definition, version);
-    let made_of =
+    let source =
         json!([version, spec["group"], names, spec["scope"], stored_version, converts, has_changed, deprecation]);
-    let made_of = made_of.to_string();
-    let mut known = KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(kind) = known.get(made_of.as_str()) {
+    let source = source.to_string();
+    let mut known = INTERNED.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(kind) = known.get(source.as_str()) {
         return kind;
     }
-    let made_of = keep(&made_of);
-    let kind = compile(definition, version, stored, made_of);
-    known.insert(made_of, kind);
+    let source = leak_str(&source);
+    let kind = compile(definition, version, stored, source);
+    known.insert(source, kind);
     kind
 }
 
 /// Leaks a string. Compiled kinds live as long as the process.
-fn keep(text: &str) -> &'static str {
+fn leak_str(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
 }
 
-fn keep_all<T>(all: Vec<T>) -> &'static [T] {
+fn leak_slice<T>(all: Vec<T>) -> &'static [T] {
     Box::leak(all.into_boxed_slice())
 }
 
-fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, made_of: &'static str) -> &'static Kind {
+fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, source: &'static str) -> &'static Kind {
     let (spec, names) = (&definition["spec"], &definition["status"]["acceptedNames"]);
-    let words = |field: &str| keep_all(items(names, field).iter().filter_map(Value::as_str).map(keep).collect());
+    let name_list =
+        |field: &str| leak_slice(items(names, field).iter().filter_map(Value::as_str).map(leak_str).collect());
     let (group, plural) = (text(spec, "/group"), text(names, "/plural"));
-    let (kind, name) = (keep(text(names, "/kind")), keep(text(version, "/name")));
-    let type_name = keep(&type_name(group, name, kind));
+    let (kind, name) = (leak_str(text(names, "/kind")), leak_str(text(version, "/name")));
+    let type_name = leak_str(&type_name(group, name, kind));
     let schema = Schema::read(&version["schema"]["openAPIV3Schema"]);
     let printed = items(version, "/additionalPrinterColumns");
     let has_status = version.pointer("/subresources/status").is_some();
     let custom = Custom {
         ty: root_type(type_name, &schema),
         schema,
-        columns: printed.iter().map(|one| (JsonPath::read(text(one, "/jsonPath")), keep(text(one, "/type")))).collect(),
+        columns: printed
+            .iter()
+            .map(|one| (JsonPath::parse(text(one, "/jsonPath")), leak_str(text(one, "/type"))))
+            .collect(),
         converts: text(spec, "/conversion/strategy") == "Webhook",
-        scale: version.pointer("/subresources/scale").map(|places| scale::Places {
+        scale: version.pointer("/subresources/scale").map(|places| scale::ScalePaths {
             spec: pointer(text(places, "/specReplicasPath")),
             status: pointer(text(places, "/statusReplicasPath")),
             selector: Some(text(places, "/labelSelectorPath")).filter(|path| !path.is_empty()).map(pointer),
         }),
-        deprecation: deprecation::warning(definition, version).as_deref().map(keep),
+        deprecation: deprecation::warning(definition, version).as_deref().map(leak_str),
         has_changed: meta::generation(definition) > 1,
-        made_of,
+        source,
     };
     let mut subresources = Vec::new();
     if has_status {
         subresources.push(hooks::status(kind, type_name));
     }
     if custom.scale.is_some() {
-        subresources.push(Subresource { ..scale::part(hooks::changed) });
+        subresources.push(Subresource { ..scale::subresource(hooks::bump_generation) });
     }
     let other = stored.map(|kind| OtherVersion { kind, to_storage: |_| {}, from_storage: |_| {} });
     Box::leak(Box::new(Kind {
-        group: keep(group),
+        group: leak_str(group),
         version: name,
         kind,
-        list_kind: keep(text(names, "/listKind")),
-        plural: keep(plural),
-        singular: keep(text(names, "/singular")),
-        short_names: words("/shortNames"),
-        categories: words("/categories"),
+        list_kind: leak_str(text(names, "/listKind")),
+        plural: leak_str(plural),
+        singular: leak_str(text(names, "/singular")),
+        short_names: name_list("/shortNames"),
+        categories: name_list("/categories"),
         namespaced: text(spec, "/scope") == "Namespaced",
         verbs: ALL_VERBS,
-        subresources: keep_all(subresources),
+        subresources: leak_slice(subresources),
         type_name,
-        storage: Some(Storage { prefix: keep(&format!("{group}/{plural}")), other }),
+        storage: Some(Storage { prefix: leak_str(&format!("{group}/{plural}")), other }),
         name_rule: NameRule::DnsSubdomain,
-        fields: keep_all(items(version, "/selectableFields").iter().map(selectable).collect()),
+        fields: leak_slice(items(version, "/selectableFields").iter().map(selectable).collect()),
         indexes: OWNER_INDEXES,
-        columns: keep_all(columns(printed)),
+        columns: leak_slice(columns(printed)),
         hooks: hooks::of(Box::leak(Box::new(custom)), has_status),
     }))
 }
 
 /// Builds the type name as upstream does: `com.example.stable.v1.CronTab`.
 fn type_name(group: &str, version: &str, kind: &str) -> String {
-    let mut words: Vec<&str> = group.split('.').rev().collect();
-    words.extend([version, kind]);
-    words.join(".")
+    let mut parts: Vec<&str> = group.split('.').rev().collect();
+    parts.extend([version, kind]);
+    parts.join(".")
 }
 
 /// Converts a path such as `.spec.size` to a JSON pointer.
@@ -178,20 +182,20 @@ fn pointer(path: &str) -> String {
 
 fn selectable(field: &Value) -> SelectableField {
     let path = text(field, "/jsonPath");
-    let label = keep(path.trim_start_matches('.'));
-    SelectableField { label, stored: label, pointers: keep_all(vec![keep(&pointer(path))]), default: "" }
+    let label = leak_str(path.trim_start_matches('.'));
+    SelectableField { label, stored: label, pointers: leak_slice(vec![leak_str(&pointer(path))]), default: "" }
 }
 
 /// Returns the Name column followed by the CRD's printer columns, or by Age if it has none.
 fn columns(printed: &[Value]) -> Vec<Column> {
     use crate::kinds::columns::{AGE, NAME};
     let column = |one: &Value| Column {
-        name: keep(text(one, "/name")),
-        r#type: keep(text(one, "/type")),
-        format: keep(text(one, "/format")),
-        description: keep(match text(one, "/description") {
+        name: leak_str(text(one, "/name")),
+        r#type: leak_str(text(one, "/type")),
+        format: leak_str(text(one, "/format")),
+        description: leak_str(match text(one, "/description") {
             "" => "Custom resource definition column (in JSONPath format)",
-            said => said,
+            description => description,
         }),
         priority: one.get("priority").and_then(Value::as_i64).and_then(|rank| rank.try_into().ok()).unwrap_or_default(),
         cell: |_, _| Value::Null,
@@ -205,34 +209,34 @@ fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
     let implied = ["apiVersion", "kind", "metadata"];
     let own = schema.properties.iter().filter(|(name, _)| !implied.contains(name));
     let mut fields: Vec<Field> = own.map(|(field, schema)| field_of(name, field, schema)).collect();
-    let meta = facts::ty(OBJECT_META).expect("ObjectMeta is a built-in type");
-    fields.push(Field::own("apiVersion", Shape::String, ListKind::Unmarked, false));
-    fields.push(Field::own("kind", Shape::String, ListKind::Unmarked, false));
-    fields.push(Field::own("metadata", Shape::own(meta), ListKind::Unmarked, false));
-    Type::own(name, fields)
+    let meta = type_info::ty(OBJECT_META).expect("ObjectMeta is a built-in type");
+    fields.push(Field::custom("apiVersion", Shape::String, ListKind::Unmarked, false));
+    fields.push(Field::custom("kind", Shape::String, ListKind::Unmarked, false));
+    fields.push(Field::custom("metadata", Shape::custom(meta), ListKind::Unmarked, false));
+    Type::custom(name, fields)
 }
 
 fn field_of(owner: &str, name: &'static str, schema: &Schema) -> Field {
     let path = format!("{owner}.{name}");
-    Field::own(name, shape(&path, schema), schema.list.clone(), schema.atomic)
+    Field::custom(name, shape(&path, schema), schema.list.clone(), schema.atomic)
 }
 
 fn shape(path: &str, schema: &Schema) -> Shape {
-    let kept = |shape: Shape| -> &'static Shape { Box::leak(Box::new(shape)) };
-    match schema.is {
-        Is::String => Shape::String,
-        Is::Integer => Shape::Int64,
-        Is::Number => Shape::Double,
-        Is::Boolean => Shape::Bool,
-        Is::IntOrString => Shape::IntOrString,
-        Is::Anything => Shape::Json,
-        Is::Array => Shape::List(kept(schema.items.as_deref().map_or(Shape::Json, |items| shape(path, items)))),
-        Is::Object => match &schema.additional {
-            Some(values) => Shape::Map(kept(shape(path, values))),
-            None if schema.properties.is_empty() => Shape::Map(kept(Shape::Json)),
+    let leak = |shape: Shape| -> &'static Shape { Box::leak(Box::new(shape)) };
+    match schema.json_type {
+        JsonType::String => Shape::String,
+        JsonType::Integer => Shape::Int64,
+        JsonType::Number => Shape::Double,
+        JsonType::Boolean => Shape::Bool,
+        JsonType::IntOrString => Shape::IntOrString,
+        JsonType::Anything => Shape::Json,
+        JsonType::Array => Shape::List(leak(schema.items.as_deref().map_or(Shape::Json, |items| shape(path, items)))),
+        JsonType::Object => match &schema.additional {
+            Some(values) => Shape::Map(leak(shape(path, values))),
+            None if schema.properties.is_empty() => Shape::Map(leak(Shape::Json)),
             None => {
                 let fields = schema.properties.iter().map(|(name, schema)| field_of(path, name, schema));
-                Shape::own(Type::own(keep(path), fields.collect()))
+                Shape::custom(Type::custom(leak_str(path), fields.collect()))
             }
         },
     }
@@ -242,8 +246,8 @@ impl Custom {
     /// Returns the schema as written in the CRD. It is parsed on each call, because OpenAPI documents are built rarely
     /// and cached.
     #[must_use]
-    pub fn written(&self) -> Value {
-        let all: Value = serde_json::from_str(self.made_of).unwrap_or_default();
+    pub fn raw_schema(&self) -> Value {
+        let all: Value = serde_json::from_str(self.source).unwrap_or_default();
         all[0]["schema"]["openAPIV3Schema"].clone()
     }
 }
@@ -252,7 +256,7 @@ impl Kind {
     /// Returns the type that describes how objects of this kind are merged.
     #[must_use]
     pub fn ty(&self) -> Option<&'static Type> {
-        self.hooks.custom.map_or_else(|| facts::ty(self.type_name), |custom| Some(custom.ty))
+        self.hooks.custom.map_or_else(|| type_info::ty(self.type_name), |custom| Some(custom.ty))
     }
 
     /// Normalizes an object to its type and drops unknown fields. See [`strict::conform`].
@@ -261,20 +265,20 @@ impl Kind {
     /// Fails if a value has the wrong type. Values of custom kinds are validated later.
     pub fn conform(&self, object: &mut Value) -> Result<Vec<String>, DecodeError> {
         match self.hooks.custom {
-            Some(custom) => prune::whole(object, &custom.schema),
-            None => strict::conform(object, facts::ty(self.type_name)),
+            Some(custom) => prune::resource(object, &custom.schema),
+            None => strict::conform(object, type_info::ty(self.type_name)),
         }
     }
 
     /// Prunes unknown fields from a custom resource. Does nothing for built-in kinds.
     pub(crate) fn prune(&self, object: &mut Value) {
         // This cannot fail: stored objects have valid metadata.
-        _ = self.hooks.custom.map(|custom| prune::whole(object, &custom.schema));
+        _ = self.hooks.custom.map(|custom| prune::resource(object, &custom.schema));
     }
 
     /// Prunes and defaults a stored custom resource against the current CRD. As upstream, defaults come from the
     /// storage version. An object converted by a webhook is already in this version.
-    pub(crate) fn bring_up_to_date(&self, object: &mut Value, stored: Option<&Self>) {
+    pub(crate) fn normalize_stored(&self, object: &mut Value, stored: Option<&Self>) {
         let is_converted = stored.is_some() && text(object, "/apiVersion") == self.api_version();
         let written = stored.unwrap_or(self);
         if let Some(custom) = written.hooks.custom.filter(|custom| custom.has_changed && !is_converted) {
@@ -291,7 +295,7 @@ impl Kind {
     pub fn default(&self, object: &mut Value) {
         match self.hooks.custom {
             Some(custom) => _ = prune::default(object, &custom.schema),
-            None => _ = facts::ty(self.type_name).map(|ty| default::apply(object, ty)),
+            None => _ = type_info::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
         (self.hooks.default)(object);
     }

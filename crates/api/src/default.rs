@@ -4,11 +4,9 @@
 
 use serde_json::Value;
 
-use crate::{
-    facts::{Shape, Type},
-    quantity::Quantity,
-    schema::{Kind, Node},
-};
+use crate::quantity::Quantity;
+use crate::schema::{Kind, Node};
+use crate::type_info::{Shape, Type};
 
 /// Applies declared defaults throughout an object. Idempotent. The parser bounds the recursion depth.
 pub fn apply(object: &mut Value, ty: &'static Type) {
@@ -33,11 +31,11 @@ fn fill(value: &mut Value, node: Node) {
 }
 
 /// A quantity finer than a milli-unit contains one of these characters. Most contain none and need no parsing.
-const FINE: &[char] = &['u', 'n', '.', 'e', 'E'];
+const SUB_MILLI_CHARS: &[char] = &['u', 'n', '.', 'e', 'E'];
 
 /// Rounds a quantity to milli-units. An invalid quantity is left for validation to reject.
 fn round(amount: &mut Value) {
-    let Some(text) = amount.as_str().filter(|text| text.contains(FINE)) else { return };
+    let Some(text) = amount.as_str().filter(|text| text.contains(SUB_MILLI_CHARS)) else { return };
     if let Ok(quantity) = text.parse::<Quantity>() {
         let rounded = quantity.rounded_to_milli().to_string();
         if rounded != text {
@@ -54,7 +52,7 @@ mod tests {
 
     #[test]
     fn defaults_only_absent_fields() {
-        let pod = crate::facts::of_kind("", "v1", "Pod").expect("built in");
+        let pod = crate::type_info::of_kind("", "v1", "Pod").expect("built in");
         let mut object = json!({"spec": {"containers": [{"ports": [{"containerPort": 1}, {"containerPort": 2, "protocol": "UDP"}]}]}});
         apply(&mut object, pod);
         let ports = &object["spec"]["containers"][0]["ports"];
@@ -68,7 +66,7 @@ mod tests {
     fn rounds_quantities_to_milli() {
         let check = |written: &str, kept: &str| {
             let mut object = json!({ "spec": { "overhead": { "cpu": written } } });
-            apply(&mut object, crate::facts::of_kind("", "v1", "Pod").expect("built in"));
+            apply(&mut object, crate::type_info::of_kind("", "v1", "Pod").expect("built in"));
             assert_eq!(object["spec"]["overhead"]["cpu"], kept, "{written}");
         };
         let cases = [

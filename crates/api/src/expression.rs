@@ -3,20 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rules::types::{Fields, Object};
-use rules::{Found, Rule, Type, names};
+use api_cel::types::{Fields, Object};
+use api_cel::{CheckResult, Rule, Type, names};
 use serde_json::Value;
 
-use crate::facts::{self, Shape};
 use crate::field::{Error, Errors, Path};
 use crate::kinds::read::text;
+use crate::type_info::{self, Shape};
 
 /// The error for a device selector whose estimated cost is too high.
 pub(crate) const TOO_COMPLEX: &str = "too complex, exceeds cost limit";
 
 /// The result type that an expression must have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub(crate) enum ExpectedType {
     /// A boolean.
     Bool,
     /// A string.
@@ -31,18 +31,22 @@ pub(crate) enum Wanted {
 ///
 /// # Errors
 /// Fails if it does not compile or has the wrong result type.
-pub(crate) fn check<'a>(text: &str, variables: &[(&str, Type<'a>)], wanted: Wanted) -> Result<Found<'a>, String> {
+pub(crate) fn check<'a>(
+    text: &str,
+    variables: &[(&str, Type<'a>)],
+    expected: ExpectedType,
+) -> Result<CheckResult<'a>, String> {
     let found = Rule::read(text).and_then(|rule| rule.check(text, variables));
     let found = found.map_err(|why| format!("compilation failed: {why}"))?;
-    match (&found.is, wanted) {
+    match (&found.ty, expected) {
         (Type::Any, _)
-        | (_, Wanted::Any)
-        | (Type::Bool, Wanted::Bool)
-        | (Type::Text(_), Wanted::Text | Wanted::TextOrNull) => Ok(found),
-        (Type::Null, Wanted::TextOrNull) => Ok(found),
-        (other, Wanted::Bool) => Err(format!("must evaluate to bool but got {other}")),
-        (other, Wanted::Text) => Err(format!("must evaluate to string but got {other}")),
-        (other, Wanted::TextOrNull) => Err(format!("must evaluate to one of [string null_type] but got {other}")),
+        | (_, ExpectedType::Any)
+        | (Type::Bool, ExpectedType::Bool)
+        | (Type::Text(_), ExpectedType::Text | ExpectedType::TextOrNull) => Ok(found),
+        (Type::Null, ExpectedType::TextOrNull) => Ok(found),
+        (other, ExpectedType::Bool) => Err(format!("must evaluate to bool but got {other}")),
+        (other, ExpectedType::Text) => Err(format!("must evaluate to string but got {other}")),
+        (other, ExpectedType::TextOrNull) => Err(format!("must evaluate to one of [string null_type] but got {other}")),
     }
 }
 
@@ -76,7 +80,7 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
         let (path, name, written) = (path.index(index), text(one, "/name"), text(one, "/expression"));
         if written.trim().is_empty() {
             errors.required(&path.child("expression"), "");
-        } else if let Err(why) = check(written, known, Wanted::Bool) {
+        } else if let Err(why) = check(written, known, ExpectedType::Bool) {
             errors.invalid(&path.child("expression"), written, why);
         }
         if name.is_empty() {
@@ -92,11 +96,11 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
 }
 
 /// Returns the variables of admission expressions. They are untyped, because object types are known only at evaluation.
-pub(crate) fn of_admission<'a>() -> Vec<(&'static str, Type<'a>)> {
+pub(crate) fn admission_variables<'a>() -> Vec<(&'static str, Type<'a>)> {
     ["object", "oldObject", "request", "namespaceObject", "authorizer"].map(|name| (name, Type::Any)).to_vec()
 }
 
-impl Fields for facts::Type {
+impl Fields for type_info::Type {
     fn name(&self) -> &str {
         self.name
     }
@@ -108,7 +112,7 @@ impl Fields for facts::Type {
 }
 
 fn of_shape(shape: Shape) -> Type<'static> {
-    let many = rules::types::REQUEST_BYTES;
+    let many = api_cel::types::REQUEST_BYTES;
     match shape {
         Shape::String | Shape::Quantity => Type::TEXT,
         Shape::Int32 | Shape::Int64 => Type::Int,

@@ -4,7 +4,8 @@
 //! [API
 //! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#response-status-kind).
 
-use std::{collections::HashSet, fmt};
+use std::collections::HashSet;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -155,7 +156,7 @@ impl Kind {
         }
     }
 
-    const fn words(self) -> &'static str {
+    const fn label(self) -> &'static str {
         match self {
             Self::NotFound => "Not found",
             Self::Required => "Required value",
@@ -180,7 +181,7 @@ impl Error {
     /// Returns the message without the field path.
     #[must_use]
     pub fn body(&self) -> String {
-        let mut body = self.kind.words().to_owned();
+        let mut body = self.kind.label().to_owned();
         if let Some(value) = self.value.as_ref().filter(|_| self.kind.shows_value()) {
             body.push_str(": ");
             match value {

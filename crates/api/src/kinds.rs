@@ -11,7 +11,9 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{custom::Custom, field::Errors, meta};
+use crate::custom::Custom;
+use crate::field::Errors;
+use crate::meta;
 
 pub mod columns;
 pub mod port;
@@ -226,11 +228,11 @@ pub struct Hooks {
     /// `(new, old)`: validates an update, in addition to `validate`.
     pub validate_update: fn(&Value, &Value, &mut Errors),
     /// `(subresource, new, old)`: replaces `validate_update` for subresource updates, if set.
-    pub validate_part: Option<fn(&str, &Value, &Value, &mut Errors)>,
+    pub validate_subresource: Option<fn(&str, &Value, &Value, &mut Errors)>,
     /// Returns warnings about an object that is valid but probably a mistake.
     pub warnings: fn(&Value) -> Vec<String>,
     /// `(new, old)`: whether to return the warnings on this update too.
-    pub warns_again: fn(&Value, &Value) -> bool,
+    pub warns_on_update: fn(&Value, &Value) -> bool,
     /// Returns the deletion grace period in seconds, given the requested one. `None` if the kind has no graceful
     /// deletion, so that an object is removed as soon as it has no finalizers.
     pub grace: Option<fn(&Value, Option<i64>) -> i64>,
@@ -260,9 +262,9 @@ impl Hooks {
         stamp: |_, _, _| {},
         validate: |_, _| {},
         validate_update: |_, _, _| {},
-        validate_part: None,
+        validate_subresource: None,
         warnings: |_| Vec::new(),
-        warns_again: |_, _| false,
+        warns_on_update: |_, _| false,
         grace: None,
         cleanup: "",
         create_on_update: false,
@@ -337,7 +339,7 @@ impl Kind {
     pub fn from_storage(&self, object: &mut Value) {
         let other = self.storage.as_ref().and_then(|storage| storage.other.as_ref());
         if self.hooks.custom.is_some() {
-            return self.bring_up_to_date(object, other.map(|other| other.kind));
+            return self.normalize_stored(object, other.map(|other| other.kind));
         }
         if let Some(other) = other {
             (other.from_storage)(object);

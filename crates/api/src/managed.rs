@@ -3,11 +3,15 @@
 //! [`update`] handles all writes except apply, which is in [`crate::apply`]. Field sets are not converted between API
 //! versions. See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
 
-use std::{cmp::Ordering, collections::BTreeMap, sync::LazyLock};
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use serde_json::{Map, Value, json};
 
-use crate::{facts::Type, meta, schema::Node};
+use crate::meta;
+use crate::schema::Node;
+use crate::type_info::Type;
 
 mod set;
 pub(crate) mod walk;
@@ -166,7 +170,7 @@ impl Entry {
 /// Updates `metadata.managedFields` of an object for a create, update or patch. `live` is the stored object, or `None`
 /// on create. A write that changes nothing leaves all entries and their times unchanged.
 pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
-    let mut entries = known_entries(live, new);
+    let mut entries = base_entries(live, new);
     meta::set(new, "managedFields", None);
     // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
@@ -175,14 +179,14 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
     let touched = changes.added.union(&changes.modified);
     let (mut mine, others): (Vec<Entry>, Vec<Entry>) =
         entries.drain(..).partition(|entry| entry.is_of(writer, Operation::Update));
-    let mut kept: Vec<Entry> = others.into_iter().map(|entry| disown(entry, &touched, &changes.removed)).collect();
-    kept.extend(own(mine.pop(), &touched, &changes.removed, writer));
-    kept.retain(|entry| !entry.fields.is_empty());
-    meta::set(new, "managedFields", encode(cap(kept)));
+    let mut retained: Vec<Entry> = others.into_iter().map(|entry| disown(entry, &touched, &changes.removed)).collect();
+    retained.extend(own(mine.pop(), &touched, &changes.removed, writer));
+    retained.retain(|entry| !entry.fields.is_empty());
+    meta::set(new, "managedFields", encode(cap(retained)));
 }
 
 /// Returns the entries to start from: those sent by the client if they are valid, otherwise the stored ones.
-fn known_entries(live: Option<&Value>, new: &Value) -> Vec<Entry> {
+fn base_entries(live: Option<&Value>, new: &Value) -> Vec<Entry> {
     let sent = meta::managed_fields(new);
     if matches!(sent, [one] if one.as_object().is_some_and(Map::is_empty)) {
         return Vec::new();
@@ -222,19 +226,19 @@ fn own(mine: Option<Entry>, touched: &Set, removed: &Set, writer: &Writer<'_>) -
 
 /// Removes the fields that no manager may own.
 pub(crate) fn owned(fields: &Set) -> Set {
-    static NOBODYS: LazyLock<Set> = LazyLock::new(|| {
+    static UNOWNED_SET: LazyLock<Set> = LazyLock::new(|| {
         let mut unowned = Set::new();
         unowned.insert(&["f:metadata"]);
         UNOWNED.iter().for_each(|name| unowned.insert(&[format!("f:{name}")]));
         UNOWNED_METADATA.iter().for_each(|name| unowned.insert(&["f:metadata".to_owned(), format!("f:{name}")]));
         unowned
     });
-    fields.difference(&NOBODYS)
+    fields.difference(&UNOWNED_SET)
 }
 
 /// Merges the oldest Update entries, by version, until no more than [`UPDATE_MANAGERS_MAX`] are left.
 pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
-    let (mut updates, mut kept): (Vec<Entry>, Vec<Entry>) =
+    let (mut updates, mut retained): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.operation == Operation::Update);
     updates.sort_by(|a, b| (&a.time, &a.manager).cmp(&(&b.time, &b.manager)));
     let mut surplus = updates.len().saturating_sub(UPDATE_MANAGERS_MAX);
@@ -249,11 +253,11 @@ pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
                 surplus -= 1;
             }
             None if surplus > 0 => _ = buckets.insert(entry.api_version.clone(), entry),
-            _ => kept.push(entry),
+            _ => retained.push(entry),
         }
     }
-    kept.extend(buckets.into_values());
-    kept
+    retained.extend(buckets.into_values());
+    retained
 }
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! A [`Matcher`] is sent between members as JSON, and [`Matchers`] is the compiled form. See
 //! <https://prometheus.io/docs/prometheus/latest/querying/basics/#instant-vector-selectors>.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use regex::bytes::{Regex, RegexBuilder};
 use serde::{Deserialize, Serialize};
@@ -69,7 +70,7 @@ pub enum MatcherError {
     Expression(String, String),
     /// A limit is exceeded.
     #[error("more than {0}")]
-    TooMuch(String),
+    LimitExceeded(String),
 }
 
 /// Compiles the regexes of one query, each distinct pattern once, within one size budget.
@@ -111,7 +112,7 @@ impl Regexes {
 
     fn compile(&mut self, pattern: &str, source: String) -> Result<Arc<Regex>, MatcherError> {
         if pattern.len() > VALUE_BYTES_MAX {
-            return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a regular expression")));
+            return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a regular expression")));
         }
         if let Some(regex) = self.compiled.get(&source) {
             return Ok(regex.clone());
@@ -134,7 +135,10 @@ impl Regexes {
 
     fn charge(&mut self, bytes: usize) -> Result<(), MatcherError> {
         if bytes > self.limit - self.charged {
-            return Err(MatcherError::TooMuch(format!("{} MiB of compiled regular expressions", self.limit >> 20)));
+            return Err(MatcherError::LimitExceeded(format!(
+                "{} MiB of compiled regular expressions",
+                self.limit >> 20
+            )));
         }
         self.charged += bytes;
         Ok(())
@@ -169,11 +173,11 @@ impl Matchers {
     /// As [`Matchers::new`].
     pub fn within(matchers: &[Matcher], regexes: &mut Regexes) -> Result<Self, MatcherError> {
         if matchers.len() > MATCHERS_MAX {
-            return Err(MatcherError::TooMuch(format!("{MATCHERS_MAX} conditions")));
+            return Err(MatcherError::LimitExceeded(format!("{MATCHERS_MAX} conditions")));
         }
         let compile = |matcher: &Matcher| {
             if matcher.value.len() > VALUE_BYTES_MAX {
-                return Err(MatcherError::TooMuch(format!("{VALUE_BYTES_MAX} bytes in a value")));
+                return Err(MatcherError::LimitExceeded(format!("{VALUE_BYTES_MAX} bytes in a value")));
             }
             let regex = matcher.operator.is_regex().then(|| regexes.anchored(&matcher.value)).transpose()?;
             Ok((matcher.clone(), regex))
@@ -182,7 +186,7 @@ impl Matchers {
     }
 
     /// Returns whether all matchers match. `value` looks up a label by name.
-    pub fn hold<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
+    pub fn matches<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.0.iter().all(|(matcher, regex)| {
             let value = value(&matcher.label).unwrap_or_default();
             let is = regex.as_ref().map_or_else(|| matcher.value == value, |regex| regex.is_match(value.as_bytes()));
@@ -204,7 +208,7 @@ mod tests {
         let check = |operator, value: &str, expect: [bool; 2]| {
             let of = |label: &str| Matchers::new(&[matcher(label, operator, value)]).expect("matchers");
             let has = |name: &str| (name == "app").then_some("web");
-            assert_eq!([of("app").hold(has), of("tier").hold(has)], expect, "{operator:?} {value:?}");
+            assert_eq!([of("app").matches(has), of("tier").matches(has)], expect, "{operator:?} {value:?}");
         };
         check(Operator::Is, "web", [true, false]);
         check(Operator::Is, "", [false, true]);
@@ -217,8 +221,8 @@ mod tests {
     #[test]
     fn reports_invalid_matchers() {
         let check = |matchers: &[Matcher], expect: &str| {
-            let told = Matchers::new(matchers).expect_err("refused").to_string();
-            assert!(told.contains(expect), "{told}");
+            let message = Matchers::new(matchers).expect_err("refused").to_string();
+            assert!(message.contains(expect), "{message}");
         };
         check(&[matcher("a", Operator::Matches, "(")], "expression \"(\"");
         check(&[matcher("a", Operator::Matches, "(x{1000}){1000}")], "size limit");

@@ -22,9 +22,9 @@ pub const GENERATED_BASE_MAX: usize = LABEL_MAX - SUFFIX_LENGTH;
 const LABEL_FORMAT: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const SUBDOMAIN_FORMAT: &str = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
 const KEY_FORMAT: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
-const LABEL_WORDS: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character";
-const SUBDOMAIN_WORDS: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character";
-const KEY_WORDS: &str =
+const LABEL_MESSAGE: &str = "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character";
+const SUBDOMAIN_MESSAGE: &str = "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character";
+const KEY_MESSAGE: &str =
     "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
 
 /// Generates a name from a `generateName` prefix and random numbers. On a collision, call it again with new numbers.
@@ -48,7 +48,7 @@ pub fn dns1123_label(name: &str) -> Vec<String> {
         errors.push(if dots {
             "must not contain dots".to_owned()
         } else {
-            regex(LABEL_WORDS, LABEL_FORMAT, &["my-name", "123-abc"])
+            regex(LABEL_MESSAGE, LABEL_FORMAT, &["my-name", "123-abc"])
         });
     }
     errors
@@ -63,10 +63,10 @@ pub fn dns1123_subdomain(name: &str) -> Vec<String> {
 /// Validates a wildcard subdomain such as `*.example.com`, used for Ingress hosts.
 #[must_use]
 pub fn wildcard_dns1123_subdomain(name: &str) -> Vec<String> {
-    const WORDS: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character";
+    const MESSAGE: &str = "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character";
     let mut errors = too_long(name, SUBDOMAIN_MAX, "characters");
     if !name.strip_prefix("*.").is_some_and(is_subdomain) {
-        errors.push(regex(WORDS, &format!(r"\*\.{SUBDOMAIN_FORMAT}"), &["*.example.com"]));
+        errors.push(regex(MESSAGE, &format!(r"\*\.{SUBDOMAIN_FORMAT}"), &["*.example.com"]));
     }
     errors
 }
@@ -74,7 +74,7 @@ pub fn wildcard_dns1123_subdomain(name: &str) -> Vec<String> {
 fn subdomain(name: &str, unit: &str) -> Vec<String> {
     let mut errors = too_long(name, SUBDOMAIN_MAX, unit);
     if !is_subdomain(name) {
-        errors.push(regex(SUBDOMAIN_WORDS, SUBDOMAIN_FORMAT, &["example.com"]));
+        errors.push(regex(SUBDOMAIN_MESSAGE, SUBDOMAIN_FORMAT, &["example.com"]));
     }
     errors
 }
@@ -83,10 +83,10 @@ fn subdomain(name: &str, unit: &str) -> Vec<String> {
 #[must_use]
 pub fn dns1035_label(name: &str) -> Vec<String> {
     const FORMAT: &str = "[a-z]([-a-z0-9]*[a-z0-9])?";
-    const WORDS: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character";
+    const MESSAGE: &str = "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character";
     let mut errors = too_long(name, LABEL_MAX, "characters");
     if !is_label(name) || !name.starts_with(|c: char| c.is_ascii_lowercase()) {
-        errors.push(regex(WORDS, FORMAT, &["my-name", "abc-123"]));
+        errors.push(regex(MESSAGE, FORMAT, &["my-name", "abc-123"]));
     }
     errors
 }
@@ -94,7 +94,7 @@ pub fn dns1035_label(name: &str) -> Vec<String> {
 /// Validates a qualified name such as a label key: `[prefix/]name`.
 #[must_use]
 pub fn qualified_name(key: &str) -> Vec<String> {
-    let words = || regex(KEY_WORDS, KEY_FORMAT, &["MyName", "my.name", "123-abc"]);
+    let explanation = || regex(KEY_MESSAGE, KEY_FORMAT, &["MyName", "my.name", "123-abc"]);
     let mut errors = Vec::new();
     let name = match key.split('/').collect::<Vec<_>>().as_slice() {
         [name] => *name,
@@ -108,7 +108,7 @@ pub fn qualified_name(key: &str) -> Vec<String> {
         }
         _ => {
             let optional = "with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')";
-            return vec![format!("a valid label key {} {optional}", words())];
+            return vec![format!("a valid label key {} {optional}", explanation())];
         }
     };
     if name.is_empty() {
@@ -117,7 +117,7 @@ pub fn qualified_name(key: &str) -> Vec<String> {
         errors.push(format!("name part must be no more than {LABEL_MAX} bytes"));
     }
     if !is_key_name(name) {
-        errors.push(format!("name part {}", words()));
+        errors.push(format!("name part {}", explanation()));
     }
     errors
 }
@@ -126,10 +126,10 @@ pub fn qualified_name(key: &str) -> Vec<String> {
 #[must_use]
 pub fn label_value(value: &str) -> Vec<String> {
     const FORMAT: &str = "(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?";
-    const WORDS: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
+    const MESSAGE: &str = "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
     let mut errors = too_long(value, LABEL_MAX, "bytes");
     if !value.is_empty() && !is_key_name(value) {
-        errors.push(regex(WORDS, FORMAT, &["MyValue", "my_value", "12345"]));
+        errors.push(regex(MESSAGE, FORMAT, &["MyValue", "my_value", "12345"]));
     }
     errors
 }
@@ -152,33 +152,33 @@ pub fn path_segment_prefix(name: &str) -> Vec<String> {
 /// Validates a C identifier.
 #[must_use]
 pub fn c_identifier(name: &str) -> Vec<String> {
-    const WORDS: &str = "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'";
+    const MESSAGE: &str = "a valid C identifier must start with alphabetic character or '_', followed by a string of alphanumeric characters or '_'";
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     if !name.is_empty() && name.chars().all(word) && !name.starts_with(|c: char| c.is_ascii_digit()) {
         return Vec::new();
     }
-    vec![regex(WORDS, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
+    vec![regex(MESSAGE, "[A-Za-z_][A-Za-z0-9_]*", &["my_name", "MY_NAME", "MyName"])]
 }
 
 /// Validates an environment variable name, by the relaxed rule in force since 1.34.
 #[must_use]
 pub fn env_var(name: &str) -> Vec<String> {
-    const WORDS: &str =
+    const MESSAGE: &str =
         "a valid environment variable name must consist only of printable ASCII characters other than '='";
     if name.is_empty() {
         return vec!["environment variable name must be non-empty".to_owned()];
     }
     let printable = name.chars().all(|c| (' '..='~').contains(&c) && c != '=');
-    if printable { Vec::new() } else { vec![WORDS.to_owned()] }
+    if printable { Vec::new() } else { vec![MESSAGE.to_owned()] }
 }
 
 /// Validates a key of a ConfigMap or Secret.
 #[must_use]
 pub fn config_map_key(key: &str) -> Vec<String> {
-    const WORDS: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
+    const MESSAGE: &str = "a valid config key must consist of alphanumeric characters, '-', '_' or '.'";
     let mut errors = too_long(key, SUBDOMAIN_MAX, "characters");
     if key.is_empty() || !key.bytes().all(is_key_byte) {
-        errors.push(regex(WORDS, "[-._a-zA-Z0-9]+", &["key.name", "KEY_NAME", "key-name"]));
+        errors.push(regex(MESSAGE, "[-._a-zA-Z0-9]+", &["key.name", "KEY_NAME", "key-name"]));
     }
     match key {
         "." | ".." => errors.push(format!("must not be '{key}'")),
@@ -224,9 +224,9 @@ fn too_long(text: &str, max: usize, unit: &str) -> Vec<String> {
     if text.len() > max { vec![format!("must be no more than {max} {unit}")] } else { Vec::new() }
 }
 
-fn regex(words: &str, format: &str, examples: &[&str]) -> String {
+fn regex(explanation: &str, format: &str, examples: &[&str]) -> String {
     let examples: Vec<String> = examples.iter().map(|example| format!("'{example}', ")).collect();
-    format!("{words} (e.g. {}regex used for validation is '{format}')", examples.join(" or "))
+    format!("{explanation} (e.g. {}regex used for validation is '{format}')", examples.join(" or "))
 }
 
 #[cfg(test)]

@@ -7,10 +7,8 @@ use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
-use crate::{
-    field::{Errors, Path},
-    gotext, meta, names,
-};
+use crate::field::{Errors, Path};
+use crate::{gotext, meta, names};
 
 /// Maximum total size of annotation keys and values, in bytes.
 pub const ANNOTATIONS_MAX: usize = 256 * 1024;

@@ -3,21 +3,22 @@
 //! Server-side apply is in [`crate::apply`]. The caller validates the result. See
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#patch-and-apply>.
 
-#![allow(clippy::result_large_err, reason = "an error ends the request and is moved only once, so boxing gains nothing")]
+#![allow(
+    clippy::result_large_err,
+    reason = "an error ends the request and is moved only once, so boxing gains nothing"
+)]
 
 mod quirk;
 
-use json_patch::{PatchOperation, jsonptr::Pointer};
+use json_patch::PatchOperation;
+use json_patch::jsonptr::Pointer;
 use serde_json::Value;
 
-use crate::{
-    bounds::{self, Budget, DEPTH_MAX, OverBudget, depth},
-    facts::Type,
-    status::{Details, Status},
-    strict,
-};
-
+use crate::bounds::{self, Budget, DEPTH_MAX, OverBudget, depth};
+use crate::status::{Details, Status};
 pub use crate::strategic::StrategicError;
+use crate::strict;
+use crate::type_info::Type;
 
 /// Maximum number of operations in a JSON Patch, as upstream.
 pub const OPERATIONS_MAX: usize = 10_000;
@@ -46,7 +47,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
     let (mut copied, mut budget) = (0, Budget::new());
     for operation in patch.0 {
         if !quirk::tests_absence(&result, &operation) {
-            let operation = quirk::of_absent(&result, quirk::from_the_start(&result, operation));
+            let operation = quirk::allow_missing(&result, quirk::resolve_negative_indexes(&result, operation));
             budget.charge(cost(&result, &operation)).map_err(too_costly)?;
             check_growth(&result, &operation, &mut copied)?;
             json_patch::patch_unsafe(&mut result, &[operation]).map_err(|_| unprocessable())?;
@@ -72,7 +73,7 @@ pub fn merge(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
 pub fn parse(patch: &[u8]) -> Result<(Value, Vec<String>), Status> {
     let malformed = |error: &dyn std::fmt::Display| Status::bad_request(format!("error decoding patch: {error}"));
     match strict::parse(patch) {
-        Ok((patch, twice)) if patch.is_object() => Ok((patch, twice)),
+        Ok((patch, duplicates)) if patch.is_object() => Ok((patch, duplicates)),
         Ok(_) => Err(malformed(&"the patch must be a JSON object")),
         Err(error) => Err(malformed(&error)),
     }
@@ -92,7 +93,7 @@ pub fn strategic(object: &mut Value, patch: &[u8], ty: &'static Type) -> Result<
 /// The same as [`strategic`].
 pub fn strategic_parsed(object: &mut Value, patch: &Value, ty: &'static Type) -> Result<(), Status> {
     let of = |value: &Value| value.as_object().cloned().unwrap_or_default();
-    let merged = crate::strategic::merge(of(object), of(patch), ty).map_err(|error| refusal(&error))?;
+    let merged = crate::strategic::merge(of(object), of(patch), ty).map_err(|error| strategic_status(&error))?;
     *object = Value::Object(merged);
     Ok(())
 }
@@ -102,7 +103,7 @@ pub fn merge_parsed(object: &mut Value, patch: &Value) {
     json_patch::merge(object, patch);
 }
 
-fn refusal(error: &StrategicError) -> Status {
+fn strategic_status(error: &StrategicError) -> Status {
     match error {
         StrategicError::Directive(_) => Status::bad_request(error.to_string()),
         StrategicError::ListOfLists => unprocessable(),
@@ -234,9 +235,9 @@ mod tests {
         fn merge_patch_is_idempotent(before in object(), patch in object()) {
             let (mut once, bytes) = (before, patch.to_string());
             merge(&mut once, bytes.as_bytes()).unwrap();
-            let mut twice = once.clone();
-            merge(&mut twice, bytes.as_bytes()).unwrap();
-            prop_assert_eq!(once, twice);
+            let mut duplicates = once.clone();
+            merge(&mut duplicates, bytes.as_bytes()).unwrap();
+            prop_assert_eq!(once, duplicates);
         }
 
         #[test]

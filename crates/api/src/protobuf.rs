@@ -16,12 +16,12 @@ mod envelope;
 mod wire;
 mod zeros;
 
-use crate::facts::{Field, Shape, Type};
-use serde_json::Value;
-
 pub use decode::{DecodeError, decode};
 pub use encode::message;
 pub use envelope::{TAIL, encode, envelope, frame, list, partial, push_item};
+use serde_json::Value;
+
+use crate::type_info::{Field, Shape, Type};
 
 /// Media type of the encoding.
 pub const MEDIA: &str = "application/vnd.kubernetes.protobuf";
@@ -33,7 +33,7 @@ const MAGIC: &[u8] = b"k8s\0";
 const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
 /// Optional strings for which empty differs from absent, as type and field.
-const EMPTY_MEANS_SOMETHING: &[(&str, &str)] = &[
+const KEEP_EMPTY: &[(&str, &str)] = &[
     ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "storageClassName"),
     ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "volumeAttributesClassName"),
     ("io.k8s.api.networking.v1.IngressSpec", "ingressClassName"),
@@ -90,7 +90,7 @@ pub(crate) fn is_absent(ty: &Type, field: &Field, value: &Value) -> bool {
         Value::Null => true,
         Value::String(text) if text.is_empty() => {
             let plain = matches!(field.shape, Shape::String | Shape::Bytes);
-            plain && !field.required && !listed(EMPTY_MEANS_SOMETHING)
+            plain && !field.required && !listed(KEEP_EMPTY)
         }
         Value::Bool(false) => listed(ZERO_IS_ABSENT),
         Value::Number(number) => number.as_i64() == Some(0) && listed(ZERO_IS_ABSENT),

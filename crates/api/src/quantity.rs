@@ -3,7 +3,9 @@
 //! Values above 10^29 are rejected; upstream stores them as big integers. See
 //! <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/quantity/>.
 
-use std::{cmp::Ordering, fmt, str::FromStr};
+use std::cmp::Ordering;
+use std::fmt;
+use std::str::FromStr;
 
 use serde_json::Value;
 
@@ -167,8 +169,8 @@ impl FromStr for Quantity {
         let nanos = if parts.negative { -magnitude } else { magnitude };
         let small = format == Format::BinarySi && (1..NANO).contains(&magnitude);
         let format = if small { Format::DecimalSi } else { format };
-        let kept = nanos != 0 && keeps_text(&digits, number, format, exponent - scale, !parts.fraction.is_empty());
-        Ok(Self { nanos, format, text: kept.then(|| text.to_owned()) })
+        let keep_text = nanos != 0 && keeps_text(&digits, number, format, exponent - scale, !parts.fraction.is_empty());
+        Ok(Self { nanos, format, text: keep_text.then(|| text.to_owned()) })
     }
 }
 

@@ -7,23 +7,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{Span, Timestamp};
 use serde_json::{Map, Value, json};
 
-use crate::{
-    kinds::{
-        Kind,
-        config_map::CONFIG_MAP,
-        persistent_volume::fit,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{POD, amounts},
-        read::{entries, items, text},
-        replication_controller::REPLICATION_CONTROLLER,
-        resource_claim::RESOURCE_CLAIM,
-        resource_quota::RESOURCE_QUOTA,
-        secret::SECRET,
-        service::SERVICE,
-    },
-    meta,
-    quantity::{Format, Quantity},
-};
+use crate::kinds::Kind;
+use crate::kinds::config_map::CONFIG_MAP;
+use crate::kinds::persistent_volume::fit;
+use crate::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use crate::kinds::pod::{POD, amounts};
+use crate::kinds::read::{entries, items, text};
+use crate::kinds::replication_controller::REPLICATION_CONTROLLER;
+use crate::kinds::resource_claim::RESOURCE_CLAIM;
+use crate::kinds::resource_quota::RESOURCE_QUOTA;
+use crate::kinds::secret::SECRET;
+use crate::kinds::service::SERVICE;
+use crate::meta;
+use crate::quantity::{Format, Quantity};
 
 mod scope;
 
@@ -47,7 +43,8 @@ const OF_PODS: &[&str] = &[
 ];
 
 /// Resources that every container must specify if a quota limits them. This is a legacy rule of upstream.
-const NAMED_BY_ALL: &[&str] = &["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
+const REQUIRED_RESOURCES: &[&str] =
+    &["cpu", "limits.cpu", "limits.memory", "memory", "requests.cpu", "requests.memory"];
 
 /// Resources whose requests and limits are counted.
 const COUNTED: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
@@ -101,16 +98,16 @@ fn same(one: &Kind, other: &Kind) -> bool {
 }
 
 fn is_extended(resource: &str) -> bool {
-    let asked = resource.strip_prefix("requests.");
+    let requested = resource.strip_prefix("requests.");
     let native = |name: &str| !name.contains('/') || name.contains("kubernetes.io/");
-    asked.unwrap_or(resource).starts_with("hugepages-") || asked.is_some_and(|name| !native(name))
+    requested.unwrap_or(resource).starts_with("hugepages-") || requested.is_some_and(|name| !native(name))
 }
 
 /// Returns an object's quota usage at the time `now`.
 #[must_use]
 pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     let mut used = Amounts::from([(format!("count/{}", kind.group_resource()), number(1))]);
-    if same(kind, &POD) && ends(object).is_none_or(|end| end > now) {
+    if same(kind, &POD) && usage_end(object).is_none_or(|end| end > now) {
         of_pod(object, &mut used);
     } else if same(kind, &PERSISTENT_VOLUME_CLAIM) {
         of_claim(object, &mut used);
@@ -132,7 +129,7 @@ fn number(count: usize) -> Quantity {
 /// Returns when a pod stops counting toward quota: once it has terminated or its deletion grace period is over. Returns
 /// `None` if that time is not known yet.
 #[must_use]
-pub fn ends(pod: &Value) -> Option<Timestamp> {
+pub fn usage_end(pod: &Value) -> Option<Timestamp> {
     if ["Succeeded", "Failed"].contains(&text(pod, "/status/phase")) {
         return Some(Timestamp::MIN);
     }
@@ -144,7 +141,7 @@ pub fn ends(pod: &Value) -> Option<Timestamp> {
 fn of_pod(pod: &Value, used: &mut Amounts) {
     let spec = pod.get("spec").unwrap_or(&Value::Null);
     used.insert("pods".into(), number(1));
-    let (requests, limits) = (amounts::whole_requests(spec), amounts::whole_limits(spec));
+    let (requests, limits) = (amounts::effective_requests(spec), amounts::effective_limits(spec));
     compute(requests.into_iter(), limits.into_iter(), used);
 }
 
@@ -170,7 +167,7 @@ fn compute<'a>(
 /// Adds a claim's count and storage request, both in total and for its storage class.
 fn of_claim(claim: &Value, used: &mut Amounts) {
     let class = fit::class(claim).unwrap_or_default();
-    let counts = [Some(number(1)), asked(claim)];
+    let counts = [Some(number(1)), requested(claim)];
     for (name, amount) in OF_CLAIMS.iter().zip(counts).filter_map(|(name, amount)| Some((*name, amount?))) {
         if !class.is_empty() {
             used.insert(format!("{class}{CLASS_SUFFIX}{name}"), amount.clone());
@@ -180,7 +177,7 @@ fn of_claim(claim: &Value, used: &mut Amounts) {
 }
 
 /// Returns the larger of a claim's requested and allocated storage, in whole bytes.
-fn asked(claim: &Value) -> Option<Quantity> {
+fn requested(claim: &Value) -> Option<Quantity> {
     let amount = |pointer| Quantity::from_json(claim.pointer(pointer)?).ok();
     let request = amount("/spec/resources/requests/storage")?;
     let most = amount("/status/allocatedResources/storage").filter(|given| *given > request).unwrap_or(request);
@@ -192,16 +189,19 @@ fn asked(claim: &Value) -> Option<Quantity> {
 
 /// Adds the number of devices per class. Among subrequests, the largest count for each class is used.
 fn of_device_claim(claim: &Value, used: &mut Amounts) {
-    let count = |wish: &Value| match text(wish, "/allocationMode") {
+    let count = |device_request: &Value| match text(device_request, "/allocationMode") {
         "All" => DEVICES_MAX,
-        _ => wish.get("count").and_then(Value::as_u64).map_or(1, |count| usize::try_from(count).unwrap_or(DEVICES_MAX)),
+        _ => device_request
+            .get("count")
+            .and_then(Value::as_u64)
+            .map_or(1, |count| usize::try_from(count).unwrap_or(DEVICES_MAX)),
     };
     let mut all: BTreeMap<String, usize> = BTreeMap::new();
     for request in items(claim, "/spec/devices/requests") {
         let mut most: BTreeMap<&str, usize> = BTreeMap::new();
-        for wish in request.get("exactly").into_iter().chain(items(request, "/firstAvailable")) {
-            let known = most.entry(text(wish, "/deviceClassName")).or_default();
-            *known = count(wish).max(*known);
+        for device_request in request.get("exactly").into_iter().chain(items(request, "/firstAvailable")) {
+            let known = most.entry(text(device_request, "/deviceClassName")).or_default();
+            *known = count(device_request).max(*known);
         }
         for (class, count) in most {
             for name in [format!("{class}{DEVICES}"), format!("{DEVICES_AS_RESOURCE}{class}")] {
@@ -248,7 +248,7 @@ pub fn charge(
     }
     let name = meta::name(quota);
     if same(kind, &POD) {
-        all_name(new, &tracked).map_err(|why| format!("failed quota: {name}: {why}"))?;
+        check_specified(new, &tracked).map_err(|why| format!("failed quota: {name}: {why}"))?;
     }
     let used = amounts_at(quota, "/status/used");
     if !tracked.iter().all(|name| used.contains_key(*name)) {
@@ -268,8 +268,8 @@ fn amounts_at(quota: &Value, pointer: &str) -> Amounts {
 }
 
 /// Checks that every container specifies the tracked resources, unless the pod has pod-level resources.
-fn all_name(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> {
-    if amounts::asks_as_a_whole(pod.get("spec").unwrap_or(&Value::Null)) {
+fn check_specified(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> {
+    if amounts::has_pod_level_resources(pod.get("spec").unwrap_or(&Value::Null)) {
         return Ok(());
     }
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -280,17 +280,17 @@ fn all_name(pod: &Value, tracked: &BTreeSet<&str>) -> Result<(), String> {
             };
             let mut own = Amounts::new();
             compute(named("/resources/requests"), named("/resources/limits"), &mut own);
-            for name in tracked.iter().filter(|name| NAMED_BY_ALL.contains(name) && !own.contains_key(**name)) {
+            for name in tracked.iter().filter(|name| REQUIRED_RESOURCES.contains(name) && !own.contains_key(**name)) {
                 missing.entry(name).or_default().insert(text(container, "/name"));
             }
         }
     }
-    let told = missing
+    let message = missing
         .iter()
         .map(|(name, containers)| format!("{name} for: {}", containers.iter().copied().collect::<Vec<_>>().join(",")));
-    match told.collect::<Vec<_>>().join("; ") {
-        told if told.is_empty() => Ok(()),
-        told => Err(format!("must specify {told}")),
+    match message.collect::<Vec<_>>().join("; ") {
+        message if message.is_empty() => Ok(()),
+        message => Err(format!("must specify {message}")),
     }
 }
 
@@ -309,11 +309,16 @@ fn fits(name: &str, more: &Amounts, used: &Amounts, hard: &Amounts) -> Result<()
     if exceeded.is_empty() {
         return Ok(());
     }
-    let told = |amounts: &Amounts| {
+    let message = |amounts: &Amounts| {
         let pairs = exceeded.iter().map(|name| format!("{name}={}", amounts[*name]));
         pairs.collect::<Vec<_>>().join(",")
     };
-    Err(format!("exceeded quota: {name}, requested: {}, used: {}, limited: {}", told(more), told(used), told(hard)))
+    Err(format!(
+        "exceeded quota: {name}, requested: {}, used: {}, limited: {}",
+        message(more),
+        message(used),
+        message(hard)
+    ))
 }
 
 fn counted(quota: &Value, mut used: Amounts, more: &Amounts) -> Value {

@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use serde_json::{Map, Value};
 
-use crate::facts::{Field, ListKind, Patch, Shape, Type};
+use crate::type_info::{Field, ListKind, Patch, Shape, Type};
 
 /// The schema at one position in an object.
 #[derive(Clone, Copy, Debug)]
@@ -83,7 +83,7 @@ impl Node {
     /// Returns the implicit value that upstream's Go type has in an unset field. Setting such a field does not count as
     /// adding it.
     #[must_use]
-    pub fn unwritten(self, name: &str) -> Option<&'static Value> {
+    pub fn implicit_value(self, name: &str) -> Option<&'static Value> {
         static EMPTY: LazyLock<Value> = LazyLock::new(|| Value::Object(Map::new()));
         let field = if let Kind::Object(ty) = self.kind { ty.field(name)? } else { return None };
         match field.shape {

@@ -8,10 +8,8 @@ use std::fmt;
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 mod fields;
 mod parse;
@@ -75,7 +73,7 @@ impl Requirement {
         if !messages.is_empty() {
             errors.invalid(&Path::new("key"), key, messages.join("; "));
         }
-        if let Some(detail) = operator.miscounts(values.len()) {
+        if let Some(detail) = operator.arity_error(values.len()) {
             errors.invalid(&path, values.clone(), detail);
         }
         for (index, value) in values.iter().enumerate() {
@@ -132,7 +130,7 @@ impl Operator {
         matches!(self, Self::GreaterThan | Self::LessThan)
     }
 
-    const fn miscounts(self, count: usize) -> Option<&'static str> {
+    const fn arity_error(self, count: usize) -> Option<&'static str> {
         match self {
             Self::In | Self::NotIn if count == 0 => Some("for 'in', 'notin' operators, values set can't be empty"),
             Self::Equals | Self::DoubleEquals | Self::NotEquals if count != 1 => {

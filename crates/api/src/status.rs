@@ -7,9 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::field::Errors;
-
 pub use crate::field::Cause;
+use crate::field::Errors;
 
 /// A `v1` Status object.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

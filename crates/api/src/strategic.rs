@@ -8,11 +8,9 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::{Map, Value};
 
-use crate::{
-    bounds::{self, Budget, OverBudget},
-    facts::Type,
-    schema::Node,
-};
+use crate::bounds::{self, Budget, OverBudget};
+use crate::schema::Node;
+use crate::type_info::Type;
 
 type Object = Map<String, Value>;
 
@@ -73,11 +71,11 @@ fn merge_object(
     let orders: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
     for key in orders {
         let order = patch.remove(&key).unwrap_or_default();
-        merge_ordered(&mut original, &mut patch, directed(&key, SET_ORDER, BAD_ORDER)?, order, node, budget)?;
+        merge_ordered(&mut original, &mut patch, directive_field(&key, SET_ORDER, BAD_ORDER)?, order, node, budget)?;
     }
     for (key, value) in patch {
         if key.starts_with(DELETE_FROM) {
-            delete_from(&mut original, directed(&key, DELETE_FROM, BAD_DELETE)?, &value)?;
+            delete_from(&mut original, directive_field(&key, DELETE_FROM, BAD_DELETE)?, &value)?;
         } else {
             merge_field(&mut original, key, value, node, budget)?;
         }
@@ -86,7 +84,7 @@ fn merge_object(
 }
 
 /// Returns the field that a directive such as `$setElementOrder/containers` applies to.
-fn directed<'a>(key: &'a str, prefix: &str, error: StrategicError) -> Result<&'a str, StrategicError> {
+fn directive_field<'a>(key: &'a str, prefix: &str, error: StrategicError) -> Result<&'a str, StrategicError> {
     key.strip_prefix(prefix).and_then(|rest| rest.strip_prefix('/')).ok_or(error)
 }
 
@@ -126,21 +124,21 @@ fn retain_keys(original: &mut Object, patch: &mut Object) -> Result<(), Strategi
     let Some(keys) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
     let Value::Array(keys) = keys else { return Err(BAD_RETAIN) };
     let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
-    let kept = |key: &str| keys.contains(key);
+    let is_retained = |key: &str| keys.contains(key);
     let directive = |key: &str| key.starts_with(DELETE_FROM) || key.starts_with(SET_ORDER);
-    if patch.iter().any(|(key, value)| !value.is_null() && !directive(key) && !kept(key)) {
+    if patch.iter().any(|(key, value)| !value.is_null() && !directive(key) && !is_retained(key)) {
         return Err(BAD_RETAIN);
     }
-    original.retain(|key, _| kept(key));
+    original.retain(|key, _| is_retained(key));
     Ok(())
 }
 
-fn delete_from(original: &mut Object, field: &str, gone: &Value) -> Result<(), StrategicError> {
-    match (original.get_mut(field), gone) {
+fn delete_from(original: &mut Object, field: &str, to_delete: &Value) -> Result<(), StrategicError> {
+    match (original.get_mut(field), to_delete) {
         (None, _) | (_, Value::Null) => {}
-        (Some(Value::Array(items)), Value::Array(gone)) => {
-            let gone: HashSet<&Value> = gone.iter().collect();
-            items.retain(|item| !gone.contains(item));
+        (Some(Value::Array(items)), Value::Array(to_delete)) => {
+            let to_delete: HashSet<&Value> = to_delete.iter().collect();
+            items.retain(|item| !to_delete.contains(item));
         }
         (Some(_), _) => return Err(BAD_DELETE),
     }
@@ -337,8 +335,8 @@ fn cleaned(value: Value) -> Option<Value> {
     match value {
         Value::Object(map) if map.contains_key(PATCH) => None,
         Value::Object(map) => {
-            let kept = map.into_iter().filter(|(_, value)| !value.is_null());
-            Some(Value::Object(kept.filter_map(|(key, value)| Some((key, cleaned(value)?))).collect()))
+            let non_null = map.into_iter().filter(|(_, value)| !value.is_null());
+            Some(Value::Object(non_null.filter_map(|(key, value)| Some((key, cleaned(value)?))).collect()))
         }
         Value::Array(items) => Some(Value::Array(items.into_iter().filter_map(cleaned).collect())),
         other => Some(other),

@@ -10,12 +10,10 @@
 
 use serde_json::{Map, Value};
 
-use crate::{
-    facts::{Field, Shape, Type},
-    meta, protobuf,
-    quantity::Quantity,
-    status::Status,
-};
+use crate::quantity::Quantity;
+use crate::status::Status;
+use crate::type_info::{Field, Shape, Type};
+use crate::{meta, protobuf};
 
 mod read;
 
@@ -23,7 +21,7 @@ pub(crate) use read::unknown;
 pub use read::{in_order, parse};
 
 /// Maximum number of field warnings for one object, as upstream.
-pub const COMPLAINTS_MAX: usize = 100;
+pub const FIELD_WARNINGS_MAX: usize = 100;
 
 /// How to handle unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,8 +38,8 @@ pub enum Mode {
 impl Mode {
     /// Parses the value of `?fieldValidation=`. Returns `None` if it is unknown.
     #[must_use]
-    pub fn of(word: &str) -> Option<Self> {
-        match word {
+    pub fn of(text: &str) -> Option<Self> {
+        match text {
             "" | "Warn" => Some(Self::Warn),
             "Strict" => Some(Self::Strict),
             "Ignore" => Some(Self::Ignore),
@@ -79,11 +77,11 @@ impl DecodeError {
 pub fn decode(bytes: &[u8], ty: Option<&'static Type>, mode: Mode) -> Result<(Value, Vec<String>), DecodeError> {
     let (mut value, duplicate) = parse(bytes)?;
     let unknown = conform(&mut value, ty)?;
-    let complaints = in_order(bytes, duplicate, unknown);
+    let warnings = in_order(bytes, duplicate, unknown);
     match mode {
-        Mode::Strict if !complaints.is_empty() => Err(DecodeError::Strict(complaints)),
+        Mode::Strict if !warnings.is_empty() => Err(DecodeError::Strict(warnings)),
         Mode::Strict | Mode::Ignore => Ok((value, Vec::new())),
-        Mode::Warn => Ok((value, complaints)),
+        Mode::Warn => Ok((value, warnings)),
     }
 }
 
@@ -92,7 +90,7 @@ pub fn decode(bytes: &[u8], ty: Option<&'static Type>, mode: Mode) -> Result<(Va
 /// # Errors
 /// Fails if a value has the wrong type.
 pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<String>, DecodeError> {
-    let mut walk = Walk { path: Vec::new(), owner: String::new(), complaints: Vec::new() };
+    let mut walk = Walk { path: Vec::new(), owner: String::new(), warnings: Vec::new() };
     match (ty, &mut *value) {
         (Some(ty), Value::Object(map)) => walk.object(map, ty)?,
         (None, Value::Object(_)) => {}
@@ -102,7 +100,7 @@ pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<Strin
             return Err(DecodeError::Type(message));
         }
     }
-    Ok(walk.complaints)
+    Ok(walk.warnings)
 }
 
 /// Like [`conform`], for the part of an object at `path`. A value that is not an object is left unchanged.
@@ -114,19 +112,19 @@ pub(crate) fn conform_within(
     ty: Option<&'static Type>,
     path: &[String],
 ) -> Result<Vec<String>, DecodeError> {
-    let path = path.iter().map(|step| crate::bounds::shown(step).into_owned()).collect();
-    let mut walk = Walk { path, owner: String::new(), complaints: Vec::new() };
+    let path = path.iter().map(|step| crate::bounds::abbreviate(step).into_owned()).collect();
+    let mut walk = Walk { path, owner: String::new(), warnings: Vec::new() };
     if let (Some(ty), Value::Object(map)) = (ty, value) {
         walk.object(map, ty)?;
     }
-    Ok(walk.complaints)
+    Ok(walk.warnings)
 }
 
 /// The state of the traversal. `path` has list indexes as `[0]`, and `owner` is the enclosing struct's name.
 struct Walk {
     path: Vec<String>,
     owner: String,
-    complaints: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Walk {
@@ -139,7 +137,7 @@ impl Walk {
             match ty.field(name) {
                 None => {
                     map.remove(name);
-                    self.complain();
+                    self.warn_unknown();
                 }
                 Some(field) => self.field(map, ty, field)?,
             }
@@ -215,9 +213,9 @@ impl Walk {
         self.value(value, shape)
     }
 
-    fn complain(&mut self) {
-        if self.complaints.len() < COMPLAINTS_MAX {
-            self.complaints.push(read::unknown(&self.path));
+    fn warn_unknown(&mut self) {
+        if self.warnings.len() < FIELD_WARNINGS_MAX {
+            self.warnings.push(read::unknown(&self.path));
         }
     }
 
@@ -278,7 +276,8 @@ fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
 }
 
 fn check_base64(text: &str) -> Result<(), DecodeError> {
-    use base64::{DecodeError as Base64Error, Engine as _, engine::general_purpose::STANDARD};
+    use base64::engine::general_purpose::STANDARD;
+    use base64::{DecodeError as Base64Error, Engine as _};
     let at = match STANDARD.decode(text) {
         Ok(_) => return Ok(()),
         Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol(at, _)) => at,
@@ -304,8 +303,8 @@ fn short_name(ty: &Type) -> &'static str {
 
 /// Returns a type's Go name, such as `v1.Pod`.
 fn go_name(ty: &'static Type) -> String {
-    let mut words = ty.name.rsplit('.');
-    let (name, package) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let mut parts = ty.name.rsplit('.');
+    let (name, package) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     format!("{package}.{name}")
 }
 

@@ -7,11 +7,9 @@
 
 use serde_json::{Map, Value};
 
-use crate::{
-    facts::{Shape, Type},
-    gotext::quote,
-    strict::COMPLAINTS_MAX,
-};
+use crate::gotext::quote;
+use crate::strict::FIELD_WARNINGS_MAX;
+use crate::type_info::{Shape, Type};
 
 mod scalar;
 mod tree;
@@ -38,14 +36,15 @@ pub fn parse(bytes: &[u8], ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
     if tree.is_empty() {
         return Ok((Value::Null, Vec::new()));
     }
-    let mut copy = Copy { tree: &tree, duplicates: Vec::new(), following: Vec::new(), depth: 0, nodes: 0, bytes: 0 };
-    let value = copy.value(0, Wanted { ty, ..Wanted::default() }).map_err(|error| format!("yaml: {error}"))?;
-    Ok((value, copy.duplicates))
+    let mut converter =
+        Converter { tree: &tree, duplicates: Vec::new(), following: Vec::new(), depth: 0, nodes: 0, bytes: 0 };
+    let value = converter.value(0, Expected { ty, ..Expected::default() }).map_err(|error| format!("yaml: {error}"))?;
+    Ok((value, converter.duplicates))
 }
 
 /// What the schema expects at a position.
 #[derive(Clone, Copy, Default)]
-struct Wanted {
+struct Expected {
     /// An object of this type.
     ty: Option<&'static Type>,
     /// A list or map of these elements.
@@ -54,7 +53,7 @@ struct Wanted {
     text: bool,
 }
 
-impl Wanted {
+impl Expected {
     fn shaped(shape: Option<Shape>) -> Self {
         let Some(shape) = shape else { return Self::default() };
         Self { ty: shape.object(), element: shape.element(), text: shape == Shape::String }
@@ -66,7 +65,7 @@ impl Wanted {
 }
 
 /// The state of converting a tree to JSON.
-struct Copy<'t> {
+struct Converter<'t> {
     tree: &'t Tree<'t>,
     duplicates: Vec<String>,
     /// The aliases currently being expanded.
@@ -78,24 +77,24 @@ struct Copy<'t> {
     bytes: usize,
 }
 
-impl Copy<'_> {
-    fn value(&mut self, at: usize, wanted: Wanted) -> Result<Value, String> {
+impl Converter<'_> {
+    fn value(&mut self, at: usize, expected: Expected) -> Result<Value, String> {
         self.depth += 1;
         self.count(at)?;
         let value = match self.tree.node(at) {
-            Node::Scalar(scalar) if wanted.text && scalar.is_letter() => Value::from(&*scalar.text),
+            Node::Scalar(scalar) if expected.text && scalar.is_letter() => Value::from(&*scalar.text),
             Node::Scalar(scalar) => scalar.value()?,
             Node::Sequence(items) => {
-                let wanted = Wanted::shaped(wanted.element);
-                let items: Result<Vec<_>, _> = items.iter().map(|item| self.value(*item, wanted)).collect();
+                let expected = Expected::shaped(expected.element);
+                let items: Result<Vec<_>, _> = items.iter().map(|item| self.value(*item, expected)).collect();
                 Value::Array(items?)
             }
             Node::Mapping(_) => {
                 let mut map = Map::new();
-                self.fill(&mut map, at, wanted)?;
+                self.fill(&mut map, at, expected)?;
                 Value::Object(map)
             }
-            Node::Alias(to, name) => self.follow(at, name, |copy| copy.value(*to, wanted))?,
+            Node::Alias(to, name) => self.follow(at, name, |converter| converter.value(*to, expected))?,
         };
         self.depth -= 1;
         Ok(value)
@@ -132,16 +131,16 @@ impl Copy<'_> {
     }
 
     /// Adds a mapping's entries in order. As upstream, a merge after a key overrides that key.
-    fn fill(&mut self, map: &mut Map<String, Value>, at: usize, wanted: Wanted) -> Result<(), String> {
+    fn fill(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
         let Node::Mapping(entries) = self.tree.node(at) else { return Err(WANT_MAP.to_owned()) };
         for (key, value) in entries {
             if self.tree.is_merge(*key) {
-                self.merge(map, *value, wanted)?;
+                self.merge(map, *value, expected)?;
                 continue;
             }
             let (name, shown) = self.key(*key)?;
-            let made = self.value(*value, wanted.child(&name))?;
-            if map.contains_key(&name) && self.duplicates.len() < COMPLAINTS_MAX {
+            let made = self.value(*value, expected.child(&name))?;
+            if map.contains_key(&name) && self.duplicates.len() < FIELD_WARNINGS_MAX {
                 let line = self.tree.line(*value);
                 self.duplicates.push(format!("line {line}: key {shown} already set in map"));
             }
@@ -151,19 +150,19 @@ impl Copy<'_> {
     }
 
     /// Merges a mapping, an alias of one, or a list of these in which earlier items take precedence.
-    fn merge(&mut self, map: &mut Map<String, Value>, at: usize, wanted: Wanted) -> Result<(), String> {
+    fn merge(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
         match self.tree.node(at) {
-            Node::Sequence(items) => items.iter().rev().try_for_each(|item| self.merge_one(map, *item, wanted)),
-            _ => self.merge_one(map, at, wanted),
+            Node::Sequence(items) => items.iter().rev().try_for_each(|item| self.merge_one(map, *item, expected)),
+            _ => self.merge_one(map, at, expected),
         }
     }
 
-    fn merge_one(&mut self, map: &mut Map<String, Value>, at: usize, wanted: Wanted) -> Result<(), String> {
+    fn merge_one(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
         self.depth += 1;
         self.count(at)?;
         match self.tree.node(at) {
-            Node::Alias(to, name) => self.follow(at, name, |copy| copy.fill(map, *to, wanted))?,
-            _ => self.fill(map, at, wanted)?,
+            Node::Alias(to, name) => self.follow(at, name, |converter| converter.fill(map, *to, expected))?,
+            _ => self.fill(map, at, expected)?,
         }
         self.depth -= 1;
         Ok(())
@@ -171,7 +170,7 @@ impl Copy<'_> {
 
     /// Returns a key as a JSON string and as it appears in messages.
     fn key(&mut self, at: usize) -> Result<(String, String), String> {
-        match self.value(at, Wanted::default())? {
+        match self.value(at, Expected::default())? {
             Value::String(text) => {
                 let shown = quote(&text);
                 Ok((text, shown))

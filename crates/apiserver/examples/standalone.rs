@@ -3,26 +3,31 @@
 //!
 //! Writes a kubeconfig to DIR (default: a temporary directory) and serves on loopback until interrupted.
 
-use std::{net::Ipv4Addr, path::PathBuf, sync::Arc, time::Duration};
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use apiserver::{ApiServer, Config, Secrets};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
 };
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::json;
 use store::{MemoryStorage, State};
-use tokio::{net::TcpListener, sync::mpsc};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-struct Authority {
+struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
     certificate: rcgen::Certificate,
 }
 
-impl Authority {
+impl CertificateAuthority {
     fn new() -> Result<Self> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -55,7 +60,7 @@ async fn main() -> Result<()> {
     let port: u16 = arguments.next().map_or(Ok(16443), |p| p.parse()).context("PORT must be a number up to 65535")?;
     std::fs::create_dir_all(&directory)?;
 
-    let ca = Authority::new()?;
+    let ca = CertificateAuthority::new()?;
     let (serving, serving_key) = ca.leaf("kube-apiserver", "", &["127.0.0.1", "localhost"])?;
     let secrets = Secrets {
         serving_chain: vec![serving.der().clone()],
@@ -65,7 +70,7 @@ async fn main() -> Result<()> {
         serving_ca_pem: ca.certificate.pem(),
         token_key_pem: KeyPair::generate()?.serialize_pem(),
         more_token_keys_pem: Vec::new(),
-        fading_root: None,
+        retiring_root: None,
         revoked: Default::default(),
         front_proxy: None,
     };
@@ -93,7 +98,7 @@ async fn main() -> Result<()> {
     Ok(())
 }
 
-fn kubeconfig(port: u16, ca: &Authority, admin: &rcgen::Certificate, key: &KeyPair) -> String {
+fn kubeconfig(port: u16, ca: &CertificateAuthority, admin: &rcgen::Certificate, key: &KeyPair) -> String {
     let server = format!("https://127.0.0.1:{port}");
     let encode = |text: String| STANDARD.encode(text);
     json!({

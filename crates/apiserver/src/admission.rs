@@ -11,7 +11,10 @@ use store::{Guard, View};
 use tracing::trace;
 
 use self::plugins::{Context, Hook, PLUGINS, Verdict};
-use crate::{Config, request::Request, state::ServerState, status::ApiError};
+use crate::Config;
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 pub(crate) mod matching;
 pub mod plugins;

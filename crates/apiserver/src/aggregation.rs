@@ -5,15 +5,12 @@
 
 pub(crate) mod proxy;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use api::{
-    kinds::{
-        read::{is_true, items, text},
-        workload::count,
-    },
-    status::Status,
-};
+use api::kinds::read::{is_true, items, text};
+use api::kinds::workload::count;
+use api::status::Status;
 use auth::User;
 use bytes::Bytes;
 use http::{Request, header};
@@ -21,23 +18,24 @@ use http_body_util::Full;
 use serde_json::Value;
 use tokio::time::timeout;
 
-use crate::{
-    egress::{Connection, Outside, Trust, dial::unreachable, exchange, send},
-    state::{ServerState, api_services::Remote, documents::Document},
-    status::ApiError,
-};
+use crate::egress::dial::unreachable;
+use crate::egress::{Connection, ExternalServer, TlsOptions, exchange, send};
+use crate::state::ServerState;
+use crate::state::api_services::ExtensionServer;
+use crate::state::documents::Document;
+use crate::status::ApiError;
 
 /// Timeout of a request to an extension server.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The user and group for discovery requests.
-const LOOKS: (&str, &str) = ("system:kube-aggregator", "system:masters");
+const DISCOVERY_IDENTITY: (&str, &str) = ("system:kube-aggregator", "system:masters");
 
-impl Remote {
+impl ExtensionServer {
     /// The Service behind this APIService.
-    fn server(&self) -> Outside {
+    fn server(&self) -> ExternalServer {
         let port = u16::try_from(count(&self.spec, "/service/port")).unwrap_or(443);
-        Outside::behind(text(&self.spec, "/service/namespace"), text(&self.spec, "/service/name"), port)
+        ExternalServer::for_service(text(&self.spec, "/service/namespace"), text(&self.spec, "/service/name"), port)
     }
 
     /// Returns the value for the `Host` header.
@@ -52,12 +50,12 @@ impl Remote {
     pub(crate) async fn connect(&self, shared: &ServerState) -> Result<Connection, String> {
         let identity = shared.front_proxy.load_full();
         let anybody = is_true(&self.spec, "/insecureSkipTLSVerify");
-        let trust = Trust { authority: &self.authority, anybody, identity: identity.as_deref() };
+        let trust = TlsOptions { ca_bundle: &self.ca_bundle, skip_verify: anybody, identity: identity.as_deref() };
         self.server().connect(shared, trust).await
     }
 
     /// Fetches the server's resource list and OpenAPI document.
-    pub(crate) async fn look(&self, shared: &ServerState) -> Result<(Vec<Value>, Option<Arc<Document>>), String> {
+    pub(crate) async fn discover(&self, shared: &ServerState) -> Result<(Vec<Value>, Option<Arc<Document>>), String> {
         let path = format!("apis/{}/{}", self.group, self.version);
         let list = self.get(shared, &format!("/{path}")).await?;
         let document = self.get(shared, &format!("/openapi/v3/{path}")).await.ok();
@@ -69,15 +67,15 @@ impl Remote {
     ///
     /// # Errors
     /// The server's error, or the reason that it is unreachable.
-    pub(crate) async fn ask(&self, shared: &ServerState, user: &User, path: &str) -> Result<Value, ApiError> {
+    pub(crate) async fn get_as(&self, shared: &ServerState, user: &User, path: &str) -> Result<Value, ApiError> {
         let mut request = Request::get(path)
             .header(header::HOST, self.host())
             .header(header::ACCEPT, "application/json")
             .body(Full::new(Bytes::new()))
             .map_err(|error| ApiError::bad_request(error.to_string()))?;
-        *request.headers_mut() = proxy::told(std::mem::take(request.headers_mut()), user);
-        let told = timeout(PATIENCE, async { send(self.connect(shared).await?, request).await }).await;
-        let (code, body) = told.map_err(|_| unreachable("context deadline exceeded"))?.map_err(unreachable)?;
+        *request.headers_mut() = proxy::with_identity(std::mem::take(request.headers_mut()), user);
+        let response = timeout(REQUEST_TIMEOUT, async { send(self.connect(shared).await?, request).await }).await;
+        let (code, body) = response.map_err(|_| unreachable("context deadline exceeded"))?.map_err(unreachable)?;
         if code.is_success() {
             return serde_json::from_slice(&body).map_err(ApiError::internal);
         }
@@ -91,13 +89,13 @@ impl Remote {
         let request = Request::get(path)
             .header(header::HOST, self.host())
             .header(header::ACCEPT, "application/json")
-            .header("x-remote-user", LOOKS.0)
-            .header("x-remote-group", LOOKS.1)
+            .header("x-remote-user", DISCOVERY_IDENTITY.0)
+            .header("x-remote-group", DISCOVERY_IDENTITY.1)
             .body(Full::new(Bytes::new()))
             .map_err(|error| error.to_string())?;
-        let told = timeout(PATIENCE, async { exchange(self.connect(shared).await?, request).await }).await;
-        let told =
-            told.map_err(|_| format!("{at}: context deadline exceeded"))?.map_err(|why| format!("{at}: {why}"))?;
-        serde_json::from_slice(&told).map_err(|error| format!("{at}: {error}"))
+        let response = timeout(REQUEST_TIMEOUT, async { exchange(self.connect(shared).await?, request).await }).await;
+        let response =
+            response.map_err(|_| format!("{at}: context deadline exceeded"))?.map_err(|why| format!("{at}: {why}"))?;
+        serde_json::from_slice(&response).map_err(|error| format!("{at}: {error}"))
     }
 }

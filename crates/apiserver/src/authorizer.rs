@@ -6,45 +6,44 @@
 
 use std::time::Duration;
 
-use auth::{Attributes, user::ANONYMOUS};
+use auth::Attributes;
+use auth::user::ANONYMOUS;
 use store::{Freshness, ReadError};
 use tokio::time::timeout;
 
-use crate::{
-    http::query::Query,
-    request::{
-        Request, User,
-        route::{Target, Verb},
-    },
-    state::{
-        ServerState,
-        rbac::{Rules, granted},
-    },
-    status::ApiError,
-};
+use crate::http::query::Query;
+use crate::request::route::{Target, Verb};
+use crate::request::{Request, User};
+use crate::state::ServerState;
+use crate::state::rbac::{Authorizers, granted};
+use crate::status::ApiError;
 
 /// Maximum time that a denied request waits for the latest state.
-const SECOND_CHANCE: Duration = Duration::from_secs(1);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Waits until the indexes reflect all acknowledged writes. Returns `false` without a quorum, and for anonymous users,
 /// who cannot have observed a write.
 pub(crate) async fn catch_up(shared: &ServerState, user: &User) -> bool {
     let newest = async {
         shared.storage.read(Freshness::Linearizable).await?;
-        shared.rules.caught_up().await;
+        shared.authorizers.caught_up().await;
         Ok::<_, ReadError>(())
     };
-    user.name != ANONYMOUS && matches!(timeout(SECOND_CHANCE, newest).await, Ok(Ok(())))
+    user.name != ANONYMOUS && matches!(timeout(CATCH_UP_TIMEOUT, newest).await, Ok(Ok(())))
 }
 
 /// Runs an authorization check, and runs it again on the latest state if it fails.
 ///
 /// # Errors
 /// The last denial.
-pub(crate) async fn ask<T, E>(shared: &ServerState, user: &User, may: impl Fn(&Rules) -> Result<T, E>) -> Result<T, E> {
-    match may(&shared.rules) {
-        Err(_) if catch_up(shared, user).await => may(&shared.rules),
-        told => told,
+pub(crate) async fn check_with_retry<T, E>(
+    shared: &ServerState,
+    user: &User,
+    check: impl Fn(&Authorizers) -> Result<T, E>,
+) -> Result<T, E> {
+    match check(&shared.authorizers) {
+        Err(_) if catch_up(shared, user).await => check(&shared.authorizers),
+        result => result,
     }
 }
 
@@ -67,7 +66,7 @@ pub(crate) async fn target(
     target: &Target,
     query: &Query,
 ) -> Result<(), ApiError> {
-    ask(shared, user, |rules| rules.may(user, verb, target, query)).await
+    check_with_retry(shared, user, |rules| rules.check_target(user, verb, target, query)).await
 }
 
 /// Authorizes a non-resource request.
@@ -75,22 +74,22 @@ pub(crate) async fn target(
 /// # Errors
 /// 403 if the request is denied.
 pub(crate) async fn path(shared: &ServerState, user: &User, verb: &str, path: &str) -> Result<(), ApiError> {
-    let asked = Attributes::path(user, verb, path);
-    let told = ask(shared, user, |rules| granted(rules.ask(&asked))).await;
-    told.map_err(|_| ApiError::forbidden_path(&user.name, verb, path))
+    let attrs = Attributes::path(user, verb, path);
+    let result = check_with_retry(shared, user, |rules| granted(rules.authorize(&attrs))).await;
+    result.map_err(|_| ApiError::forbidden_path(&user.name, verb, path))
 }
 
 /// Authorizes a resource or non-resource request.
 ///
 /// # Errors
 /// 403 if the request is denied.
-pub(crate) async fn request(shared: &ServerState, asked: &Attributes<'_>) -> Result<(), ApiError> {
-    let told = ask(shared, asked.user, |rules| granted(rules.ask(asked))).await;
-    told.map_err(|answer| match asked.is_resource {
+pub(crate) async fn request(shared: &ServerState, attrs: &Attributes<'_>) -> Result<(), ApiError> {
+    let result = check_with_retry(shared, attrs.user, |rules| granted(rules.authorize(attrs))).await;
+    result.map_err(|decision| match attrs.is_resource {
         true => {
-            let of = api::status::GroupResource::new(asked.group, asked.resource);
-            api::status::Status::forbidden(of, asked.name, answer.message(asked)).into()
+            let of = api::status::GroupResource::new(attrs.group, attrs.resource);
+            api::status::Status::forbidden(of, attrs.name, decision.message(attrs)).into()
         }
-        false => ApiError::forbidden_path(&asked.user.name, asked.verb, asked.path),
+        false => ApiError::forbidden_path(&attrs.user.name, attrs.verb, attrs.path),
     })
 }

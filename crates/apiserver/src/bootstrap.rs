@@ -7,34 +7,28 @@
 
 use std::collections::HashMap;
 
-use api::{
-    kinds::{
-        self, GROUPS, Kind,
-        api_service::{self, API_SERVICE},
-        config_map::CONFIG_MAP,
-        flow_control::{self, FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION},
-        ingress::INGRESS,
-        ingress_class::{self, INGRESS_CLASS},
-        namespace::NAMESPACE,
-        priority_class::{self, PRIORITY_CLASS},
-        rbac,
-        service_account::SERVICE_ACCOUNT,
-        service_cidr::SERVICE_CIDR,
-        storage_class::{self, STORAGE_CLASS},
-    },
-    meta,
-};
-use auth::{User, bootstrap::Change};
+use api::kinds::api_service::{self, API_SERVICE};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::flow_control::{self, FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION};
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::{self, INGRESS_CLASS};
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::priority_class::{self, PRIORITY_CLASS};
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::kinds::service_cidr::SERVICE_CIDR;
+use api::kinds::storage_class::{self, STORAGE_CLASS};
+use api::kinds::{self, GROUPS, Kind, rbac};
+use api::meta;
+use auth::User;
+use auth::bootstrap::Change;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 
-use crate::{
-    client::{Client, PatchType},
-    credentials::secrets::FrontProxy,
-    object,
-    server::ApiServer,
-    status::ApiError,
-};
+use crate::client::{Client, PatchType};
+use crate::credentials::secrets::FrontProxy;
+use crate::object;
+use crate::server::ApiServer;
+use crate::status::ApiError;
 
 /// The [`rank`] of namespaced roles and bindings, which are created last.
 const NAMESPACED: usize = 3;
@@ -54,17 +48,17 @@ impl ApiServer {
     /// # Errors
     /// The first API error, except for conflicts with existing objects.
     pub async fn bootstrap(&self, client_ca_pem: &str) -> Result<(), ApiError> {
-        let client = self.client().of(User::new("system:apiserver", &["system:masters"]), "mesh");
+        let client = self.client().as_user(User::new("system:apiserver", &["system:masters"]), "mesh");
         let changes = missing_roles(&client).await?;
         // Controllers act on namespaces and aggregated roles, so create the controllers' permissions first.
         for rank in 0..NAMESPACED {
-            carry_out_all(&client, &changes, rank).await?;
+            apply_rank(&client, &changes, rank).await?;
         }
         for name in NAMESPACES {
             let namespace = json!({ "metadata": { "name": name } });
             ensure(&client, &NAMESPACE, "", name, namespace).await?;
         }
-        carry_out_all(&client, &changes, NAMESPACED).await?;
+        apply_rank(&client, &changes, NAMESPACED).await?;
         for (name, value, description) in priority_class::SYSTEM {
             let class = json!({ "metadata": { "name": name }, "value": value, "description": description });
             ensure(&client, &PRIORITY_CLASS, "", name, class).await?;
@@ -79,13 +73,13 @@ impl ApiServer {
         let since = json!({ "metadata": { "name": TRACKING }, "data": { "since": clock::now().strftime("%Y-%m-%d").to_string() } });
         ensure(&client, &CONFIG_MAP, "kube-system", TRACKING, since).await?;
         api_services(&client).await?;
-        flows(&client).await?;
-        publish_authorities(&client, client_ca_pem, self.front_proxy().as_deref()).await
+        flow_control_defaults(&client).await?;
+        publish_cas(&client, client_ca_pem, self.front_proxy().as_deref()).await
     }
 }
 
 /// Publishes the client CA and the front proxy CA, which extension servers use to authenticate requests.
-async fn publish_authorities(client: &Client, pem: &str, front_proxy: Option<&FrontProxy>) -> Result<(), ApiError> {
+async fn publish_cas(client: &Client, pem: &str, front_proxy: Option<&FrontProxy>) -> Result<(), ApiError> {
     const NAME: &str = "extension-apiserver-authentication";
     let mut data = json!({ "client-ca-file": pem });
     if let Some(own) = front_proxy {
@@ -116,15 +110,15 @@ async fn publish_authorities(client: &Client, pem: &str, front_proxy: Option<&Fr
 async fn api_services(client: &Client) -> Result<(), ApiError> {
     // The APIService group itself does not need one.
     let groups = GROUPS.iter().filter(|group| group.name != API_SERVICE.group);
-    let places = groups.flat_map(|group| {
+    let entries = groups.flat_map(|group| {
         let versions = group.versions.iter().rev().zip(1..);
-        versions.map(move |(version, place)| (group.name, *version, group.priority, 15 * place))
+        versions.map(move |(version, version_rank)| (group.name, *version, group.priority, 15 * version_rank))
     });
-    try_join_all(places.map(|(group, version, priority, place): (_, _, _, i64)| async move {
+    try_join_all(entries.map(|(group, version, priority, version_rank): (_, _, _, i64)| async move {
         let name = api_service::name_of(group, version);
         let object = json!({
             "metadata": { "name": name, "labels": { api_service::AUTOMANAGED: "onstart" } },
-            "spec": { "group": group, "version": version, "groupPriorityMinimum": priority, "versionPriority": place },
+            "spec": { "group": group, "version": version, "groupPriorityMinimum": priority, "versionPriority": version_rank },
         });
         ensure(client, &API_SERVICE, "", &name, object).await
     }))
@@ -133,7 +127,7 @@ async fn api_services(client: &Client) -> Result<(), ApiError> {
 }
 
 /// Creates the default FlowSchemas and PriorityLevelConfigurations.
-async fn flows(client: &Client) -> Result<(), ApiError> {
+async fn flow_control_defaults(client: &Client) -> Result<(), ApiError> {
     let levels = flow_control::defaults::levels().map(|level| (&PRIORITY_LEVEL_CONFIGURATION, level));
     let schemas = flow_control::defaults::schemas().map(|schema| (&FLOW_SCHEMA, schema));
     try_join_all(levels.chain(schemas).map(|(kind, object)| async move {
@@ -158,21 +152,21 @@ fn local_class() -> Value {
 /// becomes the default only if there is no other class and no Ingress yet, because existing ones may rely on the
 /// absence of a default.
 async fn ingress_class(client: &Client) -> Result<(), ApiError> {
-    const MADE: &str = "mesh.dev/ingress-class";
+    const CREATED_ANNOTATION: &str = "mesh.dev/ingress-class";
     let system = client.get(&NAMESPACE, "", "kube-system").await?;
-    if meta::annotation(&system, MADE).is_some() {
+    if meta::annotation(&system, CREATED_ANNOTATION).is_some() {
         return Ok(());
     }
     let is_first = client.list(&INGRESS_CLASS, "", &[]).await?.records.is_empty()
         && client.list(&INGRESS, "", &[]).await?.records.is_empty();
     let class = json!({
         "metadata": {
-            "name": ingress_class::OWN, "annotations": { ingress_class::DEFAULT_ANNOTATION: is_first.to_string() },
+            "name": ingress_class::BUILT_IN_CLASS, "annotations": { ingress_class::DEFAULT_ANNOTATION: is_first.to_string() },
         },
-        "spec": { "controller": ingress_class::OWN_CONTROLLER },
+        "spec": { "controller": ingress_class::BUILT_IN_CONTROLLER },
     });
-    ensure(client, &INGRESS_CLASS, "", ingress_class::OWN, class).await?;
-    let made = json!({ "metadata": { "annotations": { MADE: "made" } } });
+    ensure(client, &INGRESS_CLASS, "", ingress_class::BUILT_IN_CLASS, class).await?;
+    let made = json!({ "metadata": { "annotations": { CREATED_ANNOTATION: "made" } } });
     client.patch(&NAMESPACE, "", "kube-system", "", &made, PatchType::MergePatch).await.map(drop)
 }
 
@@ -201,8 +195,8 @@ async fn missing_roles(client: &Client) -> Result<Vec<Change>, ApiError> {
     for kind in [&rbac::CLUSTER_ROLE, &rbac::ROLE, &rbac::CLUSTER_ROLE_BINDING, &rbac::ROLE_BINDING] {
         for record in client.list(kind, "", &[]).await?.records {
             let object = object::decode(&record);
-            let place = (kind.kind.to_owned(), meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
-            present.insert(place, object);
+            let id = (kind.kind.to_owned(), meta::namespace(&object).to_owned(), meta::name(&object).to_owned());
+            present.insert(id, object);
         }
     }
     let find = |kind: &str, namespace: &str, name: &str| present.get(&(kind.into(), namespace.into(), name.into()));
@@ -225,15 +219,15 @@ fn rank(change: &Change) -> usize {
     }
 }
 
-async fn carry_out_all(client: &Client, changes: &[Change], wanted: usize) -> Result<(), ApiError> {
-    let ranked = changes.iter().filter(|change| rank(change) == wanted);
+async fn apply_rank(client: &Client, changes: &[Change], target_rank: usize) -> Result<(), ApiError> {
+    let ranked = changes.iter().filter(|change| rank(change) == target_rank);
     // Apply concurrently so that the writes share commits.
-    try_join_all(ranked.map(|change| carry_out(client, change))).await.map(drop)
+    try_join_all(ranked.map(|change| apply_change(client, change))).await.map(drop)
 }
 
-async fn carry_out(client: &Client, change: &Change) -> Result<(), ApiError> {
+async fn apply_change(client: &Client, change: &Change) -> Result<(), ApiError> {
     let object = object_of(change);
-    let (kind, namespace, name) = place(object)?;
+    let (kind, namespace, name) = identify(object)?;
     let done = match change {
         Change::Create(object) => client.create(kind, &namespace, object).await,
         Change::Update(object) => client.update(kind, "", object).await,
@@ -265,7 +259,7 @@ async fn ensure(
     }
 }
 
-fn place(object: &Value) -> Result<(&'static Kind, String, String), ApiError> {
+fn identify(object: &Value) -> Result<(&'static Kind, String, String), ApiError> {
     let (group, version) = meta::api_version(object).split_once('/').unwrap_or(("", meta::api_version(object)));
     let kind = kinds::by_kind(group, version, meta::kind(object));
     let kind = kind.ok_or_else(|| ApiError::internal(format!("{} is not served", meta::kind(object))))?;

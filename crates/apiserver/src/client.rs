@@ -10,21 +10,15 @@ use auth::attributes::RequestInfo;
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::{
-    authorizer,
-    http::query::{Query, decode},
-    object,
-    request::{
-        Answer, BodyType, ChangeStream, Items, Object, Request, User,
-        conversions::Conversions,
-        remarks::Remarks,
-        route::{self, Target, Verb},
-    },
-    resource_metrics,
-    state::ServerState,
-    status::ApiError,
-    verbs::pipeline,
-};
+use crate::http::query::{Query, decode};
+use crate::request::conversions::Conversions;
+use crate::request::remarks::AdmissionWarnings;
+use crate::request::route::{self, Target, Verb};
+use crate::request::{BodyType, ChangeStream, Items, Object, Payload, Request, User};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::verbs::pipeline;
+use crate::{authorizer, object, resource_metrics};
 
 /// Sends requests as one user. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -45,7 +39,7 @@ impl Client {
 
     /// Returns a client that acts as `user`. `agent` is the field manager of its writes.
     #[must_use]
-    pub fn of(&self, user: User, agent: &str) -> Self {
+    pub fn as_user(&self, user: User, agent: &str) -> Self {
         Self { user: Arc::new(user), agent: agent.to_owned(), ..self.clone() }
     }
 
@@ -67,14 +61,14 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn get_part(
+    pub async fn get_subresource(
         &self,
         kind: &'static Kind,
         namespace: &str,
         name: &str,
-        part: &str,
+        subresource: &str,
     ) -> Result<Value, ApiError> {
-        let target = part_of(Target::new(kind, namespace, name), part)?;
+        let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
         self.object(Verb::Get, target, Vec::new(), Bytes::new(), BodyType::Json).await
     }
 
@@ -88,17 +82,19 @@ impl Client {
         let info = RequestInfo::parse("GET", &decode(plain, false), &query.pairs().collect::<Vec<_>>());
         authorizer::request(&self.shared, &info.attributes(&self.user)).await?;
         let segments = route::segments(plain);
-        match self.shared.aggregation.of(&segments) {
-            Some(remote) => remote.ask(&self.shared, &self.user, path).await,
-            None if resource_metrics::is_here(&segments) => resource_metrics::read(&self.shared, &info, &query).await,
+        match self.shared.aggregation.server_for(&segments) {
+            Some(remote) => remote.get_as(&self.shared, &self.user, path).await,
+            None if resource_metrics::is_metrics_path(&segments) => {
+                resource_metrics::read(&self.shared, &info, &query).await
+            }
             None => Err(ApiError::no_such_path()),
         }
     }
 
     /// Returns whether an extension server serves this group version.
     #[must_use]
-    pub fn is_elsewhere(&self, group: &str, version: &str) -> bool {
-        self.shared.aggregation.of(&["apis", group, version].map(str::to_owned)).is_some()
+    pub fn is_aggregated(&self, group: &str, version: &str) -> bool {
+        self.shared.aggregation.server_for(&["apis", group, version].map(str::to_owned)).is_some()
     }
 
     /// Lists a collection. `parameters` are query parameters such as `labelSelector` and `limit`.
@@ -115,7 +111,7 @@ impl Client {
             .run(Verb::List, Target::new(kind, namespace, ""), owned(parameters), Bytes::new(), BodyType::Json)
             .await?
         {
-            Answer::List(items) => Ok(items),
+            Payload::List(items) => Ok(items),
             other => Err(unexpected(&other)),
         }
     }
@@ -134,7 +130,7 @@ impl Client {
             .run(Verb::Watch, Target::new(kind, namespace, ""), owned(parameters), Bytes::new(), BodyType::Json)
             .await?
         {
-            Answer::Watch(feed) => Ok(feed),
+            Payload::Watch(feed) => Ok(feed),
             other => Err(unexpected(&other)),
         }
     }
@@ -152,15 +148,15 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn create_part(
+    pub async fn create_subresource(
         &self,
         kind: &'static Kind,
         namespace: &str,
         name: &str,
-        part: &str,
+        subresource: &str,
         body: &Value,
     ) -> Result<Value, ApiError> {
-        let target = part_of(Target::new(kind, namespace, name), part)?;
+        let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
         self.object(Verb::Create, target, Vec::new(), Bytes::from(body.to_string()), BodyType::Json).await
     }
 
@@ -168,9 +164,9 @@ impl Client {
     ///
     /// # Errors
     /// The API error.
-    pub async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
+    pub async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
         let (namespace, name) = (api::meta::namespace(object), api::meta::name(object));
-        let target = part_of(Target::new(kind, namespace, name), part)?;
+        let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
         self.object(Verb::Update, target, Vec::new(), Bytes::from(object.to_string()), BodyType::Json).await
     }
 
@@ -183,11 +179,11 @@ impl Client {
         kind: &'static Kind,
         namespace: &str,
         name: &str,
-        part: &str,
+        subresource: &str,
         patch: &Value,
         patch_type: PatchType,
     ) -> Result<Value, ApiError> {
-        let target = part_of(Target::new(kind, namespace, name), part)?;
+        let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
         self.object(Verb::Patch, target, Vec::new(), Bytes::from(patch.to_string()), patch_type).await
     }
 
@@ -216,8 +212,8 @@ impl Client {
     ) -> Result<Value, ApiError> {
         let kind = target.kind;
         match self.run(verb, target, query, body, body_type).await? {
-            Answer::Object(Object::Stored(record)) => Ok(object::served(kind, &record)),
-            Answer::Object(Object::Made(value)) => Ok(value),
+            Payload::Object(Object::Stored(record)) => Ok(object::served(kind, &record)),
+            Payload::Object(Object::Served(value)) => Ok(value),
             other => Err(unexpected(&other)),
         }
     }
@@ -229,7 +225,7 @@ impl Client {
         query: Vec<(String, String)>,
         body: Bytes,
         body_type: BodyType,
-    ) -> Result<Answer, ApiError> {
+    ) -> Result<Payload, ApiError> {
         let conversions = Conversions::of(target.kind);
         let request = Request {
             user: Arc::clone(&self.user),
@@ -241,11 +237,11 @@ impl Client {
             user_agent: self.agent.clone(),
             term: self.term,
             now: clock::now(),
-            remarks: Remarks::default(),
-            lease: self.shared.lease(None),
+            admission_warnings: AdmissionWarnings::default(),
+            lifetime: self.shared.request_lifetime(None),
             conversions,
         };
-        pipeline::run(&self.shared, request).await.map(|reply| reply.answer)
+        pipeline::run(&self.shared, request).await.map(|reply| reply.payload)
     }
 }
 
@@ -253,14 +249,14 @@ fn owned(parameters: &[(&str, &str)]) -> Vec<(String, String)> {
     parameters.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
 }
 
-fn part_of(target: Target, part: &str) -> Result<Target, ApiError> {
-    if part.is_empty() {
+fn with_subresource(target: Target, subresource: &str) -> Result<Target, ApiError> {
+    if subresource.is_empty() {
         return Ok(target);
     }
-    let sub = target.kind.subresource(part).ok_or_else(ApiError::no_such_path)?;
+    let sub = target.kind.subresource(subresource).ok_or_else(ApiError::no_such_path)?;
     Ok(Target { sub: Some(sub), ..target })
 }
 
-fn unexpected(answer: &Answer) -> ApiError {
+fn unexpected(answer: &Payload) -> ApiError {
     ApiError::internal(format!("unexpected response from the request pipeline: {answer:?}"))
 }

@@ -132,12 +132,16 @@ impl Config {
             ("bookmarkInterval", self.bookmark_period_seconds),
         ];
         if let Some((field, value)) = seconds.into_iter().find(|(_, s)| !(1..=86_400).contains(s)) {
-            return Err(ConfigError { field, value: format!("{value}s"), remedy: "must be between 1 and 86400 seconds" });
+            return Err(ConfigError {
+                field,
+                value: format!("{value}s"),
+                remedy: "must be between 1 and 86400 seconds",
+            });
         }
         if let Err(error) = Pools::new(&self.service_ranges, &self.service_node_ports) {
             return Err(ConfigError { field: "serviceRanges", value: error.value, remedy: error.why });
         }
-        if let Some((value, remedy)) = self.pod_security.wrong() {
+        if let Some((value, remedy)) = self.pod_security.first_invalid() {
             return Err(ConfigError { field: "podSecurity.exemptions", value, remedy });
         }
         if !self.service_account_issuer.starts_with("https://") {

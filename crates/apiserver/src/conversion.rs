@@ -6,34 +6,27 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::{
-        Kind,
-        custom_resource_definition::CUSTOM_RESOURCE_DEFINITION,
-        read::{items, text},
-    },
-    meta,
-};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use api::kinds::Kind;
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
+use api::kinds::read::{items, text};
+use api::meta;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use store::{Freshness, Record};
 
-use crate::{
-    egress::{Outside, Trust},
-    object,
-    request::{
-        Answer, Change, Object, Reply,
-        conversions::{Conversions, is_foreign},
-    },
-    state::ServerState,
-    status::ApiError,
-};
+use crate::egress::{ExternalServer, TlsOptions};
+use crate::object;
+use crate::request::conversions::{Conversions, needs_conversion};
+use crate::request::{Change, Object, Payload, Reply};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Webhook timeout, in seconds.
-const PATIENCE: u64 = 30;
+const TIMEOUT_SECONDS: u64 = 30;
 
 /// Supported ConversionReview versions, preferred first.
-const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
+const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 impl Conversions {
     /// Calls the webhook for the pending conversions.
@@ -41,19 +34,19 @@ impl Conversions {
     /// # Errors
     /// Fails if a conversion fails.
     pub(crate) async fn fetch(&self, shared: &ServerState) -> Result<(), ApiError> {
-        let Some(known) = &self.0 else { return Ok(()) };
-        let wanted = std::mem::take(&mut known.lock().wanted);
-        for (kind, object) in &wanted {
+        let Some(cache) = &self.0 else { return Ok(()) };
+        let pending = std::mem::take(&mut cache.lock().pending);
+        for (kind, object) in &pending {
             let done = convert(shared, kind, vec![object.clone()]).await?.pop().unwrap_or_default();
-            let mut known = known.lock();
+            let mut cache = cache.lock();
             // Also cache the reverse conversion, which yields the original object.
             let back =
                 object.pointer("/apiVersion").and_then(Value::as_str).and_then(|version| version.rsplit('/').next());
             let siblings = [Some(*kind), Some(kind.stored())].into_iter().flatten();
             if let Some(source) = siblings.map(|kind| kind.version).find(|version| Some(*version) == back) {
-                known.done.insert((source, done.to_string()), object.clone());
+                cache.done.insert((source, done.to_string()), object.clone());
             }
-            known.done.insert((kind.version, object.to_string()), done);
+            cache.done.insert((kind.version, object.to_string()), done);
         }
         Ok(())
     }
@@ -61,9 +54,9 @@ impl Conversions {
 
 /// Converts the objects in a reply to the requested version.
 pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: Reply) -> Result<Reply, ApiError> {
-    match &mut reply.answer {
-        Answer::Object(Object::Stored(record)) => records(shared, kind, vec![record]).await?,
-        Answer::List(items) => records(shared, kind, items.records.iter_mut().collect()).await?,
+    match &mut reply.payload {
+        Payload::Object(Object::Stored(record)) => records(shared, kind, vec![record]).await?,
+        Payload::List(items) => records(shared, kind, items.records.iter_mut().collect()).await?,
         _ => {}
     }
     Ok(reply)
@@ -71,11 +64,11 @@ pub(crate) async fn reply(shared: &ServerState, kind: &'static Kind, mut reply: 
 
 /// Converts the objects in watch events to the requested version.
 pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut changes: Vec<Change>) -> Vec<Change> {
-    let told = changes.iter_mut().filter_map(|change| match change {
+    let changed = changes.iter_mut().filter_map(|change| match change {
         Change::Added(record) | Change::Modified(record) | Change::Deleted(record, _) => Some(record),
         _ => None,
     });
-    match records(shared, kind, told.collect()).await {
+    match records(shared, kind, changed.collect()).await {
         Ok(()) => changes,
         Err(error) => vec![Change::Failed(error)],
     }
@@ -85,7 +78,7 @@ pub(crate) async fn changes(shared: &ServerState, kind: &'static Kind, mut chang
 ///
 /// # Errors
 /// Fails if a conversion fails.
-pub(crate) async fn restored(
+pub(crate) async fn convert_for_selection(
     shared: &ServerState,
     kind: &'static Kind,
     mut all: Vec<Arc<Record>>,
@@ -103,17 +96,17 @@ async fn records(shared: &ServerState, kind: &'static Kind, all: Vec<&mut Arc<Re
     if kind.hooks.custom.is_none_or(|custom| !custom.converts) {
         return Ok(());
     }
-    let (places, objects): (Vec<&mut Arc<Record>>, Vec<Value>) = all
+    let (slots, objects): (Vec<&mut Arc<Record>>, Vec<Value>) = all
         .into_iter()
         .map(|record| (object::decode(record), record))
-        .filter(|(object, _)| is_foreign(kind, object))
+        .filter(|(object, _)| needs_conversion(kind, object))
         .map(|(object, record)| (record, object))
         .unzip();
     if objects.is_empty() {
         return Ok(());
     }
-    for (place, object) in places.into_iter().zip(convert(shared, kind, objects).await?) {
-        *place = Arc::new(Record { body: object::encode(&object), ..Record::clone(place) });
+    for (slot, object) in slots.into_iter().zip(convert(shared, kind, objects).await?) {
+        *slot = Arc::new(Record { body: object::encode(&object), ..Record::clone(slot) });
     }
     Ok(())
 }
@@ -126,25 +119,27 @@ async fn convert(shared: &ServerState, kind: &Kind, objects: Vec<Value>) -> Resu
     let definition = view.get(&object::key(&CUSTOM_RESOURCE_DEFINITION, "", &kind.group_resource()));
     let definition = definition.map(|record| object::decode(record)).unwrap_or_default();
     let webhook = &definition["spec"]["conversion"]["webhook"];
-    let spoken =
-        items(webhook, "/conversionReviewVersions").iter().find_map(|one| REVIEWS.iter().find(|known| one == **known));
-    let review = spoken.ok_or_else(|| failed("the webhook supports no known ConversionReview version".to_owned()))?;
+    let supported = items(webhook, "/conversionReviewVersions")
+        .iter()
+        .find_map(|one| REVIEW_VERSIONS.iter().find(|cache| one == **cache));
+    let review =
+        supported.ok_or_else(|| failed("the webhook supports no known ConversionReview version".to_owned()))?;
     let uid = uuid::Uuid::new_v4().to_string();
-    let question = json!({
+    let review_request = json!({
         "apiVersion": format!("apiextensions.k8s.io/{review}"), "kind": "ConversionReview",
         "request": { "uid": uid, "desiredAPIVersion": kind.api_version(), "objects": objects },
     });
-    let authority = STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default();
-    let trust = Trust { authority: &authority, ..Trust::default() };
-    let server = Outside::of(&webhook["clientConfig"]).map_err(failed)?;
-    let told = server.ask(shared, trust, PATIENCE, &question).await.map_err(failed)?;
-    read(&told, &uid, kind, objects).map_err(failed)
+    let ca_bundle = STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default();
+    let trust = TlsOptions { ca_bundle: &ca_bundle, ..TlsOptions::default() };
+    let server = ExternalServer::of(&webhook["clientConfig"]).map_err(failed)?;
+    let body = server.post_json(shared, trust, TIMEOUT_SECONDS, &review_request).await.map_err(failed)?;
+    read(&body, &uid, kind, objects).map_err(failed)
 }
 
 /// Parses the webhook's response. Of the metadata, only labels and annotations may change.
-fn read(told: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, String> {
+fn read(body: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<Value>, String> {
     let mut review: Value =
-        serde_json::from_slice(told).map_err(|error| format!("cannot parse the response: {error}"))?;
+        serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
     let mut response = review["response"].take();
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
@@ -163,11 +158,13 @@ fn read(told: &[u8], uid: &str, kind: &Kind, objects: Vec<Value>) -> Result<Vec<
         .into_iter()
         .zip(objects)
         .enumerate()
-        .map(|(at, (new, old))| whole(kind, new, old).map_err(|why| format!("invalid object at index {at}: {why}")))
+        .map(|(at, (new, old))| {
+            validate_converted(kind, new, old).map_err(|why| format!("invalid object at index {at}: {why}"))
+        })
         .collect()
 }
 
-fn whole(kind: &Kind, mut new: Value, mut old: Value) -> Result<Value, String> {
+fn validate_converted(kind: &Kind, mut new: Value, mut old: Value) -> Result<Value, String> {
     if text(&new, "/apiVersion") != kind.api_version() || text(&new, "/kind") != kind.kind {
         return Err(format!("it is {} of {}", text(&new, "/kind"), text(&new, "/apiVersion")));
     }

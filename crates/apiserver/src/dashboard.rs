@@ -3,17 +3,19 @@
 //! The files are public, like `/version`. They contain no secrets and have no permissions of their own: the page calls
 //! the API with its viewer's credentials. They are compressed once, on the first request.
 
-use std::{collections::HashMap, io::Write, sync::LazyLock};
+use std::collections::HashMap;
+use std::io::Write;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
-use flate2::{Compression, write::GzEncoder};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 
-use crate::{
-    http::{accept, body::ReplyBody},
-    request::head::Head,
-    response::{compress, hash, plain, tagged},
-};
+use crate::http::accept;
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::response::{compress, hash, plain, tagged};
 
 /// The content security policy: load only these files, connect only to this server, and never turn strings into markup
 /// or scripts.
@@ -80,7 +82,7 @@ struct File {
     etag: String,
 }
 
-static READY: LazyLock<HashMap<&str, File>> =
+static COMPRESSED_FILES: LazyLock<HashMap<&str, File>> =
     LazyLock::new(|| FILES.iter().map(|(name, bytes)| (*name, File::of(name, bytes))).collect());
 
 impl File {
@@ -91,9 +93,9 @@ impl File {
         Self { media: media(name), plain, zipped, etag: hash(plain)[..16].to_owned() }
     }
 
-    fn answer(&self, head: &Head) -> Response<ReplyBody> {
-        let response = match compress::wanted(head) {
-            true => compress::told(tagged(head, self.media, self.zipped.clone(), &self.etag)),
+    fn respond(&self, head: &Head) -> Response<ReplyBody> {
+        let response = match compress::accepts_gzip(head) {
+            true => compress::with_gzip_headers(tagged(head, self.media, self.zipped.clone(), &self.etag)),
             false => tagged(head, self.media, Bytes::from_static(self.plain), &self.etag),
         };
         with_headers(response)
@@ -111,25 +113,25 @@ fn media(name: &str) -> &'static str {
 
 /// Serves a dashboard request, or returns `None` for any other request. `/` redirects only clients that prefer HTML, so
 /// tools still get the list of API paths.
-pub(crate) fn answer(head: &Head) -> Option<Response<ReplyBody>> {
+pub(crate) fn handle(head: &Head) -> Option<Response<ReplyBody>> {
     if !matches!(head.method, Method::GET | Method::HEAD) {
         return None;
     }
     match head.path.strip_prefix("/ui") {
         Some("") => Some(moved(StatusCode::MOVED_PERMANENTLY)),
-        Some("/") => READY.get("index.html").map(|file| file.answer(head)),
+        Some("/") => COMPRESSED_FILES.get("index.html").map(|file| file.respond(head)),
         Some(path) => {
-            let file = READY.get(path.strip_prefix('/')?);
+            let file = COMPRESSED_FILES.get(path.strip_prefix('/')?);
             Some(file.map_or_else(
                 || plain(404, "text/plain", ReplyBody::from(b"no such file\n".to_vec())),
-                |file| file.answer(head),
+                |file| file.respond(head),
             ))
         }
-        None => (head.path == "/" && wants_pages(&head.headers)).then(|| moved(StatusCode::FOUND)),
+        None => (head.path == "/" && prefers_html(&head.headers)).then(|| moved(StatusCode::FOUND)),
     }
 }
 
-fn wants_pages(headers: &HeaderMap) -> bool {
+fn prefers_html(headers: &HeaderMap) -> bool {
     let header = headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     !headers.contains_key(header::AUTHORIZATION)
         && accept::ranges(header).first().is_some_and(|range| range.media == "text/html")
@@ -156,32 +158,32 @@ mod tests {
     /// Limit on the compressed size of all files.
     const SIZE_MAX: usize = 200 << 10;
 
-    fn ask(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<Response<ReplyBody>> {
+    fn send_request(method: &str, path: &str, headers: &[(&str, &str)]) -> Option<Response<ReplyBody>> {
         let request = http::Request::builder().method(method).uri(path);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        answer(&Head::of(request.body(()).unwrap().into_parts().0))
+        handle(&Head::of(request.body(()).unwrap().into_parts().0))
     }
 
     #[test]
     fn serves_every_file_and_lists_every_script() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
-        let page = std::str::from_utf8(READY["index.html"].plain).unwrap();
-        for entry in std::fs::read_dir(folder).unwrap() {
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
+        let page = std::str::from_utf8(COMPRESSED_FILES["index.html"].plain).unwrap();
+        for entry in std::fs::read_dir(dir).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
-            assert!(READY.contains_key(name.as_str()), "{name} is missing from FILES");
+            assert!(COMPRESSED_FILES.contains_key(name.as_str()), "{name} is missing from FILES");
             assert!(
                 !name.ends_with(".js") || page.contains(&format!("=\"{name}\"")),
                 "index.html does not name {name}"
             );
         }
-        let size: usize = READY.values().map(|file| file.zipped.len()).sum();
+        let size: usize = COMPRESSED_FILES.values().map(|file| file.zipped.len()).sum();
         assert!(size < SIZE_MAX, "{size} bytes");
     }
 
     #[test]
     fn redirects_browsers_but_not_tools() {
         let check = |method, path, headers: &[_], expect: Option<u16>| {
-            let code = ask(method, path, headers).map(|response| response.status().as_u16());
+            let code = send_request(method, path, headers).map(|response| response.status().as_u16());
             assert_eq!(code, expect, "{method} {path} {headers:?}");
         };
         let browser = ("accept", "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8");
@@ -202,11 +204,11 @@ mod tests {
 
     #[test]
     fn files_have_policy_and_etag() {
-        let first = ask("GET", "/ui/", &[("accept-encoding", "gzip, br")]).unwrap();
+        let first = send_request("GET", "/ui/", &[("accept-encoding", "gzip, br")]).unwrap();
         assert_eq!(first.headers()["content-encoding"], "gzip");
         assert_eq!(first.headers()["content-security-policy"], POLICY);
         assert!(!POLICY.contains("unsafe"));
         let etag = first.headers()["etag"].to_str().unwrap().to_owned();
-        assert_eq!(ask("GET", "/ui/", &[("if-none-match", &etag)]).unwrap().status(), 304);
+        assert_eq!(send_request("GET", "/ui/", &[("if-none-match", &etag)]).unwrap().status(), 304);
     }
 }

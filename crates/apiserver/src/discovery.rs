@@ -1,18 +1,18 @@
 //! Non-resource endpoints: version, discovery, OpenAPI, health, metrics and token keys.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use http::{Method, Response};
 use serde_json::{Value, json};
 
-use crate::{
-    http::{accept::Encoding, body::ReplyBody},
-    request::head::Head,
-    response::{indent, plain, render},
-    state::ServerState,
-    status::ApiError,
-    version::GIT_VERSION,
-};
+use crate::http::accept::Encoding;
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::response::{indent, plain, render};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::version::GIT_VERSION;
 
 mod convert;
 pub mod groups;
@@ -36,7 +36,7 @@ const PATHS: [&str; 13] = [
 ];
 
 /// Handles a non-resource request.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     client: Option<IpAddr>,
     head: &Head,
@@ -45,7 +45,7 @@ pub(crate) async fn answer(
         return Err(ApiError::no_such_path());
     }
     let segments: Vec<&str> = head.segments.iter().map(String::as_str).collect();
-    let served = shared.catalogs.now();
+    let served = shared.catalogs.current();
     match segments.as_slice() {
         [] => value(head, &json!({ "paths": PATHS })).map(indent::always),
         ["version"] => value(head, &version()).map(indent::always),

@@ -9,30 +9,32 @@ use http::{Method, Request, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::{ClientConfig, pki_types::ServerName};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use serde_json::Value;
-use tokio::{net::TcpStream, time::timeout};
-use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
-use self::{dial::service, verifier::BundleVerifier};
-use crate::{
-    credentials::secrets::{FrontProxy, certificates},
-    node_client::kubelet::Duplex,
-    state::ServerState,
-};
+use self::dial::service;
+use self::verifier::BundleVerifier;
+use crate::credentials::secrets::{FrontProxy, certificates};
+use crate::node_client::kubelet::Duplex;
+use crate::state::ServerState;
 
 pub(crate) mod backend;
 pub(crate) mod dial;
 mod verifier;
 
 /// Maximum response size, enough for several objects.
-const ANSWER_BYTES: usize = 8 << 20;
+const MAX_RESPONSE_BYTES: usize = 8 << 20;
 
 pub(crate) type Connection = TlsStream<Box<dyn Duplex>>;
 
 /// The address of an external server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outside {
+pub(crate) struct ExternalServer {
     /// The name that the server's certificate must contain.
     host: String,
     port: u16,
@@ -43,16 +45,16 @@ pub(crate) struct Outside {
 
 /// How to verify the server and how to authenticate to it.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Trust<'a> {
+pub(crate) struct TlsOptions<'a> {
     /// The CA bundle in PEM. Empty means the system's roots.
-    pub(crate) authority: &'a [u8],
+    pub(crate) ca_bundle: &'a [u8],
     /// Skip verification of the server's certificate.
-    pub(crate) anybody: bool,
+    pub(crate) skip_verify: bool,
     /// The client certificate to present.
     pub(crate) identity: Option<&'a FrontProxy>,
 }
 
-impl Outside {
+impl ExternalServer {
     /// Parses a `clientConfig`.
     ///
     /// # Errors
@@ -61,7 +63,7 @@ impl Outside {
         if let Some(at) = client.get("service") {
             let port = at.get("port").and_then(Value::as_u64).and_then(|port| u16::try_from(port).ok()).unwrap_or(443);
             let path = format!("/{}", text(at, "/path").trim_start_matches('/'));
-            return Ok(Self { path, ..Self::behind(text(at, "/namespace"), text(at, "/name"), port) });
+            return Ok(Self { path, ..Self::for_service(text(at, "/namespace"), text(at, "/name"), port) });
         }
         let uri: Uri = text(client, "/url").parse().map_err(|error| format!("{error}"))?;
         let host = uri.host().ok_or("its URL has no host")?.trim_matches(['[', ']']).to_owned();
@@ -69,7 +71,7 @@ impl Outside {
     }
 
     /// Returns the server behind a Service port.
-    pub(crate) fn behind(namespace: &str, name: &str, port: u16) -> Self {
+    pub(crate) fn for_service(namespace: &str, name: &str, port: u16) -> Self {
         let service = Some((namespace.to_owned(), name.to_owned()));
         Self { host: format!("{name}.{namespace}.svc"), port, path: "/".to_owned(), service }
     }
@@ -83,7 +85,7 @@ impl Outside {
     ///
     /// # Errors
     /// The reason that the connection failed.
-    pub(crate) async fn connect(&self, shared: &ServerState, trust: Trust<'_>) -> Result<Connection, String> {
+    pub(crate) async fn connect(&self, shared: &ServerState, trust: TlsOptions<'_>) -> Result<Connection, String> {
         let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
         let stream: Box<dyn Duplex> = match &self.service {
             Some((namespace, name)) => {
@@ -94,20 +96,20 @@ impl Outside {
                 Box::new(stream.map_err(|error| format!("dial tcp {}: {error}", self.authority()))?)
             }
         };
-        let agreed = TlsConnector::from(trust.settings()?).connect(name, stream).await;
-        agreed.map_err(|error| format!("tls: {error}"))
+        let handshake = TlsConnector::from(trust.client_config()?).connect(name, stream).await;
+        handshake.map_err(|error| format!("tls: {error}"))
     }
 
     /// Posts a JSON body and returns the response body.
     ///
     /// # Errors
     /// The reason for the failure, worded like Go's HTTP client.
-    pub(crate) async fn ask(
+    pub(crate) async fn post_json(
         &self,
         shared: &ServerState,
-        trust: Trust<'_>,
+        trust: TlsOptions<'_>,
         seconds: u64,
-        question: &Value,
+        payload: &Value,
     ) -> Result<Bytes, String> {
         let path = format!("{}?timeout={seconds}s", self.path);
         let at = format!("Post \"https://{}{path}\"", self.authority());
@@ -118,11 +120,11 @@ impl Outside {
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::ACCEPT, "application/json")
             .header(header::USER_AGENT, "kube-apiserver-admission")
-            .body(Full::new(Bytes::from(question.to_string())))
+            .body(Full::new(Bytes::from(payload.to_string())))
             .map_err(|error| error.to_string())?;
-        let answered = async { exchange(self.connect(shared, trust).await?, request).await };
-        let answered = timeout(std::time::Duration::from_secs(seconds), answered).await;
-        answered.map_err(|_| format!("{at}: context deadline exceeded"))?.map_err(|why| format!("{at}: {why}"))
+        let exchanged = async { exchange(self.connect(shared, trust).await?, request).await };
+        let exchanged = timeout(std::time::Duration::from_secs(seconds), exchanged).await;
+        exchanged.map_err(|_| format!("{at}: context deadline exceeded"))?.map_err(|why| format!("{at}: {why}"))
     }
 }
 
@@ -143,30 +145,34 @@ pub(crate) async fn send(
     connection: impl Duplex,
     request: Request<Full<Bytes>>,
 ) -> Result<(StatusCode, Bytes), String> {
-    let told = |error: &dyn std::error::Error| error.source().map_or_else(|| error.to_string(), ToString::to_string);
-    let (mut sender, connection) = http1::handshake(TokioIo::new(connection)).await.map_err(|error| told(&error))?;
-    let answered = async {
-        let response = sender.send_request(request).await.map_err(|error| told(&error))?;
+    let describe =
+        |error: &dyn std::error::Error| error.source().map_or_else(|| error.to_string(), ToString::to_string);
+    let (mut sender, connection) =
+        http1::handshake(TokioIo::new(connection)).await.map_err(|error| describe(&error))?;
+    let exchanged = async {
+        let response = sender.send_request(request).await.map_err(|error| describe(&error))?;
         let code = response.status();
-        let body =
-            Limited::new(response.into_body(), ANSWER_BYTES).collect().await.map_err(|error| error.to_string())?;
+        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(|error| error.to_string())?;
         Ok((code, body.to_bytes()))
     };
     tokio::select! {
-        answered = answered => answered,
+        exchanged = exchanged => exchanged,
         // The connection future finishes first only if the connection fails.
-        ended = connection => Err(ended.err().map_or_else(|| "EOF".to_owned(), |error| told(&error))),
+        ended = connection => Err(ended.err().map_or_else(|| "EOF".to_owned(), |error| describe(&error))),
     }
 }
 
-impl Trust<'_> {
-    fn settings(self) -> Result<Arc<ClientConfig>, String> {
-        let config = match self.anybody {
-            true => unverified::builder(),
+impl TlsOptions<'_> {
+    fn client_config(self) -> Result<Arc<ClientConfig>, String> {
+        let config = match self.skip_verify {
+            true => tls_insecure::builder(),
             false => {
-                let bundle = match self.authority.is_empty() {
+                let bundle = match self.ca_bundle.is_empty() {
                     true => rustls_native_certs::load_native_certs().certs,
-                    false => certificates(&String::from_utf8_lossy(self.authority)),
+                    false => certificates(&String::from_utf8_lossy(self.ca_bundle)),
                 };
                 let provider = Arc::new(rustls::crypto::ring::default_provider());
                 let verifier = BundleVerifier { bundle, algorithms: provider.signature_verification_algorithms };

@@ -9,18 +9,15 @@ mod impersonation;
 
 use std::sync::Arc;
 
-use auth::{Attributes, user::ANONYMOUS};
+use auth::Attributes;
+use auth::user::ANONYMOUS;
 
 use self::flow_control::Seats;
-use crate::{
-    request::{
-        User,
-        head::{Head, Session},
-    },
-    router::Route,
-    state::ServerState,
-    status::ApiError,
-};
+use crate::request::User;
+use crate::request::head::{Head, Session};
+use crate::router::Route;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// A request that has passed all filters.
 pub(crate) struct Accepted {

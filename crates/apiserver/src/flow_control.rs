@@ -6,48 +6,47 @@
 //! unused seats. Watches and streams take no seat, because they are limited separately. There is no work estimation:
 //! every request takes one seat.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::kinds::flow_control;
 use arc_swap::ArcSwap;
 use auth::Attributes;
 use tokio::time::timeout;
 
-use self::{
-    schema::Schema,
-    seats::{Places, Turn},
-};
+use self::schema::FlowSchema;
+use self::seats::{SeatPool, SeatRequest};
 use crate::status::ApiError;
 
 mod schema;
 mod seats;
 
-pub(crate) use seats::Place;
+pub(crate) use seats::Seat;
 
 /// A request may wait in a queue for its timeout divided by this number.
-const PATIENCE: u32 = 4;
+const QUEUE_WAIT_DIVISOR: u32 = 4;
 
 /// The FlowSchemas and the seats for reads and writes.
 #[derive(Debug)]
-pub struct Flow {
-    schemas: ArcSwap<Vec<Schema>>,
-    reads: Arc<Places>,
-    writes: Arc<Places>,
+pub struct FlowControl {
+    schemas: ArcSwap<Vec<FlowSchema>>,
+    reads: Arc<SeatPool>,
+    writes: Arc<SeatPool>,
 }
 
-impl Flow {
+impl FlowControl {
     /// Creates flow control with the given numbers of read and write seats.
     pub(crate) fn new(reads: usize, writes: usize) -> Self {
-        let flow = Self { schemas: ArcSwap::default(), reads: Places::new(reads), writes: Places::new(writes) };
+        let flow = Self { schemas: ArcSwap::default(), reads: SeatPool::new(reads), writes: SeatPool::new(writes) };
         flow.set(flow_control::defaults::schemas(), &flow_control::defaults::levels().collect::<Vec<_>>());
         flow
     }
 
     pub(crate) fn set(&self, schemas: impl Iterator<Item = serde_json::Value>, levels: &[serde_json::Value]) {
-        let mut schemas: Vec<Schema> = schemas.map(|schema| Schema::read(&schema)).collect();
+        let mut schemas: Vec<FlowSchema> = schemas.map(|schema| FlowSchema::read(&schema)).collect();
         schemas.sort_by(|one, other| (one.precedence, &one.name).cmp(&(other.precedence, &other.name)));
         self.schemas.store(Arc::new(schemas));
-        [&self.reads, &self.writes].iter().for_each(|places| places.set(levels));
+        [&self.reads, &self.writes].iter().for_each(|seats| seats.set(levels));
     }
 
     /// Returns the numbers of running reads and writes.
@@ -59,25 +58,25 @@ impl Flow {
     ///
     /// # Errors
     /// 429 if the queue is full or the wait times out.
-    pub(crate) async fn place(
+    pub(crate) async fn acquire_seat(
         &self,
-        asked: &Attributes<'_>,
+        attrs: &Attributes<'_>,
         reads: bool,
         request_timeout: Duration,
-    ) -> Result<Place, ApiError> {
+    ) -> Result<Seat, ApiError> {
         let schemas = self.schemas.load();
-        let found = schemas.iter().find(|schema| schema.takes(asked));
+        let found = schemas.iter().find(|schema| schema.matches(attrs));
         let (level, flow) =
-            found.map_or((flow_control::defaults::CATCH_ALL, 0), |schema| (schema.level.as_str(), schema.flow(asked)));
-        let places = if reads { &self.reads } else { &self.writes };
-        let turn = places.ask(level, flow).ok_or_else(ApiError::too_many_requests)?;
+            found.map_or((flow_control::defaults::CATCH_ALL, 0), |schema| (schema.level.as_str(), schema.flow(attrs)));
+        let seats = if reads { &self.reads } else { &self.writes };
+        let turn = seats.request(level, flow).ok_or_else(ApiError::too_many_requests)?;
         drop(schemas);
         let turn = match turn {
-            Turn::Now(place) => return Ok(place),
-            Turn::Later(turn) => turn,
+            SeatRequest::Granted(seat) => return Ok(seat),
+            SeatRequest::Queued(turn) => turn,
         };
-        match timeout(request_timeout / PATIENCE, turn).await {
-            Ok(Ok(place)) => Ok(place),
+        match timeout(request_timeout / QUEUE_WAIT_DIVISOR, turn).await {
+            Ok(Ok(seat)) => Ok(seat),
             _ => Err(ApiError::too_many_requests()),
         }
     }

@@ -1,54 +1,45 @@
 //! The HTTP layer in front of the pipeline: authentication, routing and limits, and the response's headers and body.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use auth::certificate::Certificate;
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use http::{HeaderValue, Request, Response, header};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 use tracing::error;
 
-use crate::{
-    aggregation::proxy,
-    credentials::client_certificates::Lease,
-    dashboard, discovery,
-    filters::{self, Accepted, Rejection},
-    http::{
-        accept::{Encoding, Format},
-        body::{self, ReplyBody},
-        connection::{Handler, Peer},
-    },
-    monitoring,
-    request::{
-        self, Answer, Reply, User, content_type,
-        conversions::Conversions,
-        head::{self, Head, Session},
-        remarks::Remarks,
-        route::{Target, Verb},
-    },
-    resource_metrics,
-    response::{
-        compress, header_value, indent, plain, refusal,
-        render::{Renderer, event::EventWriter},
-    },
-    router::{Destination, Route},
-    state::ServerState,
-    status::ApiError,
-    streams::{self, Asked},
-};
+use crate::aggregation::proxy;
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::filters::{self, Accepted, Rejection};
+use crate::http::accept::{Encoding, Format};
+use crate::http::body::{self, ReplyBody};
+use crate::http::connection::{Handler, Peer};
+use crate::request::conversions::Conversions;
+use crate::request::head::{self, Head, Session};
+use crate::request::remarks::AdmissionWarnings;
+use crate::request::route::{Target, Verb};
+use crate::request::{self, Payload, Reply, User, content_type};
+use crate::response::render::Renderer;
+use crate::response::render::event::EventWriter;
+use crate::response::{compress, error_response, header_value, indent, plain};
+use crate::router::{Destination, Route};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::streams::{self, StreamRequest};
+use crate::{dashboard, discovery, monitoring, resource_metrics};
 
 mod large_writes;
 
 /// Maximum number of bytes of a denied request's body to discard, as in Go's server. A client that sends more is cut
 /// off.
-const DISMISSED_BYTES_MAX: usize = 256 << 10;
+const MAX_DISCARD_BYTES: usize = 256 << 10;
 
 /// Time limit for discarding that body.
-const DISMISS_TIMEOUT: Duration = Duration::from_secs(5);
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handles HTTP requests. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -62,34 +53,34 @@ impl Handler for HttpHandler {
         Session { certificate, client: peer.address.map(|address| address.ip()) }
     }
 
-    fn answer(
+    fn handle(
         self: Arc<Self>,
         session: Arc<Session>,
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<ReplyBody>> {
         let shared = Arc::clone(&self.0);
-        async move { answer(&shared, &session, request).await }.boxed()
+        async move { handle(&shared, &session, request).await }.boxed()
     }
 
     fn on_panic(&self) -> Response<ReplyBody> {
         error!("request handler panicked");
         let error = ApiError::internal("this request apparently caused a panic in the server");
-        refusal(Encoding::Json, &error)
+        error_response(Encoding::Json, &error)
     }
 }
 
-async fn answer(shared: &Arc<ServerState>, session: &Session, request: Request<Incoming>) -> Response<ReplyBody> {
+async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<Incoming>) -> Response<ReplyBody> {
     let started = Instant::now();
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
-    if let Some(file) = dashboard::answer(&head) {
+    if let Some(file) = dashboard::handle(&head) {
         return file;
     }
     let audit = head.headers.get("audit-id").filter(|id| id.len() <= 64).cloned();
     let mut route = Route::of(shared, &mut head);
-    let answered = answered(shared, session, &mut head, &mut route, (body, upgrade)).await;
-    let mut response = answered.unwrap_or_else(|error| indent::maybe(&head, refusal(head.encoding(), &error)));
+    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade)).await;
+    let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
     let id = audit.unwrap_or_else(|| header_value(&crate::object::uid()));
     response.headers_mut().insert("audit-id", id);
     let (target, verb) = match &route.destination {
@@ -102,7 +93,7 @@ async fn answer(shared: &Arc<ServerState>, session: &Session, request: Request<I
 
 /// Authenticates and authorizes the request before anything else, so that the server never waits for an unauthorized
 /// body.
-async fn answered(
+async fn dispatch(
     shared: &Arc<ServerState>,
     session: &Session,
     head: &mut Head,
@@ -110,29 +101,29 @@ async fn answered(
     (body, upgrade): (Incoming, Option<OnUpgrade>),
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Taken before authentication, so that a revocation in between still ends the request.
-    let lease = shared.lease(session.certificate());
+    let lifetime = shared.request_lifetime(session.certificate());
     let Accepted { user, seats } = match filters::run(shared, session, head, route).await {
         Ok(accepted) => accepted,
         Err(Rejection::Throttled(error)) => return Err(error),
         Err(Rejection::Denied(error)) => {
             if !matches!(route.destination, Destination::Aggregated { .. } | Destination::ResourceMetrics { .. }) {
-                dismiss(body);
+                discard_body(body);
             }
             return Err(error);
         }
     };
     let head = &*head;
     match &route.destination {
-        Destination::NonResource => discovery::answer(shared, session.client, head).await,
+        Destination::NonResource => discovery::handle(shared, session.client, head).await,
         Destination::Aggregated { remote, .. } => {
-            Box::pin(proxy::answer(shared, &user, head, remote, (body, upgrade), lease)).await
+            Box::pin(proxy::handle(shared, &user, head, remote, (body, upgrade), lifetime)).await
         }
         Destination::ResourceMetrics { info, format } => {
-            Box::pin(resource_metrics::answer(shared, head, info, *format)).await
+            Box::pin(resource_metrics::handle(shared, head, info, *format)).await
         }
         Destination::Monitoring(_) => {
             let deadline = seats.queued_at + shared.config.request_timeout();
-            let serving = Box::pin(monitoring::answer(shared, user, head, (body, upgrade), lease));
+            let serving = Box::pin(monitoring::handle(shared, user, head, (body, upgrade), lifetime));
             tokio::time::timeout_at(deadline, serving).await.map_err(|_| ApiError::timeout())?
         }
         Destination::Resource { target, verb, format } => {
@@ -140,12 +131,20 @@ async fn answered(
             match streams::is_stream(&target) {
                 // Pod logs, exec, port forwarding and proxying last as long as the client wants.
                 true => {
-                    Box::pin(streams::answer(shared, Asked { user, verb, target, head, body, upgrade, lease })).await
+                    Box::pin(streams::handle(
+                        shared,
+                        StreamRequest { user, verb, target, head, body, upgrade, lifetime },
+                    ))
+                    .await
                 }
                 false => {
-                    let follows = verb == Verb::Watch && head::is_websocket(head);
-                    let answer = object(shared, (user, lease), head, (target, verb, *format), body).await?;
-                    if follows { streams::events::answer(shared, head, upgrade, answer) } else { Ok(answer) }
+                    let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
+                    let response = object(shared, (user, lifetime), head, (target, verb, *format), body).await?;
+                    if is_websocket_watch {
+                        streams::events::handle(shared, head, upgrade, response)
+                    } else {
+                        Ok(response)
+                    }
                 }
             }
         }
@@ -153,14 +152,14 @@ async fn answered(
 }
 
 /// Discards the body of a denied request in the background, so that the client can read the response.
-fn dismiss(body: Incoming) {
-    tokio::spawn(tokio::time::timeout(DISMISS_TIMEOUT, body::forget(body, DISMISSED_BYTES_MAX)));
+fn discard_body(body: Incoming) {
+    tokio::spawn(tokio::time::timeout(DISCARD_TIMEOUT, body::discard(body, MAX_DISCARD_BYTES)));
 }
 
 /// Handles an authorized request on an object or collection.
 async fn object(
     shared: &Arc<ServerState>,
-    (user, lease): (Arc<User>, Lease),
+    (user, lifetime): (Arc<User>, RequestLifetime),
     head: &Head,
     (target, verb, format): (Target, Verb, Option<Format>),
     body: Incoming,
@@ -178,7 +177,7 @@ async fn object(
     let renderer = Renderer::new(&shared.cache, target.kind, format, &head.query, now)?;
     let user_agent = head.text(header::USER_AGENT).unwrap_or_default().to_owned();
     let query = head.query.clone();
-    let (term, remarks, conversions) = (None, Remarks::default(), Conversions::of(target.kind));
+    let (term, admission_warnings, conversions) = (None, AdmissionWarnings::default(), Conversions::of(target.kind));
     let request = request::Request {
         user,
         verb,
@@ -189,22 +188,22 @@ async fn object(
         user_agent,
         term,
         now,
-        remarks,
-        lease,
+        admission_warnings,
+        lifetime,
         conversions,
     };
-    let reply = tokio::time::timeout(shared.config.request_timeout(), large_writes::answer(shared, request));
+    let reply = tokio::time::timeout(shared.config.request_timeout(), large_writes::handle(shared, request));
     let reply = reply.await.map_err(|_| ApiError::timeout())??;
-    Ok(compress::maybe(head, indent::maybe(head, written(shared, renderer, reply))))
+    Ok(compress::maybe(head, indent::maybe(head, render_reply(shared, renderer, reply))))
 }
 
-fn written(shared: &Arc<ServerState>, renderer: Renderer, reply: Reply) -> Response<ReplyBody> {
+fn render_reply(shared: &Arc<ServerState>, renderer: Renderer, reply: Reply) -> Response<ReplyBody> {
     let encoding = renderer.format.encoding;
-    let (media, body) = match reply.answer {
-        Answer::Object(object) => (encoding.media_type(), ReplyBody::Full(renderer.object(&object))),
-        Answer::List(items) => (encoding.media_type(), renderer.list(items)),
-        Answer::Watch(feed) => {
-            let state = (feed, EventWriter::new(renderer), shared.metrics.watching());
+    let (media, body) = match reply.payload {
+        Payload::Object(object) => (encoding.media_type(), ReplyBody::Full(renderer.object(&object))),
+        Payload::List(items) => (encoding.media_type(), renderer.list(items)),
+        Payload::Watch(feed) => {
+            let state = (feed, EventWriter::new(renderer), shared.metrics.track_watch());
             let stream = stream::unfold(state, |(mut feed, mut writer, open)| async move {
                 let changes = feed.next().await?;
                 Some((writer.write(&changes), (feed, writer, open)))

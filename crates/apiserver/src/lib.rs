@@ -34,6 +34,6 @@ pub mod verbs;
 pub use api_common::{object, status, version};
 pub use client::Client;
 pub use config::{Config, ConfigError};
-pub use credentials::secrets::{FrontProxy, Named, Secrets};
+pub use credentials::secrets::{FrontProxy, Secrets, SniCertificate};
 pub use server::{ApiServer, StartError};
 pub use status::ApiError;

@@ -20,42 +20,37 @@ mod times;
 use std::sync::Arc;
 
 use http::{Method, Response, header};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
-use promql::Budget;
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
+use monitoring_promql::Budget;
 
 use self::routes::Endpoint;
-use crate::{
-    credentials::client_certificates::Lease,
-    http::{
-        body::{self, ReplyBody},
-        query::Query,
-    },
-    request::{User, head::Head},
-    response::{compress, plain},
-    state::{
-        ServerState,
-        query_limits::{EVALUATION_TIMEOUT, Tenant},
-    },
-    status::ApiError,
-    streams::events::Socket,
-};
-
 pub use self::routes::paths;
-pub use crate::node_client::monitoring::{Node, Question, Records, RecordsError};
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::http::body::{self, ReplyBody};
+use crate::http::query::Query;
+pub use crate::node_client::monitoring::{MonitoringBackend, Node, NodeQuery, NodeQueryError};
+use crate::request::User;
+use crate::request::head::Head;
+use crate::response::{compress, plain};
+use crate::state::ServerState;
+use crate::state::query_limits::{EVALUATION_TIMEOUT, Tenant};
+use crate::status::ApiError;
+use crate::streams::events::Socket;
 
 /// Total length of the parameters of one request, from its URL and its form.
 const PARAMETER_BYTES_MAX: usize = 128 << 10;
 
 /// An authorized request.
-struct Asked<'a> {
+struct MonitoringRequest<'a> {
     shared: &'a Arc<ServerState>,
     user: Arc<User>,
     tenant: Arc<Tenant>,
     query: Query,
-    lease: Lease,
+    lifetime: RequestLifetime,
 }
 
-impl Asked<'_> {
+impl MonitoringRequest<'_> {
     /// Runs part of a query off the serving threads: see [`Tenant::evaluate`].
     async fn evaluate<T: Send + 'static>(
         &self,
@@ -70,29 +65,31 @@ impl Asked<'_> {
     }
 }
 
-/// Handles a request for a path that [`serves`] accepts.
-pub(crate) async fn answer(
+/// Handles a request for a path that `serves` accepts.
+pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     user: Arc<User>,
     head: &Head,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
-    lease: Lease,
+    lifetime: RequestLifetime,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let (endpoint, rest) = routes::find(&head.segments).ok_or_else(ApiError::no_such_path)?;
-    let tenant = shared.archive.limits.tenant(&user.name);
+    let tenant = shared.monitoring.limits.tenant(&user.name);
     let query = parameters(shared, head, body).await?;
-    let asked = Asked { shared, user, tenant, query, lease };
+    let authorized = MonitoringRequest { shared, user, tenant, query, lifetime };
     let rest: Vec<&str> = rest.iter().map(String::as_str).collect();
     match endpoint {
-        Endpoint::Logs => logs::answer(asked).await,
-        Endpoint::Events => events::answer(asked).await,
-        Endpoint::StateMetrics => state_metrics::answer(asked).await.map(|response| compress::maybe(head, response)),
-        Endpoint::LokiTail => {
-            let socket = Socket::agree(shared, head, upgrade)?;
-            Ok(socket.send(loki::tail::messages(asked).await?))
+        Endpoint::Logs => logs::handle(authorized).await,
+        Endpoint::Events => events::handle(authorized).await,
+        Endpoint::StateMetrics => {
+            state_metrics::handle(authorized).await.map(|response| compress::maybe(head, response))
         }
-        Endpoint::Loki => loki::answer(asked, &rest).await,
-        Endpoint::Prometheus => prometheus::answer(asked, &rest).await,
+        Endpoint::LokiTail => {
+            let socket = Socket::negotiate(shared, head, upgrade)?;
+            Ok(socket.send(loki::tail::messages(authorized).await?))
+        }
+        Endpoint::Loki => loki::handle(authorized, &rest).await,
+        Endpoint::Prometheus => prometheus::handle(authorized, &rest).await,
     }
 }
 
@@ -103,7 +100,9 @@ async fn parameters(shared: &ServerState, head: &Head, body: Incoming) -> Result
         Method::POST => {
             let media = head.text(header::CONTENT_TYPE).unwrap_or_default();
             if !media.starts_with("application/x-www-form-urlencoded") {
-                return Err(ApiError::bad_request("expected a form with content type application/x-www-form-urlencoded"));
+                return Err(ApiError::bad_request(
+                    "expected a form with content type application/x-www-form-urlencoded",
+                ));
             }
             Query::parse(&String::from_utf8_lossy(&body::read(body, shared.config.body_timeout()).await?))
         }

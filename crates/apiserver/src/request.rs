@@ -8,12 +8,11 @@ use jiff::Timestamp;
 use serde_json::Value;
 use store::Record;
 
-use self::{
-    conversions::Conversions,
-    remarks::Remarks,
-    route::{Target, Verb},
-};
-use crate::{credentials::client_certificates::Lease, http::query::Query};
+use self::conversions::Conversions;
+use self::remarks::AdmissionWarnings;
+use self::route::{Target, Verb};
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::http::query::Query;
 
 pub(crate) mod attributes;
 pub(crate) mod content_type;
@@ -54,9 +53,9 @@ pub struct Request {
     /// When the request arrived.
     pub now: Timestamp,
     /// Warnings from admission.
-    pub remarks: Remarks,
+    pub admission_warnings: AdmissionWarnings,
     /// Ends a watch when the request may no longer continue.
-    pub lease: Lease,
+    pub lifetime: RequestLifetime,
     /// The webhook conversions for this request.
     pub conversions: Conversions,
 }
@@ -67,12 +66,12 @@ pub enum Object {
     /// A store record, whose bytes can be sent without parsing.
     Stored(Arc<Record>),
     /// An object in its served form.
-    Made(Value),
+    Served(Value),
 }
 
 /// The content of a reply.
 #[derive(Debug)]
-pub enum Answer {
+pub enum Payload {
     /// One object.
     Object(Object),
     /// A collection.
@@ -87,7 +86,7 @@ pub struct Reply {
     /// 200, 201 or 202.
     pub code: u16,
     /// The content.
-    pub answer: Answer,
+    pub payload: Payload,
     /// Texts for `Warning: 299`.
     pub warnings: Vec<String>,
 }
@@ -96,7 +95,7 @@ impl Reply {
     /// 200 with an object.
     #[must_use]
     pub fn ok(object: Object) -> Self {
-        Self { code: 200, answer: Answer::Object(object), warnings: Vec::new() }
+        Self { code: 200, payload: Payload::Object(object), warnings: Vec::new() }
     }
 
     /// 201 with an object.

@@ -4,11 +4,10 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
 use sha2::{Digest, Sha256};
 
-use crate::{
-    http::{accept::Encoding, body::ReplyBody},
-    request::head::Head,
-    status::ApiError,
-};
+use crate::http::accept::Encoding;
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::status::ApiError;
 
 pub mod cache;
 pub(crate) mod compress;
@@ -26,7 +25,7 @@ pub(crate) fn plain(code: u16, media: &'static str, body: ReplyBody) -> Response
 }
 
 /// Builds the Status response for an error.
-pub(crate) fn refusal(encoding: Encoding, error: &ApiError) -> Response<ReplyBody> {
+pub(crate) fn error_response(encoding: Encoding, error: &ApiError) -> Response<ReplyBody> {
     let body = crate::response::render::encode(encoding, &error.to_json());
     let mut response = plain(error.code(), encoding.media_type(), ReplyBody::Full(body));
     if let Some(seconds) = error.retry_after {

@@ -5,16 +5,13 @@ use std::sync::Arc;
 use auth::attributes::RequestInfo;
 use http::header;
 
-use crate::{
-    http::accept::{self, Format},
-    monitoring::routes::{self, Endpoint},
-    request::{
-        head::Head,
-        route::{self, Target, Verb},
-    },
-    resource_metrics,
-    state::{ServerState, api_services::Remote, catalog},
-};
+use crate::http::accept::{self, Format};
+use crate::monitoring::routes::{self, Endpoint};
+use crate::request::head::Head;
+use crate::request::route::{self, Target, Verb};
+use crate::resource_metrics;
+use crate::state::api_services::ExtensionServer;
+use crate::state::{ServerState, catalog};
 
 /// The handler of a request, with what the filters need to know about it.
 pub(crate) enum Destination {
@@ -27,7 +24,7 @@ pub(crate) enum Destination {
         format: Option<Format>,
     },
     /// An API group that another server implements.
-    Aggregated { remote: Arc<Remote>, info: RequestInfo },
+    Aggregated { remote: Arc<ExtensionServer>, info: RequestInfo },
     /// The built-in `metrics.k8s.io`.
     ResourceMetrics { info: RequestInfo, format: Option<Format> },
     /// A log, event or metric query below `/mesh`.
@@ -46,11 +43,11 @@ pub(crate) struct Route {
 impl Route {
     /// Routes by this node's catalog. Rewrites the deprecated form of a watch path in `head` to the current form.
     pub(crate) fn of(shared: &ServerState, head: &mut Head) -> Self {
-        if let Some(remote) = shared.aggregation.of(&head.segments) {
+        if let Some(remote) = shared.aggregation.server_for(&head.segments) {
             return Self { destination: Destination::Aggregated { remote, info: info(head) }, legacy_watch: false };
         }
-        let legacy_watch = route::follows(&mut head.segments);
-        let destination = if resource_metrics::is_here(&head.segments) {
+        let legacy_watch = route::strip_watch_segment(&mut head.segments);
+        let destination = if resource_metrics::is_metrics_path(&head.segments) {
             let format = accept::negotiate(head.text(header::ACCEPT), false, false);
             Destination::ResourceMetrics { info: info(head), format }
         } else if let Some(target) = catalog::target(shared, &head.segments) {
@@ -77,7 +74,7 @@ impl Route {
 }
 
 fn resource(head: &mut Head, target: Target, legacy_watch: bool) -> Destination {
-    let target = if legacy_watch { target.followed(&mut head.query) } else { target };
+    let target = if legacy_watch { target.into_watch(&mut head.query) } else { target };
     let verb = target.verb(&head.method, &head.query);
     let format = accept::negotiate(head.text(header::ACCEPT), target.has_tables(), target.kind.hooks.custom.is_none());
     Destination::Resource { target, verb, format }

@@ -1,51 +1,39 @@
 //! The API server's interface to the rest of the node.
 
-use std::{
-    collections::HashMap,
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use api::catalog::Catalog;
 use serde_json::Value;
 use store::{Freshness, Storage};
-use tokio::{
-    net::TcpListener,
-    sync::{mpsc, watch},
-};
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    client::Client,
-    config::{Config, ConfigError},
-    controllers::{api_services, flow_schemas},
-    credentials::{
-        client_certificates::Seen,
-        secrets::{FrontProxy, Secrets},
-        tokens::{Tokens, TokensError},
-    },
-    handler::HttpHandler,
-    http::{
-        connection::Timeouts,
-        listener::{Acceptor, BoxStream, Stream},
-        tls::{TlsError, server_config},
-    },
-    node_client::{kubelet::Kubelets, monitoring::Records},
-    resource_metrics,
-    service_allocation::{PoolError, Pools},
-    state::{
-        ServerState,
-        catalog::{self, Catalogs},
-        health::{Health, Probe},
-        metrics::Metrics,
-        rbac,
-    },
-    status::ApiError,
-};
+use crate::client::Client;
+use crate::config::{Config, ConfigError};
+use crate::controllers::{api_services, flow_schemas};
+use crate::credentials::client_certificates::CredentialUsage;
+use crate::credentials::secrets::{FrontProxy, Secrets};
+use crate::credentials::tokens::{Tokens, TokensError};
+use crate::handler::HttpHandler;
+use crate::http::connection::Timeouts;
+use crate::http::listener::{Acceptor, BoxStream, Stream};
+use crate::http::tls::{TlsError, server_config};
+use crate::node_client::kubelet::Kubelets;
+use crate::node_client::monitoring::MonitoringBackend;
+use crate::resource_metrics;
+use crate::service_allocation::{PoolError, Pools};
+use crate::state::catalog::{self, Catalogs};
+use crate::state::health::{Health, Probe};
+use crate::state::metrics::Metrics;
+use crate::state::{ServerState, rbac};
+use crate::status::ApiError;
 
 /// Delay between checks for a quorum.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of streams from other parts of the node that may wait for a connection slot.
 pub const STREAM_QUEUE: usize = 64;
@@ -83,20 +71,20 @@ impl ApiServer {
         config.check()?;
         let tls = server_config(secrets)?;
         let tokens = Tokens::new(&config, &secrets.token_key_pem, &secrets.more_token_keys_pem)?;
-        let patience = Timeouts {
+        let timeouts = Timeouts {
             handshake: Duration::from_secs(config.handshake_timeout_seconds),
             header: Duration::from_secs(config.header_timeout_seconds),
         };
         let max_connections = config.max_connections;
         let pools = Pools::new(&config.service_ranges, &config.service_node_ports)?;
-        let catalogs = Catalogs::new(resource_metrics::offer());
+        let catalogs = Catalogs::new(resource_metrics::discovery());
         let shared =
             Arc::new(ServerState::new(storage, config, pools, tokens, catalogs, secrets.serving_ca_pem.clone()));
         shared.trust.set(secrets);
         shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
         add_checks(&shared);
         let front = Arc::new(HttpHandler(Arc::clone(&shared)));
-        Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, patience, max_connections)), shared })
+        Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, timeouts, max_connections)), shared })
     }
 
     /// Returns the configuration.
@@ -107,18 +95,18 @@ impl ApiServer {
 
     /// Serves until `stop` is cancelled, then drains. `streams` delivers connections from other parts of the node.
     pub async fn run(&self, listener: TcpListener, streams: mpsc::Receiver<BoxStream>, stop: CancellationToken) {
-        tokio::join!(self.acceptor.accept(listener), self.acceptor.accept_streams(streams), self.attend(stop));
+        tokio::join!(self.acceptor.accept(listener), self.acceptor.accept_streams(streams), self.run_background(stop));
     }
 
     /// Runs the background tasks until `stop` is cancelled, then drains the connections of [`Self::serve_stream`]. For
     /// a node that accepts connections itself.
-    pub async fn attend(&self, stop: CancellationToken) {
-        let follower = tokio::spawn(follow(Arc::clone(&self.shared)));
+    pub async fn run_background(&self, stop: CancellationToken) {
+        let follower = tokio::spawn(run_sync(Arc::clone(&self.shared)));
         stop.cancelled().await;
         let began = Instant::now();
         // Do this before watches end, so that a client that reconnects immediately uses a new connection to a live
         // server.
-        self.acceptor.announce_end().await;
+        self.acceptor.announce_shutdown().await;
         self.shared.closing.cancel();
         let grace = Duration::from_secs(self.shared.config.drain_timeout_seconds);
         self.acceptor.stop(grace.saturating_sub(began.elapsed())).await;
@@ -127,9 +115,9 @@ impl ApiServer {
 
     /// Waits until the server can serve requests: there is a quorum and the authorization indexes are built.
     pub async fn ready(&self) {
-        self.shared.rules.built().await;
+        self.shared.authorizers.built().await;
         while self.shared.storage.read(Freshness::Linearizable).await.is_err() {
-            tokio::time::sleep(LOOK_PAUSE).await; // a read waits for a quorum by itself, but not for one that has been lost
+            tokio::time::sleep(QUORUM_POLL_INTERVAL).await; // a read waits for a quorum by itself, but not for one that has been lost
         }
     }
 
@@ -140,8 +128,8 @@ impl ApiServer {
 
     /// Keeps the RBAC index, the catalog and other caches in sync with the store. [`Self::run`] includes this. Call it
     /// directly when using only the [`Client`].
-    pub async fn follow(&self) {
-        follow(Arc::clone(&self.shared)).await;
+    pub async fn run_sync(&self) {
+        run_sync(Arc::clone(&self.shared)).await;
     }
 
     /// Replaces the secrets used for new connections and new tokens. Revoked or removed credentials stop working
@@ -160,8 +148,8 @@ impl ApiServer {
 
     /// During a CA rotation, returns which users have authenticated with old credentials and which with new ones.
     #[must_use]
-    pub fn seen(&self) -> HashMap<String, Seen> {
-        self.shared.trust.seen()
+    pub fn credential_usage(&self) -> HashMap<String, CredentialUsage> {
+        self.shared.trust.usage()
     }
 
     /// Subscribes to the served kinds and their changes.
@@ -190,13 +178,13 @@ impl ApiServer {
     }
 
     /// Sets the backend for pod streams. Only the first call has an effect.
-    pub fn reach(&self, kubelets: Arc<dyn Kubelets>) {
-        self.shared.streams.reach(kubelets);
+    pub fn set_kubelets(&self, kubelets: Arc<dyn Kubelets>) {
+        self.shared.streams.set_kubelets(kubelets);
     }
 
     /// Sets the backend for monitoring queries. Only the first call has an effect.
-    pub fn recall(&self, records: Arc<dyn Records>) {
-        self.shared.archive.recall(records);
+    pub fn set_monitoring_backend(&self, records: Arc<dyn MonitoringBackend>) {
+        self.shared.monitoring.set_backend(records);
     }
 
     /// Returns the health checks, to which other components of the node can add.
@@ -212,13 +200,13 @@ impl ApiServer {
     }
 }
 
-async fn follow(shared: Arc<ServerState>) {
+async fn run_sync(shared: Arc<ServerState>) {
     tokio::join!(
-        rbac::follow(Arc::clone(&shared)),
-        catalog::follow(Arc::clone(&shared)),
-        api_services::follow(Arc::clone(&shared)),
-        flow_schemas::follow(Arc::clone(&shared)),
-        shared.begun.expire()
+        rbac::run_sync(Arc::clone(&shared)),
+        catalog::run_sync(Arc::clone(&shared)),
+        api_services::run_sync(Arc::clone(&shared)),
+        flow_schemas::run_sync(Arc::clone(&shared)),
+        shared.pagination.expire()
     );
 }
 
@@ -236,7 +224,7 @@ fn add_checks(shared: &Arc<ServerState>) {
     shared.health.add("storage", Probe::Ready, Arc::new(storage));
     let weak = Arc::downgrade(shared);
     let rbac = move || {
-        let built = weak.upgrade().is_some_and(|shared| shared.rules.is_built());
+        let built = weak.upgrade().is_some_and(|shared| shared.authorizers.is_built());
         let check: futures::future::BoxFuture<'static, Result<(), String>> =
             Box::pin(async move { if built { Ok(()) } else { Err("not built yet".to_owned()) } });
         check

@@ -7,22 +7,20 @@
 //! write is retried with a new value. Each allocated address is also published as an IPAddress object. IP families are
 //! chosen by `api::kinds::service::families`.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
-use api::{
-    field::Errors,
-    kinds::{
-        Kind,
-        ip_address::IP_ADDRESS,
-        service::{SERVICE, families, fields},
-    },
-    meta,
-};
+use api::field::Errors;
+use api::kinds::Kind;
+use api::kinds::ip_address::IP_ADDRESS;
+use api::kinds::service::{SERVICE, families, fields};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::{Guard, Op, View};
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 mod draw;
 mod pools;
@@ -31,13 +29,13 @@ mod ranges;
 pub use pools::{PoolError, Pools};
 
 /// Owner prefix for the claims of manually created IPAddress objects.
-const BY_HAND: &str = "networking.k8s.io/ipaddresses/";
+const MANUAL_OWNER_PREFIX: &str = "networking.k8s.io/ipaddresses/";
 
 /// Allocates what a Service lacks, and returns the preconditions and operations to commit with the write.
 ///
 /// # Errors
 /// 422 if a requested value is in use or out of range, 500 if the range is full.
-pub(crate) fn written(
+pub(crate) fn on_write(
     pools: &Pools,
     view: &View,
     now: Timestamp,
@@ -46,7 +44,7 @@ pub(crate) fn written(
     new: &mut Cow<'_, Value>,
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
     if std::ptr::eq(kind, &IP_ADDRESS) {
-        return Ok((Vec::new(), by_hand(view, old, new)?));
+        return Ok((Vec::new(), claim_manual_address(view, old, new)?));
     }
     if !std::ptr::eq(kind, &SERVICE) {
         return Ok(Default::default());
@@ -55,7 +53,7 @@ pub(crate) fn written(
     let pools = &*ranges.pools;
     let mut errors = Errors::new();
     families::choose(new, old, &pools.families(), &mut errors);
-    refuse(new, errors)?;
+    reject_if_invalid(new, errors)?;
     draw::addresses(pools, view, old, new)?;
     draw::node_ports(pools, view, old, new)?;
     draw::health_check_port(pools, view, old, new)?;
@@ -65,9 +63,9 @@ pub(crate) fn written(
 }
 
 /// Returns the operations to commit when an object is deleted.
-pub(crate) fn removed(kind: &Kind, old: &Value) -> Vec<Op> {
+pub(crate) fn on_delete(kind: &Kind, old: &Value) -> Vec<Op> {
     if std::ptr::eq(kind, &IP_ADDRESS) {
-        let owner = format!("{BY_HAND}{}", meta::name(old)).into();
+        let owner = format!("{MANUAL_OWNER_PREFIX}{}", meta::name(old)).into();
         return vec![Op::Release { name: ip_claim(meta::name(old)), owner }];
     }
     match std::ptr::eq(kind, &SERVICE) {
@@ -76,12 +74,12 @@ pub(crate) fn removed(kind: &Kind, old: &Value) -> Vec<Op> {
     }
 }
 
-fn refuse(service: &Value, errors: Errors) -> Result<(), ApiError> {
+fn reject_if_invalid(service: &Value, errors: Errors) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid("", "Service", meta::name(service), &errors)) }
 }
 
 /// Claims the address of a manually created IPAddress, so that no Service gets it.
-fn by_hand(view: &View, old: Option<&Value>, new: &Value) -> Result<Vec<Op>, ApiError> {
+fn claim_manual_address(view: &View, old: Option<&Value>, new: &Value) -> Result<Vec<Op>, ApiError> {
     let name = ip_claim(meta::name(new));
     if old.is_some() {
         return Ok(Vec::new());
@@ -89,7 +87,7 @@ fn by_hand(view: &View, old: Option<&Value>, new: &Value) -> Result<Vec<Op>, Api
     if view.claim(&name).is_some() {
         return Err(ApiError::already_exists(&IP_ADDRESS, meta::name(new)));
     }
-    Ok(vec![Op::Claim { name, owner: format!("{BY_HAND}{}", meta::name(new)).into() }])
+    Ok(vec![Op::Claim { name, owner: format!("{MANUAL_OWNER_PREFIX}{}", meta::name(new)).into() }])
 }
 
 fn ip_claim(ip: &str) -> store::Key {

@@ -23,21 +23,20 @@ use auth::certificate::Certificate;
 use store::Storage;
 use tokio_util::sync::CancellationToken;
 
-use self::{
-    catalog::Catalogs, health::Health, metrics::Metrics, monitoring::Archive, pagination::Begun, rbac::Rules,
-    streams::Streams,
-};
-use crate::{
-    config::Config,
-    credentials::{
-        client_certificates::{Lease, Trust},
-        secrets::FrontProxy,
-        tokens::Tokens,
-    },
-    flow_control::Flow,
-    response::cache::Cache,
-    service_allocation::Pools,
-};
+use self::catalog::Catalogs;
+use self::health::Health;
+use self::metrics::Metrics;
+use self::monitoring::MonitoringState;
+use self::pagination::PaginationSnapshots;
+use self::rbac::Authorizers;
+use self::streams::Streams;
+use crate::config::Config;
+use crate::credentials::client_certificates::{ClientTrust, RequestLifetime};
+use crate::credentials::secrets::FrontProxy;
+use crate::credentials::tokens::Tokens;
+use crate::flow_control::FlowControl;
+use crate::response::cache::Cache;
+use crate::service_allocation::Pools;
 
 /// The shared state of an API server.
 #[derive(Debug)]
@@ -49,13 +48,13 @@ pub struct ServerState {
     /// The encoding cache.
     pub cache: Arc<Cache>,
     /// The snapshots of paginated lists in progress.
-    pub(crate) begun: Begun,
+    pub(crate) pagination: PaginationSnapshots,
     /// The authorizers.
-    pub rules: Arc<Rules>,
+    pub authorizers: Arc<Authorizers>,
     /// Signs and verifies ServiceAccount tokens.
     pub tokens: Tokens,
     /// Tracks which client certificates are valid.
-    pub trust: Trust,
+    pub trust: ClientTrust,
     /// The served kinds.
     pub catalogs: Catalogs,
     /// The admission webhooks.
@@ -63,7 +62,7 @@ pub struct ServerState {
     /// The aggregated API groups.
     pub(crate) aggregation: api_services::Registry,
     /// The cached resource usage of nodes and pods.
-    pub(crate) usage: resource_metrics::Asked,
+    pub(crate) usage: resource_metrics::UsageCache,
     /// The credentials for requests to extension servers.
     pub(crate) front_proxy: ArcSwapOption<FrontProxy>,
     /// The server's metrics.
@@ -71,17 +70,17 @@ pub struct ServerState {
     /// The state shared by pod streams.
     pub streams: Streams,
     /// The state of the monitoring endpoints.
-    pub archive: Archive,
+    pub monitoring: MonitoringState,
     /// The checks behind `/livez`, `/readyz` and `/healthz`.
     pub health: Health,
     /// API priority and fairness.
-    pub flow: Flow,
+    pub flow: FlowControl,
     /// The admission policies.
     pub policies: policies::Registry,
     /// The Service address and node port ranges.
     pub pools: Pools,
     /// Serializes the writes that are charged to a quota.
-    pub lanes: crate::state::quota_locks::QuotaLocks,
+    pub quota_locks: crate::state::quota_locks::QuotaLocks,
     /// Cancelled at shutdown to end long-running requests.
     pub closing: CancellationToken,
     /// The CA that clients pin, in PEM.
@@ -108,8 +107,8 @@ impl std::fmt::Debug for Store {
 
 impl ServerState {
     /// Returns the lifetime of a long-running request made with `certificate`.
-    pub(crate) fn lease(&self, certificate: Option<&Certificate>) -> Lease {
-        self.trust.lease(&self.closing, certificate)
+    pub(crate) fn request_lifetime(&self, certificate: Option<&Certificate>) -> RequestLifetime {
+        self.trust.request_lifetime(&self.closing, certificate)
     }
 
     /// Creates the shared state.
@@ -125,23 +124,23 @@ impl ServerState {
         Self {
             storage: Store(storage),
             cache: Arc::new(Cache::new(config.encoding_cache_bytes)),
-            begun: Begun::default(),
-            rules: Arc::default(),
+            pagination: PaginationSnapshots::default(),
+            authorizers: Arc::default(),
             tokens,
-            trust: Trust::default(),
+            trust: ClientTrust::default(),
             catalogs,
             webhooks: webhooks::Registry::default(),
             aggregation: api_services::Registry::default(),
-            usage: resource_metrics::Asked::default(),
+            usage: resource_metrics::UsageCache::default(),
             front_proxy: ArcSwapOption::empty(),
             metrics: Metrics::default(),
             streams: Streams::default(),
-            archive: Archive::default(),
+            monitoring: MonitoringState::default(),
             health: Health::default(),
-            flow: Flow::new(config.max_reads_in_flight, config.max_writes_in_flight),
+            flow: FlowControl::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),
             pools,
-            lanes: crate::state::quota_locks::QuotaLocks::default(),
+            quota_locks: crate::state::quota_locks::QuotaLocks::default(),
             closing: CancellationToken::new(),
             config,
             serving_ca_pem,

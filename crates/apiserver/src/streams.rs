@@ -21,35 +21,32 @@ mod spdy;
 mod upgrade;
 mod websocket;
 
-pub use crate::node_client::kubelet::{Command, Duplex, Exit, Kubelets, LogOptions, Place, Process, Size, StreamError};
-
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 use serde_json::{Value, json};
 
-use crate::{
-    admission::webhooks,
-    credentials::client_certificates::Lease,
-    http::body::ReplyBody,
-    request::{
-        BodyType, Request, User,
-        conversions::Conversions,
-        head::Head,
-        remarks::Remarks,
-        route::{PROXY, Target, Verb},
-    },
-    state::ServerState,
-    status::ApiError,
-};
+use crate::admission::webhooks;
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::http::body::ReplyBody;
+pub use crate::node_client::kubelet::{Command, Duplex, Exit, Kubelets, LogOptions, Process, Seat, Size, StreamError};
+use crate::request::conversions::Conversions;
+use crate::request::head::Head;
+use crate::request::remarks::AdmissionWarnings;
+use crate::request::route::{PROXY, Target, Verb};
+use crate::request::{BodyType, Request, User};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// An idle stream is closed after this time, as upstream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
 /// An authorized stream request.
-pub(crate) struct Asked<'a> {
+pub(crate) struct StreamRequest<'a> {
     pub(crate) user: Arc<User>,
     pub(crate) verb: Verb,
     pub(crate) target: Target,
@@ -59,7 +56,7 @@ pub(crate) struct Asked<'a> {
     /// Resolves to the raw connection after the upgrade response has been sent.
     pub(crate) upgrade: Option<OnUpgrade>,
     /// Ends the stream when the request may no longer continue.
-    pub(crate) lease: Lease,
+    pub(crate) lifetime: RequestLifetime,
 }
 
 /// Returns whether [`handle`] serves this target.
@@ -70,44 +67,44 @@ pub(crate) fn is_stream(target: &Target) -> bool {
 }
 
 /// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
-async fn connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError> {
-    let Some(sub) = asked.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
+async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
+    let Some(sub) = req.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
     let mut options = json!({ "apiVersion": "v1", "kind": sub.kind });
-    for (name, value) in asked.head.query.pairs() {
+    for (name, value) in req.head.query.pairs() {
         match (name, value) {
             ("command" | "ports", value) => match options.get_mut(name).and_then(Value::as_array_mut) {
                 Some(all) => all.push(value.into()),
                 None => options[name] = json!([value]),
             },
-            ("stdin" | "stdout" | "stderr" | "tty", _) => options[name] = asked.head.query.flag(name).into(),
+            ("stdin" | "stdout" | "stderr" | "tty", _) => options[name] = req.head.query.flag(name).into(),
             ("container" | "path", value) => options[name] = value.into(),
             _ => {}
         }
     }
     let request = Request {
-        user: asked.user.clone(),
-        verb: asked.verb,
-        target: asked.target.clone(),
-        query: asked.head.query.clone(),
+        user: req.user.clone(),
+        verb: req.verb,
+        target: req.target.clone(),
+        query: req.head.query.clone(),
         body: Bytes::new(),
         body_type: BodyType::default(),
         user_agent: String::new(),
         term: None,
         now: clock::now(),
-        remarks: Remarks::default(),
-        lease: asked.lease.clone(),
+        admission_warnings: AdmissionWarnings::default(),
+        lifetime: req.lifetime.clone(),
         conversions: Conversions::default(),
     };
-    webhooks::consider(shared, &request, (true, false), options).await.map(drop)
+    webhooks::admit_unstored(shared, &request, (true, false), options).await.map(drop)
 }
 
 /// Handles an authorized stream request.
-pub(crate) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    connect(shared, &asked).await?;
-    match asked.target.sub.map(|sub| sub.name) {
-        Some("log") => log::answer(shared, asked).await,
-        Some("portforward") => port_forward::answer(shared, asked).await,
-        Some(PROXY) => proxy::answer(shared, asked).await,
-        _ => exec::answer(shared, asked).await,
+pub(crate) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    admit_connect(shared, &req).await?;
+    match req.target.sub.map(|sub| sub.name) {
+        Some("log") => log::handle(shared, req).await,
+        Some("portforward") => port_forward::handle(shared, req).await,
+        Some(PROXY) => proxy::handle(shared, req).await,
+        _ => exec::handle(shared, req).await,
     }
 }

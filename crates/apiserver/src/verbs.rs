@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use api::kinds::{component_status::COMPONENT_STATUS, pod::binding::BINDING};
+use api::kinds::component_status::COMPONENT_STATUS;
+use api::kinds::pod::binding::BINDING;
 
-use crate::{
-    request::{Reply, Request, route::Verb},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::request::route::Verb;
+use crate::request::{Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 mod apply;
 pub(crate) mod binding;
@@ -35,29 +35,29 @@ pub mod watch;
 
 /// Dispatches an authorized request. Every handler except GET is boxed, because a write's future is many times larger
 /// and would be moved with every request.
-pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if std::ptr::eq(request.target.kind, &BINDING) {
-        return Box::pin(binding::answer(shared, request)).await;
+        return Box::pin(binding::handle(shared, request)).await;
     }
     if std::ptr::eq(request.target.kind, &COMPONENT_STATUS) {
-        return Box::pin(component_status::answer(shared, &request)).await;
+        return Box::pin(component_status::handle(shared, &request)).await;
     }
     if request.target.kind.storage.is_none() {
-        return Box::pin(reviews::answer(shared, request)).await;
+        return Box::pin(reviews::handle(shared, request)).await;
     }
     match (request.verb, request.target.sub.map(|sub| sub.name)) {
-        (Verb::Create, Some("token")) => Box::pin(token_request::answer(shared, request)).await,
-        (Verb::Create, Some("binding")) => Box::pin(binding::answer(shared, request)).await,
-        (Verb::Create, Some("eviction")) => Box::pin(eviction::answer(shared, request)).await,
-        (Verb::Get | Verb::Update | Verb::Patch, Some("scale")) => Box::pin(scale::answer(shared, request)).await,
-        (Verb::Create, _) => Box::pin(create::answer(shared, request)).await,
-        (Verb::Get, _) => get::answer(shared, request).await,
-        (Verb::List, _) => Box::pin(list::answer(shared, request)).await,
-        (Verb::Watch, _) => Box::pin(watch::answer(shared, request)).await,
-        (Verb::Update, _) => Box::pin(update::answer(shared, request)).await,
-        (Verb::Patch, _) => Box::pin(patch::answer(shared, request)).await,
-        (Verb::Delete, _) => Box::pin(delete::answer(shared, request)).await,
-        (Verb::DeleteCollection, _) => Box::pin(collection::answer(shared, request)).await,
+        (Verb::Create, Some("token")) => Box::pin(token_request::handle(shared, request)).await,
+        (Verb::Create, Some("binding")) => Box::pin(binding::handle(shared, request)).await,
+        (Verb::Create, Some("eviction")) => Box::pin(eviction::handle(shared, request)).await,
+        (Verb::Get | Verb::Update | Verb::Patch, Some("scale")) => Box::pin(scale::handle(shared, request)).await,
+        (Verb::Create, _) => Box::pin(create::handle(shared, request)).await,
+        (Verb::Get, _) => get::handle(shared, request).await,
+        (Verb::List, _) => Box::pin(list::handle(shared, request)).await,
+        (Verb::Watch, _) => Box::pin(watch::handle(shared, request)).await,
+        (Verb::Update, _) => Box::pin(update::handle(shared, request)).await,
+        (Verb::Patch, _) => Box::pin(patch::handle(shared, request)).await,
+        (Verb::Delete, _) => Box::pin(delete::handle(shared, request)).await,
+        (Verb::DeleteCollection, _) => Box::pin(collection::handle(shared, request)).await,
         (Verb::Options, _) => Err(ApiError::method_not_allowed()),
     }
 }

@@ -3,12 +3,10 @@
 
 use std::time::{Duration, Instant};
 
-use auth::{
-    Attributes, Authorizer, User,
-    bootstrap::desired,
-    rbac::RbacIndex,
-    token::{Reference, Signer, TokenCache, read_request},
-};
+use auth::bootstrap::desired;
+use auth::rbac::RbacIndex;
+use auth::token::{Reference, Signer, TokenCache, read_request};
+use auth::{Attributes, Authorizer, User};
 use serde_json::json;
 
 const ROUNDS: u32 = 20_000;
@@ -26,8 +24,8 @@ fn main() {
     let user = User::new("u500", &["system:authenticated"]);
     let allowed = Attributes::resource(&user, "update", "", "configmaps", "default", "x");
     println!("allowed: {:?}", time(|| assert!(index.authorize(&allowed).is_allowed())));
-    let refused = Attributes::resource(&user, "update", "", "nodes", "", "x");
-    println!("denied: {:?}", time(|| assert!(!index.authorize(&refused).is_allowed())));
+    let denied = Attributes::resource(&user, "update", "", "nodes", "", "x");
+    println!("denied: {:?}", time(|| assert!(!index.authorize(&denied).is_allowed())));
 
     let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem();
     let signer = Signer::from_pem(&key, "https://issuer").unwrap();

@@ -61,7 +61,7 @@ pub struct RequestInfo {
 }
 
 /// The collection verbs, to which selectors apply.
-const SELECTING: [&str; 3] = ["list", "watch", "deletecollection"];
+const COLLECTION_VERBS: [&str; 3] = ["list", "watch", "deletecollection"];
 
 /// The subresources of a namespace. Any other segment after its name is a namespaced resource.
 const NAMESPACE_SUBRESOURCES: &[&str] = &["status", "finalize"];
@@ -122,8 +122,8 @@ impl<'a> Attributes<'a> {
     /// Adds the query's selectors, which apply only to collection verbs. A list or watch that selects one name is
     /// authorized as a request for that name.
     #[must_use]
-    pub fn selecting(self, fields: &'a str, labels: &'a str) -> Self {
-        if !SELECTING.contains(&self.verb) {
+    pub fn with_selectors(self, fields: &'a str, labels: &'a str) -> Self {
+        if !COLLECTION_VERBS.contains(&self.verb) {
             return self;
         }
         let name = if self.name.is_empty() { sole_name(self.verb, fields) } else { self.name };
@@ -232,7 +232,7 @@ impl RequestInfo {
         if self.name.is_empty() && self.verb == "delete" {
             self.verb = "deletecollection".to_owned();
         }
-        if SELECTING.contains(&self.verb.as_str()) {
+        if COLLECTION_VERBS.contains(&self.verb.as_str()) {
             self.field_selector = value("fieldSelector").to_owned();
             self.label_selector = value("labelSelector").to_owned();
             if self.name.is_empty() {
@@ -292,8 +292,8 @@ mod tests {
     fn name_selector_applies_to_reads_only() {
         let user = User::new("x", &[]);
         let check = |verb: &str, fields: &str, expect: [&str; 2]| {
-            let asked = Attributes::resource(&user, verb, "", "secrets", "a", "").selecting(fields, "");
-            assert_eq!([asked.name, asked.field_selector], expect, "{verb} {fields}");
+            let attrs = Attributes::resource(&user, verb, "", "secrets", "a", "").with_selectors(fields, "");
+            assert_eq!([attrs.name, attrs.field_selector], expect, "{verb} {fields}");
         };
         let one = "type=Opaque,metadata.name=mine";
         check("list", one, ["mine", one]);

@@ -17,22 +17,22 @@ pub const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The definition of a default role.
 #[derive(Clone, Copy, Debug)]
-pub struct RoleRow {
+pub struct RoleSpec {
     /// Namespace of a Role; empty for a ClusterRole.
     pub namespace: &'static str,
     /// The role's name.
     pub name: &'static str,
     /// The aggregated role (`admin`, `edit` or `view`) that includes this one, or empty.
-    pub part_of: &'static str,
+    pub aggregate_to: &'static str,
     /// For an aggregated role, the name (`admin`, `edit` or `view`) that its parts aggregate to. Empty otherwise.
-    pub made_of: &'static str,
+    pub aggregates: &'static str,
     /// The permissions that it grants.
-    pub rules: &'static [RuleRow],
+    pub rules: &'static [RuleSpec],
 }
 
 /// The definition of a policy rule. Lists are comma-separated, and the core group is the empty string.
 #[derive(Clone, Copy, Debug)]
-pub struct RuleRow {
+pub struct RuleSpec {
     /// Verbs.
     pub verbs: &'static str,
     /// API groups.
@@ -47,7 +47,7 @@ pub struct RuleRow {
 
 /// The definition of a default binding.
 #[derive(Clone, Copy, Debug)]
-pub struct BindingRow {
+pub struct BindingSpec {
     /// Namespace of a RoleBinding; empty for a ClusterRoleBinding.
     pub namespace: &'static str,
     /// The binding's name.
@@ -61,20 +61,20 @@ pub struct BindingRow {
 /// The API group of CertificateSigningRequests.
 const CERTIFICATES: &str = "certificates.k8s.io";
 
-const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> RuleRow {
-    RuleRow { verbs, groups, resources, names: "", urls: "" }
+const fn on(verbs: &'static str, groups: &'static str, resources: &'static str) -> RuleSpec {
+    RuleSpec { verbs, groups, resources, names: "", urls: "" }
 }
 
-const fn named(verbs: &'static str, groups: &'static str, resources: &'static str, names: &'static str) -> RuleRow {
-    RuleRow { verbs, groups, resources, names, urls: "" }
+const fn named(verbs: &'static str, groups: &'static str, resources: &'static str, names: &'static str) -> RuleSpec {
+    RuleSpec { verbs, groups, resources, names, urls: "" }
 }
 
-const fn urls(verbs: &'static str, urls: &'static str) -> RuleRow {
-    RuleRow { verbs, groups: "", resources: "", names: "", urls }
+const fn urls(verbs: &'static str, urls: &'static str) -> RuleSpec {
+    RuleSpec { verbs, groups: "", resources: "", names: "", urls }
 }
 
-const fn role(name: &'static str, rules: &'static [RuleRow]) -> RoleRow {
-    RoleRow { namespace: "", name, part_of: "", made_of: "", rules }
+const fn role(name: &'static str, rules: &'static [RuleSpec]) -> RoleSpec {
+    RoleSpec { namespace: "", name, aggregate_to: "", aggregates: "", rules }
 }
 
 const READ: &str = "get,list,watch";
@@ -82,7 +82,7 @@ const WRITE: &str = "create,delete,deletecollection,patch,update";
 const READ_WRITE: &str = "create,delete,deletecollection,get,list,patch,update,watch";
 
 /// Permission to write Events in both API groups.
-const EVENTS: RuleRow = on("create,patch,update", ",events.k8s.io", "events");
+const EVENTS: RuleSpec = on("create,patch,update", ",events.k8s.io", "events");
 
 #[cfg(test)]
 mod tests;

@@ -16,11 +16,11 @@ pub struct Certificate {
     /// The credential ID: the certificate's SHA-256 hash in hexadecimal.
     pub id: String,
     /// The start of its validity, in Unix seconds.
-    pub from: i64,
+    pub not_before: i64,
     /// The end of its validity, in Unix seconds.
-    pub until: i64,
+    pub not_after: i64,
     /// The authority key identifier (RFC 5280 §4.2.1.1), or empty if it has none.
-    pub authority: Vec<u8>,
+    pub authority_key_id: Vec<u8>,
 }
 
 /// The revoked client certificates.
@@ -47,7 +47,7 @@ impl Certificate {
             _ => None,
         });
         let (from, until) = (read.validity().not_before.timestamp(), read.validity().not_after.timestamp());
-        Ok(Self { user, id, from, until, authority: authority.unwrap_or_default() })
+        Ok(Self { user, id, not_before: from, not_after: until, authority_key_id: authority.unwrap_or_default() })
     }
 }
 
@@ -56,7 +56,7 @@ impl Revoked {
     #[must_use]
     pub fn covers(&self, certificate: &Certificate) -> bool {
         self.certificates.contains(&certificate.id)
-            || self.users.get(&certificate.user.name).is_some_and(|before| certificate.from < *before)
+            || self.users.get(&certificate.user.name).is_some_and(|before| certificate.not_before < *before)
     }
 }
 
@@ -86,9 +86,9 @@ mod tests {
         let certificate = |user: &str, id: &str, from| Certificate {
             user: Arc::new(User::new(user, &[])),
             id: id.into(),
-            from,
-            until: from + 1,
-            authority: Vec::new(),
+            not_before: from,
+            not_after: from + 1,
+            authority_key_id: Vec::new(),
         };
         let revoked = Revoked { users: [("ann".into(), 100)].into(), certificates: ["lost".into()].into() };
         for (user, id, from, expected) in
@@ -115,7 +115,7 @@ mod tests {
         let leaf = params.signed_by(&KeyPair::generate().unwrap(), &issuer).unwrap();
         let read = Certificate::read(leaf.der()).unwrap();
         assert_eq!((read.user.name.as_str(), read.id.len()), ("ann", 64));
-        assert_eq!(read.authority, key_id(&signer));
-        assert!(!read.authority.is_empty() && read.authority != key_id(&other));
+        assert_eq!(read.authority_key_id, key_id(&signer));
+        assert!(!read.authority_key_id.is_empty() && read.authority_key_id != key_id(&other));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
-use crate::{Attributes, user::MASTERS};
+use crate::Attributes;
+use crate::user::MASTERS;
 
 /// An authorizer's decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,7 +18,7 @@ pub enum Decision {
 
 /// A decision and its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct AuthzResult {
     /// The decision.
     pub decision: Decision,
     /// The reason, for logs and for the denied user. May be empty.
@@ -27,7 +28,7 @@ pub struct Answer {
 /// Decides whether requests are allowed.
 pub trait Authorizer {
     /// Evaluates a request.
-    fn authorize(&self, request: &Attributes<'_>) -> Answer;
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult;
 }
 
 /// Runs authorizers in order until one has an opinion.
@@ -45,13 +46,13 @@ pub struct AlwaysAllowed;
 /// Allows users who can read pods or nodes to read their metrics. This is not a role, because a role would conflict
 /// with installing metrics-server, and existing roles must not change.
 #[derive(Clone, Copy)]
-pub struct Usage<'a>(pub &'a dyn Authorizer);
+pub struct MetricsAuthorizer<'a>(pub &'a dyn Authorizer);
 
 /// Paths that everyone may read. A trailing `/` matches everything below the path.
 const OPEN_PATHS: &[&str] =
     &["/healthz", "/healthz/", "/livez", "/livez/", "/readyz", "/readyz/", "/version", "/version/"];
 
-impl Answer {
+impl AuthzResult {
     /// Allows the request.
     #[must_use]
     pub fn allow(reason: impl Into<String>) -> Self {
@@ -85,18 +86,18 @@ impl Answer {
 }
 
 impl Authorizer for Chain<'_> {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let mut reasons = Vec::new();
         for authorizer in self.0 {
-            let answer = authorizer.authorize(request);
-            if answer.decision != Decision::NoOpinion {
-                return answer;
+            let result = authorizer.authorize(request);
+            if result.decision != Decision::NoOpinion {
+                return result;
             }
-            if !answer.reason.is_empty() {
-                reasons.push(answer.reason);
+            if !result.reason.is_empty() {
+                reasons.push(result.reason);
             }
         }
-        Answer::no_opinion(reasons.join("\n"))
+        AuthzResult::no_opinion(reasons.join("\n"))
     }
 }
 
@@ -107,36 +108,36 @@ impl std::fmt::Debug for Chain<'_> {
 }
 
 impl Authorizer for Masters {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
-        if request.user.is_in(MASTERS) { Answer::allow("") } else { Answer::no_opinion("") }
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
+        if request.user.is_in(MASTERS) { AuthzResult::allow("") } else { AuthzResult::no_opinion("") }
     }
 }
 
 impl Authorizer for AlwaysAllowed {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let path = request.path;
         let open = OPEN_PATHS.iter().any(|open| path == *open || open.ends_with('/') && path.starts_with(open));
         let reads = matches!(request.verb, "get" | "head");
-        if !request.is_resource && reads && open { Answer::allow("") } else { Answer::no_opinion("") }
+        if !request.is_resource && reads && open { AuthzResult::allow("") } else { AuthzResult::no_opinion("") }
     }
 }
 
-impl std::fmt::Debug for Usage<'_> {
+impl std::fmt::Debug for MetricsAuthorizer<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("MetricsAuthorizer")
     }
 }
 
-impl Authorizer for Usage<'_> {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
+impl Authorizer for MetricsAuthorizer<'_> {
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let (is_usage, reads) = (request.group == "metrics.k8s.io", matches!(request.verb, "get" | "list"));
         let known = matches!((request.resource, request.subresource), ("pods" | "nodes", ""));
         match is_usage && reads && known {
-            true => Answer {
+            true => AuthzResult {
                 reason: String::new(),
                 ..self.0.authorize(&Attributes { group: "", version: "v1", ..*request })
             },
-            false => Answer::no_opinion(""),
+            false => AuthzResult::no_opinion(""),
         }
     }
 }
@@ -154,13 +155,13 @@ mod tests {
 
     #[test]
     fn anonymous_reads_only_health_and_version() {
-        let nobody = User::anonymous();
-        check(&nobody, "/livez", true);
-        check(&nobody, "/readyz/etcd", true);
-        check(&nobody, "/version", true);
-        check(&nobody, "/versions", false);
-        check(&nobody, "/metrics", false);
-        check(&nobody, "/api", false);
+        let anonymous_user = User::anonymous();
+        check(&anonymous_user, "/livez", true);
+        check(&anonymous_user, "/readyz/etcd", true);
+        check(&anonymous_user, "/version", true);
+        check(&anonymous_user, "/versions", false);
+        check(&anonymous_user, "/metrics", false);
+        check(&anonymous_user, "/api", false);
         check(&User::new("root", &[MASTERS]), "/api/v1/secrets", true);
     }
 }

@@ -55,18 +55,18 @@ impl Impersonation {
     pub fn from_headers<'a>(
         headers: impl Iterator<Item = (&'a str, &'a [u8])>,
     ) -> Result<Option<Self>, ImpersonationError> {
-        let (mut wanted, mut count) = (User::default(), 0);
+        let (mut requested, mut count) = (User::default(), 0);
         for (name, value) in headers.filter(|(name, _)| name.starts_with(PREFIX)) {
             count += 1;
             let value = std::str::from_utf8(value).map_err(|_| ImpersonationError::Unreadable(name.to_owned()))?;
             match name {
                 // If a header is repeated, the first value wins.
-                "impersonate-user" if wanted.name.is_empty() => value.clone_into(&mut wanted.name),
-                "impersonate-uid" if wanted.uid.is_empty() => value.clone_into(&mut wanted.uid),
-                "impersonate-group" => wanted.groups.push(value.to_owned()),
+                "impersonate-user" if requested.name.is_empty() => value.clone_into(&mut requested.name),
+                "impersonate-uid" if requested.uid.is_empty() => value.clone_into(&mut requested.uid),
+                "impersonate-group" => requested.groups.push(value.to_owned()),
                 _ => {
                     if let Some(key) = name.strip_prefix(EXTRA) {
-                        wanted.extra.entry(unescape(key)).or_default().push(value.to_owned());
+                        requested.extra.entry(unescape(key)).or_default().push(value.to_owned());
                     }
                 }
             }
@@ -74,10 +74,10 @@ impl Impersonation {
         if count > VALUES_MAX {
             return Err(ImpersonationError::TooMany(count));
         }
-        match wanted.name.is_empty() {
-            false => Ok(Some(Self(wanted))),
-            true if wanted == User::default() => Ok(None),
-            true => Err(ImpersonationError::NoUser(printed(&wanted))),
+        match requested.name.is_empty() {
+            false => Ok(Some(Self(requested))),
+            true if requested == User::default() => Ok(None),
+            true => Err(ImpersonationError::NoUser(printed(&requested))),
         }
     }
 

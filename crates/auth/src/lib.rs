@@ -14,5 +14,5 @@ pub mod token;
 pub mod user;
 
 pub use attributes::{Attributes, RequestInfo};
-pub use decision::{Answer, Authorizer, Chain, Decision};
+pub use decision::{Authorizer, AuthzResult, Chain, Decision};
 pub use user::User;

@@ -10,11 +10,10 @@ pub mod restriction;
 pub use index::{NodeIndex, refers_to_secrets};
 pub use restriction::{Operation, RestrictionError, Write, restrict};
 
-use crate::{
-    Answer, Attributes, Authorizer,
-    bootstrap::{render::words, roles::NODE_RULES},
-    rbac::Rule,
-};
+use crate::bootstrap::render::split_list;
+use crate::bootstrap::roles::NODE_RULES;
+use crate::rbac::Rule;
+use crate::{Attributes, Authorizer, AuthzResult};
 
 /// The namespace of node Leases.
 pub const LEASE_NAMESPACE: &str = "kube-node-lease";
@@ -31,18 +30,18 @@ pub struct NodeAuthorizer<'a> {
 /// Returns the rules that do not depend on the node.
 #[must_use]
 pub fn static_rules() -> Vec<Rule> {
-    let rule = |row: &crate::bootstrap::RuleRow| Rule {
-        verbs: words(row.verbs),
-        api_groups: words(row.groups),
-        resources: words(row.resources),
+    let rule = |row: &crate::bootstrap::RuleSpec| Rule {
+        verbs: split_list(row.verbs),
+        api_groups: split_list(row.groups),
+        resources: split_list(row.resources),
         ..Rule::default()
     };
     NODE_RULES.iter().map(rule).collect()
 }
 
 impl Authorizer for NodeAuthorizer<'_> {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
-        let Some(node) = request.user.node_name() else { return Answer::no_opinion("") };
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
+        let Some(node) = request.user.node_name() else { return AuthzResult::no_opinion("") };
         if !request.is_resource {
             return self.by_rules(request);
         }
@@ -64,134 +63,142 @@ impl Authorizer for NodeAuthorizer<'_> {
 }
 
 impl NodeAuthorizer<'_> {
-    fn by_rules(&self, request: &Attributes<'_>) -> Answer {
-        if self.rules.iter().any(|rule| rule.allows(request)) { Answer::allow("") } else { Answer::no_opinion("") }
+    fn by_rules(&self, request: &Attributes<'_>) -> AuthzResult {
+        if self.rules.iter().any(|rule| rule.allows(request)) {
+            AuthzResult::allow("")
+        } else {
+            AuthzResult::no_opinion("")
+        }
     }
 
     /// Authorizes access to a claim's status, where the kubelet reports volume expansion.
-    fn claim_status(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn claim_status(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match request.verb {
             "get" | "update" | "patch" if !request.name.is_empty() => self.related(node, request),
-            _ => Answer::no_opinion("can only get/update/patch this type"),
+            _ => AuthzResult::no_opinion("can only get/update/patch this type"),
         }
     }
 
     /// Authorizes access to the node's own CSINode.
-    fn drivers(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn drivers(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match request.verb == "create" || request.name == node {
             true => self.by_rules(request),
-            false => Answer::no_opinion("can only access CSINode with the same name as the requesting node"),
+            false => AuthzResult::no_opinion("can only access CSINode with the same name as the requesting node"),
         }
     }
 
-    fn attachment(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn attachment(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match self.index.has_attachment(node, request.name) {
             true => self.by_rules(request),
-            false => Answer::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
         }
     }
 
     /// Authorizes reading the ResourceClaim of a pod on the node.
-    fn device_claim(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn device_claim(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match (request.verb, request.subresource, request.name) {
             ("get", "", name) if !name.is_empty() => self.related(node, request),
-            ("get", "", _) => Answer::no_opinion("cannot get all resources of this type"),
-            ("get", ..) => Answer::no_opinion("cannot get subresource"),
-            _ => Answer::no_opinion("can only get individual resources of this type"),
+            ("get", "", _) => AuthzResult::no_opinion("cannot get all resources of this type"),
+            ("get", ..) => AuthzResult::no_opinion("cannot get subresource"),
+            _ => AuthzResult::no_opinion("can only get individual resources of this type"),
         }
     }
 
-    fn referenced(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn referenced(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         if !matches!(request.verb, "get" | "list" | "watch") {
-            return Answer::no_opinion("can only read resources of this type");
+            return AuthzResult::no_opinion("can only read resources of this type");
         }
         if !request.subresource.is_empty() {
-            return Answer::no_opinion("cannot read subresource");
+            return AuthzResult::no_opinion("cannot read subresource");
         }
         if request.namespace.is_empty() || request.name.is_empty() {
-            return Answer::no_opinion("can only read namespaced object of this type");
+            return AuthzResult::no_opinion("can only read namespaced object of this type");
         }
-        if request.resource == "secrets" && self.index.opens_volume(node, request.namespace, request.name) {
-            return Answer::allow("");
+        if request.resource == "secrets" && self.index.needs_volume_secret(node, request.namespace, request.name) {
+            return AuthzResult::allow("");
         }
         self.related(node, request)
     }
 
     /// Authorizes reading the PersistentVolume of a claim that a pod on the node uses.
-    fn volume(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn volume(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         let reads = matches!(request.verb, "get" | "list" | "watch") && request.subresource.is_empty();
         match reads && !request.name.is_empty() && self.index.uses_volume(node, request.name) {
-            true => Answer::allow(""),
-            false => Answer::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            true => AuthzResult::allow(""),
+            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
         }
     }
 
-    fn related(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn related(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match self.index.uses(node, request.resource, request.namespace, request.name) {
-            true => Answer::allow(""),
-            false => Answer::no_opinion(format!("no relationship found between node '{node}' and this object")),
+            true => AuthzResult::allow(""),
+            false => AuthzResult::no_opinion(format!("no relationship found between node '{node}' and this object")),
         }
     }
 
-    fn token(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn token(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match (request.verb, request.subresource, request.name) {
             ("create", "token", name) | ("get", "", name) if !name.is_empty() => self.related(node, request),
-            _ => Answer::no_opinion("can only create tokens for individual service accounts"),
+            _ => AuthzResult::no_opinion("can only create tokens for individual service accounts"),
         }
     }
 
-    fn pods(&self, node: &str, request: &Attributes<'_>) -> Answer {
+    fn pods(&self, node: &str, request: &Attributes<'_>) -> AuthzResult {
         match (request.subresource, request.verb) {
-            ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Answer::allow(""),
+            ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => {
+                AuthzResult::allow("")
+            }
             ("", "get") => self.related(node, request),
-            ("", "list" | "watch") if request.selected("spec.nodeName") == Some(node) => Answer::allow(""),
+            ("", "list" | "watch") if request.selected("spec.nodeName") == Some(node) => AuthzResult::allow(""),
             ("", "list" | "watch") if !request.name.is_empty() => self.related(node, request),
-            ("", "list" | "watch") => Answer::no_opinion("can only list/watch pods with spec.nodeName field selector"),
-            _ => Answer::no_opinion(""),
+            ("", "list" | "watch") => {
+                AuthzResult::no_opinion("can only list/watch pods with spec.nodeName field selector")
+            }
+            _ => AuthzResult::no_opinion(""),
         }
     }
 }
 
-fn own_node(node: &str, request: &Attributes<'_>) -> Answer {
+fn own_node(node: &str, request: &Attributes<'_>) -> AuthzResult {
     match (request.subresource, request.verb, request.name) {
         // NodeRestriction checks which node is written.
-        ("", "create" | "update" | "patch", _) | ("status", "update" | "patch", _) => Answer::allow(""),
-        ("", "get" | "list" | "watch", name) if name == node => Answer::allow(""),
+        ("", "create" | "update" | "patch", _) | ("status", "update" | "patch", _) => AuthzResult::allow(""),
+        ("", "get" | "list" | "watch", name) if name == node => AuthzResult::allow(""),
         ("", "get" | "list" | "watch", "") => {
-            Answer::no_opinion(format!("node '{node}' cannot read all nodes, only its own Node object"))
+            AuthzResult::no_opinion(format!("node '{node}' cannot read all nodes, only its own Node object"))
         }
         ("", "get" | "list" | "watch", other) => {
-            Answer::no_opinion(format!("node '{node}' cannot read '{other}', only its own Node object"))
+            AuthzResult::no_opinion(format!("node '{node}' cannot read '{other}', only its own Node object"))
         }
-        _ => Answer::no_opinion(""),
+        _ => AuthzResult::no_opinion(""),
     }
 }
 
 /// Authorizes access to ResourceSlices. NodeRestriction checks that a written slice belongs to the node.
-fn slice(node: &str, request: &Attributes<'_>) -> Answer {
+fn slice(node: &str, request: &Attributes<'_>) -> AuthzResult {
     match (request.subresource, request.verb) {
-        ("", "create" | "update" | "patch" | "delete") => Answer::allow(""),
+        ("", "create" | "update" | "patch" | "delete") => AuthzResult::allow(""),
         ("", "list" | "watch" | "deletecollection") if request.selected("spec.nodeName") == Some(node) => {
-            Answer::allow("")
+            AuthzResult::allow("")
         }
         ("", "list" | "watch" | "deletecollection") => {
-            Answer::no_opinion("can only list/watch/deletecollection resourceslices with nodeName field selector")
+            AuthzResult::no_opinion("can only list/watch/deletecollection resourceslices with nodeName field selector")
         }
-        _ => Answer::no_opinion(""),
+        _ => AuthzResult::no_opinion(""),
     }
 }
 
-fn lease(node: &str, request: &Attributes<'_>) -> Answer {
+fn lease(node: &str, request: &Attributes<'_>) -> AuthzResult {
     if !matches!(request.verb, "get" | "create" | "update" | "patch" | "delete") {
-        return Answer::no_opinion("can only get, create, update, patch, or delete a node lease");
+        return AuthzResult::no_opinion("can only get, create, update, patch, or delete a node lease");
     }
     if request.namespace != LEASE_NAMESPACE {
-        return Answer::no_opinion(format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace"));
+        return AuthzResult::no_opinion(format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace"));
     }
     if request.verb != "create" && request.name != node {
-        return Answer::no_opinion("can only access node lease with the same name as the requesting node");
+        return AuthzResult::no_opinion("can only access node lease with the same name as the requesting node");
     }
-    Answer::allow("")
+    AuthzResult::allow("")
 }
 
 #[cfg(test)]

@@ -12,10 +12,9 @@ pub mod settings;
 
 use std::fmt;
 
+pub use existing::ExistingPods;
+pub use review::{Verdict, evaluate_pod, namespace};
 use serde::{Deserialize, Serialize};
-
-pub use existing::Existing;
-pub use review::{Verdict, judge, namespace};
 pub use settings::{Defaults, Exemptions, Settings};
 
 /// A pod security level, least restrictive first.

@@ -11,13 +11,13 @@ pub use escalation::{EscalationError, check_binding, check_role};
 pub use index::{Grant, RbacIndex};
 pub use rule::Rule;
 
-use crate::{Answer, Attributes, Authorizer};
+use crate::{Attributes, Authorizer, AuthzResult};
 
 /// API group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
 
 impl Authorizer for RbacIndex {
-    fn authorize(&self, request: &Attributes<'_>) -> Answer {
+    fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         let (mut allowed, mut missing) = (None, Vec::new());
         self.visit(request.user, request.namespace, &mut |grant| {
             match grant.rules {
@@ -28,9 +28,9 @@ impl Authorizer for RbacIndex {
             allowed.is_none()
         });
         match allowed {
-            Some(grant) => Answer::allow(format!("RBAC: allowed by {grant}")),
-            None if missing.is_empty() => Answer::no_opinion(""),
-            None => Answer::no_opinion(format!("RBAC: {}", joined(missing))),
+            Some(grant) => AuthzResult::allow(format!("RBAC: allowed by {grant}")),
+            None if missing.is_empty() => AuthzResult::no_opinion(""),
+            None => AuthzResult::no_opinion(format!("RBAC: {}", joined(missing))),
         }
     }
 }

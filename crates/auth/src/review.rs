@@ -3,13 +3,12 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
 
-use api::{
-    field::{Errors, Path},
-    kinds::read::{entries, items, text},
-};
+use api::field::{Errors, Path};
+use api::kinds::read::{entries, items, text};
 use serde_json::{Value, json};
 
-use crate::{Answer, Attributes, Authorizer, Decision, User, rbac::RbacIndex};
+use crate::rbac::RbacIndex;
+use crate::{Attributes, Authorizer, AuthzResult, Decision, User};
 
 mod selectors;
 
@@ -96,8 +95,8 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
 
 /// A review has no metadata, except for the namespace of a local review.
 fn validate_metadata(review: &Value, local: bool, errors: &mut Errors) {
-    let says = |name: &str, value: &Value| !(is_empty(value) || local && name == "namespace");
-    if entries(review, "/metadata").any(|(name, value)| says(name, value)) {
+    let is_set = |name: &str, value: &Value| !(is_empty(value) || local && name == "namespace");
+    if entries(review, "/metadata").any(|(name, value)| is_set(name, value)) {
         let why = if local { "must be empty except for namespace" } else { "must be empty" };
         errors.invalid(&Path::new("metadata"), review["metadata"].clone(), why);
     }
@@ -116,8 +115,8 @@ fn is_empty(value: &Value) -> bool {
 /// A local review is confined to its namespace.
 fn validate_local(review: &Value, (resource, path): (Option<&Value>, Option<&Value>), errors: &mut Errors) {
     let spec = Path::new("spec");
-    let (asked, own) = (resource.map(|of| text(of, "/namespace")), text(review, "/metadata/namespace"));
-    if let Some(namespace) = asked.filter(|asked| *asked != own) {
+    let (requested, own) = (resource.map(|of| text(of, "/namespace")), text(review, "/metadata/namespace"));
+    if let Some(namespace) = requested.filter(|requested| *requested != own) {
         let at = spec.child("resourceAttributes");
         errors.invalid(&at.child("namespace"), namespace, "must match metadata.namespace");
     }
@@ -128,8 +127,8 @@ fn validate_local(review: &Value, (resource, path): (Option<&Value>, Option<&Val
 
 fn access(mut review: Value, user: &User, authorizer: &dyn Authorizer) -> Value {
     let selectors = Selectors::of(review.pointer("/spec/resourceAttributes").unwrap_or(&Value::Null));
-    let answer = authorizer.authorize(&attributes(&review, &selectors, user));
-    review["status"] = status(&answer, &selectors);
+    let result = authorizer.authorize(&attributes(&review, &selectors, user));
+    review["status"] = status(&result, &selectors);
     review
 }
 
@@ -162,13 +161,13 @@ fn subject(review: &Value) -> User {
     }
 }
 
-fn status(answer: &Answer, selectors: &Selectors) -> Value {
-    let mut status = json!({ "allowed": answer.is_allowed() });
-    if answer.decision == Decision::Deny {
+fn status(result: &AuthzResult, selectors: &Selectors) -> Value {
+    let mut status = json!({ "allowed": result.is_allowed() });
+    if result.decision == Decision::Deny {
         status["denied"] = true.into();
     }
-    if !answer.reason.is_empty() {
-        status["reason"] = answer.reason.as_str().into();
+    if !result.reason.is_empty() {
+        status["reason"] = result.reason.as_str().into();
     }
     if !selectors.ignored.is_empty() {
         status["evaluationError"] = selectors.ignored.join("; ").into();
@@ -216,8 +215,8 @@ mod tests {
         };
         let (all, own, local) = ("SubjectAccessReview", "SelfSubjectAccessReview", "LocalSubjectAccessReview");
         let neither = "spec.resourceAttributes: Invalid value: null: exactly one of nonResourceAttributes or resourceAttributes must be specified";
-        let nobody = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
-        check(all, json!({ "metadata": { "creationTimestamp": null }, "spec": {} }), &[neither, nobody]);
+        let no_subject = "spec.user: Invalid value: \"\": at least one of user or group must be specified";
+        check(all, json!({ "metadata": { "creationTimestamp": null }, "spec": {} }), &[neither, no_subject]);
         check(own, json!({ "spec": {} }), &[neither]);
         check(
             own,

@@ -3,7 +3,9 @@
 //! Operators often give a webhook a certificate from `openssl req -x509`, which is marked as a CA, and put that same
 //! certificate into `caBundle`. Host names are checked by the caller.
 
-use x509_parser::{certificate::X509Certificate, prelude::FromDer, time::ASN1Time};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::prelude::FromDer;
+use x509_parser::time::ASN1Time;
 
 /// Why a server certificate is rejected although a trusted certificate vouches for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,7 +5,8 @@
 //! scale, with four buckets per power of two, and needs no table. It omits what openraft does not use: time slots,
 //! other scales, interpolation (a percentile is the lower bound of its bucket) and bar charts.
 
-use std::{fmt, marker::PhantomData};
+use std::fmt;
+use std::marker::PhantomData;
 
 /// The number of bits that select a bucket: the highest set bit and the two after it.
 const WIDTH: u32 = 3;
@@ -181,8 +182,8 @@ mod tests {
         (1..=1000).for_each(|value| histogram.record(value));
         let stats = histogram.percentile_stats();
         assert_eq!(stats.samples, 1000);
-        for (told, true_value) in [(stats.p1, 10), (stats.p50, 500), (stats.p99, 990), (stats.p99_9, 999)] {
-            assert!(told <= true_value && told * 5 >= true_value * 4, "{told} for {true_value}");
+        for (estimate, true_value) in [(stats.p1, 10), (stats.p50, 500), (stats.p99, 990), (stats.p99_9, 999)] {
+            assert!(estimate <= true_value && estimate * 5 >= true_value * 4, "{estimate} for {true_value}");
         }
         let chart = AsciiChart::new().add("batch", histogram).compact().to_string();
         assert!(chart.starts_with("batch: samples=1000 p50=448"), "{chart}");

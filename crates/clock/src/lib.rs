@@ -13,8 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use jiff::{SignedDuration, Timestamp};
 use rustls::pki_types::UnixTime;
 use rustls::time_provider::TimeProvider;
-
-pub use tick::{lay_grid, on_grid, tick, tick_after, until_tick};
+pub use tick::{enable_grid, on_grid, tick, tick_after, until_tick};
 
 /// The offset of this process's clock from the host's, in milliseconds.
 static OFFSET_MILLIS: AtomicI64 = AtomicI64::new(0);

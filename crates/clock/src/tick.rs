@@ -12,7 +12,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
 /// Aligns all later ticks in this process.
-pub fn lay_grid() {
+pub fn enable_grid() {
     ORIGIN.get_or_init(Instant::now);
 }
 

@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use net_cluster::channel::FRAME_LIMIT;
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// The version that is written. All earlier versions stay readable; see [`crate::wire`].
 pub(crate) const VERSION: u8 = 1;

@@ -4,26 +4,25 @@
 //! transfer, and also for lagging followers, both within limits. Otherwise a busy cluster would purge the log faster
 //! than a large snapshot transfers, and the follower would never catch up.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::{debug, warn};
 
-use crate::{
-    config::Config,
-    limits,
-    log::LogStore,
-    membership::Status,
-    node::Inner,
-    reclaim::{self, Reclaim, Usage},
-    snapshot::Snapshots,
-};
+use crate::config::Config;
+use crate::limits;
+use crate::log::LogStore;
+use crate::membership::Status;
+use crate::node::Inner;
+use crate::reclaim::{self, Reclaim, Usage};
+use crate::snapshot::Snapshots;
 
 /// Interval between checks. The log can grow for this long beyond its thresholds.
 const PERIOD: Duration = Duration::from_millis(200);
 
 /// Interval between checks while nothing is applied.
-const PERIOD_AT_REST: Duration = Duration::from_secs(1);
+const IDLE_PERIOD: Duration = Duration::from_secs(1);
 
 /// Initial and maximum delay before retrying a failed snapshot. Each attempt briefly fills the disk, which rejects
 /// writes.
@@ -37,40 +36,40 @@ const STATE_SHARE: u64 = 4;
 const SHARE_LIMIT: u64 = 512 << 20;
 
 /// Log retained for a lagging or unreachable follower. Sending more would be slower than most snapshots.
-const FOR_LAGGARDS: Bound = Bound { times: 100, bytes: 256 << 20 };
+const FOR_LAGGARDS: Retention = Retention { times: 100, bytes: 256 << 20 };
 
 /// Log retained during a snapshot transfer: 15 minutes at 1,000 writes per second of 2 KiB each.
-const FOR_RECEIVERS: Bound = Bound { times: 200, bytes: 2 << 30 };
+const FOR_RECEIVERS: Retention = Retention { times: 200, bytes: 2 << 30 };
 
 /// A retention limit: at most `times` × [`Config::entries_kept`] of the newest entries, and at most `bytes`.
 #[derive(Clone, Copy, Debug)]
-struct Bound {
+struct Retention {
     times: u64,
     bytes: u64,
 }
 
 /// Log growth since the last snapshot, and that snapshot's size.
 #[derive(Clone, Copy, Debug, Default)]
-struct Grown {
+struct LogGrowth {
     entries: u64,
     bytes: u64,
     snapshot_bytes: u64,
 }
 
-fn is_due(config: &Config, grown: Grown) -> bool {
-    let enough = grown.entries >= config.snapshot_entries || grown.bytes >= config.snapshot_bytes;
-    enough && grown.bytes >= (grown.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT)
+fn is_due(config: &Config, growth: LogGrowth) -> bool {
+    let enough = growth.entries >= config.snapshot_entries || growth.bytes >= config.snapshot_bytes;
+    enough && growth.bytes >= (growth.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT)
 }
 
 /// The extent of the log and what each follower still needs.
 #[derive(Clone, Debug, Default)]
-struct Needs {
+struct PurgeInputs {
     /// The first entry of the log.
     first: u64,
     /// The last entry in the newest snapshot.
     snapshot: u64,
     /// Number of entries that are always retained.
-    kept: u64,
+    retained: u64,
     /// The last entry that each follower has.
     matched: Vec<u64>,
     /// The last entry in each snapshot that is being sent.
@@ -82,38 +81,38 @@ struct Needs {
 }
 
 /// Returns the last index that may be purged, if any.
-fn may_go(needs: &Needs) -> Option<u64> {
-    if needs.snapshot == 0 || needs.snapshot < needs.first {
+fn purge_index(purge_inputs: &PurgeInputs) -> Option<u64> {
+    if purge_inputs.snapshot == 0 || purge_inputs.snapshot < purge_inputs.first {
         return None;
     }
-    if needs.full {
-        return Some(needs.snapshot);
+    if purge_inputs.full {
+        return Some(purge_inputs.snapshot);
     }
-    let unneeded = needs.snapshot.checked_sub(needs.kept)?;
+    let unneeded = purge_inputs.snapshot.checked_sub(purge_inputs.retained)?;
     // Ignore followers that are behind the start of the log. They need a snapshot anyway.
-    let lagging = needs.matched.iter().filter(|matched| **matched + 1 >= needs.first).min();
-    let lagging = lagging.map_or(u64::MAX, |matched| (*matched).max(needs.starts.0.saturating_sub(1)));
-    let receiving = needs.sent.iter().min();
-    let receiving = receiving.map_or(u64::MAX, |sent| (*sent).max(needs.starts.1.saturating_sub(1)));
+    let lagging = purge_inputs.matched.iter().filter(|matched| **matched + 1 >= purge_inputs.first).min();
+    let lagging = lagging.map_or(u64::MAX, |matched| (*matched).max(purge_inputs.starts.0.saturating_sub(1)));
+    let receiving = purge_inputs.sent.iter().min();
+    let receiving = receiving.map_or(u64::MAX, |sent| (*sent).max(purge_inputs.starts.1.saturating_sub(1)));
     let last = unneeded.min(lagging).min(receiving);
     // A purge writes a record too, so do not purge just a few entries.
-    (last >= needs.first + needs.kept / 4).then_some(last)
+    (last >= purge_inputs.first + purge_inputs.retained / 4).then_some(last)
 }
 
 /// Takes snapshots and purges the log until Raft stops.
 pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) {
     let mut progress = inner.published.progress.subscribe();
-    let mut pace = Pace::default();
+    let mut pacer = SnapshotPacer::default();
     let mut reclaim = Reclaim::default();
-    let mut alarm = limits::Alarm::default();
+    let mut alarm = limits::QuotaAlarm::default();
     loop {
         tokio::select! {
             biased;
             Ok(()) = progress.changed() => clock::tick(PERIOD).await,
-            () = clock::tick(PERIOD_AT_REST) => {}
+            () = clock::tick(IDLE_PERIOD) => {}
         }
         let (status, view) = (inner.status(), inner.published.view());
-        alarm.look(view.bytes(), inner.config.state_limit_bytes);
+        alarm.update(view.bytes(), inner.config.state_limit_bytes);
         log.reserve_for_snapshot(reclaim::snapshot_reserve(&view));
         let usage = Usage {
             is_full: log.is_full(),
@@ -124,14 +123,14 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
         };
         // openraft ignores the trigger while a snapshot is being written.
         if !snapshots.is_writing()
-            && (reclaim.wants_snapshot(usage) || pace.wants_snapshot(&inner.config, &status, &log, &snapshots))
+            && (reclaim.wants_snapshot(usage) || pacer.wants_snapshot(&inner.config, &status, &log, &snapshots))
             && let Err(fatal) = inner.raft.trigger().snapshot().await
         {
             warn!(error = %fatal, "failed to start a snapshot");
             return;
         }
         let full = usage.is_full || reclaim.wants_purge(log.first(), status.snapshot);
-        if let Some(last) = may_go(&Needs { full, ..needs(&inner, &status, &log) }) {
+        if let Some(last) = purge_index(&PurgeInputs { full, ..purge_inputs(&inner, &status, &log) }) {
             debug!(last, "purging the Raft log");
             if inner.raft.trigger().purge_log(last).await.is_err() {
                 return; // The error is reported where Raft's shutdown is handled.
@@ -140,35 +139,35 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
     }
 }
 
-fn needs(inner: &Inner, status: &Status, log: &LogStore) -> Needs {
-    let (first, kept) = (log.first(), inner.config.entries_kept);
+fn purge_inputs(inner: &Inner, status: &Status, log: &LogStore) -> PurgeInputs {
+    let (first, retained) = (log.first(), inner.config.entries_kept);
     if status.snapshot < first {
-        return Needs { first, ..Needs::default() };
+        return PurgeInputs { first, ..PurgeInputs::default() };
     }
-    let start = |bound: Bound| log.start_of_newest(bound.times * kept, bound.bytes);
+    let start = |bound: Retention| log.start_of_newest(bound.times * retained, bound.bytes);
     let matched = status.followers.iter().map(|follower| follower.matched).collect();
-    Needs {
+    PurgeInputs {
         first,
         snapshot: status.snapshot,
-        kept,
+        retained,
         matched,
         sent: inner.sending.needed(),
         // This walks the log, so do it only if something can be purged.
-        starts: if status.snapshot >= first + kept { (start(FOR_LAGGARDS), start(FOR_RECEIVERS)) } else { (0, 0) },
+        starts: if status.snapshot >= first + retained { (start(FOR_LAGGARDS), start(FOR_RECEIVERS)) } else { (0, 0) },
         full: false,
     }
 }
 
 /// Tracks snapshot attempts.
 #[derive(Debug, Default)]
-struct Pace {
+struct SnapshotPacer {
     /// Total bytes appended when the latest snapshot was started.
     counted_from: u64,
-    tried: Option<Try>,
+    attempt: Option<Attempt>,
 }
 
 #[derive(Debug)]
-struct Try {
+struct Attempt {
     at: Instant,
     /// Delay until the next attempt.
     pause: Duration,
@@ -178,23 +177,23 @@ struct Try {
     before: u64,
 }
 
-impl Pace {
+impl SnapshotPacer {
     fn wants_snapshot(&mut self, config: &Config, status: &Status, log: &LogStore, snapshots: &Snapshots) -> bool {
         let appended = log.bytes_appended();
-        if let Some(tried) = self.tried.take_if(|tried| status.snapshot > tried.before) {
-            self.counted_from = tried.appended;
+        if let Some(attempt) = self.attempt.take_if(|attempt| status.snapshot > attempt.before) {
+            self.counted_from = attempt.appended;
         }
-        let grown = Grown {
+        let growth = LogGrowth {
             entries: status.last_applied.saturating_sub(status.snapshot),
             bytes: appended - self.counted_from,
             snapshot_bytes: snapshots.bytes(),
         };
-        let wanted = is_due(config, grown) || snapshots.is_damaged();
-        if !wanted || self.tried.as_ref().is_some_and(|tried| tried.at.elapsed() < tried.pause) {
+        let is_needed = is_due(config, growth) || snapshots.is_damaged();
+        if !is_needed || self.attempt.as_ref().is_some_and(|attempt| attempt.at.elapsed() < attempt.pause) {
             return false;
         }
-        let pause = self.tried.as_ref().map_or(RETRY.0, |tried| (tried.pause * 2).min(RETRY.1));
-        self.tried = Some(Try { at: Instant::now(), pause, appended, before: status.snapshot });
+        let pause = self.attempt.as_ref().map_or(RETRY.0, |attempt| (attempt.pause * 2).min(RETRY.1));
+        self.attempt = Some(Attempt { at: Instant::now(), pause, appended, before: status.snapshot });
         true
     }
 }
@@ -215,15 +214,16 @@ mod tests {
             ((100, SHARE_LIMIT, 1 << 40), true),
         ];
         for ((entries, bytes, snapshot_bytes), due) in rows {
-            let grown = Grown { entries, bytes, snapshot_bytes };
-            assert_eq!(is_due(&config, grown), due, "{grown:?}");
+            let growth = LogGrowth { entries, bytes, snapshot_bytes };
+            assert_eq!(is_due(&config, growth), due, "{growth:?}");
         }
     }
 
     #[test]
     fn retains_log_for_followers_within_limits() {
-        let quiet = Needs { first: 10, snapshot: 100, kept: 20, starts: (60, 30), ..Needs::default() };
-        let of = |matched: &[u64], sent: &[u64]| Needs { matched: matched.into(), sent: sent.into(), ..quiet.clone() };
+        let quiet = PurgeInputs { first: 10, snapshot: 100, retained: 20, starts: (60, 30), ..PurgeInputs::default() };
+        let of =
+            |matched: &[u64], sent: &[u64]| PurgeInputs { matched: matched.into(), sent: sent.into(), ..quiet.clone() };
         let rows = [
             ("nobody else", of(&[], &[]), Some(80)),
             ("all are near", of(&[99, 100], &[]), Some(80)),
@@ -233,16 +233,16 @@ mod tests {
             ("one gets a snapshot", of(&[99, 5], &[50]), Some(50)),
             ("one gets an old snapshot", of(&[99, 5], &[20]), Some(29)),
             ("hardly anything would go", of(&[99, 5], &[14]).starting((60, 0)), None),
-            ("the disk is full", Needs { full: true, ..of(&[99, 70], &[50]) }, Some(100)),
-            ("the disk is full, and all is gone", Needs { full: true, first: 101, ..of(&[], &[]) }, None),
-            ("there is no snapshot", Needs { snapshot: 0, ..of(&[], &[]) }, None),
+            ("the disk is full", PurgeInputs { full: true, ..of(&[99, 70], &[50]) }, Some(100)),
+            ("the disk is full, and all is gone", PurgeInputs { full: true, first: 101, ..of(&[], &[]) }, None),
+            ("there is no snapshot", PurgeInputs { snapshot: 0, ..of(&[], &[]) }, None),
         ];
-        for (name, needs, last) in rows {
-            assert_eq!(may_go(&needs), last, "{name}: {needs:?}");
+        for (name, purge_inputs, last) in rows {
+            assert_eq!(purge_index(&purge_inputs), last, "{name}: {purge_inputs:?}");
         }
     }
 
-    impl Needs {
+    impl PurgeInputs {
         fn starting(self, starts: (u64, u64)) -> Self {
             Self { starts, ..self }
         }

@@ -14,7 +14,7 @@ pub(crate) const APPEND_BYTES: usize = 256 << 10;
 const REPLY_LIMIT_MILLIS: u64 = 10_000;
 
 /// Minimum [`Config::state_limit_bytes`]. A cluster's own objects take a few MiB.
-const LEAST_STATE_LIMIT: u64 = 16 << 20;
+const MIN_STATE_LIMIT: u64 = 16 << 20;
 
 /// Maximum entries per append request.
 const APPEND_ENTRIES: u64 = 1024;
@@ -98,21 +98,19 @@ impl Config {
 
     /// Returns the heartbeat interval of an idle leader. It is just within the lease, so that candidates are still
     /// rejected.
-    pub(crate) fn heartbeat_at_rest(&self) -> Duration {
+    pub(crate) fn idle_heartbeat(&self) -> Duration {
         self.lease().saturating_sub(self.heartbeat / 2).max(self.heartbeat)
     }
 
     /// Returns the lease of an idle leader. As when active, it tolerates two lost heartbeats.
-    pub(crate) fn lease_at_rest(&self) -> Duration {
-        self.lease() + self.heartbeat_at_rest() * 2
+    pub(crate) fn idle_lease(&self) -> Duration {
+        self.lease() + self.idle_heartbeat() * 2
     }
 
     pub(crate) fn raft(&self) -> Result<RaftConfig, ConfigError> {
-        if self.state_limit_bytes < LEAST_STATE_LIMIT {
+        if self.state_limit_bytes < MIN_STATE_LIMIT {
             let given = self.state_limit_bytes;
-            return Err(ConfigError(format!(
-                "stateLimitBytes: {given} is not usable: use {LEAST_STATE_LIMIT} or more"
-            )));
+            return Err(ConfigError(format!("stateLimitBytes: {given} is not usable: use {MIN_STATE_LIMIT} or more")));
         }
         let (heartbeat, (least, most)) = (self.heartbeat, self.election_timeout);
         if heartbeat.is_zero() || heartbeat >= least || least >= most {

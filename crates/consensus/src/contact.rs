@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use openraft::{Instant as _, async_runtime::watch::WatchReceiver};
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -13,15 +14,15 @@ use crate::node::Raft;
 
 /// Time of the last contact with a leader.
 #[derive(Debug)]
-pub(crate) struct Contact(Mutex<Instant>);
+pub(crate) struct LeaderContact(Mutex<Instant>);
 
-impl Contact {
+impl LeaderContact {
     pub(crate) fn new() -> Self {
         Self(Mutex::new(Instant::now()))
     }
 
     /// Records a contact now.
-    pub(crate) fn heard(&self) {
+    pub(crate) fn record(&self) {
         *self.0.lock() = Instant::now();
     }
 

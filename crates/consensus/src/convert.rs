@@ -1,17 +1,12 @@
 //! Conversions between [`crate::wire`] and openraft's types.
 
-use openraft::{
-    EntryPayload,
-    raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest},
-    vote::RaftLeaderId,
-};
-
 use net_cluster::NodeId;
+use openraft::EntryPayload;
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, TransferLeaderRequest};
+use openraft::vote::RaftLeaderId;
 
-use crate::{
-    types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, Vote},
-    wire,
-};
+use crate::types::{Entry, LogId, Membership, Proposal, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::wire;
 
 type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 type AppendResult = openraft::raft::StreamAppendResult<TypeConfig>;

@@ -8,40 +8,42 @@
 //! Followers that hear no leader for the lease time campaign in turn, so that they rarely collide. They wait somewhat
 //! longer if the cluster is idle.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol};
-use openraft::{ServerState, async_runtime::watch::WatchReceiver, errors::Fatal, metrics::RaftServerMetrics};
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
+use openraft::metrics::RaftServerMetrics;
 use rand::RngExt;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    node::Inner,
-    pacemaker::{Beat, Pacemaker},
-    pulse::CALL_PERIOD,
-    runtime::ThreadRng,
-    types::TypeConfig,
-    wire,
-};
+use crate::heartbeat_sender::{Beat, HeartbeatSender};
+use crate::heartbeat_state::RPC_PERIOD;
+use crate::node::Inner;
+use crate::runtime::ThreadRng;
+use crate::types::TypeConfig;
+use crate::wire;
 
-type Ended = Fatal<TypeConfig>;
+type Stopped = Fatal<TypeConfig>;
 
 /// Runs heartbeats and elections until Raft stops.
 pub(crate) async fn follow(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
-    let mut clock = Clock::new(inner);
-    let mut is_news = true;
+    let mut clock = ElectionTimer::new(inner);
+    let mut has_changed = true;
     loop {
-        if is_news {
-            clock.see(&metrics.borrow_and_update());
+        if has_changed {
+            clock.on_metrics(&metrics.borrow_and_update());
         }
         let pause = match clock.state {
-            ServerState::Leader => clock.lead().await,
-            ServerState::Follower | ServerState::Candidate => clock.attend().await,
+            ServerState::Leader => clock.tick_leader().await,
+            ServerState::Follower | ServerState::Candidate => clock.tick_follower().await,
             ServerState::Learner | ServerState::Shutdown => Ok(Duration::MAX),
         };
         let Ok(pause) = pause else { return };
-        is_news = tokio::select! {
+        has_changed = tokio::select! {
             changed = metrics.changed() => match changed {
                 Ok(()) => true,
                 Err(_) => return,
@@ -51,7 +53,7 @@ pub(crate) async fn follow(inner: Arc<Inner>) {
     }
 }
 
-struct Clock {
+struct ElectionTimer {
     inner: Arc<Inner>,
     state: ServerState,
     term: u64,
@@ -64,14 +66,14 @@ struct Clock {
     /// When the leader sends its next heartbeat RPC, to check that the datagrams arrive.
     next_call: Option<Instant>,
     /// Sends the datagrams while this node is the leader and they arrive.
-    pacemaker: Option<Pacemaker>,
+    heartbeat_sender: Option<HeartbeatSender>,
     /// The earliest time of the next campaign.
     next: Option<Instant>,
     /// Between 0 and 1, drawn for each campaign so that retries do not collide.
     jitter: f64,
 }
 
-impl Clock {
+impl ElectionTimer {
     fn new(inner: Arc<Inner>) -> Self {
         Self {
             state: ServerState::default(),
@@ -80,67 +82,67 @@ impl Clock {
             last_led_term: None,
             others: Vec::new(),
             next_call: None,
-            pacemaker: None,
+            heartbeat_sender: None,
             next: None,
             jitter: ThreadRng.random(),
             inner,
         }
     }
 
-    fn see(&mut self, now: &RaftServerMetrics<TypeConfig>) {
+    fn on_metrics(&mut self, now: &RaftServerMetrics<TypeConfig>) {
         if now.state == ServerState::Leader && self.state != ServerState::Leader {
             // The votes are a quorum's reply, however long the election took.
-            self.inner.contact.heard();
+            self.inner.contact.record();
         }
         (self.state, self.term) = (now.state, now.vote.leader_id.term);
         self.voted_for = NodeId(wire::Vote::from(now.vote).node);
         if now.vote.committed || self.last_led_term.is_none_or(|term| term == 0) {
             self.last_led_term = Some(self.term);
         }
-        self.pacemaker = None;
+        self.heartbeat_sender = None;
         let voters = now.membership_config.membership().voter_ids();
         self.others = voters.filter(|id| *id != self.inner.id).collect();
     }
 
     /// Sends heartbeats as the leader. Returns the delay until the next call.
-    async fn lead(&mut self) -> Result<Duration, Ended> {
+    async fn tick_leader(&mut self) -> Result<Duration, Stopped> {
         let (inner, term, period) = (&self.inner, self.term, self.inner.config.heartbeat);
-        if inner.pulses.has_resigned(term) || self.must_pause() {
-            self.pacemaker = None;
+        if inner.heartbeats.has_resigned(term) || self.must_pause() {
+            self.heartbeat_sender = None;
             return Ok(period);
         }
         let is_due = self.next_call.is_none_or(|at| at <= Instant::now());
-        let heard_until = inner.pulses.arrive_until(&self.others);
+        let confirmed_until = inner.heartbeats.confirmed_until(&self.others);
         // Only one RPC per follower is in flight, so on a high-latency path RPCs alone are too far apart.
-        if heard_until.is_none() {
-            self.others.iter().for_each(|id| _ = inner.dial.pulse(*id, Protocol::Raft, term));
+        if confirmed_until.is_none() {
+            self.others.iter().for_each(|id| _ = inner.dial.send_heartbeat(*id, Protocol::Raft, term));
         }
         if is_due {
-            self.next_call = Some(clock::tick_after(Instant::now(), CALL_PERIOD));
+            self.next_call = Some(clock::tick_after(Instant::now(), RPC_PERIOD));
         }
-        if is_due || heard_until.is_none() {
+        if is_due || confirmed_until.is_none() {
             inner.raft.trigger().heartbeat().await?;
         }
-        self.keep_pulsing(heard_until.is_some());
-        Ok(heard_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
+        self.set_datagrams(confirmed_until.is_some());
+        Ok(confirmed_until.map_or(period, |until| until.min(self.next_call.unwrap_or(until)) - Instant::now()))
     }
 
     /// Returns whether this leader should pause its heartbeats; see [`is_paused`].
     fn must_pause(&self) -> bool {
         let Inner { config, timers, contact, raft, .. } = &*self.inner;
         // Long enough for an idle follower's lease, its turn and a pre-vote.
-        let pause = config.lease_at_rest() + config.lease() + timers.round_trip(&self.others) * 6;
+        let pause = config.idle_lease() + config.lease() + timers.round_trip(&self.others) * 6;
         is_paused(contact.age(raft), self.inner.quorum_timeout(), pause)
     }
 
-    fn keep_pulsing(&mut self, arrive: bool) {
-        let running = self.pacemaker.take();
-        let start = || Pacemaker::start(&self.inner, Beat { term: self.term, to: self.others.clone() });
-        self.pacemaker = (arrive && !self.others.is_empty()).then(|| running.unwrap_or_else(start));
+    fn set_datagrams(&mut self, arrive: bool) {
+        let running = self.heartbeat_sender.take();
+        let start = || HeartbeatSender::start(&self.inner, Beat { term: self.term, to: self.others.clone() });
+        self.heartbeat_sender = (arrive && !self.others.is_empty()).then(|| running.unwrap_or_else(start));
     }
 
     /// Campaigns if there has been no contact with a leader. Returns the delay until the next check.
-    async fn attend(&mut self) -> Result<Duration, Ended> {
+    async fn tick_follower(&mut self) -> Result<Duration, Stopped> {
         self.next_call = None;
         let (inner, lease) = (&self.inner, self.inner.timers.lease(self.voted_for));
         let left =
@@ -148,18 +150,18 @@ impl Clock {
         if let Some(left) = inner.last_leader_traffic().and_then(|at| left(at + lease)) {
             return Ok(left);
         }
-        let (vote, heard) = inner.vote_and_last_contact().await?;
+        let (vote, last_contact) = inner.vote_and_last_contact().await?;
         let election = inner.timers.election_timeout(&self.others, self.jitter, self.failed_elections());
         let wait = if vote.committed { self.turn() } else { election };
-        let due = heard.map_or(inner.started, |at| at + lease) + wait;
+        let due = last_contact.map_or(inner.started, |at| at + lease) + wait;
         // A candidate that got this node's pre-vote needs time to sync its own vote and ask for the real one.
         let deferred = inner.ballots.granted().map(|grant| grant.at + election);
         if let Some(left) = [Some(due), self.next, deferred].into_iter().flatten().max().and_then(left) {
             return Ok(left);
         }
-        let idle_lease = lease + (inner.config.lease_at_rest() - inner.config.lease());
+        let idle_lease = lease + (inner.config.idle_lease() - inner.config.lease());
         if let Some(left) =
-            heard.filter(|at| vote.committed && self.is_at_rest(*at)).and_then(|at| left(at + idle_lease + wait))
+            last_contact.filter(|at| vote.committed && self.is_idle(*at)).and_then(|at| left(at + idle_lease + wait))
         {
             // A request may arrive at any moment and end the idle period.
             return Ok(left.min(wait));
@@ -179,8 +181,8 @@ impl Clock {
     }
 
     /// Returns whether there has been no request since just before the last contact with the leader.
-    fn is_at_rest(&self, heard: Instant) -> bool {
-        !self.inner.need.is_within(heard.elapsed() + self.inner.config.heartbeat)
+    fn is_idle(&self, last_contact: Instant) -> bool {
+        !self.inner.activity.is_within(last_contact.elapsed() + self.inner.config.heartbeat)
     }
 
     /// Returns this node's campaign delay after the lease. Nodes with smaller IDs go first.

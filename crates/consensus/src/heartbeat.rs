@@ -8,32 +8,30 @@ use std::pin::pin;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use tokio::sync::oneshot;
 
-use crate::{
-    node::Raft,
-    types::{LogId, TypeConfig, Vote},
-    wire::AppendResponse,
-};
+use crate::node::Raft;
+use crate::types::{LogId, TypeConfig, Vote};
+use crate::wire::AppendResponse;
 
 /// Handles an append request without entries. Responds immediately if the response claims nothing that is not yet
 /// durable.
-pub(crate) async fn answer(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResponse, String> {
+pub(crate) async fn respond(raft: &Raft, request: AppendEntriesRequest<TypeConfig>) -> Result<AppendResponse, String> {
     let (vote, previous) = (request.vote, request.prev_log_id);
     let mut stored = pin!(raft.append_entries(request));
     // Polled second, so that openraft has processed the request and renewed the lease before it reports its vote.
     let mut followed = pin!(async {
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         // If the disk was faster, the receiver is already dropped.
-        let _ = raft.external_request(move |state| _ = tell.send(*state.vote_ref() == vote)).await;
-        told.await.unwrap_or(false)
+        let _ = raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote)).await;
+        receiver.await.unwrap_or(false)
     });
     tokio::select! {
         biased;
-        answer = &mut stored => return told(answer, previous),
+        response = &mut stored => return to_wire(response, previous),
         followed = &mut followed => if followed && is_durable(raft, vote, previous) {
             return Ok(AppendResponse::Stored(previous.map(Into::into)));
         },
     }
-    told(stored.await, previous)
+    to_wire(stored.await, previous)
 }
 
 /// Returns whether this node has persisted its vote for that leader and the leader's log up to `previous`.
@@ -45,11 +43,11 @@ fn is_durable(raft: &Raft, vote: Vote, previous: Option<LogId>) -> bool {
     promised && (previous.is_none() || previous <= written)
 }
 
-fn told<E: ToString>(
-    answer: Result<AppendEntriesResponse<TypeConfig>, E>,
+fn to_wire<E: ToString>(
+    response: Result<AppendEntriesResponse<TypeConfig>, E>,
     previous: Option<LogId>,
 ) -> Result<AppendResponse, String> {
-    Ok(match answer.map_err(|error| error.to_string())? {
+    Ok(match response.map_err(|error| error.to_string())? {
         AppendEntriesResponse::Success => AppendResponse::Stored(previous.map(Into::into)),
         AppendEntriesResponse::PartialSuccess(stored) => AppendResponse::Stored(stored.map(Into::into)),
         AppendEntriesResponse::HigherVote(vote) => AppendResponse::HigherVote(vote.into()),

@@ -1,12 +1,17 @@
 //! Publishes the current leader, for leader-only actors and for request forwarding.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use net_cluster::NodeId;
-use openraft::{ServerState, async_runtime::watch::WatchReceiver, metrics::RaftServerMetrics};
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
 use tokio::sync::watch;
 
-use crate::{machine::Progress, node::Inner, types::TypeConfig};
+use crate::machine::Progress;
+use crate::node::Inner;
+use crate::types::TypeConfig;
 
 /// The current leader as this node sees it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,7 +61,7 @@ impl Inner {
     /// Returns once a node other than `leader` becomes the leader, so that a request does not wait on a dead one. The
     /// current belief is ignored, because the caller may have newer information from a peer. Also returns if the same
     /// leader is re-elected, since it may have restarted.
-    pub(crate) async fn succeeded(&self, leader: NodeId) {
+    pub(crate) async fn leader_replaced(&self, leader: NodeId) {
         let mut leadership = self.leadership.subscribe();
         let before = *leadership.borrow();
         while leadership.changed().await.is_ok() {

@@ -5,7 +5,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason, RaftError};
 use tokio::time::timeout;
 
-use crate::{node::Inner, types::TypeConfig};
+use crate::node::Inner;
+use crate::types::TypeConfig;
 
 /// The result of a request to append.
 pub(crate) type Written<T> = Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>;

@@ -21,7 +21,7 @@ const MARGIN: u64 = 16;
 const ALARM: (u64, u64) = (80, 75);
 
 /// Returns why the quota rejects this command, if it does.
-pub(crate) fn refusal(view: &View, command: &Command, limit: u64) -> Option<String> {
+pub(crate) fn quota_error(view: &View, command: &Command, limit: u64) -> Option<String> {
     let bytes = view.bytes();
     if bytes < limit || concerns_membership(command) || admits(bytes, limit, view.growth(command)) {
         return None;
@@ -53,11 +53,11 @@ fn concerns_membership(command: &Command) -> bool {
 
 /// Whether the quota warning is active.
 #[derive(Debug, Default)]
-pub(crate) struct Alarm(bool);
+pub(crate) struct QuotaAlarm(bool);
 
-impl Alarm {
+impl QuotaAlarm {
     /// Logs once when the warning is raised and once when it is cleared.
-    pub(crate) fn look(&mut self, bytes: u64, limit: u64) {
+    pub(crate) fn update(&mut self, bytes: u64, limit: u64) {
         let percent = bytes.saturating_mul(100) / limit.max(1);
         match self.0 {
             false if percent >= ALARM.0 => {

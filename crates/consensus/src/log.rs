@@ -4,27 +4,25 @@
 //! appends. A vote is durable before it is sent. A full disk delays both, and new proposals are rejected until there is
 //! space. The on-disk format is defined by [`wire`], not by openraft.
 
-use std::{fmt::Debug, io, ops::Bound, ops::RangeBounds, sync::Arc, time::Duration};
+use std::fmt::Debug;
+use std::io;
+use std::ops::{Bound, RangeBounds};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::Stream;
-use openraft::{
-    OptionalSend, RaftLogReader,
-    storage::{IOFlushed, LogState, RaftLogStorage},
-};
+use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
+use openraft::{OptionalSend, RaftLogReader};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use wal::{AppendError, Log, Position, ReadError, Record};
 
-use crate::{
-    codec,
-    config::APPEND_BYTES,
-    convert,
-    sync::{Syncer, Syncing},
-    timers::Timers,
-    timings::Timings,
-    types::{Entry, LogId, TypeConfig, Vote},
-    wire,
-};
+use crate::config::APPEND_BYTES;
+use crate::sync::{SyncMode, Syncer};
+use crate::timers::Timers;
+use crate::timings::Timings;
+use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::{codec, convert, wire};
 
 /// Delay before retrying a change that was rejected because of the write backlog.
 const BACKLOG_PAUSE: Duration = Duration::from_millis(5);
@@ -47,7 +45,7 @@ struct Appended {
 }
 
 impl LogStore {
-    pub(crate) fn new(log: Arc<Log>, syncing: Syncing, timings: Timings, timers: Arc<Timers>) -> io::Result<Self> {
+    pub(crate) fn new(log: Arc<Log>, syncing: SyncMode, timings: Timings, timers: Arc<Timers>) -> io::Result<Self> {
         let syncs = timings.log_sync.clone();
         log.observe_syncs(move |took| syncs.observe(took.as_secs_f64()));
         let syncer = Arc::new(Syncer::start(log.clone(), syncing)?);
@@ -265,12 +263,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             appended.bytes += bytes as u64;
         }
         let (began, commits, timers) = (Instant::now(), self.timings.log_commit.clone(), self.timers.clone());
-        let told = move |result| {
+        let on_durable = move |result| {
             commits.observe(began.elapsed().as_secs_f64());
             timers.record_sync(began.elapsed());
             flushed.io_completed(result);
         };
-        self.syncer.when_durable(position, Box::new(told));
+        self.syncer.when_durable(position, Box::new(on_durable));
         Ok(())
     }
 

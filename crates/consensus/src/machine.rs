@@ -4,23 +4,21 @@
 //! waiting readers, and finally completes its proposals. Watchers are notified before the view is readable, as
 //! [`store::Storage`] guarantees.
 
-use std::{io, sync::Arc, time::Instant};
+use std::io;
+use std::sync::Arc;
+use std::time::Instant;
 
 use futures::{Stream, TryStreamExt};
-use openraft::{
-    EntryPayload, OptionalSend,
-    alias::SnapshotOf,
-    storage::{ApplyResponder, EntryResponder, RaftStateMachine},
-};
+use openraft::alias::SnapshotOf;
+use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
 use parking_lot::RwLock;
 use prometheus_client::metrics::histogram::Histogram;
-use store::{Command, Hub, State, View};
+use store::{Command, State, View, WatchHub};
 use tokio::sync::watch;
 
-use crate::{
-    snapshot::{Builder, SnapshotData, Snapshots},
-    types::{Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig},
-};
+use crate::snapshot::{Builder, SnapshotData, Snapshots};
+use crate::types::{Applied, Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// Maximum entries applied between publications. It bounds how long readers wait for the first entry of a long batch.
 const BATCH: usize = 256;
@@ -38,13 +36,13 @@ pub struct Progress {
 #[derive(Debug)]
 pub(crate) struct Published {
     view: RwLock<View>,
-    pub(crate) hub: Hub,
+    pub(crate) hub: WatchHub,
     pub(crate) progress: watch::Sender<Progress>,
 }
 
 impl Published {
     pub(crate) fn new(state: &State) -> Self {
-        Self { view: RwLock::new(state.view()), hub: Hub::new(state), progress: watch::Sender::default() }
+        Self { view: RwLock::new(state.view()), hub: WatchHub::new(state), progress: watch::Sender::default() }
     }
 
     /// Returns the latest applied state.
@@ -54,7 +52,7 @@ impl Published {
 }
 
 /// Applies committed entries. Owned by openraft.
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: State,
     last: Option<LogId>,
     membership: StoredMembership,
@@ -68,11 +66,11 @@ pub(crate) struct Machine {
 #[derive(Default)]
 struct Pending {
     events: Vec<store::Batch>,
-    answers: Vec<(ApplyResponder<TypeConfig>, Applied)>,
+    responses: Vec<(ApplyResponder<TypeConfig>, Applied)>,
     entries: usize,
 }
 
-impl Machine {
+impl StateMachine {
     pub(crate) fn new(published: Arc<Published>, snapshots: Snapshots, applies: Histogram) -> Self {
         let (state, last, membership) = Default::default();
         Self { state, last, membership, published, snapshots, applies }
@@ -95,11 +93,11 @@ impl Machine {
                 Some(applied.outcome)
             }
             EntryPayload::Blank => {
-                self.state.note(at);
+                self.state.advance(at);
                 None
             }
             EntryPayload::Membership(membership) => {
-                self.state.note(at);
+                self.state.advance(at);
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 None
             }
@@ -115,7 +113,7 @@ impl Machine {
         }
         *self.published.view.write() = self.state.view();
         self.publish_progress();
-        for (responder, applied) in pending.answers.drain(..) {
+        for (responder, applied) in pending.responses.drain(..) {
             responder.send(applied);
         }
         pending.entries = 0;
@@ -135,7 +133,7 @@ impl Machine {
     }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotData = SnapshotData;
     type SnapshotBuilder = Builder;
 
@@ -151,7 +149,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let mut pending = Pending::default();
         while let Some((entry, responder)) = entries.try_next().await? {
             let applied = self.apply_one(entry, &mut pending)?;
-            pending.answers.extend(responder.map(|responder| (responder, applied)));
+            pending.responses.extend(responder.map(|responder| (responder, applied)));
             if pending.entries == BATCH {
                 self.publish(&mut pending);
                 tokio::task::yield_now().await;

@@ -1,13 +1,17 @@
 //! A node's durable storage for the Raft log and snapshots.
 
-use std::{fmt, io, sync::Arc};
+use std::sync::Arc;
+use std::{fmt, io};
 
 use wal::{Disk, KeyRing, Log, Salts, system_salts};
 
-use crate::{
-    config::Config, log::LogStore, snapshot::Snapshots, standing::Notes, sync::Syncing, timers::Timers,
-    timings::Timings,
-};
+use crate::config::Config;
+use crate::log::LogStore;
+use crate::rollback::PositionStore;
+use crate::snapshot::Snapshots;
+use crate::sync::SyncMode;
+use crate::timers::Timers;
+use crate::timings::Timings;
 
 /// Size of one log segment. Purging frees whole segments, so an idle node's log takes about this much.
 const SEGMENT_BYTES: u64 = 16 << 20;
@@ -32,9 +36,9 @@ pub struct Media {
     /// Creates sources of random salts.
     pub salts: Arc<dyn Fn() -> Salts + Send + Sync>,
     /// How the log is synced.
-    pub syncing: Syncing,
+    pub syncing: SyncMode,
     /// Persists the other nodes' durable log positions. Without it they are lost on restart.
-    pub notes: Option<Arc<dyn Notes>>,
+    pub position_store: Option<Arc<dyn PositionStore>>,
 }
 
 impl fmt::Debug for Media {
@@ -46,12 +50,12 @@ impl fmt::Debug for Media {
 impl Media {
     /// Creates storage for a real disk, synced by a thread and with salts from the operating system.
     pub fn new(disk: Arc<dyn Disk>, keys: KeyRing) -> Self {
-        Self { disk, keys, salts: Arc::new(system_salts), syncing: Syncing::Thread, notes: None }
+        Self { disk, keys, salts: Arc::new(system_salts), syncing: SyncMode::Thread, position_store: None }
     }
 
     /// Returns whether disk calls really block, and so must not run on the async runtime.
     pub(crate) fn blocks(&self) -> bool {
-        matches!(self.syncing, Syncing::Thread)
+        matches!(self.syncing, SyncMode::Thread)
     }
 
     /// Opens the log and the snapshots.

@@ -3,24 +3,26 @@
 //! The policy for choosing voters is elsewhere. Every change is a log entry, and a voter change is one joint-consensus
 //! step (Raft §6), regardless of how many nodes change.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use net_cluster::NodeId;
-use openraft::{
-    ChangeMembers,
-    async_runtime::watch::WatchReceiver,
-    errors::{ClientWriteError, InitializeError, RaftError},
-};
+use openraft::ChangeMembers;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, InitializeError, RaftError};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
-use crate::{lease::Written, node::Inner, standing::Memory};
+use crate::lease::Written;
+use crate::node::Inner;
+use crate::rollback::DiskState;
 
 /// Timeout for a membership change to commit.
-const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout of a leadership transfer.
-const TRANSFER_LIMIT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Delay before retrying to complete an interrupted voter change.
 const FINISH_PAUSE: Duration = Duration::from_millis(200);
@@ -54,7 +56,7 @@ pub struct Follower {
     /// Whether the lag is small enough for promotion to voter.
     pub caught_up: bool,
     /// Whether its disk was rolled back. It then does not vote, even as a voter, until it is made a learner.
-    pub rewound: bool,
+    pub rolled_back: bool,
 }
 
 /// This node's view of the Raft group.
@@ -79,7 +81,7 @@ pub struct Status {
     /// On the leader: all other nodes of the group.
     pub followers: Vec<Follower>,
     /// Whether this node's own disk was rolled back, so that it does not vote.
-    pub rewound: bool,
+    pub rolled_back: bool,
 }
 
 impl Inner {
@@ -95,7 +97,8 @@ impl Inner {
 
     pub(crate) async fn add_learner(&self, id: NodeId) -> Result<(), MembershipError> {
         outcome(
-            timeout(CHANGE_LIMIT + self.timers.slack() * 2, self.leased(|| self.raft.add_learner(id, (), false))).await,
+            timeout(CHANGE_TIMEOUT + self.timers.slack() * 2, self.leased(|| self.raft.add_learner(id, (), false)))
+                .await,
         )
     }
 
@@ -103,7 +106,7 @@ impl Inner {
     async fn change(&self, change: ChangeMembers<NodeId, ()>, retain: bool) -> Result<(), MembershipError> {
         outcome(
             timeout(
-                CHANGE_LIMIT + self.timers.slack() * 2,
+                CHANGE_TIMEOUT + self.timers.slack() * 2,
                 self.leased(|| self.raft.change_membership(change.clone(), retain)),
             )
             .await,
@@ -114,13 +117,13 @@ impl Inner {
         if voters.is_empty() {
             return Err(MembershipError::Refused("there must be at least one voter".into()));
         }
-        let _alone = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         self.change(voters.into(), true).await
     }
 
     pub(crate) async fn remove(&self, id: NodeId) -> Result<(), MembershipError> {
         // Lock before reading the voters, so that a change that completes in between is not undone.
-        let _alone = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let status = self.status();
         if status.voters.contains(&id) {
             let rest: BTreeSet<_> = status.voters.into_iter().filter(|voter| *voter != id).collect();
@@ -135,11 +138,11 @@ impl Inner {
     /// Transfers leadership, and returns once another leader is known.
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), MembershipError> {
         let mut leadership = self.leadership.subscribe();
-        self.pulses.resign(leadership.borrow().term);
+        self.heartbeats.resign(leadership.borrow().term);
         let transfer = self.raft.trigger().transfer_leader(to).await;
         transfer.map_err(|fatal| MembershipError::Unknown(fatal.to_string()))?;
         let moved = leadership.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
-        match timeout(TRANSFER_LIMIT + self.timers.slack() * 2, moved).await {
+        match timeout(TRANSFER_TIMEOUT + self.timers.slack() * 2, moved).await {
             Ok(Ok(_)) => Ok(()),
             _ => Err(MembershipError::Unknown(format!("{to} is not the leader yet"))),
         }
@@ -153,8 +156,8 @@ impl Inner {
         let follower = |(id, matched): (&NodeId, &Option<crate::types::LogId>)| {
             let matched = matched.map_or(0, |id| id.index);
             let lag = last_log.saturating_sub(matched);
-            let rewound = self.standings.is_rewound(*id);
-            Follower { id: *id, matched, lag, caught_up: lag <= CAUGHT_UP_LAG && matched > 0, rewound }
+            let rolled_back = self.positions.is_rolled_back(*id);
+            Follower { id: *id, matched, lag, caught_up: lag <= CAUGHT_UP_LAG && matched > 0, rolled_back }
         };
         let replication = metrics.replication.iter().flatten();
         Status {
@@ -167,12 +170,12 @@ impl Inner {
             last_applied: metrics.last_applied.map_or(0, |id| id.index),
             snapshot: metrics.snapshot.map_or(0, |id| id.index),
             followers: replication.filter(|(id, _)| **id != self.id).map(follower).collect(),
-            rewound: matches!(self.standings.own(), Memory::Rewound(_)),
+            rolled_back: matches!(self.positions.own(), DiskState::RolledBack(_)),
         }
     }
 
     /// Returns the target voter set of the change in progress.
-    fn wanted_voters(&self) -> Option<BTreeSet<NodeId>> {
+    fn target_voters(&self) -> Option<BTreeSet<NodeId>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let sets = metrics.membership_config.membership().get_joint_config();
@@ -180,9 +183,9 @@ impl Inner {
     }
 
     /// Returns the most up-to-date electable voter, as this leader's successor.
-    pub(crate) fn heir(&self) -> Option<NodeId> {
+    pub(crate) fn successor(&self) -> Option<NodeId> {
         let status = self.status();
-        let able = |follower: &&Follower| status.voters.contains(&follower.id) && !follower.rewound;
+        let able = |follower: &&Follower| status.voters.contains(&follower.id) && !follower.rolled_back;
         let voters = status.followers.iter().filter(able);
         voters.max_by_key(|follower| follower.matched).map(|follower| follower.id)
     }
@@ -193,12 +196,12 @@ impl Inner {
 pub(crate) async fn finish_changes(inner: Arc<Inner>) {
     let mut metrics = inner.raft.server_metrics();
     loop {
-        if inner.raft.is_leader() && inner.wanted_voters().is_some() {
+        if inner.raft.is_leader() && inner.target_voters().is_some() {
             // Let a change that is still in progress finish first.
-            let alone = inner.changing.lock().await;
-            let Some(voters) = inner.wanted_voters() else { continue };
+            let guard = inner.changing.lock().await;
+            let Some(voters) = inner.target_voters() else { continue };
             let finished = inner.change(voters.into(), true).await;
-            drop(alone);
+            drop(guard);
             match finished {
                 Ok(()) => info!("completed an interrupted voter change"),
                 // This also fails until a new leader's first entry is committed.
@@ -223,6 +226,6 @@ fn outcome<T>(written: Result<Written<T>, tokio::time::error::Elapsed>) -> Resul
             Err(MembershipError::Refused(error.to_string()))
         }
         Ok(Err(error)) => Err(MembershipError::Unknown(error.to_string())),
-        Err(_) => Err(MembershipError::Unknown(format!("no quorum within {CHANGE_LIMIT:?}"))),
+        Err(_) => Err(MembershipError::Unknown(format!("no quorum within {CHANGE_TIMEOUT:?}"))),
     }
 }

@@ -1,51 +1,49 @@
 //! Starts and stops one Raft node, and exposes its services and status.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
 
 use net_cluster::{Dial, NodeId, Serve};
-use openraft::{async_runtime::watch::WatchReceiver, errors::Fatal};
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::Fatal;
 use parking_lot::Mutex;
 use store::State;
-use tokio::{
-    sync::{Notify, Semaphore, watch},
-    task::JoinSet,
-    time::{Instant, sleep_until, timeout},
-};
+use tokio::sync::{Notify, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep_until, timeout};
 use tracing::{info, warn};
 use validit::Validate as _;
 
-use crate::{
-    compaction,
-    config::{Config, ConfigError},
-    contact::Contact,
-    elections,
-    leadership::{self, Leadership},
-    log::LogStore,
-    machine::{Machine, Progress, Published},
-    media::Media,
-    membership::{self, MembershipError, Status},
-    need::Need,
-    peers::Peers,
-    pulse::Pulses,
-    read::ReadIndex,
-    removal::Removal,
-    rpc::RpcService,
-    sending::Sending,
-    service::RaftService,
-    snapshot::Snapshots,
-    standing::{Memory, Standings, keep},
-    timers::Timers,
-    timings::Timings,
-    transfer::Transfers,
-    types::TypeConfig,
-    votes::Ballots,
-    wire::Standing,
-};
+use crate::activity::RequestActivity;
+use crate::config::{Config, ConfigError};
+use crate::contact::LeaderContact;
+use crate::heartbeat_state::HeartbeatState;
+use crate::leadership::{self, Leadership};
+use crate::log::LogStore;
+use crate::machine::{Progress, Published, StateMachine};
+use crate::media::Media;
+use crate::membership::{self, MembershipError, Status};
+use crate::peers::Peers;
+use crate::read::ReadIndex;
+use crate::removal::Removal;
+use crate::rollback::{DiskState, PositionTracker, reporter};
+use crate::rpc::RpcService;
+use crate::sending::SnapshotTransfers;
+use crate::service::RaftService;
+use crate::snapshot::Snapshots;
+use crate::timers::Timers;
+use crate::timings::Timings;
+use crate::transfer::Transfers;
+use crate::types::TypeConfig;
+use crate::votes::Ballots;
+use crate::wire::DurablePosition;
+use crate::{compaction, elections};
 
-pub(crate) type Raft = openraft::Raft<TypeConfig, Machine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// How long a leadership transfer may delay a shutdown.
-const HANDOVER_LIMIT: Duration = Duration::from_secs(1);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Minimum interval between leadership transfers caused by a full disk, so that leadership does not circle if all disks
 /// are full.
@@ -81,7 +79,7 @@ impl From<std::io::Error> for StartError {
 /// exit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Raft stopped on this node: {0}")]
-pub struct Broken(pub String);
+pub struct FatalError(pub String);
 
 /// One Raft node, which implements [`store::Storage`].
 pub struct Node {
@@ -107,19 +105,19 @@ pub(crate) struct Inner {
     pub(crate) published: Arc<Published>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) removal: watch::Sender<Removal>,
-    pub(crate) contact: Arc<Contact>,
-    pub(crate) pulses: Arc<Pulses>,
+    pub(crate) contact: Arc<LeaderContact>,
+    pub(crate) heartbeats: Arc<HeartbeatState>,
     pub(crate) timers: Arc<Timers>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) ballots: Arc<Ballots>,
     pub(crate) started: Instant,
-    pub(crate) need: Need,
+    pub(crate) activity: RequestActivity,
     pub(crate) reads: ReadIndex,
-    pub(crate) sending: Sending,
+    pub(crate) sending: SnapshotTransfers,
     pub(crate) in_flight: Semaphore,
     /// Notified when a proposal is rejected because this node's disk is full.
     pub(crate) refused_full: Notify,
-    pub(crate) standings: Arc<Standings>,
+    pub(crate) positions: Arc<PositionTracker>,
     /// Held during a voter change.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Whether disk calls block.
@@ -136,14 +134,14 @@ impl Node {
         let timings = Timings::default();
         let timers = Arc::new(Timers::new(&config));
         let (log, snapshots) = media.open(&config, &timings, &timers)?;
-        let disk = keep::found(&log, &snapshots).await?;
-        let standings = Arc::new(Standings::new(media.notes.clone()));
-        let found = standings.doubt(disk);
+        let disk = reporter::found(&log, &snapshots).await?;
+        let positions = Arc::new(PositionTracker::new(media.position_store.clone()));
+        let found = positions.record_startup(disk);
         let raft_config = Arc::new(config.raft()?);
         let published = Arc::new(Published::new(&State::default()));
-        let machine = Machine::new(published.clone(), snapshots.clone(), timings.apply.clone());
+        let machine = StateMachine::new(published.clone(), snapshots.clone(), timings.apply.clone());
         let peers = Peers::new(dial);
-        let Peers { dial, sending, pulses, transfers, ballots } = peers.clone();
+        let Peers { dial, sending, heartbeats, transfers, ballots } = peers.clone();
         let raft = Raft::new(id, raft_config, peers, log.clone(), machine).await.map_err(|fatal| {
             match snapshots.is_damaged() {
                 true => StartError::Damaged(fatal.to_string()),
@@ -158,26 +156,26 @@ impl Node {
             published,
             leadership: watch::Sender::default(),
             removal: watch::Sender::default(),
-            contact: Arc::new(Contact::new()),
-            pulses,
+            contact: Arc::new(LeaderContact::new()),
+            heartbeats,
             timers,
             transfers,
             ballots,
             started: Instant::now(),
-            need: Need::default(),
+            activity: RequestActivity::default(),
             reads: ReadIndex::default(),
             sending,
             in_flight: Semaphore::new(config.proposals_in_flight),
             refused_full: Notify::new(),
-            standings,
+            positions,
             changing: Default::default(),
             blocks: media.blocks(),
             config,
         });
         // A new disk cannot have lost anything. For an existing disk, the witnesses are read from its log, which takes
         // a moment.
-        if disk == Standing::default() && keep::witnesses(&inner).is_empty() {
-            inner.remember(Memory::Whole);
+        if disk == DurablePosition::default() && reporter::witnesses(&inner).is_empty() {
+            inner.set_disk_state(DiskState::Intact);
         }
         let mut tasks = JoinSet::new();
         tasks.spawn(leadership::follow(inner.clone()));
@@ -185,7 +183,7 @@ impl Node {
         tasks.spawn(end_watches_without_leader(inner.clone()));
         tasks.spawn(hand_over_when_full(inner.clone()));
         tasks.spawn(membership::finish_changes(inner.clone()));
-        tasks.spawn(keep::keep(inner.clone(), found, disk));
+        tasks.spawn(reporter::run(inner.clone(), found, disk));
         tasks.spawn(compaction::run(inner.clone(), log, snapshots.clone()));
         Ok(Self { inner, snapshots, timings, tasks: Mutex::new(tasks) })
     }
@@ -277,24 +275,24 @@ impl Node {
     ///
     /// # Errors
     /// Returns the violated invariant, or the reason why Raft has stopped.
-    pub async fn examine(&self) -> Result<(), Broken> {
+    pub async fn check_invariants(&self) -> Result<(), FatalError> {
         let examined = self.inner.raft.with_raft_state(|state| state.validate().map_err(|error| error.to_string()));
-        examined.await.map_err(|fatal| Broken(fatal.to_string()))?.map_err(Broken)
+        examined.await.map_err(|fatal| FatalError(fatal.to_string()))?.map_err(FatalError)
     }
 
     /// Waits until Raft stops unexpectedly on this node.
-    pub async fn broken(&self) -> Broken {
+    pub async fn broken(&self) -> FatalError {
         let mut metrics = self.inner.raft.data_metrics();
         loop {
             let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
             match state {
                 Err(Fatal::Stopped) => std::future::pending().await,
-                Err(fatal) => return Broken(fatal.to_string()),
+                Err(fatal) => return FatalError(fatal.to_string()),
                 Ok(()) => {}
             }
             if metrics.changed().await.is_err() {
                 let state = self.inner.raft.metrics().borrow_watched().running_state.clone();
-                return Broken(
+                return FatalError(
                     state.err().map_or_else(|| "no reason was reported".into(), |fatal| fatal.to_string()),
                 );
             }
@@ -305,10 +303,11 @@ impl Node {
     /// meantime.
     pub async fn hand_over(&self) {
         if self.inner.raft.is_leader()
-            && let Some(heir) = self.inner.heir()
+            && let Some(successor) = self.inner.successor()
         {
-            let moved = timeout(HANDOVER_LIMIT + self.inner.timers.slack(), self.inner.transfer_leader(heir)).await;
-            info!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "leader is shutting down");
+            let moved =
+                timeout(HANDOVER_TIMEOUT + self.inner.timers.slack(), self.inner.transfer_leader(successor)).await;
+            info!(%successor, handed_over = matches!(moved, Ok(Ok(()))), "leader is shutting down");
         }
     }
 
@@ -336,7 +335,7 @@ impl Inner {
 /// A sole voter need not wait for an election timeout.
 pub(crate) async fn elect_the_only_voter(inner: &Inner) {
     if inner.raft.voter_ids().eq([inner.id])
-        && inner.standings.may_vote()
+        && inner.positions.may_vote()
         && let Err(fatal) = inner.raft.trigger().elect(false).await
     {
         warn!(error = %fatal, "failed to start an immediate election");
@@ -362,9 +361,9 @@ async fn hand_over_when_full(inner: Arc<Inner>) {
         if !inner.log.is_full() || !inner.raft.is_leader() {
             continue;
         }
-        let Some(heir) = inner.heir() else { continue };
-        let moved = timeout(HANDOVER_LIMIT + inner.timers.slack(), inner.transfer_leader(heir)).await;
-        warn!(%heir, handed_over = matches!(moved, Ok(Ok(()))), "the leader's disk is full");
+        let Some(successor) = inner.successor() else { continue };
+        let moved = timeout(HANDOVER_TIMEOUT + inner.timers.slack(), inner.transfer_leader(successor)).await;
+        warn!(%successor, handed_over = matches!(moved, Ok(Ok(()))), "the leader's disk is full");
         sleep_until(Instant::now() + FULL_HANDOVER_PERIOD).await;
     }
 }

@@ -3,47 +3,47 @@
 //! Replication uses one long-lived channel per follower with pipelined requests (Raft dissertation §10.2.1). All other
 //! calls are unary. Every call has a deadline, after which the peer counts as unreachable.
 
-use std::{future::Future, io, sync::Arc, time::Duration};
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::{FutureExt, Stream, StreamExt, stream};
 use net_cluster::{Channel, ChannelError, Dial, DialError, Method, NodeId, Protocol, calls};
-use openraft::{
-    EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2,
-    alias::SnapshotOf,
-    base::{BoxFuture, BoxStream},
-    errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable},
-    network::RPCOption,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
-        TransferLeaderResponse, VoteRequest, VoteResponse,
-    },
+use openraft::alias::SnapshotOf;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use serde::{Serialize, de::DeserializeOwned};
+use openraft::{EntryPayload, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    codec::{self, DecodeError},
-    convert,
-    pulse::Pulses,
-    sending::Sending,
-    snapshot::SnapshotData,
-    transfer::{LARGE_BYTES, STALL_LIMIT, Transfers},
-    types::{Entry, LogId, TypeConfig, Vote},
-    votes::Ballots,
-    wire::{self, Reply},
-};
+use crate::codec::{self, DecodeError};
+use crate::convert;
+use crate::heartbeat_state::HeartbeatState;
+use crate::sending::SnapshotTransfers;
+use crate::snapshot::SnapshotData;
+use crate::transfer::{LARGE_BYTES, STALL_LIMIT, Transfers};
+use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::votes::Ballots;
+use crate::wire::{self, Reply};
 
 mod append;
 
 /// Timeout for opening a channel: a handshake on a high-latency path with one lost packet. Each peer has its own task,
 /// so a dead peer delays no other.
-pub(crate) const OPEN_LIMIT: Duration = Duration::from_secs(3);
+pub(crate) const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout of a pre-vote. An older reply says little about the present.
-const PRE_VOTE_LIMIT: Duration = Duration::from_secs(3);
+const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for a follower to accept one 256 KiB snapshot chunk, including any disk stall.
-const PIECE_LIMIT: Duration = Duration::from_secs(30);
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Delay after a failed append channel. openraft reopens it immediately, which would be a busy loop with a peer that
 /// rejects immediately.
@@ -57,9 +57,9 @@ pub(crate) enum CallError {
     #[error("channel failed")]
     Channel(#[from] ChannelError),
     #[error("the peer closed the channel without a response")]
-    NoAnswer,
+    NoResponse,
     #[error("no response within {0:?}")]
-    Late(Duration),
+    TimedOut(Duration),
     #[error("failed to decode the response")]
     Decode(#[from] DecodeError),
     #[error("peer failed: {0}")]
@@ -74,16 +74,16 @@ pub(crate) enum CallError {
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) dial: Arc<dyn Dial>,
-    pub(crate) sending: Sending,
-    pub(crate) pulses: Arc<Pulses>,
+    pub(crate) sending: SnapshotTransfers,
+    pub(crate) heartbeats: Arc<HeartbeatState>,
     pub(crate) transfers: Arc<Transfers>,
     pub(crate) ballots: Arc<Ballots>,
 }
 
 impl Peers {
     pub(crate) fn new(dial: Arc<dyn Dial>) -> Self {
-        let (sending, pulses, transfers, ballots) = Default::default();
-        Self { dial, sending, pulses, transfers, ballots }
+        let (sending, heartbeats, transfers, ballots) = Default::default();
+        Self { dial, sending, heartbeats, transfers, ballots }
     }
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct Peer {
     shared: Peers,
     /// An idle append channel for reuse. openraft treats each heartbeat as a stream of one request, which would
     /// otherwise open a new channel.
-    kept: append::Kept,
+    idle_channel: append::IdleChannel,
 }
 
 /// Opens a channel with a timeout.
@@ -104,14 +104,14 @@ pub(crate) async fn open(
     method: Method,
     limit: Duration,
 ) -> Result<Channel, CallError> {
-    Ok(timeout(limit, dial.open(to, protocol, method)).await.map_err(|_| CallError::Late(limit))??)
+    Ok(timeout(limit, dial.open(to, protocol, method)).await.map_err(|_| CallError::TimedOut(limit))??)
 }
 
 /// Sends one frame and waits for one in response.
 pub(crate) async fn exchange(channel: &mut Channel, request: &[u8]) -> Result<bytes::Bytes, CallError> {
     channel.send(request).await?;
     channel.finish().await?;
-    channel.receive().await?.ok_or(CallError::NoAnswer)
+    channel.receive().await?.ok_or(CallError::NoResponse)
 }
 
 impl Peer {
@@ -123,10 +123,10 @@ impl Peer {
     ) -> Result<A, CallError> {
         let call = async {
             let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, method, limit).await?;
-            let answer = exchange(&mut channel, &codec::encode(request)).await?;
-            unwrap_reply(&answer)
+            let reply = exchange(&mut channel, &codec::encode(request)).await?;
+            unwrap_reply(&reply)
         };
-        timeout(limit, call).await.map_err(|_| CallError::Late(limit))?
+        timeout(limit, call).await.map_err(|_| CallError::TimedOut(limit))?
     }
 
     /// Returns the last entry of a large request if the follower already has it. A new leader finds the end of each
@@ -153,23 +153,23 @@ impl Peer {
         snapshot: SnapshotData,
         limit: Duration,
     ) -> Result<wire::Vote, CallError> {
-        let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_LIMIT).await?;
+        let mut channel = open(&*self.shared.dial, self.id, Protocol::Raft, calls::SNAPSHOT, OPEN_TIMEOUT).await?;
         channel.send(&codec::encode(&header)).await?;
         let mut pieces = snapshot.pieces();
         while let Some(piece) = pieces.next().await {
-            let sent = timeout(PIECE_LIMIT, channel.send(&piece?)).await;
-            sent.map_err(|_| CallError::Late(PIECE_LIMIT))??;
+            let sent = timeout(CHUNK_TIMEOUT, channel.send(&piece?)).await;
+            sent.map_err(|_| CallError::TimedOut(CHUNK_TIMEOUT))??;
         }
         channel.finish().await?;
-        let answer = timeout(limit, channel.receive()).await.map_err(|_| CallError::Late(limit))??;
-        unwrap_reply(&answer.ok_or(CallError::NoAnswer)?)
+        let reply = timeout(limit, channel.receive()).await.map_err(|_| CallError::TimedOut(limit))??;
+        unwrap_reply(&reply.ok_or(CallError::NoResponse)?)
     }
 }
 
 /// Decodes a response frame.
 pub(crate) fn unwrap_reply<A: DeserializeOwned>(frame: &[u8]) -> Result<A, CallError> {
     match codec::decode::<Reply<A>>(frame)? {
-        Reply::Ok(answer) => Ok(answer),
+        Reply::Ok(reply) => Ok(reply),
         Reply::Failed(reason) => Err(CallError::Remote(reason)),
     }
 }
@@ -188,7 +188,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeId, _node: &()) -> Peer {
-        Peer { id: target, shared: self.clone(), kept: append::Kept::default() }
+        Peer { id: target, shared: self.clone(), idle_channel: append::IdleChannel::default() }
     }
 }
 
@@ -201,9 +201,9 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = convert::append_to_wire(request);
-        let answer: wire::AppendResponse =
+        let reply: wire::AppendResponse =
             self.call(calls::APPEND, &request, option.soft_ttl()).await.map_err(unreachable_peer)?;
-        Ok(StreamAppendResult::<TypeConfig>::from(answer).into())
+        Ok(StreamAppendResult::<TypeConfig>::from(reply).into())
     }
 
     fn stream_append<'s, S>(
@@ -226,10 +226,10 @@ impl RaftNetworkV2<TypeConfig> for Peer {
             }
             let rest = if matches!(first, Some(None)) { 0 } else { usize::MAX };
             let input = stream::iter(first.flatten()).chain(input.take(rest));
-            let kept = self.kept.lock().take();
-            let (receiver, sender) = match kept {
+            let idle_channel = self.idle_channel.lock().take();
+            let (receiver, sender) = match idle_channel {
                 Some(halves) => halves,
-                None => match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_LIMIT).await {
+                None => match open(&*self.shared.dial, self.id, Protocol::Raft, calls::APPEND, OPEN_TIMEOUT).await {
                     Ok(channel) => channel.split(),
                     Err(error) => {
                         sleep(RETRY_PAUSE).await;
@@ -237,14 +237,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
                     }
                 },
             };
-            let answers = append::answers(self, input, receiver, sender);
-            let (id, pulses) = (self.id, self.shared.pulses.clone());
-            let noted = answers.inspect(move |answer| {
-                if let Ok(wire::AppendResponse::Pulsed(_)) = answer {
-                    pulses.note_arrival(id);
+            let replies = append::responses(self, input, receiver, sender);
+            let (id, heartbeats) = (self.id, self.shared.heartbeats.clone());
+            let noted = replies.inspect(move |reply| {
+                if let Ok(wire::AppendResponse::Pulsed(_)) = reply {
+                    heartbeats.confirm(id);
                 }
             });
-            Ok(Box::pin(noted.map(|answer| answer.map(Into::into))) as BoxStream<'s, _>)
+            Ok(Box::pin(noted.map(|reply| reply.map(Into::into))) as BoxStream<'s, _>)
         })
     }
 
@@ -255,8 +255,8 @@ impl RaftNetworkV2<TypeConfig> for Peer {
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(request);
         let _pending = self.shared.ballots.request_vote(self.id);
-        let answer = self.call::<_, wire::VoteResponse>(calls::VOTE, &request, option.soft_ttl()).await;
-        answer.map(Into::into).map_err(unreachable_peer)
+        let reply = self.call::<_, wire::VoteResponse>(calls::VOTE, &request, option.soft_ttl()).await;
+        reply.map(Into::into).map_err(unreachable_peer)
     }
 
     async fn pre_vote(
@@ -264,14 +264,14 @@ impl RaftNetworkV2<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let Peers { ballots, pulses, .. } = &self.shared;
+        let Peers { ballots, heartbeats, .. } = &self.shared;
         if ballots.is_pending(self.id) {
             return Err(unreachable_peer(CallError::VotePending));
         }
         let (request, sent) = (wire::VoteRequest::from(request), Instant::now());
-        let answer = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_LIMIT).await;
-        let mut response: VoteResponse<TypeConfig> = answer.map_err(unreachable_peer)?.into();
-        let leader_is_back = pulses.heard() > Some(sent);
+        let reply = self.call::<_, wire::VoteResponse>(calls::PRE_VOTE, &request, PRE_VOTE_TIMEOUT).await;
+        let mut response: VoteResponse<TypeConfig> = reply.map_err(unreachable_peer)?.into();
+        let leader_is_back = heartbeats.last_received() > Some(sent);
         response.vote_granted &= !leader_is_back && !ballots.must_yield(NodeId(request.vote.node), sent);
         Ok(response)
     }

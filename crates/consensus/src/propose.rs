@@ -4,7 +4,8 @@
 //! if the channel breaks or the leader changes. The store applies each request only once. A slow attempt is never
 //! repeated, because the copy would queue behind the original.
 
-use std::{pin::pin, time::Duration};
+use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use net_cluster::{NodeId, Protocol, calls};
@@ -12,7 +13,10 @@ use openraft::errors::{ClientWriteError, RaftError};
 use store::{Command, Outcome, WriteError};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{codec, leadership, limits, node::Inner, peers, types::Proposal, wire::ProposeResponse};
+use crate::node::Inner;
+use crate::types::Proposal;
+use crate::wire::ProposeResponse;
+use crate::{codec, leadership, limits, peers};
 
 /// Delay before a retry if the leader has not changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -43,7 +47,7 @@ pub(crate) enum Attempt {
 impl Inner {
     /// See [`store::Storage::propose`].
     pub(crate) async fn propose(&self, command: &Command) -> Result<Outcome, WriteError> {
-        if let Some(reason) = limits::refusal(&self.published.view(), command, self.config.state_limit_bytes) {
+        if let Some(reason) = limits::quota_error(&self.published.view(), command, self.config.state_limit_bytes) {
             return Err(WriteError::Full(reason));
         }
         let bytes = store::wire::encode_command(command).map_err(|error| WriteError::NotAccepted(error.to_string()))?;
@@ -63,27 +67,27 @@ impl Inner {
     }
 
     async fn propose_until(&self, bytes: Bytes, deadline: Instant) -> Result<(u64, Outcome), WriteError> {
-        let _needing = self.need.begin();
+        let _activity = self.activity.begin();
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
-        let mut doubt = None;
+        let mut uncertain = None;
         let full_until = Instant::now() + self.wait_for_space();
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
             match self.while_progressing(deadline, self.attempt(leader, bytes.clone())).await {
                 Some(Attempt::Applied(index, outcome)) => return Ok((index, outcome)),
-                Some(Attempt::Refused(reason)) if doubt.is_none() => return Err(WriteError::NotAccepted(reason)),
+                Some(Attempt::Refused(reason)) if uncertain.is_none() => return Err(WriteError::NotAccepted(reason)),
                 // Retry while another voter, which may have space, takes over.
                 Some(Attempt::Full(_)) if Instant::now() < full_until => {}
-                Some(Attempt::Full(reason)) if doubt.is_none() => return Err(WriteError::Full(reason)),
+                Some(Attempt::Full(reason)) if uncertain.is_none() => return Err(WriteError::Full(reason)),
                 // An earlier attempt may be in the full leader's log, and may still be applied.
                 Some(Attempt::Full(reason)) => return Err(WriteError::Unknown(reason)),
-                Some(Attempt::Refused(reason) | Attempt::Unknown(reason)) => doubt = Some(reason),
+                Some(Attempt::Refused(reason) | Attempt::Unknown(reason)) => uncertain = Some(reason),
                 Some(Attempt::NotLeader(next)) => hint = next.filter(|next| Some(*next) != leader),
-                None => doubt = Some(NOT_COMMITTED.into()),
+                None => uncertain = Some(NOT_COMMITTED.into()),
             }
             if Instant::now() >= deadline {
-                return Err(match doubt {
+                return Err(match uncertain {
                     Some(reason) => WriteError::Unknown(reason),
                     None => WriteError::NotAccepted("no leader was found in time".into()),
                 });
@@ -109,17 +113,17 @@ impl Inner {
     async fn attempt(&self, leader: Option<NodeId>, bytes: Bytes) -> Attempt {
         match leader {
             Some(leader) if leader == self.id => self.propose_here(bytes).await,
-            Some(leader) => match self.in_touch() {
+            Some(leader) => match self.check_connected() {
                 Ok(()) => self.forward(leader, &bytes).await,
                 Err(reason) => Attempt::Refused(reason),
             },
-            None => self.in_touch().map_or_else(Attempt::Refused, |()| Attempt::NotLeader(None)),
+            None => self.check_connected().map_or_else(Attempt::Refused, |()| Attempt::NotLeader(None)),
         }
     }
 
     /// Rejects proposals on a partitioned node. A leader in a minority does not know that it was replaced, and what it
     /// accepts may be either applied or lost later.
-    fn in_touch(&self) -> Result<(), String> {
+    fn check_connected(&self) -> Result<(), String> {
         if !self.is_leaderless() {
             return Ok(());
         }
@@ -144,7 +148,7 @@ impl Inner {
                 return Attempt::Full(full());
             }
         }
-        if let Err(reason) = self.in_touch() {
+        if let Err(reason) = self.check_connected() {
             return Attempt::Refused(reason);
         }
         // An entry appended without a quorum has an unknown outcome. One that waits can still be rejected cleanly.
@@ -170,22 +174,22 @@ impl Inner {
     }
 
     async fn forward(&self, leader: NodeId, bytes: &Bytes) -> Attempt {
-        let mut succeeded = pin!(self.succeeded(leader));
+        let mut replaced = pin!(self.leader_replaced(leader));
         let open = async {
             let window = self.transfers.admit(bytes.len()).await;
-            (window, peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_LIMIT).await)
+            (window, peers::open(&*self.dial, leader, Protocol::Rpc, calls::PROPOSE, peers::OPEN_TIMEOUT).await)
         };
         let (_window, opened) = tokio::select! {
             biased;
-            () = &mut succeeded => return Attempt::NotLeader(self.leadership.borrow().leader),
+            () = &mut replaced => return Attempt::NotLeader(self.leadership.borrow().leader),
             opened = open => opened,
         };
         let Ok(mut channel) = opened else { return Attempt::NotLeader(None) }; // Nothing was sent.
-        let answer = tokio::select! {
-            answer = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => answer,
-            () = succeeded => return Attempt::Unknown(format!("{leader} is no longer the leader")),
+        let reply = tokio::select! {
+            reply = self.transfers.upload(bytes.len(), peers::exchange(&mut channel, bytes)) => reply,
+            () = replaced => return Attempt::Unknown(format!("{leader} is no longer the leader")),
         };
-        match answer.and_then(|frame| Ok(codec::decode::<ProposeResponse>(&frame)?)) {
+        match reply.and_then(|frame| Ok(codec::decode::<ProposeResponse>(&frame)?)) {
             Ok(response) => Attempt::from(response),
             Err(error) => Attempt::Unknown(error.to_string()),
         }

@@ -3,21 +3,20 @@
 //! Reads are batched: one round serves all readers that arrived before it began, and those that arrive during a round
 //! share the next.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use net_cluster::{NodeId, Protocol, calls};
-use openraft::{
-    errors::{LinearizableReadError, RaftError},
-    raft::linearizable_read::LinearizerOption,
-};
+use openraft::errors::{LinearizableReadError, RaftError};
+use openraft::raft::linearizable_read::LinearizerOption;
 use parking_lot::Mutex;
 use store::ReadError;
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
 
-use crate::{codec, leadership, node::Inner, peers, wire::ReadIndexResponse};
+use crate::node::Inner;
+use crate::wire::ReadIndexResponse;
+use crate::{codec, leadership, peers};
 
 /// Maximum readers waiting for a round. Further ones are rejected, since they would time out anyway.
 const WAITING_LIMIT: usize = 100_000;
@@ -56,16 +55,16 @@ impl Inner {
         if waiting.readers.len() >= WAITING_LIMIT {
             return None;
         }
-        let (tell, told) = oneshot::channel();
-        waiting.readers.push(tell);
+        let (sender, receiver) = oneshot::channel();
+        waiting.readers.push(sender);
         if !std::mem::replace(&mut waiting.running, true) {
-            tokio::spawn(self.clone().answer_readers());
+            tokio::spawn(self.clone().run_rounds());
         }
-        Some(told)
+        Some(receiver)
     }
 
     /// Runs rounds until no reader is waiting.
-    async fn answer_readers(self: Arc<Self>) {
+    async fn run_rounds(self: Arc<Self>) {
         loop {
             let readers = {
                 let mut waiting = self.reads.0.lock();
@@ -86,23 +85,23 @@ impl Inner {
 
     /// Returns the commit index of the current leader, after a quorum has confirmed it.
     async fn round(&self) -> u64 {
-        let _needing = self.need.begin();
+        let _activity = self.activity.begin();
         let mut leadership = self.leadership.subscribe();
         let mut hint = None;
         loop {
             let leader = hint.take().or(leadership.borrow_and_update().leader);
-            let answer = match leader {
+            let response = match leader {
                 Some(leader) if leader == self.id => tokio::select! {
-                    answer = self.read_index_here() => Some(answer),
-                    () = self.succeeded(leader) => None,
+                    response = self.read_index_here() => Some(response),
+                    () = self.leader_replaced(leader) => None,
                 },
                 Some(leader) => tokio::select! {
-                    answer = self.ask_read_index(leader) => answer,
-                    () = self.succeeded(leader) => None,
+                    response = self.request_read_index(leader) => response,
+                    () = self.leader_replaced(leader) => None,
                 },
                 None => None,
             };
-            match answer {
+            match response {
                 Some(ReadIndexResponse::Index(index)) => return index,
                 Some(ReadIndexResponse::NotLeader(next)) => {
                     hint = next.map(NodeId).filter(|next| Some(*next) != leader)
@@ -128,8 +127,8 @@ impl Inner {
         }
     }
 
-    async fn ask_read_index(&self, leader: NodeId) -> Option<ReadIndexResponse> {
-        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, peers::OPEN_LIMIT).await;
+    async fn request_read_index(&self, leader: NodeId) -> Option<ReadIndexResponse> {
+        let opened = peers::open(&*self.dial, leader, Protocol::Rpc, calls::READ_INDEX, peers::OPEN_TIMEOUT).await;
         let frame = peers::exchange(&mut opened.ok()?, &[]).await.ok()?;
         codec::decode(&frame).ok()
     }

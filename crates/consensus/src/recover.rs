@@ -5,15 +5,18 @@
 //! one in term, index and revision, so that its snapshot replaces whatever a node of the old history holds. The
 //! caller's command defines the new membership.
 
-use std::{collections::BTreeSet, io};
+use std::collections::BTreeSet;
+use std::io;
 
 use net_cluster::NodeId;
 use store::{Command, Incarnation, Outcome, RECOVERY_JUMP, ReadError, Snapshot, State};
 use wal::{Log, Record};
 
-use crate::{
-    codec, config::APPEND_BYTES, config::Config, media::Media, node::Node, snapshot, snapshot::Reassembly, wire,
-};
+use crate::config::{APPEND_BYTES, Config};
+use crate::media::Media;
+use crate::node::Node;
+use crate::snapshot::Reassembly;
+use crate::{codec, snapshot, wire};
 
 /// How far the term advances: beyond any election that nodes of the old history can have held.
 const TERM_JUMP: u64 = 1_000_000;
@@ -40,7 +43,7 @@ pub enum RecoverError {
 /// That includes entries not known to be committed: each may have been acknowledged, and applying an unacknowledged
 /// write is always allowed.
 #[derive(Debug)]
-pub struct Recorded {
+pub struct RecordedState {
     /// The resulting state.
     pub state: State,
     /// The voters according to this node's log.
@@ -53,7 +56,7 @@ pub struct Recorded {
     term: u64,
 }
 
-impl Recorded {
+impl RecordedState {
     /// Reads the disk of a stopped node. Blocks.
     ///
     /// # Errors
@@ -61,8 +64,8 @@ impl Recorded {
     pub fn read(media: &Media) -> Result<Self, RecoverError> {
         let log = media.log(&Config::default())?;
         let mut recorded = Self::of(State::default());
-        recorded.take_snapshot(media)?;
-        recorded.take_log(&log)?;
+        recorded.load_snapshot(media)?;
+        recorded.replay_log(&log)?;
         if recorded.state.applied().index == 0 {
             return Err(RecoverError::Empty);
         }
@@ -77,7 +80,7 @@ impl Recorded {
         Self { state, voters: BTreeSet::new(), unconfirmed: 0, revision_jump: RECOVERY_JUMP, term }
     }
 
-    fn take_snapshot(&mut self, media: &Media) -> Result<(), RecoverError> {
+    fn load_snapshot(&mut self, media: &Media) -> Result<(), RecoverError> {
         let Some(mut reader) = media.snapshots()?.newest().map_err(io::Error::other)? else { return Ok(()) };
         let meta: wire::SnapshotMeta = codec::decode(reader.meta()).map_err(io::Error::other)?;
         let mut reassembly = Reassembly::default();
@@ -85,12 +88,12 @@ impl Recorded {
             reassembly.push(&piece)?;
         }
         self.state = reassembly.finish()?;
-        self.take_voters(meta.membership.as_ref());
+        self.set_voters(meta.membership.as_ref());
         Ok(())
     }
 
     /// Applies the log entries after the snapshot.
-    fn take_log(&mut self, log: &Log) -> Result<(), RecoverError> {
+    fn replay_log(&mut self, log: &Log) -> Result<(), RecoverError> {
         let committed = log.committed().map(|id| codec::decode::<wire::LogId>(&id)).transpose();
         let committed = committed.map_err(io::Error::other)?.map_or(0, |id| id.index);
         let range = log.range();
@@ -103,31 +106,31 @@ impl Recorded {
         while next < range.end {
             for record in log.read(next..range.end, APPEND_BYTES).map_err(io::Error::other)? {
                 next = record.index + 1;
-                self.take_entry(&record)?;
+                self.apply_entry(&record)?;
             }
         }
         self.unconfirmed = self.state.applied().index.saturating_sub(committed);
         Ok(())
     }
 
-    fn take_entry(&mut self, record: &Record) -> Result<(), RecoverError> {
+    fn apply_entry(&mut self, record: &Record) -> Result<(), RecoverError> {
         let entry: wire::Entry = codec::decode(&record.payload).map_err(io::Error::other)?;
         let at = store::Entry { index: entry.id.index, term: entry.id.term };
         match entry.payload {
-            wire::Payload::Blank => self.state.note(at),
+            wire::Payload::Blank => self.state.advance(at),
             wire::Payload::Command(command) => {
                 let command = store::wire::decode_command(&command).map_err(io::Error::other)?;
                 self.state.apply(at, &command);
             }
             wire::Payload::Membership(membership) => {
-                self.state.note(at);
-                self.take_voters(Some(&membership));
+                self.state.advance(at);
+                self.set_voters(Some(&membership));
             }
         }
         Ok(())
     }
 
-    fn take_voters(&mut self, membership: Option<&wire::Membership>) {
+    fn set_voters(&mut self, membership: Option<&wire::Membership>) {
         if let Some(membership) = membership {
             self.voters = membership.voters.iter().flatten().map(|id| NodeId(*id)).collect();
         }
@@ -136,13 +139,13 @@ impl Recorded {
 
 /// An error while taking a backup snapshot.
 #[derive(Debug, thiserror::Error)]
-pub enum PictureError {
+pub enum BackupSnapshotError {
     /// The linearizable read failed.
     #[error(transparent)]
     Read(#[from] ReadError),
     /// Raft has stopped.
     #[error("Raft stopped on this node: {0}")]
-    Ended(String),
+    Stopped(String),
 }
 
 impl Node {
@@ -151,13 +154,13 @@ impl Node {
     ///
     /// # Errors
     /// See [`BackupSnapshotError`].
-    pub async fn picture(&self) -> Result<Snapshot, PictureError> {
+    pub async fn backup_snapshot(&self) -> Result<Snapshot, BackupSnapshotError> {
         self.inner.linearize().await?;
         let state = self.inner.raft.with_state_machine(|machine| {
             let state = machine.state();
             Box::pin(async move { state })
         });
-        let mut state = state.await.map_err(|fatal| PictureError::Ended(fatal.to_string()))?;
+        let mut state = state.await.map_err(|fatal| BackupSnapshotError::Stopped(fatal.to_string()))?;
         state.jump(0, state.incarnation());
         Ok(state.snapshot())
     }
@@ -169,25 +172,25 @@ impl Node {
 ///
 /// # Errors
 /// See [`RecoverError`]. The new disk is unusable after a failure.
-pub fn found_anew(
+pub fn start_new_history(
     media: &Media,
-    recorded: Recorded,
+    recorded: RecordedState,
     voter: NodeId,
     command: &Command,
     incarnation: Incarnation,
 ) -> Result<State, RecoverError> {
-    let Recorded { mut state, term, revision_jump, .. } = recorded;
-    let place = store::Entry { index: state.applied().index + RECOVERY_JUMP, term: term + TERM_JUMP };
-    if let Outcome::Refused(refusal) = state.apply(place, command).outcome {
-        return Err(RecoverError::Refused(format!("{refusal:?}")));
+    let RecordedState { mut state, term, revision_jump, .. } = recorded;
+    let position = store::Entry { index: state.applied().index + RECOVERY_JUMP, term: term + TERM_JUMP };
+    if let Outcome::Refused(rejection) = state.apply(position, command).outcome {
+        return Err(RecoverError::Refused(format!("{rejection:?}")));
     }
     state.jump(revision_jump, incarnation);
-    let last = wire::LogId { term: place.term, index: place.index };
+    let last = wire::LogId { term: position.term, index: position.index };
     let membership = wire::Membership { voters: vec![vec![voter.0]], nodes: vec![voter.0] };
     let meta = wire::SnapshotMeta { last: Some(last), membership_at: Some(last), membership: Some(membership) };
     let writer = media.snapshots()?.begin(&codec::encode(&meta)).map_err(io::Error::other)?;
     snapshot::write_chunks(writer, &state.snapshot())?;
-    let vote = wire::Vote { term: place.term, node: voter.0, committed: true };
+    let vote = wire::Vote { term: position.term, node: voter.0, committed: true };
     start_log(&*media.log(&Config::default())?, last, vote).map_err(io::Error::other)?;
     Ok(state)
 }

@@ -38,7 +38,7 @@ impl Inner {
     /// A node that was added again may be needed for an election before it has caught up.
     pub(crate) fn may_campaign(&self) -> bool {
         let is_removed = self.removal.borrow().is_removed;
-        self.standings.may_vote() && !(is_removed && self.is_obsolete())
+        self.positions.may_vote() && !(is_removed && self.is_obsolete())
     }
 
     /// Returns the state that readers get, which is empty while it is obsolete.

@@ -1,20 +1,19 @@
 //! Serves the proposals and read index requests that other nodes forward to the leader.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Serve, calls};
 use tracing::debug;
 
-use crate::{
-    codec,
-    node::Inner,
-    transfer::Meter,
-    wire::{MoveRequest, ProposeResponse, Reply},
-};
+use crate::codec;
+use crate::node::Inner;
+use crate::transfer::Meter;
+use crate::wire::{MoveRequest, ProposeResponse, Reply};
 
 /// How long a client may stall before its request is complete.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net::Protocol::Rpc`].
 pub struct RpcService(pub(crate) Arc<Inner>);
@@ -22,7 +21,7 @@ pub struct RpcService(pub(crate) Arc<Inner>);
 impl Serve for RpcService {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if let Err(error) = self.answer(caller, method, channel).await {
+            if let Err(error) = self.handle(caller, method, channel).await {
                 debug!(%error, ?caller, ?method, "call failed");
             }
         })
@@ -40,16 +39,16 @@ impl RpcService {
         }
     }
 
-    async fn answer(&self, caller: Caller, method: Method, channel: Channel) -> Result<(), ChannelError> {
+    async fn handle(&self, caller: Caller, method: Method, channel: Channel) -> Result<(), ChannelError> {
         if caller == Caller::Anonymous {
             return Ok(());
         }
         let (mut channel, meter) = Meter::attach(channel, || ());
-        let Some(Ok(Some(request))) = meter.unless_stalled(REQUEST_LIMIT, channel.receive()).await else {
+        let Some(Ok(Some(request))) = meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await else {
             return Ok(());
         };
-        let _needing = self.0.need.begin();
-        let answer = match method {
+        let _activity = self.0.activity.begin();
+        let response = match method {
             calls::PROPOSE => match store::wire::decode_command(&request) {
                 Ok(_) => codec::encode(&ProposeResponse::from(self.0.propose_forwarded(request).await)),
                 // Decode the command before it enters the log, where it would make every node fail.
@@ -59,7 +58,7 @@ impl RpcService {
             calls::MOVE => codec::encode(&self.resign(&request).await),
             _ => return Ok(()),
         };
-        channel.send(&answer).await?;
+        channel.send(&response).await?;
         channel.finish().await
     }
 }

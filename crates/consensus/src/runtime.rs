@@ -3,10 +3,15 @@
 //! openraft draws election timeouts from its runtime's thread-local generator. A simulated cluster runs on one thread,
 //! so seeding that generator makes it deterministic.
 
-use std::{cell::RefCell, convert::Infallible, future::Future, time::Duration};
+use std::cell::RefCell;
+use std::convert::Infallible;
+use std::future::Future;
+use std::time::Duration;
 
-use openraft::{AsyncRuntime, OptionalSend, impls::TokioRuntime};
-use rand::{Rng, SeedableRng, TryRng, rngs::StdRng};
+use openraft::impls::TokioRuntime;
+use openraft::{AsyncRuntime, OptionalSend};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng, TryRng};
 
 thread_local! {
     static SEEDED: RefCell<Option<StdRng>> = const { RefCell::new(None) };

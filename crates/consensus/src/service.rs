@@ -3,30 +3,32 @@
 //! In addition to the caller table in `net`, a caller must be in this Raft group or have a role that can be. It may act
 //! only for itself: a vote or append in another node's name is rejected.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::{StreamExt, future::BoxFuture};
+use futures::StreamExt;
+use futures::future::BoxFuture;
 use net_cluster::{Caller, Channel, ChannelError, Method, NodeId, Role, Serve, calls, channel};
-use openraft::{alias::SnapshotOf, async_runtime::watch::WatchReceiver, raft::AppendEntriesRequest};
+use openraft::alias::SnapshotOf;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::AppendEntriesRequest;
 use serde::Serialize;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::{
-    codec::{self, DecodeError},
-    convert, heartbeat,
-    node::Inner,
-    snapshot::{SnapshotData, Snapshots},
-    transfer::Meter,
-    types::TypeConfig,
-    wire::{self, Reply},
-};
+use crate::codec::{self, DecodeError};
+use crate::node::Inner;
+use crate::snapshot::{SnapshotData, Snapshots};
+use crate::transfer::Meter;
+use crate::types::TypeConfig;
+use crate::wire::{self, Reply};
+use crate::{convert, heartbeat};
 
 /// Timeout for receiving the request of a unary call.
-const REQUEST_LIMIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long the sender of a snapshot may stall.
-const PIECE_LIMIT: Duration = Duration::from_secs(10);
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves the Raft calls of other nodes.
 pub struct RaftService {
@@ -38,15 +40,15 @@ pub struct RaftService {
 #[derive(Debug, thiserror::Error)]
 enum ServeError {
     #[error("the caller is not in this Raft group")]
-    Stranger,
+    NotInGroup,
     #[error("request made in the name of {0}")]
-    Disguised(NodeId),
+    WrongSender(NodeId),
     #[error("this node's disk may have been rolled back, so it does not vote")]
-    Forgetful,
+    MayNotVote,
     #[error("method {0:?} is unknown")]
     Method(Method),
     #[error("timed out waiting for the request")]
-    Silent,
+    TimedOut,
     #[error("channel failed")]
     Channel(#[from] ChannelError),
     #[error("failed to decode the request")]
@@ -60,52 +62,52 @@ enum ServeError {
 impl Serve for RaftService {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            if let Err(error) = self.answer(caller, method, channel).await {
+            if let Err(error) = self.handle(caller, method, channel).await {
                 debug!(%error, ?caller, ?method, "Raft call failed");
             }
         })
     }
 
     /// Handles a heartbeat datagram, whose payload is the sender's term.
-    fn pulse(&self, from: NodeId, term: u64) {
+    fn on_heartbeat(&self, from: NodeId, term: u64) {
         let followed = wire::Vote::from(self.inner.raft.server_metrics().borrow_watched().vote);
         if followed == (wire::Vote { term, node: from.0, committed: true }) {
-            self.inner.contact.heard();
-            self.inner.pulses.hear(term);
+            self.inner.contact.record();
+            self.inner.heartbeats.on_datagram(term);
         }
     }
 }
 
 impl RaftService {
-    async fn answer(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ServeError> {
+    async fn handle(&self, caller: Caller, method: Method, mut channel: Channel) -> Result<(), ServeError> {
         let caller = self.admit(caller)?;
         match method {
             calls::APPEND => self.append(caller, self.meter(caller, channel).0).await,
             calls::STANDING => {
-                let known = self.inner.standings.hear(caller, request(&mut channel).await?);
+                let known = self.inner.positions.on_report(caller, request(&mut channel).await?);
                 respond(&mut channel, Ok::<_, String>(known)).await
             }
-            calls::VOTE | calls::PRE_VOTE | calls::TRANSFER if !self.inner.standings.may_vote() => {
-                respond(&mut channel, Err::<(), _>(ServeError::Forgetful)).await
+            calls::VOTE | calls::PRE_VOTE | calls::TRANSFER if !self.inner.positions.may_vote() => {
+                respond(&mut channel, Err::<(), _>(ServeError::MayNotVote)).await
             }
             calls::VOTE | calls::PRE_VOTE => {
                 let request: wire::VoteRequest = request(&mut channel).await?;
-                same(caller, request.vote.node)?;
-                let answer = match method {
+                check_sender(caller, request.vote.node)?;
+                let response = match method {
                     calls::VOTE => self.inner.handle_vote(request).await,
                     _ => self.inner.handle_pre_vote(request).await,
                 };
-                respond(&mut channel, answer.map(wire::VoteResponse::from)).await
+                respond(&mut channel, response.map(wire::VoteResponse::from)).await
             }
             calls::SNAPSHOT => self.snapshot(caller, channel).await,
             calls::TRANSFER => {
                 let request: wire::TransferRequest = request(&mut channel).await?;
-                same(caller, request.from.node)?;
-                let answer = match self.inner.raft.handle_transfer_leader(request.into()).await {
+                check_sender(caller, request.from.node)?;
+                let response = match self.inner.raft.handle_transfer_leader(request.into()).await {
                     Ok(accepted) => accepted.map_err(|error| error.to_string()),
                     Err(fatal) => Err(fatal.to_string()),
                 };
-                respond(&mut channel, answer).await
+                respond(&mut channel, response).await
             }
             unknown => Err(ServeError::Method(unknown)),
         }
@@ -121,7 +123,7 @@ impl RaftService {
         match caller {
             Caller::Member(id, Role::Voter | Role::Standby) => Ok(id),
             Caller::Member(id, Role::Worker) if known(id) => Ok(id),
-            Caller::Member(..) | Caller::Anonymous => Err(ServeError::Stranger),
+            Caller::Member(..) | Caller::Anonymous => Err(ServeError::NotInGroup),
         }
     }
 
@@ -131,7 +133,7 @@ impl RaftService {
         Meter::attach(channel, move || {
             // A node without disk space discards what it receives, which is no progress.
             if inner.leadership.borrow().leader == Some(caller) && !inner.log.is_exhausted() {
-                inner.contact.heard();
+                inner.contact.record();
                 inner.transfers.record_received();
             }
         })
@@ -142,14 +144,14 @@ impl RaftService {
         // A leader's heartbeats use their own channel, and get a response without waiting for pending disk writes.
         let first = loop {
             let Some(request) = next_append(caller, &mut receiver).await? else { return Ok(sender.finish().await?) };
-            self.inner.contact.heard();
+            self.inner.contact.record();
             if !request.entries.is_empty() {
                 break request;
             }
             let term = request.vote.leader_id.term;
-            let answer = heartbeat::answer(&self.inner.raft, request).await;
-            let arrive = self.inner.pulses.arrive_from(term);
-            sender.send(&reply(answer.map(|answer| if arrive { answer.pulsed() } else { answer }))).await?;
+            let response = heartbeat::respond(&self.inner.raft, request).await;
+            let arrive = self.inner.heartbeats.is_receiving_from(term);
+            sender.send(&reply(response.map(|response| if arrive { response.pulsed() } else { response }))).await?;
         };
         let inner = self.inner.clone();
         let requests = futures::stream::unfold((Some(first), receiver), move |(first, mut receiver)| {
@@ -162,17 +164,17 @@ impl RaftService {
                         next.inspect_err(|error| debug!(%error, %caller, "append channel ended")).ok()??
                     }
                 };
-                inner.contact.heard();
-                inner.need.note();
+                inner.contact.record();
+                inner.activity.record_remote();
                 // On an exhausted disk, drop the entries; the leader will resend them. The remaining space is needed
                 // for votes.
                 let taken = request.entries.is_empty() || !inner.log.is_exhausted();
                 taken.then_some((request, (None, receiver)))
             }
         });
-        let mut answers = Box::pin(self.inner.raft.stream_append(Box::pin(requests)));
-        while let Some(answer) = answers.next().await {
-            sender.send(&reply(answer.map(wire::AppendResponse::from))).await?;
+        let mut responses = Box::pin(self.inner.raft.stream_append(Box::pin(requests)));
+        while let Some(response) = responses.next().await {
+            sender.send(&reply(response.map(wire::AppendResponse::from))).await?;
         }
         Ok(sender.finish().await?)
     }
@@ -180,25 +182,25 @@ impl RaftService {
     async fn snapshot(&self, caller: NodeId, channel: Channel) -> Result<(), ServeError> {
         let (mut channel, meter) = self.meter(caller, channel);
         let header: wire::SnapshotHeader = request(&mut channel).await?;
-        same(caller, header.vote.node)?;
+        check_sender(caller, header.vote.node)?;
         let meta = convert::meta_from_wire(header.meta.clone()).map_err(ServeError::Invalid)?;
         let mut incoming = self.snapshots.receive(&header)?;
         while let Some(piece) =
-            meter.unless_stalled(PIECE_LIMIT, channel.receive()).await.ok_or(ServeError::Silent)??
+            meter.unless_stalled(STALL_TIMEOUT, channel.receive()).await.ok_or(ServeError::TimedOut)??
         {
-            self.inner.contact.heard();
+            self.inner.contact.record();
             let written = move |_: &Snapshots| incoming.write(&piece).map(|()| incoming);
             incoming = self.snapshots.blocking(written).await?;
         }
         let snapshot = self.snapshots.blocking(|_| incoming.finish()).await?;
         let snapshot = SnapshotOf::<TypeConfig, SnapshotData> { meta, snapshot };
-        let answer = self.inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
-        respond(&mut channel, answer.map(|answer| wire::Vote::from(answer.vote))).await
+        let response = self.inner.raft.install_full_snapshot(header.vote.into(), snapshot).await;
+        respond(&mut channel, response.map(|response| wire::Vote::from(response.vote))).await
     }
 }
 
-fn same(caller: NodeId, named: u64) -> Result<(), ServeError> {
-    if caller.0 == named { Ok(()) } else { Err(ServeError::Disguised(NodeId(named))) }
+fn check_sender(caller: NodeId, named: u64) -> Result<(), ServeError> {
+    if caller.0 == named { Ok(()) } else { Err(ServeError::WrongSender(NodeId(named))) }
 }
 
 async fn next_append(
@@ -207,23 +209,23 @@ async fn next_append(
 ) -> Result<Option<AppendEntriesRequest<TypeConfig>>, ServeError> {
     let Some(frame) = receiver.receive().await? else { return Ok(None) };
     let request: wire::AppendRequest = codec::decode(&frame)?;
-    same(caller, request.vote.node)?;
+    check_sender(caller, request.vote.node)?;
     convert::append_from_wire(request).map(Some).map_err(ServeError::Invalid)
 }
 
 async fn request<Q: serde::de::DeserializeOwned>(channel: &mut Channel) -> Result<Q, ServeError> {
-    let frame = timeout(REQUEST_LIMIT, channel.receive()).await.map_err(|_| ServeError::Silent)??;
-    Ok(codec::decode(&frame.ok_or(ServeError::Silent)?)?)
+    let frame = timeout(REQUEST_TIMEOUT, channel.receive()).await.map_err(|_| ServeError::TimedOut)??;
+    Ok(codec::decode(&frame.ok_or(ServeError::TimedOut)?)?)
 }
 
-fn reply<A: Serialize, E: ToString>(answer: Result<A, E>) -> bytes::Bytes {
-    codec::encode(&match answer {
-        Ok(answer) => Reply::Ok(answer),
+fn reply<A: Serialize, E: ToString>(response: Result<A, E>) -> bytes::Bytes {
+    codec::encode(&match response {
+        Ok(response) => Reply::Ok(response),
         Err(error) => Reply::Failed(error.to_string()),
     })
 }
 
-async fn respond<A: Serialize, E: ToString>(channel: &mut Channel, answer: Result<A, E>) -> Result<(), ServeError> {
-    channel.send(&reply(answer)).await?;
+async fn respond<A: Serialize, E: ToString>(channel: &mut Channel, response: Result<A, E>) -> Result<(), ServeError> {
+    channel.send(&reply(response)).await?;
     Ok(channel.finish().await?)
 }

@@ -7,28 +7,25 @@
 //! The latest snapshot stays open, so a reader can continue after it is replaced. openraft treats every error here as
 //! fatal, so write and read failures are absorbed: they cause only a longer log or a waiting follower.
 
-use std::{
-    io,
-    sync::Arc,
-    sync::atomic::{AtomicBool, Ordering},
-    time::Instant,
-};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, stream};
-use openraft::{RaftSnapshotBuilder, alias::SnapshotOf};
+use openraft::RaftSnapshotBuilder;
+use openraft::alias::SnapshotOf;
 use parking_lot::Mutex;
 use prometheus_client::metrics::histogram::Histogram;
-use store::{Restore, State, wire::CHUNK_LIMIT_BYTES};
+use store::wire::CHUNK_LIMIT_BYTES;
+use store::{Restore, State};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::warn;
 use wal::{SnapshotReader, SnapshotWriter};
 
-use crate::{
-    codec, convert,
-    types::{SnapshotMeta, TypeConfig},
-    wire,
-};
+use crate::types::{SnapshotMeta, TypeConfig};
+use crate::{codec, convert, wire};
 
 type Snapshot = SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -226,14 +223,14 @@ impl Snapshots {
             // Hold the permit until this snapshot is registered as the latest. Otherwise another write could delete its
             // file.
             let (state, _writing) = restore(snapshot)?;
-            this.look()?;
+            this.reload()?;
             Ok(state)
         })
         .await
     }
 
     /// Reopens the latest snapshot after a write.
-    fn look(&self) -> io::Result<()> {
+    fn reload(&self) -> io::Result<()> {
         let found = newest(&self.files.lock())?;
         *self.newest.lock() = found;
         Ok(())
@@ -268,7 +265,7 @@ impl Snapshots {
             let writer = this.files.lock().begin(&header).map_err(io::Error::other)?;
             write_chunks(writer, &state)?;
             this.saves.observe(began.elapsed().as_secs_f64());
-            this.look()
+            this.reload()
         })
         .await
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::node::{Inner, Node};
 
 /// How long a read waits for a revision that this node does not have yet.
-const REVISION_LIMIT: Duration = Duration::from_secs(3);
+const REVISION_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Storage for Node {
     fn read(&self, freshness: Freshness) -> BoxFuture<'_, Result<View, ReadError>> {
@@ -17,7 +17,7 @@ impl Storage for Node {
             match freshness {
                 Freshness::Any => {}
                 Freshness::Linearizable => self.inner.linearize().await?,
-                Freshness::AtLeast(wanted) => self.inner.wait_revision(wanted).await?,
+                Freshness::AtLeast(requested) => self.inner.wait_revision(requested).await?,
             }
             Ok(self.inner.visible_view())
         })
@@ -42,20 +42,21 @@ impl Storage for Node {
         let age = self.inner.contact.age(&self.inner.raft);
         // A leader sends several heartbeats per lease, so a longer gap means that it may be gone. The leader itself
         // gets replies only as often as it sends RPCs.
-        let between_calls = if self.inner.raft.is_leader() { crate::pulse::CALL_PERIOD } else { Duration::ZERO };
+        let between_calls =
+            if self.inner.raft.is_leader() { crate::heartbeat_state::RPC_PERIOD } else { Duration::ZERO };
         let round_trips = self.inner.timers.worst_round_trip() * 2;
         (age > self.inner.config.lease() * 2 + between_calls + round_trips).then_some(age)
     }
 }
 
 impl Inner {
-    async fn wait_revision(&self, wanted: Revision) -> Result<(), ReadError> {
-        let deadline = Instant::now() + REVISION_LIMIT + self.timers.slack();
+    async fn wait_revision(&self, requested: Revision) -> Result<(), ReadError> {
+        let deadline = Instant::now() + REVISION_TIMEOUT + self.timers.slack();
         let mut progress = self.published.progress.subscribe();
-        let reached = progress.wait_for(|_| self.published.view().revision() >= wanted);
+        let reached = progress.wait_for(|_| self.published.view().revision() >= requested);
         match timeout_at(deadline, reached).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(ReadError::Ahead { wanted, newest: self.published.view().revision() }),
+            Err(_) => Err(ReadError::Ahead { wanted: requested, newest: self.published.view().revision() }),
         }
     }
 }

@@ -3,18 +3,19 @@
 //! It is a thread in production, because syncs block, and a task in virtual time in simulations. In both cases, changes
 //! that arrive during a sync share the next one.
 
-use std::{collections::VecDeque, io, sync::Arc, time::Duration};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::{
-    sync::{Notify, oneshot},
-    task::JoinHandle,
-};
+use tokio::sync::{Notify, oneshot};
+use tokio::task::JoinHandle;
 use wal::{Committer, Log, Position, SyncError};
 
 /// How the log is synced.
 #[derive(Clone, Default)]
-pub enum Syncing {
+pub enum SyncMode {
     /// On a dedicated thread, because syncs block.
     #[default]
     Thread,
@@ -63,10 +64,10 @@ struct Waiting {
 }
 
 impl Syncer {
-    pub(crate) fn start(log: Arc<Log>, syncing: Syncing) -> io::Result<Self> {
+    pub(crate) fn start(log: Arc<Log>, syncing: SyncMode) -> io::Result<Self> {
         match syncing {
-            Syncing::Thread => Ok(Self::Thread(Committer::start(log)?)),
-            Syncing::Simulated(how) => {
+            SyncMode::Thread => Ok(Self::Thread(Committer::start(log)?)),
+            SyncMode::Simulated(how) => {
                 let waiting = Arc::new(Waiting::default());
                 let bug = how.bug;
                 let task = tokio::spawn(run(log, waiting.clone(), how));
@@ -94,9 +95,9 @@ impl Syncer {
         if matches!(self, Self::Task(task) if task.bug == Some(SeededBug::ForgetVotes)) {
             return Ok(());
         }
-        let (tell, told) = oneshot::channel();
-        self.when_durable(position, Box::new(|result| drop(tell.send(result))));
-        told.await.unwrap_or_else(|_| Err(io::Error::other("the log is no longer synced")))
+        let (sender, receiver) = oneshot::channel();
+        self.when_durable(position, Box::new(|result| drop(sender.send(result))));
+        receiver.await.unwrap_or_else(|_| Err(io::Error::other("the log is no longer synced")))
     }
 }
 

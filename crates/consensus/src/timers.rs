@@ -3,10 +3,8 @@
 //! The configured timeouts suit a LAN with fast disks, and are lower bounds. Each timeout grows by the round trips and
 //! syncs that the awaited step needs. See ADR 094.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use net_cluster::NodeId;
 use parking_lot::Mutex;

@@ -4,24 +4,21 @@
 //! here, and openraft is told to skip its own check. The lease only protects a leader from disruption: reads never rely
 //! on it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use net_cluster::NodeId;
-use openraft::{
-    Instant as _,
-    async_runtime::watch::WatchReceiver,
-    errors::{Fatal, RaftError},
-    raft::{TransferLeaderRequest, VoteRequest, VoteResponse},
-};
+use openraft::Instant as _;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{Fatal, RaftError};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::{
-    node::Inner,
-    pulse::WORD_LASTS,
-    types::{TypeConfig, Vote},
-    wire,
-};
+use crate::heartbeat_state::CONFIRMATION_TTL;
+use crate::node::Inner;
+use crate::types::{TypeConfig, Vote};
+use crate::wire;
 
 /// The votes that this node is waiting for, and the pre-vote that it granted.
 #[derive(Debug, Default)]
@@ -84,7 +81,7 @@ impl Ballots {
 impl Inner {
     /// When a heartbeat datagram or a part of a frame last arrived from the leader. openraft sees neither.
     pub(crate) fn last_leader_traffic(&self) -> Option<Instant> {
-        self.pulses.heard().max(self.transfers.last_received())
+        self.heartbeats.last_received().max(self.transfers.last_received())
     }
 
     /// Returns this node's vote, and the time of the vote or of the last contact with the leader. Times before this
@@ -98,7 +95,7 @@ impl Inner {
     /// How long a leader may go without a reply from a quorum before it doubts that it leads. Replies are dated by when
     /// their request was sent, and the next request is sent only after the reply: hence two round trips.
     pub(crate) fn quorum_timeout(&self) -> Duration {
-        WORD_LASTS + self.config.lease() + self.timers.worst_round_trip() * 2
+        CONFIRMATION_TTL + self.config.lease() + self.timers.worst_round_trip() * 2
     }
 
     /// Whether this node leads and a quorum has replied recently.

@@ -150,7 +150,7 @@ pub struct TransferRequest {
 
 /// A node's durable log position, which its disk must never fall behind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Standing {
+pub struct DurablePosition {
     /// The highest term in which it has voted.
     pub term: u64,
     /// Index of the last committed entry that it holds.
@@ -159,9 +159,9 @@ pub struct Standing {
 
 /// The request of [`net::calls::STANDING`]. The response is the previously known [`DurablePosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StandingRequest {
+pub struct PositionReport {
     /// The caller's position.
-    pub standing: Standing,
+    pub standing: DurablePosition,
     /// Whether the caller's disk was rolled back, so that it must not vote.
     pub rewound: bool,
 }

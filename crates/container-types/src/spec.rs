@@ -1,6 +1,7 @@
 //! Specifications of sandboxes, containers and exec commands. These are plain data, and their defaults match a pod's.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +102,7 @@ pub struct ContainerSpec {
     /// The identity and privileges.
     pub security: Security,
     /// A running container whose PID namespace this one joins.
-    pub beside: Option<ContainerId>,
+    pub pid_target: Option<ContainerId>,
     /// Allocate a terminal.
     pub tty: bool,
     /// Keep stdin open for attached clients.
@@ -138,7 +139,7 @@ pub struct Mount {
     /// Mount `noexec`.
     pub no_exec: bool,
     /// Whether ownership is already mapped for the pod's user namespace. Otherwise an idmapped mount is created.
-    pub owned: bool,
+    pub idmapped: bool,
     /// Additional mount(8) options. A pod with a user namespace cannot lift restrictions that the host has set.
     pub options: Vec<&'static str>,
     /// The mount propagation mode.
@@ -216,7 +217,7 @@ pub struct Security {
     /// Run with nearly all privileges of the host's root user.
     pub privileged: bool,
     /// Leave `/proc` unmasked and writable as far as the kernel allows (`procMount: Unmasked`).
-    pub whole_proc: bool,
+    pub unmasked_proc: bool,
     /// Mount the root filesystem read-only.
     pub read_only_root: bool,
     /// Prevent setuid binaries from gaining privileges (`allowPrivilegeEscalation: false`).

@@ -123,7 +123,7 @@ pub struct Exit {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Features {
     /// The reason, if user namespaces are not supported.
-    pub no_users: Option<String>,
+    pub userns_error: Option<String>,
 }
 
 /// A hint that a container changed and should be relisted. Events can be lost, duplicated or late.

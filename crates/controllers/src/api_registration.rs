@@ -1,14 +1,10 @@
 //! Maintains an APIService for each group and version that a CRD adds, so that clients can see which server handles it.
 //! Spec: <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
-use api::{
-    kinds::{
-        api_service::{API_SERVICE, AUTOMANAGED, name_of},
-        custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, VERSION_INDEX},
-        read::{is_true, items, text},
-    },
-    meta,
-};
+use api::kinds::api_service::{API_SERVICE, AUTOMANAGED, name_of};
+use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, VERSION_INDEX};
+use api::kinds::read::{is_true, items, text};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -22,12 +18,12 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&DEFINITION), keys: versions },
         Watch { kinds: Kinds::One(&API_SERVICE), keys: change::itself },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 /// The value of the `automanaged` label on APIServices that are created and deleted with their CRDs.
-const FOLLOWS: &str = "true";
+const MANAGED_BY_CRD: &str = "true";
 
 fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
     for definition in change.before().iter().chain(&change.after()) {
@@ -39,10 +35,11 @@ fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let found = view.get(&API_SERVICE, "", &key.name);
-    let ours = |one: &Value| meta::label(one, AUTOMANAGED) == Some(FOLLOWS);
-    let actions = match (found, wanted(view, &key.name)) {
+    let ours = |one: &Value| meta::label(one, AUTOMANAGED) == Some(MANAGED_BY_CRD);
+    let actions = match (found, desired_spec(view, &key.name)) {
         (None, Some(spec)) => {
-            let object = json!({ "metadata": { "name": key.name, "labels": { AUTOMANAGED: FOLLOWS } }, "spec": spec });
+            let object =
+                json!({ "metadata": { "name": key.name, "labels": { AUTOMANAGED: MANAGED_BY_CRD } }, "spec": spec });
             vec![Action::Create { kind: &API_SERVICE, namespace: String::new(), object }]
         }
         (Some(one), None) if ours(&one) => vec![Action::Delete {
@@ -62,7 +59,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 }
 
 /// Returns the APIService spec if a CRD serves this version.
-fn wanted(view: &dyn View, name: &str) -> Option<Value> {
+fn desired_spec(view: &dyn View, name: &str) -> Option<Value> {
     let (version, group) = name.split_once('.')?;
     let is_served = |one: &Value| text(one, "/name") == version && is_true(one, "/served");
     let mut definitions = view.by_index(&DEFINITION, VERSION_INDEX, name);
@@ -104,6 +101,6 @@ mod tests {
         assert_eq!(ended.step(&CONTROLLER, &key).len(), 1);
         assert!(ended.get(&API_SERVICE, "", NAME).is_none());
         let foreign = json!({ "spec": { "service": { "name": "s", "namespace": "n" } } });
-        assert!(with(true).with(&API_SERVICE, "", NAME, foreign).told(&CONTROLLER, &key).is_empty());
+        assert!(with(true).with(&API_SERVICE, "", NAME, foreign).planned(&CONTROLLER, &key).is_empty());
     }
 }

@@ -7,30 +7,23 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    condition,
-    kinds::{
-        csi_driver::CSI_DRIVER,
-        node::NODE,
-        persistent_volume::{PERSISTENT_VOLUME, index},
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{CLAIM_INDEX, POD, claim_name, is_terminal},
-        read::{is_true, items, text},
-        storage_class::LOCAL,
-        volume_attachment::{BY_NODE, BY_VOLUME, VOLUME_ATTACHMENT},
-    },
-    meta,
-};
+use api::kinds::csi_driver::CSI_DRIVER;
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::{PERSISTENT_VOLUME, index};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::{CLAIM_INDEX, POD, claim_name, is_terminal};
+use api::kinds::read::{is_true, items, text};
+use api::kinds::storage_class::LOCAL;
+use api::kinds::volume_attachment::{BY_NODE, BY_VOLUME, VOLUME_ATTACHMENT};
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
-    pod_gc::OUT_OF_SERVICE,
-    view::Object,
-    workload::{News, is_bound, sooner},
-};
+use crate::pod_gc::OUT_OF_SERVICE;
+use crate::view::Object;
+use crate::workload::{PendingEvent, is_bound, sooner};
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The attach/detach controller.
 pub const CONTROLLER: Controller = Controller {
@@ -42,7 +35,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&VOLUME_ATTACHMENT), keys: of_attachment },
         Watch { kinds: Kinds::One(&NODE), keys: of_node },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -53,10 +46,10 @@ const COMPONENT: &str = "attachdetach-controller";
 const OF_NODE: &str = "node";
 
 /// How long a node that is not ready may take to unmount. Same as upstream.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(6);
+const UNMOUNT_TIMEOUT: SignedDuration = SignedDuration::from_mins(6);
 
 /// Attachment annotation: when the controller started waiting for the not-ready node to unmount.
-const SINCE: &str = "mesh.dev/detach-since";
+const DETACH_SINCE: &str = "mesh.dev/detach-since";
 
 /// When a pod is bound, terminates or is deleted, enqueues its volumes and its node. An unreachable node does not
 /// report unmounts itself.
@@ -86,14 +79,14 @@ fn of_attachment(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues a node and its attached volumes when its volume status, taints or readiness change.
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let said = |node: Option<Object>| {
+    let relevant_state = |node: Option<Object>| {
         node.map(|node| {
             let part = |pointer: &str| node.pointer(pointer).cloned().unwrap_or_default();
             let parts = ["/status/volumesInUse", "/status/volumesAttached", "/spec/taints"].map(part);
             (parts, condition::holds(&node, "Ready"))
         })
     };
-    if said(change.before()) == said(change.after()) {
+    if relevant_state(change.before()) == relevant_state(change.after()) {
         return;
     }
     keys.push(Key::new(OF_NODE, change.name()));
@@ -107,13 +100,13 @@ const VOLUME: &str = "/spec/source/persistentVolumeName";
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match (key.namespace.as_str(), key.name.as_str()) {
         (_, "") => Plan::default(),
-        (OF_NODE, node) => Plan { actions: tell(view, node), wake_at: None },
-        (_, volume) => decide(view, volume, now),
+        (OF_NODE, node) => Plan { actions: sync_volumes_attached(view, node), wake_at: None },
+        (_, volume) => reconcile_volume(view, volume, now),
     }
 }
 
 /// Plans the attach and detach operations for one volume.
-fn decide(view: &dyn View, name: &str, now: Timestamp) -> Plan {
+fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let volume = view.get(&PERSISTENT_VOLUME, "", name);
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
     let (attachments, foreign): (Vec<Object>, Vec<Object>) =
@@ -204,14 +197,14 @@ fn keep(attachment: &Value, volume: &str, pods: &[Object]) -> Vec<Action> {
         let message = format!("AttachVolume.Attach failed for volume \"{volume}\" : {why}");
         actions.extend(pods.iter().map(|pod| failed(pod, message.clone())));
     }
-    if meta::annotation(attachment, SINCE).is_some() {
+    if meta::annotation(attachment, DETACH_SINCE).is_some() {
         actions.push(annotated(attachment, None));
     }
     actions
 }
 
 fn failed(pod: &Value, message: String) -> Action {
-    News::warning("FailedAttachVolume", message).tell(pod, COMPONENT)
+    PendingEvent::warning("FailedAttachVolume", message).record(pod, COMPONENT)
 }
 
 fn multi_attach(volume: &str, pods: &[Object], node: &str, users: &BTreeMap<String, Vec<Object>>) -> Vec<Action> {
@@ -229,7 +222,7 @@ fn annotated(attachment: &Value, since: Option<String>) -> Action {
     Action::Patch {
         target: Target::of(&VOLUME_ATTACHMENT, attachment),
         part: "",
-        patch: Patch::Merge(json!({ "metadata": { "annotations": { SINCE: since } } })),
+        patch: Patch::Merge(json!({ "metadata": { "annotations": { DETACH_SINCE: since } } })),
         only: Preconditions::unchanged(attachment),
     }
 }
@@ -237,7 +230,7 @@ fn annotated(attachment: &Value, since: Option<String>) -> Action {
 /// Detaches an unused volume once its node has unmounted it or the unmount has timed out.
 fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Timestamp) -> Plan {
     let plan = |actions| Plan { actions, wake_at: None };
-    let gone = || {
+    let delete = || {
         let target = Target::of(&VOLUME_ATTACHMENT, attachment);
         vec![Action::Delete { target, only: Preconditions::uid(attachment), propagation: None }]
     };
@@ -245,23 +238,23 @@ fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Time
         return Plan::default();
     }
     let node = view.get(&NODE, "", text(attachment, "/spec/nodeName"));
-    let (Some(node), Some(volume)) = (node, volume) else { return plan(gone()) };
+    let (Some(node), Some(volume)) = (node, volume) else { return plan(delete()) };
     let name = unique_name(volume);
     // The node's key removes this entry first.
     if items(&node, "/status/volumesAttached").iter().any(|one| text(one, "/name") == name) {
         return Plan::default();
     }
     if !items(&node, "/status/volumesInUse").iter().any(|one| one.as_str() == Some(&name)) {
-        return plan(gone());
+        return plan(delete());
     }
     if condition::holds(&node, "Ready") {
         return Plan::default();
     }
-    let is_off = items(&node, "/spec/taints").iter().any(|taint| text(taint, "/key") == OUT_OF_SERVICE);
-    let since = meta::annotation(attachment, SINCE).and_then(meta::parse_time);
-    match since.map(|since| since.saturating_add(PATIENCE).unwrap_or(now)) {
-        _ if is_off => plan(gone()),
-        Some(until) if until <= now => plan(gone()),
+    let is_out_of_service = items(&node, "/spec/taints").iter().any(|taint| text(taint, "/key") == OUT_OF_SERVICE);
+    let since = meta::annotation(attachment, DETACH_SINCE).and_then(meta::parse_time);
+    match since.map(|since| since.saturating_add(UNMOUNT_TIMEOUT).unwrap_or(now)) {
+        _ if is_out_of_service => plan(delete()),
+        Some(until) if until <= now => plan(delete()),
         Some(until) => Plan { actions: Vec::new(), wake_at: Some(until) },
         None => plan(vec![annotated(attachment, Some(meta::time(now)))]),
     }
@@ -273,9 +266,9 @@ fn unique_name(volume: &Value) -> String {
 }
 
 /// Updates the node's `volumesAttached`, which lists the volumes it may mount.
-fn tell(view: &dyn View, name: &str) -> Vec<Action> {
+fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
     let Some(node) = view.get(&NODE, "", name) else { return Vec::new() };
-    let (mut attached, mut news) = (BTreeMap::new(), Vec::new());
+    let (mut attached, mut events) = (BTreeMap::new(), Vec::new());
     let before = items(&node, "/status/volumesAttached");
     for attachment in view.by_index(&VOLUME_ATTACHMENT, BY_NODE, name).filter(|one| is_managed(one)) {
         let volume = view.get(&PERSISTENT_VOLUME, "", text(&attachment, VOLUME));
@@ -286,8 +279,8 @@ fn tell(view: &dyn View, name: &str) -> Vec<Action> {
         let unique = unique_name(&volume);
         if !before.iter().any(|one| text(one, "/name") == unique) {
             let message = format!("AttachVolume.Attach succeeded for volume \"{}\" ", meta::name(&volume));
-            let told = News::normal("SuccessfulAttachVolume", message);
-            news.extend(pods.first().map(|pod| told.tell(pod, COMPONENT)));
+            let action = PendingEvent::normal("SuccessfulAttachVolume", message);
+            events.extend(pods.first().map(|pod| action.record(pod, COMPONENT)));
         }
         attached.insert(unique.clone(), json!({ "name": unique, "devicePath": "" }));
     }
@@ -295,13 +288,13 @@ fn tell(view: &dyn View, name: &str) -> Vec<Action> {
     if attached == before {
         return Vec::new();
     }
-    let told = Action::Patch {
+    let action = Action::Patch {
         target: Target::of(&NODE, &node),
         part: "status",
         patch: Patch::Merge(json!({ "status": { "volumesAttached": attached } })),
         only: Preconditions::uid(&node),
     };
-    std::iter::once(told).chain(news).collect()
+    std::iter::once(action).chain(events).collect()
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Object changes, and the watches that map them to work queue keys.
 
-use api::{catalog::Catalog, kinds::Kind};
+use api::catalog::Catalog;
+use api::kinds::Kind;
 
-use crate::{Cluster, Key, view::Object};
+use crate::view::Object;
+use crate::{Cluster, Key};
 
 /// A change to one object. The object is decoded lazily, once for all watchers.
 pub trait Change {
@@ -34,7 +36,7 @@ pub trait Change {
     fn catalog(&self) -> &Catalog;
 
     /// Lists objects of `kind` in the changed object's namespace, as of this change or later.
-    fn neighbours(&self, kind: &'static Kind) -> Vec<Object>;
+    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object>;
 
     /// Looks up objects by one of the [`Kind::indexes`], as of this change or later.
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object>;
@@ -65,12 +67,12 @@ pub struct Watch {
 impl Kinds {
     /// Returns each matching kind once, in its storage version.
     pub fn each(self, catalog: &Catalog) -> impl Iterator<Item = &'static Kind> + '_ {
-        catalog.stored().filter(move |kind| self.take(kind))
+        catalog.stored().filter(move |kind| self.includes(kind))
     }
 
     /// Returns whether `kind`, in its storage version, matches.
     #[must_use]
-    pub fn take(self, kind: &Kind) -> bool {
+    pub fn includes(self, kind: &Kind) -> bool {
         match self {
             Self::One(one) => std::ptr::eq(one, kind),
             Self::Namespaced => kind.namespaced,
@@ -85,7 +87,7 @@ fn is_owned(kind: &Kind) -> bool {
 }
 
 /// Enqueues nothing. For controllers that do not depend on cluster state.
-pub fn no_facts(_: &Cluster, _: &mut Vec<Key>) {}
+pub fn ignore_cluster(_: &Cluster, _: &mut Vec<Key>) {}
 
 /// Enqueues the changed object's own key.
 pub(crate) fn itself(change: &dyn Change, keys: &mut Vec<Key>) {

@@ -2,20 +2,20 @@
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
 use api::kinds::rbac::CLUSTER_ROLE;
-use auth::rbac::{Rule, aggregate::desired_rules};
+use auth::rbac::Rule;
+use auth::rbac::aggregate::desired_rules;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, view::Object,
-};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The ClusterRole aggregation controller.
 pub const CONTROLLER: Controller = Controller {
     name: "cluster-role-aggregation",
     account: "clusterrole-aggregation-controller",
     watches: &[Watch { kinds: Kinds::One(&CLUSTER_ROLE), keys }],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -67,7 +67,7 @@ mod tests {
             .with(&CLUSTER_ROLE, "", "p2", part("nodes"))
             .with(&CLUSTER_ROLE, "", "other", json!({ "rules": [] }))
             .with(&CLUSTER_ROLE, "", "whole", whole(rules));
-        assert_eq!(world.told(&CONTROLLER, &Key::default()), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::default()), expect);
     }
 
     #[test]

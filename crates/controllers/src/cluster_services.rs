@@ -11,25 +11,19 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
-use api::{
-    address::nth,
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME},
-        endpoints::ENDPOINTS,
-        namespace::NAMESPACE,
-        read::{items, text},
-        service::{SERVICE, fields},
-        service_cidr::SERVICE_CIDR,
-    },
-    meta,
-};
+use api::address::nth;
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
+use api::kinds::endpoints::ENDPOINTS;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::read::{items, text};
+use api::kinds::service::{SERVICE, fields};
+use api::kinds::service_cidr::SERVICE_CIDR;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch,
-    endpoint_slice_mirroring::SKIP,
-};
+use crate::endpoint_slice_mirroring::SKIP;
+use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The controller for the built-in Services.
 pub const CONTROLLER: Controller = Controller {
@@ -42,7 +36,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NAMESPACE), keys: of_namespace },
         Watch { kinds: Kinds::One(&SERVICE_CIDR), keys: |_, keys| keys.extend(all()) },
     ],
-    facts: |_, keys| keys.extend(all()),
+    on_cluster_change: |_, keys| keys.extend(all()),
     reconcile,
 };
 
@@ -70,10 +64,10 @@ fn of_namespace(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let place = (key.namespace.as_str(), key.name.as_str());
+    let target = (key.namespace.as_str(), key.name.as_str());
     let Some(range) = range(view) else { return Plan::default() };
-    let open = view.get(&NAMESPACE, "", place.0).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
-    let actions = match place {
+    let open = view.get(&NAMESPACE, "", target.0).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
+    let actions = match target {
         _ if !open => Vec::new(),
         API => api(view, range),
         DNS if !view.cluster().dns.is_empty() => service(view, DNS, dns(&view.cluster().dns)).into_iter().collect(),
@@ -105,7 +99,7 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
     let Some((port, addresses)) = by_port.into_iter().max_by_key(|(_, addresses)| addresses.len()) else {
         return Vec::new();
     };
-    let wanted = json!({
+    let desired = json!({
         "metadata": { "name": API.1, "labels": { "component": "apiserver", "provider": "kubernetes" } },
         "spec": { "type": "ClusterIP", "clusterIP": nth(range, 1),
             "ports": [{ "name": "https", "port": API_PORT, "protocol": "TCP", "targetPort": port }] },
@@ -122,18 +116,18 @@ fn api(view: &dyn View, range: IpAddr) -> Vec<Action> {
         "metadata": { "name": API.1, "labels": { SKIP: "true" } },
         "subsets": [{ "addresses": listed, "ports": ports }],
     });
-    let mut actions: Vec<Action> = service(view, API, wanted).into_iter().collect();
-    actions.extend(written(view, &ENDPOINT_SLICE, slice, &["endpoints", "ports"]));
-    actions.extend(written(view, &ENDPOINTS, endpoints, &["subsets"]));
+    let mut actions: Vec<Action> = service(view, API, desired).into_iter().collect();
+    actions.extend(upsert(view, &ENDPOINT_SLICE, slice, &["endpoints", "ports"]));
+    actions.extend(upsert(view, &ENDPOINTS, endpoints, &["subsets"]));
     actions
 }
 
 /// Returns the API addresses of the reachable members by port, or those of all members if none is reachable.
-fn addresses(cluster: &Cluster, four: bool) -> BTreeMap<u16, Vec<IpAddr>> {
-    let heard = cluster.members.iter().any(|member| member.silent.is_none());
-    let members = cluster.members.iter().filter(|member| !heard || member.silent.is_none());
+fn addresses(cluster: &Cluster, ipv4: bool) -> BTreeMap<u16, Vec<IpAddr>> {
+    let any_reachable = cluster.members.iter().any(|member| member.outage.is_none());
+    let members = cluster.members.iter().filter(|member| !any_reachable || member.outage.is_none());
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
-    for address in members.flat_map(|member| &member.api_addresses).filter(|address| usable(address, four)) {
+    for address in members.flat_map(|member| &member.api_addresses).filter(|address| usable(address, ipv4)) {
         by_port.entry(address.port()).or_default().push(address.ip());
     }
     for addresses in by_port.values_mut() {
@@ -144,53 +138,53 @@ fn addresses(cluster: &Cluster, four: bool) -> BTreeMap<u16, Vec<IpAddr>> {
 }
 
 /// Returns whether pods can reach the address.
-fn usable(address: &SocketAddr, four: bool) -> bool {
-    address.is_ipv4() == four && api::address::special(address.ip()).is_none()
+fn usable(address: &SocketAddr, ipv4: bool) -> bool {
+    address.is_ipv4() == ipv4 && api::address::special(address.ip()).is_none()
 }
 
 /// Creates the Service or restores its ports. The API server protects its cluster IP.
-fn service(view: &dyn View, (namespace, name): (&str, &str), wanted: Value) -> Option<Action> {
-    let Some(known) = view.get(&SERVICE, namespace, name) else {
-        return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: wanted });
+fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> Option<Action> {
+    let Some(existing) = view.get(&SERVICE, namespace, name) else {
+        return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: desired });
     };
-    let is_changed = fields::ports(&known) != items(&wanted, "/spec/ports");
+    let is_changed = fields::ports(&existing) != items(&desired, "/spec/ports");
     is_changed.then(|| Action::Patch {
-        target: Target::of(&SERVICE, &known),
+        target: Target::of(&SERVICE, &existing),
         part: "",
-        patch: Patch::Merge(json!({ "spec": { "ports": wanted["spec"]["ports"] } })),
-        only: Preconditions::unchanged(&known),
+        patch: Patch::Merge(json!({ "spec": { "ports": desired["spec"]["ports"] } })),
+        only: Preconditions::unchanged(&existing),
     })
 }
 
-fn written(view: &dyn View, kind: &'static api::kinds::Kind, wanted: Value, fields: &[&str]) -> Option<Action> {
-    let Some(known) = view.get(kind, API.0, API.1) else {
-        return Some(Action::Create { kind, namespace: API.0.into(), object: wanted });
+fn upsert(view: &dyn View, kind: &'static api::kinds::Kind, desired: Value, fields: &[&str]) -> Option<Action> {
+    let Some(existing) = view.get(kind, API.0, API.1) else {
+        return Some(Action::Create { kind, namespace: API.0.into(), object: desired });
     };
-    if kind.plural == ENDPOINT_SLICE.plural && text(&known, "/addressType") != text(&wanted, "/addressType") {
+    if kind.plural == ENDPOINT_SLICE.plural && text(&existing, "/addressType") != text(&desired, "/addressType") {
         return Some(Action::Delete {
-            target: Target::of(kind, &known),
-            only: Preconditions::unchanged(&known),
+            target: Target::of(kind, &existing),
+            only: Preconditions::unchanged(&existing),
             propagation: None,
         });
     }
-    let mut object = Value::clone(&known);
+    let mut object = Value::clone(&existing);
     for field in fields {
-        object[*field] = wanted[*field].clone();
+        object[*field] = desired[*field].clone();
     }
-    meta::set(&mut object, "labels", Some(wanted["metadata"]["labels"].clone()));
-    (object != *known).then_some(Action::Update { kind, part: "", object })
+    meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
+    (object != *existing).then_some(Action::Update { kind, part: "", object })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::{Member, Silence};
+    use crate::view::{Member, Outage};
     use crate::world::World;
 
     fn member(name: &str, address: &str, silent: bool) -> Member {
-        let silent = silent.then_some(Silence { since: Timestamp::UNIX_EPOCH, reachable: false });
+        let silent = silent.then_some(Outage { since: Timestamp::UNIX_EPOCH, data_plane_reachable: false });
         let address = address.parse().expect("an address");
-        Member { id: name.into(), name: name.into(), api_addresses: vec![address], silent }
+        Member { id: name.into(), name: name.into(), api_addresses: vec![address], outage: silent }
     }
 
     fn world() -> World {
@@ -202,8 +196,8 @@ mod tests {
         )
     }
 
-    fn created(world: &World, place: (&str, &str)) -> Vec<Value> {
-        let actions = world.plan(&CONTROLLER, &Key::new(place.0, place.1)).actions;
+    fn created(world: &World, target: (&str, &str)) -> Vec<Value> {
+        let actions = world.plan(&CONTROLLER, &Key::new(target.0, target.1)).actions;
         let object = |action| match action {
             Action::Create { object, .. } => object,
             other => panic!("not a create: {other:?}"),
@@ -226,10 +220,10 @@ mod tests {
             .with(&SERVICE, API.0, API.1, service.clone())
             .with(&ENDPOINT_SLICE, API.0, API.1, slice.clone())
             .with(&ENDPOINTS, API.0, API.1, endpoints.clone());
-        assert_eq!(world.told(&CONTROLLER, &Key::new(API.0, API.1)), [""; 0], "a second run has nothing to do");
+        assert_eq!(world.planned(&CONTROLLER, &Key::new(API.0, API.1)), [""; 0], "a second run has nothing to do");
         let world = world.member(member("d", "10.0.0.4:6443", false));
         assert_eq!(
-            world.told(&CONTROLLER, &Key::new(API.0, API.1)),
+            world.planned(&CONTROLLER, &Key::new(API.0, API.1)),
             ["update endpointslices default/kubernetes", "update endpoints default/kubernetes"]
         );
     }

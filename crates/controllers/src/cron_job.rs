@@ -5,24 +5,19 @@
 //! written after the Job is created, and `active` once the Job is observed. `due` computes the scheduled times and
 //! `history` prunes finished Jobs.
 
-use api::{
-    cron::{self, Schedule},
-    gotext::quote,
-    kinds::{
-        cron_job::CRON_JOB,
-        job::{JOB, is, is_finished},
-        read::{child, is_true, items, text},
-    },
-    meta,
-};
-use jiff::{Timestamp, tz::TimeZone};
+use api::cron::{self, Schedule};
+use api::gotext::quote;
+use api::kinds::cron_job::CRON_JOB;
+use api::kinds::job::{JOB, has_condition, is_finished};
+use api::kinds::read::{child, is_true, items, text};
+use api::meta;
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change,
-    view::Object,
-    workload::{News, controlled, owner_reference, write_status},
-};
+use crate::view::Object;
+use crate::workload::{PendingEvent, controlled, owner_reference, write_status};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 mod due;
 mod history;
@@ -37,7 +32,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&CRON_JOB), keys: change::itself },
         Watch { kinds: Kinds::One(&JOB), keys: of_jobs },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -47,7 +42,7 @@ const NAME: &str = "cronjob-controller";
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
 /// Added to each wake-up time to allow for clock inaccuracy.
-const LATE: jiff::SignedDuration = jiff::SignedDuration::from_millis(100);
+const WAKE_MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_millis(100);
 
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     for job in [change.before(), change.after()].into_iter().flatten() {
@@ -62,26 +57,26 @@ struct Run<'a> {
     jobs: &'a [Object],
     now: Timestamp,
     status: Value,
-    news: Vec<News>,
+    events: Vec<PendingEvent>,
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(cron_job) = view.get(&CRON_JOB, &key.namespace, &key.name) else { return Plan::default() };
     let jobs = controlled(view, &JOB, &cron_job);
     let status = cron_job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let mut run = Run { cron_job: &cron_job, jobs: &jobs, now, status, news: Vec::new() };
-    run.follow();
+    let mut run = Run { cron_job: &cron_job, jobs: &jobs, now, status, events: Vec::new() };
+    run.sync_status();
     let mut plan = Plan { actions: history::surplus(&cron_job, &jobs), wake_at: None };
     if !meta::is_being_deleted(&cron_job)
         && let Some(schedule) = run.schedule()
     {
-        plan.wake_at = due::next(&cron_job, &schedule, now).and_then(|at| at.checked_add(LATE).ok());
+        plan.wake_at = due::next(&cron_job, &schedule, now).and_then(|at| at.checked_add(WAKE_MARGIN).ok());
         if let Some(at) = run.due(&schedule) {
             plan.actions.extend(run.start(view, at));
             return plan;
         }
     }
-    plan.actions.extend(run.written());
+    plan.actions.extend(run.into_actions());
     plan
 }
 
@@ -102,29 +97,30 @@ fn time(status: &Value, field: &str) -> Option<Timestamp> {
 
 impl Run<'_> {
     /// Updates the status from the existing Jobs.
-    fn follow(&mut self) {
+    fn sync_status(&mut self) {
         let mut active = items(&self.status, "/active").to_vec();
         for job in self.jobs {
             let listed = active.iter().position(|one| text(one, "/uid") == meta::uid(job));
             match (listed, is_finished(job)) {
-                (None, false) => active.extend(self.seen_first(job)),
+                (None, false) => active.extend(self.on_unlisted_job(job)),
                 (Some(at), true) => {
                     active.remove(at);
-                    let how = if is(job, "Complete") { "Complete" } else { "Failed" };
+                    let how = if has_condition(job, "Complete") { "Complete" } else { "Failed" };
                     let message = format!("Saw completed job: {}, status: {how}", meta::name(job));
-                    self.news.push(News::normal("SawCompletedJob", message));
+                    self.events.push(PendingEvent::normal("SawCompletedJob", message));
                 }
                 _ => {}
             }
-            self.later("lastScheduleTime", scheduled(self.cron_job, job));
+            self.advance("lastScheduleTime", scheduled(self.cron_job, job));
             let ended = meta::parse_time(text(job, "/status/completionTime"));
-            self.later("lastSuccessfulTime", ended.filter(|_| is_finished(job)));
+            self.advance("lastSuccessfulTime", ended.filter(|_| is_finished(job)));
         }
         let known = |one: &Value| self.jobs.iter().any(|job| meta::uid(job) == text(one, "/uid"));
         let (there, gone): (Vec<Value>, Vec<Value>) = active.into_iter().partition(known);
-        let missing =
-            |one: &Value| News::normal("MissingJob", format!("Active job went missing: {}", text(one, "/name")));
-        self.news.extend(gone.iter().map(missing));
+        let missing = |one: &Value| {
+            PendingEvent::normal("MissingJob", format!("Active job went missing: {}", text(one, "/name")))
+        };
+        self.events.extend(gone.iter().map(missing));
         let Some(status) = self.status.as_object_mut() else { return };
         match there.is_empty() {
             true => _ = status.remove("active"),
@@ -133,14 +129,14 @@ impl Run<'_> {
     }
 
     /// Handles a Job missing from `status.active`. It was either just created or created by another client.
-    fn seen_first(&mut self, job: &Value) -> Option<Value> {
+    fn on_unlisted_job(&mut self, job: &Value) -> Option<Value> {
         let name = meta::name(job);
         if scheduled(self.cron_job, job).is_none() {
             let message = format!("Saw a job that the controller did not create or forgot: {name}");
-            self.news.push(News::warning("UnexpectedJob", message));
+            self.events.push(PendingEvent::warning("UnexpectedJob", message));
             return None;
         }
-        self.news.push(News::normal("SuccessfulCreate", format!("Created job {name}")));
+        self.events.push(PendingEvent::normal("SuccessfulCreate", format!("Created job {name}")));
         Some(json!({
             "apiVersion": JOB.api_version(), "kind": JOB.kind, "name": name, "namespace": meta::namespace(job),
             "resourceVersion": meta::resource_version(job), "uid": meta::uid(job),
@@ -148,7 +144,7 @@ impl Run<'_> {
     }
 
     /// Sets a status timestamp, but never moves it backwards.
-    fn later(&mut self, field: &str, at: Option<Timestamp>) {
+    fn advance(&mut self, field: &str, at: Option<Timestamp>) {
         if let Some(at) = at.filter(|at| time(&self.status, field).is_none_or(|known| known < *at)) {
             self.status[field] = meta::time(at).into();
         }
@@ -159,7 +155,7 @@ impl Run<'_> {
         let (name, text) = (text(self.cron_job, "/spec/timeZone"), text(self.cron_job, "/spec/schedule"));
         let Some(zone) = cron::zone(name) else {
             let message = format!("invalid timeZone: {}: unknown time zone {name}", quote(name));
-            self.news.push(News::warning("UnknownTimeZone", message));
+            self.events.push(PendingEvent::warning("UnknownTimeZone", message));
             return None;
         };
         if is_true(self.cron_job, "/spec/suspend") {
@@ -168,7 +164,7 @@ impl Run<'_> {
         let read = Schedule::parse(text, &zone);
         if let Err(error) = &read {
             let message = format!("unparseable schedule: {} : {error}", quote(text));
-            self.news.push(News::warning("UnparseableSchedule", message));
+            self.events.push(PendingEvent::warning("UnparseableSchedule", message));
         }
         read.ok()
     }
@@ -180,17 +176,18 @@ impl Run<'_> {
             Ok(found) => found?,
             Err(why) => {
                 let message = format!("invalid schedule: {} : {why}", text(self.cron_job, "/spec/schedule"));
-                self.news.push(News::warning("InvalidSchedule", message));
+                self.events.push(PendingEvent::warning("InvalidSchedule", message));
                 return None;
             }
         };
         if many {
             let why = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
-            self.news.push(News::warning("TooManyMissedTimes", why.to_owned()));
+            self.events.push(PendingEvent::warning("TooManyMissedTimes", why.to_owned()));
         }
         if due::is_too_late(self.cron_job, at, self.now) {
             let at = at.strftime("%a, %d %b %Y %H:%M:%S +0000");
-            self.news.push(News::warning("MissSchedule", format!("Missed scheduled time to start a job: {at}")));
+            self.events
+                .push(PendingEvent::warning("MissSchedule", format!("Missed scheduled time to start a job: {at}")));
             return None;
         }
         let name = name_at(self.cron_job, at);
@@ -202,7 +199,7 @@ impl Run<'_> {
         let runs = !items(&self.status, "/active").is_empty();
         if runs && text(self.cron_job, "/spec/concurrencyPolicy") == "Forbid" {
             let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
-            self.news.push(News::normal("JobAlreadyActive", why.to_owned()));
+            self.events.push(PendingEvent::normal("JobAlreadyActive", why.to_owned()));
             return None;
         }
         Some(at)
@@ -218,16 +215,16 @@ impl Run<'_> {
             actions.extend(old.map(|job| delete(self.cron_job, job)));
         }
         if let Some(why) = view.failure() {
-            self.news.push(News::warning("FailedCreate", format!("Error creating job: {why}")));
+            self.events.push(PendingEvent::warning("FailedCreate", format!("Error creating job: {why}")));
         }
         let create = Action::Create {
             kind: &JOB,
             namespace: meta::namespace(self.cron_job).to_owned(),
             object: job_at(self.cron_job, at),
         };
-        self.later("lastScheduleTime", Some(at));
+        self.advance("lastScheduleTime", Some(at));
         // `lastScheduleTime` has advanced, so the first action is the status write.
-        let mut rest = self.written().into_iter();
+        let mut rest = self.into_actions().into_iter();
         actions.push(match rest.next() {
             Some(write) => create.then(write),
             None => create,
@@ -237,16 +234,16 @@ impl Run<'_> {
     }
 
     /// Returns the status write, if the status changed, followed by the Events.
-    fn written(self) -> Vec<Action> {
-        let news = self.news.into_iter().map(|news| news.tell(self.cron_job, NAME));
-        write_status(&CRON_JOB, self.cron_job, self.status).into_iter().chain(news).collect()
+    fn into_actions(self) -> Vec<Action> {
+        let events = self.events.into_iter().map(|events| events.record(self.cron_job, NAME));
+        write_status(&CRON_JOB, self.cron_job, self.status).into_iter().chain(events).collect()
     }
 }
 
 fn delete(cron_job: &Value, job: &Value) -> Action {
     let (target, only) = (Target::of(&JOB, job), Preconditions::uid(job));
-    let news = News::normal("SuccessfulDelete", format!("Deleted job {}", meta::name(job)));
-    Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(news.tell(cron_job, NAME))
+    let events = PendingEvent::normal("SuccessfulDelete", format!("Deleted job {}", meta::name(job)));
+    Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(events.record(cron_job, NAME))
 }
 
 /// Builds the Job for `at` from the template.

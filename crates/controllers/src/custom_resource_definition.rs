@@ -1,15 +1,11 @@
 //! Accepts the names of CRDs so that their kinds are served, and deletes the objects of terminating CRDs.
 //! Spec: <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/>.
 
-use api::{
-    condition,
-    custom::{self, definition::FINALIZER},
-    kinds::{
-        custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, NAMES_INDEX, names},
-        read::{items, text},
-    },
-    meta,
-};
+use api::custom::definition::FINALIZER;
+use api::custom::{self};
+use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, NAMES_INDEX, names};
+use api::kinds::read::{items, text};
+use api::{condition, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -23,18 +19,18 @@ pub const CONTROLLER: Controller = Controller {
     // Upstream does this inside the API server. This account has access to objects of all kinds.
     account: "generic-garbage-collector",
     watches: &[
-        Watch { kinds: Kinds::One(&DEFINITION), keys: itself_or_rivals },
+        Watch { kinds: Kinds::One(&DEFINITION), keys: itself_or_conflicting },
         Watch { kinds: Kinds::Owned, keys: emptied },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 /// The maximum number of deletions per run, to keep runs short. The deletions trigger the next run.
-const DELETES: usize = 500;
+const MAX_DELETES: usize = 500;
 
 /// Enqueues the CRD. If it was removed, also enqueues the CRDs that want its names.
-fn itself_or_rivals(change: &dyn Change, keys: &mut Vec<Key>) {
+fn itself_or_conflicting(change: &dyn Change, keys: &mut Vec<Key>) {
     change::itself(change, keys);
     if change.removed() {
         let given_up = change.before().iter().flat_map(|definition| names(definition)).collect::<Vec<_>>();
@@ -54,7 +50,7 @@ fn emptied(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(definition) = view.get(&DEFINITION, "", &key.name) else { return Plan::default() };
     let actions = match meta::is_being_deleted(&definition) {
-        true => empty(view, &definition, now),
+        true => finalize(view, &definition, now),
         false => accept(view, &definition, now).into_iter().collect(),
     };
     Plan { actions, wake_at: None }
@@ -96,11 +92,11 @@ fn conflict(view: &dyn View, definition: &Value) -> Option<(&'static str, String
         |name: &str| others.iter().any(|one| ["kind", "listKind"].iter().any(|of| text(one, &accepted(of)) == name));
     let named = |field: &str| text(definition, &format!("/spec/names/{field}")).to_owned();
     let short = items(definition, "/spec/names/shortNames").iter().filter_map(Value::as_str);
-    let mut wanted = vec![("PluralConflict", named("plural"), true), ("SingularConflict", named("singular"), true)];
-    wanted.extend(short.map(|name| ("ShortNamesConflict", name.to_owned(), true)));
-    wanted.extend([("KindConflict", named("kind"), false), ("ListKindConflict", named("listKind"), false)]);
+    let mut requested = vec![("PluralConflict", named("plural"), true), ("SingularConflict", named("singular"), true)];
+    requested.extend(short.map(|name| ("ShortNamesConflict", name.to_owned(), true)));
+    requested.extend([("KindConflict", named("kind"), false), ("ListKindConflict", named("listKind"), false)]);
     let taken = |(_, name, is_resource): &(_, String, bool)| if *is_resource { resource(name) } else { kind(name) };
-    wanted.into_iter().find(taken).map(|(reason, name, _)| (reason, name))
+    requested.into_iter().find(taken).map(|(reason, name, _)| (reason, name))
 }
 
 fn accepted(field: &str) -> String {
@@ -108,31 +104,32 @@ fn accepted(field: &str) -> String {
 }
 
 /// Deletes the CRD's remaining objects, then removes its finalizer.
-fn empty(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> {
+fn finalize(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> {
     if !meta::finalizers(definition).any(|one| one == FINALIZER) {
         return Vec::new();
     }
     let known = !text(definition, &accepted("plural")).is_empty();
     let Some(kind) = custom::stored(definition).filter(|_| known && condition::holds(definition, "Established")) else {
-        return vec![let_go(definition)];
+        return vec![remove_finalizer(definition)];
     };
     let mut left = view.list(kind, "").peekable();
     if left.peek().is_none() {
-        return vec![let_go(definition)];
+        return vec![remove_finalizer(definition)];
     }
     let mut status = definition["status"].clone();
     let message = "CustomResource deletion is in progress";
     set(&mut status, "Terminating", true, "InstanceDeletionInProgress", message, now);
-    let told = (definition["status"] != status).then(|| patch(definition, json!({ "status": status })));
-    let gone = left.filter(|object| !meta::is_being_deleted(object)).take(DELETES).map(|object| Action::Delete {
-        target: Target::of(kind, &object),
-        only: Preconditions::uid(&object),
-        propagation: Some(Propagation::Background),
-    });
-    told.into_iter().chain(gone).collect()
+    let update = (definition["status"] != status).then(|| patch(definition, json!({ "status": status })));
+    let deletes =
+        left.filter(|object| !meta::is_being_deleted(object)).take(MAX_DELETES).map(|object| Action::Delete {
+            target: Target::of(kind, &object),
+            only: Preconditions::uid(&object),
+            propagation: Some(Propagation::Background),
+        });
+    update.into_iter().chain(deletes).collect()
 }
 
-fn let_go(definition: &Value) -> Action {
+fn remove_finalizer(definition: &Value) -> Action {
     let others: Vec<&str> = meta::finalizers(definition).filter(|one| *one != FINALIZER).collect();
     patch(definition, json!({ "metadata": { "finalizers": others } }))
 }
@@ -144,8 +141,8 @@ fn patch(definition: &Value, patch: Value) -> Action {
 }
 
 fn set(status: &mut Value, kind: &str, is: bool, reason: &str, message: &str, now: Timestamp) {
-    let word = if is { "True" } else { "False" };
-    condition::set(status, json!({ "type": kind, "status": word, "reason": reason, "message": message }), now);
+    let value = if is { "True" } else { "False" };
+    condition::set(status, json!({ "type": kind, "status": value, "reason": reason, "message": message }), now);
 }
 
 #[cfg(test)]
@@ -171,7 +168,7 @@ mod tests {
     /// Reconciles until the controller has nothing left to do.
     fn settled(mut world: World, name: &str) -> World {
         let mut steps = (0..9).map(|_| world.step(&CONTROLLER, &Key::new("", name)));
-        assert!(steps.any(|told| told.is_empty()), "the controller converges");
+        assert!(steps.any(|update| update.is_empty()), "the controller converges");
         drop(steps);
         world
     }
@@ -199,8 +196,8 @@ mod tests {
         object["metadata"]["deletionTimestamp"] = dying(&[])["metadata"]["deletionTimestamp"].clone();
         object["metadata"]["finalizers"] = json!([FINALIZER]);
         let world = world.with(&DEFINITION, "", "pads.example.com", object).with(kind, "n", "one", json!({}));
-        let told = world.told(&CONTROLLER, &Key::new("", "pads.example.com"));
-        assert!(told.iter().any(|action| action == "delete pads n/one Background"), "{told:?}");
+        let update = world.planned(&CONTROLLER, &Key::new("", "pads.example.com"));
+        assert!(update.iter().any(|action| action == "delete pads n/one Background"), "{update:?}");
         let woken = World::keys(&CONTROLLER, kind, "n", "one", Some(json!({})), None);
         assert_eq!(woken, [Key::new("", "pads.example.com")]);
     }

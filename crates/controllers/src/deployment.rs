@@ -8,17 +8,17 @@
 //!
 //! Rollback by annotation is not implemented, because no current client uses it.
 
-use api::{
-    kinds::{deployment::DEPLOYMENT, read::text, replica_set::REPLICA_SET, workload::selector},
-    meta,
-};
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::read::text;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::workload::selector;
+use api::meta;
 use jiff::Timestamp;
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    view::Object,
-    workload::{adopt, claim::adopt_all, labels},
-};
+use crate::view::Object;
+use crate::workload::adoption::adopt_all;
+use crate::workload::{adopt, labels};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 mod conditions;
 mod history;
@@ -40,7 +40,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&DEPLOYMENT), keys: change::itself },
         Watch { kinds: Kinds::One(&REPLICA_SET), keys: of_sets },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -66,23 +66,23 @@ fn of_sets(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(set) = key.name.strip_prefix(ORPHAN) {
-        return Plan { actions: take_in(view, &key.namespace, set), wake_at: None };
+        return Plan { actions: adopt_orphan(view, &key.namespace, set), wake_at: None };
     }
     match view.get(&DEPLOYMENT, &key.namespace, &key.name) {
-        Some(deployment) => attend(view, deployment, now),
+        Some(deployment) => sync_deployment(view, deployment, now),
         None => Plan::default(),
     }
 }
 
 /// Lets a Deployment whose selector matches adopt the orphan.
-fn take_in(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
+fn adopt_orphan(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
     let orphan = |set: &Object| !meta::is_being_deleted(set) && meta::controller_of(set).is_none();
     let Some(set) = view.get(&REPLICA_SET, namespace, set).filter(orphan) else { return Vec::new() };
     let wants = |one: &Object| !meta::is_being_deleted(one) && selector(one).matches(&labels(&set));
     view.list(&DEPLOYMENT, namespace).find(wants).map(|one| adopt(&REPLICA_SET, &set, &one)).into_iter().collect()
 }
 
-fn attend(view: &dyn View, deployment: Object, now: Timestamp) -> Plan {
+fn sync_deployment(view: &dyn View, deployment: Object, now: Timestamp) -> Plan {
     let selector = selector(&deployment);
     let adopted = adopt_all(view, &REPLICA_SET, &deployment, |set| selector.matches(&labels(set)));
     if !adopted.is_empty() {
@@ -91,11 +91,11 @@ fn attend(view: &dyn View, deployment: Object, now: Timestamp) -> Plan {
     let mut rollout = Rollout::new(view, &deployment, now);
     if meta::is_being_deleted(&deployment) {
         rollout.find_newest();
-        rollout.tell_status();
+        rollout.update_status();
         return rollout.plan();
     }
-    rollout.tell_pause();
-    if rollout.is_paused() || rollout.is_scaled_anew() {
+    rollout.update_paused_condition();
+    if rollout.is_paused() || rollout.is_scaling_event() {
         rollout.sync();
     } else if rollout.recreates() {
         rollout.recreate();

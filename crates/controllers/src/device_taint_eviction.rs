@@ -4,22 +4,16 @@
 //!
 //! DeviceTaintRule is not implemented; it is disabled in Kubernetes 1.36.
 
-use api::{
-    kinds::{
-        pod::POD,
-        read::{items, text},
-        resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of},
-        resource_slice::RESOURCE_SLICE,
-    },
-    meta,
-};
+use api::kinds::pod::POD;
+use api::kinds::read::{items, text};
+use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
+use api::kinds::resource_slice::RESOURCE_SLICE;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    taint_eviction::{Manager, Tolerance, evict},
-};
+use crate::taint_eviction::{Evictor, Tolerance, evict};
+use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The device taint eviction controller.
 pub const CONTROLLER: Controller = Controller {
@@ -29,11 +23,11 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&RESOURCE_CLAIM), keys: change::itself },
         Watch { kinds: Kinds::One(&RESOURCE_SLICE), keys: of_slices },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
-const MANAGER: Manager = Manager {
+const MANAGER: Evictor = Evictor {
     event: "DeviceTaintManagerEviction",
     component: "device-taint-eviction",
     reason: "DeletionByDeviceTaintManager",
@@ -63,7 +57,8 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if users.is_empty() {
         return plan;
     }
-    let until = items(&claim, "/status/allocation/devices/results").iter().filter_map(|one| ends(view, one)).min();
+    let until =
+        items(&claim, "/status/allocation/devices/results").iter().filter_map(|one| eviction_time(view, one)).min();
     match until {
         Some(at) if at <= now => {
             let pods = users.iter().filter_map(|one| view.get(&POD, &key.namespace, text(one, "/name")));
@@ -76,15 +71,16 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the claim stops tolerating the allocated device's taints.
-fn ends(view: &dyn View, given: &Value) -> Option<Timestamp> {
-    let slices: Vec<_> = view.by_index(&RESOURCE_SLICE, POOL_INDEX, &pool_of(given)).collect();
+fn eviction_time(view: &dyn View, allocated: &Value) -> Option<Timestamp> {
+    let slices: Vec<_> = view.by_index(&RESOURCE_SLICE, POOL_INDEX, &pool_of(allocated)).collect();
     let generation = |slice: &Value| slice.pointer("/spec/pool/generation").and_then(Value::as_i64);
     let newest = slices.iter().map(|slice| generation(slice)).max()?;
     let current = slices.iter().filter(|slice| generation(slice) == newest);
-    let device = current.flat_map(|slice| items(slice, "/spec/devices")).find(|one| one["name"] == given["device"])?;
+    let device =
+        current.flat_map(|slice| items(slice, "/spec/devices")).find(|one| one["name"] == allocated["device"])?;
     let taints: Vec<&Value> = items(device, "/taints").iter().filter(evicts).collect();
-    let bearer = json!({ "spec": { "tolerations": given["tolerations"] } });
-    match Tolerance::of(&bearer, &taints) {
+    let tolerating = json!({ "spec": { "tolerations": allocated["tolerations"] } });
+    match Tolerance::of(&tolerating, &taints) {
         Tolerance::Until(at) if !taints.is_empty() => Some(at),
         _ => None,
     }
@@ -110,7 +106,7 @@ mod tests {
         let plan = world.plan(&CONTROLLER, &Key::new("n", "c"));
         let wake = wake.map(|at| Timestamp::from_second(at).unwrap());
         assert_eq!((plan.actions.len(), plan.wake_at), (if evicted { 3 } else { 0 }, wake));
-        let woken = world.woken(&CONTROLLER, &RESOURCE_SLICE, "", "s", None, Some(slice));
+        let woken = world.enqueued(&CONTROLLER, &RESOURCE_SLICE, "", "s", None, Some(slice));
         assert_eq!(woken.len(), usize::from(effect == "NoExecute"));
     }
 

@@ -4,33 +4,26 @@
 //! The API server's `pods/eviction` handler spends this budget. If an evicted pod is not deleted in time, it counts as
 //! healthy again and its DisruptionTarget condition is cleared.
 
-use api::{
-    condition,
-    kinds::{
-        deployment::DEPLOYMENT,
-        pod::{self, Condition, POD},
-        pod_disruption_budget::{POD_DISRUPTION_BUDGET, selects, set_allowed, set_failed},
-        read::{entries, items, text},
-        replica_set::REPLICA_SET,
-        replication_controller::REPLICATION_CONTROLLER,
-        stateful_set::STATEFUL_SET,
-    },
-    meta,
-};
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::pod::{self, Condition, POD};
+use api::kinds::pod_disruption_budget::{POD_DISRUPTION_BUDGET, selects, set_allowed, set_failed};
+use api::kinds::read::{entries, items, text};
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::replication_controller::REPLICATION_CONTROLLER;
+use api::kinds::stateful_set::STATEFUL_SET;
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
 
-use crate::{
-    Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
-    view::Object,
-    workload::{ready_since, sooner, write_status},
-};
+use crate::view::Object;
+use crate::workload::{ready_since, sooner, write_status};
+use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 mod expected;
 #[cfg(test)]
 mod tests;
 
-use expected::Expected;
+use expected::ExpectedPods;
 
 /// The disruption controller.
 pub const CONTROLLER: Controller = Controller {
@@ -44,7 +37,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&DEPLOYMENT), keys: of_owners },
         Watch { kinds: Kinds::One(&STATEFUL_SET), keys: of_owners },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -62,10 +55,10 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     {
         keys.push(Key::new(change.namespace(), format!("{TARGET}{}", change.name())));
     }
-    if old.as_deref().map(weight) == new.as_deref().map(weight) {
+    if old.as_deref().map(relevant_state) == new.as_deref().map(relevant_state) {
         return;
     }
-    for budget in change.neighbours(&POD_DISRUPTION_BUDGET) {
+    for budget in change.list_in_namespace(&POD_DISRUPTION_BUDGET) {
         if [&old, &new].into_iter().flatten().any(|pod| selects(&budget, pod)) {
             keys.push(Key::new(change.namespace(), meta::name(&budget)));
         }
@@ -73,7 +66,7 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 /// Returns the pod fields that affect a budget.
-fn weight(pod: &Value) -> (bool, bool, Option<&Value>, Option<&Value>) {
+fn relevant_state(pod: &Value) -> (bool, bool, Option<&Value>, Option<&Value>) {
     let labels = pod.pointer("/metadata/labels");
     (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, meta::controller_of(pod))
 }
@@ -82,29 +75,29 @@ fn weight(pod: &Value) -> (bool, bool, Option<&Value>, Option<&Value>) {
 fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
     let size = |owner: Option<Object>| owner.map(|owner| owner.pointer("/spec/replicas").cloned());
     if size(change.before()) != size(change.after()) {
-        let all = change.neighbours(&POD_DISRUPTION_BUDGET);
+        let all = change.list_in_namespace(&POD_DISRUPTION_BUDGET);
         keys.extend(all.iter().map(|budget| Key::new(change.namespace(), meta::name(budget))));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(name) = key.name.strip_prefix(TARGET) {
-        return view.get(&POD, &key.namespace, name).map(|pod| spared(&pod, now)).unwrap_or_default();
+        return view.get(&POD, &key.namespace, name).map(|pod| clear_stale_target(&pod, now)).unwrap_or_default();
     }
     let Some(budget) = view.get(&POD_DISRUPTION_BUDGET, &key.namespace, &key.name) else { return Plan::default() };
     let pods: Vec<Object> = view.list(&POD, &key.namespace).filter(|pod| selects(&budget, pod)).collect();
     let mut plan = Plan::default();
-    let mut news = Vec::new();
-    let status = match Expected::of(view, &budget, &pods) {
+    let mut events = Vec::new();
+    let status = match ExpectedPods::of(view, &budget, &pods) {
         Ok(expected) => {
-            let (disrupted, wake_at) = disrupted(&budget, &pods, now, &mut news);
+            let (disrupted, wake_at) = disrupted(&budget, &pods, now, &mut events);
             plan.wake_at = wake_at;
-            news.extend(noted(&budget, &pods, &expected));
-            worked_out(&budget, &pods, &expected, disrupted, now)
+            events.extend(selection_event(&budget, &pods, &expected));
+            compute_status(&budget, &pods, &expected, disrupted, now)
         }
         Err(why) => {
             let message = format!("Failed to calculate the number of expected pods: {why}");
-            news.push(told(&budget, "Warning", "CalculateExpectedPodCountFailed", message));
+            events.push(event(&budget, "Warning", "CalculateExpectedPodCountFailed", message));
             let mut changed = budget.as_ref().clone();
             set_failed(&mut changed, &why, now);
             changed["status"].take()
@@ -112,16 +105,16 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     };
     if let Some(write) = write_status(&POD_DISRUPTION_BUDGET, &budget, status) {
         plan.actions.push(write);
-        plan.actions.extend(news);
+        plan.actions.extend(events);
     }
     plan
 }
 
 /// Computes the budget's status from its pods.
-fn worked_out(
+fn compute_status(
     budget: &Value,
     pods: &[Object],
-    expected: &Expected,
+    expected: &ExpectedPods,
     disrupted: Map<String, Value>,
     now: Timestamp,
 ) -> Value {
@@ -149,29 +142,29 @@ fn disrupted(
     budget: &Value,
     pods: &[Object],
     now: Timestamp,
-    news: &mut Vec<Action>,
+    events: &mut Vec<Action>,
 ) -> (Map<String, Value>, Option<Timestamp>) {
-    let (mut kept, mut wake_at) = (Map::new(), None);
+    let (mut pending, mut wake_at) = (Map::new(), None);
     for (name, since) in entries(budget, "/status/disruptedPods") {
         let living = |pod: &&Object| meta::name(pod) == name && !meta::is_being_deleted(pod);
         let Some(pod) = pods.iter().find(living) else { continue };
-        let until = after(since.as_str().and_then(meta::parse_time).unwrap_or(Timestamp::MIN));
+        let until = deletion_deadline(since.as_str().and_then(meta::parse_time).unwrap_or(Timestamp::MIN));
         if until > now {
-            kept.insert(name.to_owned(), since.clone());
+            pending.insert(name.to_owned(), since.clone());
             wake_at = sooner(wake_at, Some(until));
         } else {
-            let place = format!("{}/{}", meta::namespace(budget), meta::name(budget));
-            let message = format!("Pod was expected by PDB {place} to be deleted but it wasn't");
-            news.push(told(pod, "Warning", "NotDeleted", message));
+            let budget_key = format!("{}/{}", meta::namespace(budget), meta::name(budget));
+            let message = format!("Pod was expected by PDB {budget_key} to be deleted but it wasn't");
+            events.push(event(pod, "Warning", "NotDeleted", message));
         }
     }
-    (kept, wake_at)
+    (pending, wake_at)
 }
 
 /// Returns an Event if the budget selects no pods or unmanaged pods.
-fn noted(budget: &Value, pods: &[Object], expected: &Expected) -> Option<Action> {
+fn selection_event(budget: &Value, pods: &[Object], expected: &ExpectedPods) -> Option<Action> {
     if pods.is_empty() {
-        return Some(told(budget, "Normal", "NoPods", "No matching pods found".into()));
+        return Some(event(budget, "Normal", "NoPods", "No matching pods found".into()));
     }
     let selector = api::kinds::workload::selector(budget);
     let message = format!(
@@ -179,10 +172,10 @@ fn noted(budget: &Value, pods: &[Object], expected: &Expected) -> Option<Action>
          status of the PDB cannot be calculated correctly, which may result in undefined behavior. To account for these \
          pods please set \".spec.minAvailable\" field of the PDB to an integer value."
     );
-    expected.unmanaged.then(|| told(budget, "Warning", "UnmanagedPods", message))
+    expected.unmanaged.then(|| event(budget, "Warning", "UnmanagedPods", message))
 }
 
-fn told(about: &Value, severity: &'static str, reason: &'static str, message: String) -> Action {
+fn event(about: &Value, severity: &'static str, reason: &'static str, message: String) -> Action {
     Action::Event(Event { about: about.clone(), component: "controllermanager", severity, reason, message })
 }
 
@@ -196,8 +189,8 @@ fn target_since(pod: &Value) -> Option<Timestamp> {
 }
 
 /// Clears the DisruptionTarget condition of a pod that was not deleted in time.
-fn spared(pod: &Value, now: Timestamp) -> Plan {
-    let Some(at) = target_since(pod).map(after) else { return Plan::default() };
+fn clear_stale_target(pod: &Value, now: Timestamp) -> Plan {
+    let Some(at) = target_since(pod).map(deletion_deadline) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
@@ -213,6 +206,6 @@ fn spared(pod: &Value, now: Timestamp) -> Plan {
     }
 }
 
-fn after(since: Timestamp) -> Timestamp {
+fn deletion_deadline(since: Timestamp) -> Timestamp {
     since.saturating_add(DELETION_TIMEOUT).unwrap_or(Timestamp::MAX)
 }

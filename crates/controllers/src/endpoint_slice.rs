@@ -7,26 +7,20 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME},
-        node::NODE,
-        pod::POD,
-        read::text,
-        service::{SERVICE, fields},
-    },
-    meta,
-};
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME};
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::service::{SERVICE, fields};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change,
-    service_pods::{self, HEADLESS},
-    view::Object,
-};
+use crate::service_pods::{self, HEADLESS};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
-mod place;
+mod placement;
 
 /// The EndpointSlice controller.
 pub const CONTROLLER: Controller = Controller {
@@ -37,7 +31,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&POD), keys: service_pods::of_pod },
         Watch { kinds: Kinds::One(&ENDPOINT_SLICE), keys: of_slice },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -73,29 +67,29 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     if families.is_empty() {
         families.push("IPv4");
     }
-    let foreign = slices.iter().filter(|slice| !families.contains(&place::address_type(slice)));
+    let foreign = slices.iter().filter(|slice| !families.contains(&placement::address_type(slice)));
     let mut actions: Vec<Action> = foreign.map(|slice| delete(slice)).collect();
     for family in families {
-        let wanted = wanted(view, &service, &pods, family);
-        let own = slices.iter().filter(|slice| place::address_type(slice) == family).cloned().collect();
-        actions.extend(change_slices(&service, family, place::place(wanted, own, &labels(&service))));
+        let desired = desired_endpoints(view, &service, &pods, family);
+        let own = slices.iter().filter(|slice| placement::address_type(slice) == family).cloned().collect();
+        actions.extend(change_slices(&service, family, placement::distribute(desired, own, &labels(&service))));
     }
     Plan { actions, wake_at: None }
 }
 
 /// Returns the desired endpoints, grouped by port set.
-fn wanted(view: &dyn View, service: &Value, pods: &[Object], family: &str) -> place::Wanted {
+fn desired_endpoints(view: &dyn View, service: &Value, pods: &[Object], family: &str) -> placement::DesiredEndpoints {
     let mut zones = BTreeMap::new();
-    let mut wanted = place::Wanted::new();
+    let mut endpoints = placement::DesiredEndpoints::new();
     for pod in pods {
         let Some(address) = service_pods::address(pod, family) else { continue };
         let node = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
         let zone = zones.entry(node.to_owned()).or_insert_with(|| zone(view, node));
         let endpoint = endpoint(service, pod, address, node, zone.as_deref());
-        let group = wanted.entry(ports(service, pod).to_string()).or_default();
+        let group = endpoints.entry(ports(service, pod).to_string()).or_default();
         group.insert(meta::uid(pod).to_owned(), endpoint);
     }
-    wanted
+    endpoints
 }
 
 fn zone(view: &dyn View, node: &str) -> Option<String> {
@@ -125,12 +119,12 @@ fn endpoint(service: &Value, pod: &Value, address: &str, node: &str, zone: Optio
 
 /// Returns the topology hints for the Service's `trafficDistribution`.
 fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
-    let wanted = text(service, "/spec/trafficDistribution");
+    let distribution = text(service, "/spec/trafficDistribution");
     let mut hints = Map::new();
-    if ["PreferClose", "PreferSameZone", "PreferSameNode"].contains(&wanted) {
+    if ["PreferClose", "PreferSameZone", "PreferSameNode"].contains(&distribution) {
         hints.extend(zone.map(|zone| ("forZones".to_owned(), json!([{ "name": zone }]))));
     }
-    if wanted == "PreferSameNode" && !node.is_empty() {
+    if distribution == "PreferSameNode" && !node.is_empty() {
         hints.insert("forNodes".to_owned(), json!([{ "name": node }]));
     }
     (!hints.is_empty()).then(|| hints.into())
@@ -163,9 +157,9 @@ fn labels(service: &Value) -> Map<String, Value> {
     labels
 }
 
-fn change_slices(service: &Value, family: &str, placed: place::Placed) -> Vec<Action> {
-    let place::Placed { creates, updates, deletes } = placed;
-    let create = |content: place::Content| {
+fn change_slices(service: &Value, family: &str, placed: placement::SliceChanges) -> Vec<Action> {
+    let placement::SliceChanges { creates, updates, deletes } = placed;
+    let create = |content: placement::Content| {
         let mut object = json!({
             "metadata": {
                 "generateName": format!("{}-", meta::name(service)),

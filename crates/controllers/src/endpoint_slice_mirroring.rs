@@ -1,22 +1,16 @@
 //! Mirrors the manually managed Endpoints of a Service without a selector into EndpointSlices.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpointslice-mirroring>.
 
-use api::{
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME},
-        endpoints::ENDPOINTS,
-        read::{items, text},
-        service::{SERVICE, fields},
-    },
-    meta,
-};
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME};
+use api::kinds::endpoints::ENDPOINTS;
+use api::kinds::read::{items, text};
+use api::kinds::service::{SERVICE, fields};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change, service_pods,
-    view::Object,
-};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change, service_pods};
 
 /// The EndpointSlice mirroring controller.
 pub const CONTROLLER: Controller = Controller {
@@ -27,7 +21,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&ENDPOINTS), keys: change::itself },
         Watch { kinds: Kinds::One(&ENDPOINT_SLICE), keys: of_slice },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -60,16 +54,17 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let index = format!("{}/{}", key.namespace, key.name);
     let found = view.by_index(&ENDPOINT_SLICE, SERVICE_INDEX, &index);
     let mut slices: Vec<Object> = found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
-    let wanted = match source(view, key) {
+    let desired = match source(view, key) {
         Some(endpoints) => mirror(&endpoints, &key.name),
         None => Vec::new(),
     };
     let mut actions = Vec::new();
-    for slice in wanted {
-        let same =
-            |known: &Object| known["addressType"] == slice["addressType"] && known.get("ports") == slice.get("ports");
+    for slice in desired {
+        let same = |existing: &Object| {
+            existing["addressType"] == slice["addressType"] && existing.get("ports") == slice.get("ports")
+        };
         match slices.iter().position(same).map(|at| slices.remove(at)) {
-            Some(known) => actions.extend(update(&known, &slice)),
+            Some(existing) => actions.extend(update(&existing, &slice)),
             None => {
                 actions.push(Action::Create { kind: &ENDPOINT_SLICE, namespace: key.namespace.clone(), object: slice });
             }
@@ -92,11 +87,11 @@ fn source(view: &dyn View, key: &Key) -> Option<Object> {
     mirrored.then_some(endpoints)
 }
 
-fn update(known: &Object, wanted: &Value) -> Option<Action> {
-    let mut object = Value::clone(known);
-    object["endpoints"] = wanted["endpoints"].clone();
-    meta::set(&mut object, "labels", Some(wanted["metadata"]["labels"].clone()));
-    (object != **known).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
+fn update(existing: &Object, desired: &Value) -> Option<Action> {
+    let mut object = Value::clone(existing);
+    object["endpoints"] = desired["endpoints"].clone();
+    meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
+    (object != **existing).then_some(Action::Update { kind: &ENDPOINT_SLICE, part: "", object })
 }
 
 /// Builds one slice per subset and IP family.
@@ -163,7 +158,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("d", "s")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("d", "s")), expect);
     }
 
     #[test]

@@ -6,23 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use api::{
-    kinds::{
-        endpoints::ENDPOINTS,
-        pod::POD,
-        read::text,
-        service::{SERVICE, fields},
-    },
-    meta,
-};
+use api::kinds::endpoints::ENDPOINTS;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::service::{SERVICE, fields};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change,
-    service_pods::{self, HEADLESS},
-    view::Object,
-};
+use crate::service_pods::{self, HEADLESS};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 /// The Endpoints controller.
 pub const CONTROLLER: Controller = Controller {
@@ -33,7 +27,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&POD), keys: service_pods::of_pod },
         Watch { kinds: Kinds::One(&ENDPOINTS), keys: removed },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -56,15 +50,15 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let known = view.get(&ENDPOINTS, &key.namespace, &key.name);
+    let existing = view.get(&ENDPOINTS, &key.namespace, &key.name);
     let action = match view.get(&SERVICE, &key.namespace, &key.name) {
-        None => known.filter(|known| is_ours(known)).map(|known| Action::Delete {
-            target: Target::of(&ENDPOINTS, &known),
-            only: Preconditions::unchanged(&known),
+        None => existing.filter(|existing| is_ours(existing)).map(|existing| Action::Delete {
+            target: Target::of(&ENDPOINTS, &existing),
+            only: Preconditions::unchanged(&existing),
             propagation: None,
         }),
         Some(service) if fields::has_selector(&service) && fields::service_type(&service) != "ExternalName" => {
-            write(view, &service, known.as_deref())
+            write(view, &service, existing.as_deref())
         }
         Some(_) => None,
     };
@@ -75,16 +69,16 @@ fn is_ours(endpoints: &Value) -> bool {
     meta::label(endpoints, MANAGED_BY) == Some(MANAGER)
 }
 
-fn write(view: &dyn View, service: &Value, known: Option<&Value>) -> Option<Action> {
+fn write(view: &dyn View, service: &Value, existing: Option<&Value>) -> Option<Action> {
     let (subsets, over) = subsets(service, &service_pods::of_service(view, service));
-    let mut object = known.cloned().unwrap_or_else(|| json!({ "metadata": { "name": meta::name(service) } }));
+    let mut object = existing.cloned().unwrap_or_else(|| json!({ "metadata": { "name": meta::name(service) } }));
     meta::set(&mut object, "labels", Some(labels(service).into()));
     annotate(&mut object, over);
     object["subsets"] = if subsets.is_empty() { Value::Null } else { subsets.into() };
     let namespace = meta::namespace(service).to_owned();
-    match known {
+    match existing {
         None => Some(Action::Create { kind: &ENDPOINTS, namespace, object }),
-        Some(known) if same(known, &object) => None,
+        Some(existing) if same(existing, &object) => None,
         Some(_) => Some(Action::Update { kind: &ENDPOINTS, part: "", object }),
     }
 }
@@ -109,13 +103,13 @@ fn labels(service: &Value) -> Map<String, Value> {
 }
 
 fn annotate(object: &mut Value, over: bool) {
-    let mut notes: Map<String, Value> =
+    let mut annotations: Map<String, Value> =
         meta::annotations(object).map(|(key, value)| (key.into(), value.into())).collect();
     match over {
-        true => notes.insert(OVER_CAPACITY.into(), "truncated".into()),
-        false => notes.remove(OVER_CAPACITY),
+        true => annotations.insert(OVER_CAPACITY.into(), "truncated".into()),
+        false => annotations.remove(OVER_CAPACITY),
     };
-    meta::set(object, "annotations", (!notes.is_empty()).then(|| notes.into()));
+    meta::set(object, "annotations", (!annotations.is_empty()).then(|| annotations.into()));
 }
 
 /// The sorted ready and unready addresses of pods with the same ports.
@@ -130,17 +124,17 @@ fn subsets(service: &Value, pods: &[Object]) -> (Vec<Value>, bool) {
     let all = service_pods::publishes_all(service);
     let family = fields::families(service).first().copied().unwrap_or("IPv4");
     let mut subsets: BTreeMap<BTreeSet<String>, Subset> = BTreeMap::new();
-    let mut room = MAX_ADDRESSES;
+    let mut remaining = MAX_ADDRESSES;
     for pod in pods.iter().filter(|pod| all || !meta::is_being_deleted(pod)) {
         let Some(address) = service_pods::address(pod, family) else { continue };
         let (Ok(ip), ports) = (address.parse(), ports(service, pod)) else { continue };
         if ports.is_empty() && !fields::ports(service).is_empty() {
             continue;
         }
-        if room == 0 {
+        if remaining == 0 {
             return (written(subsets), true);
         }
-        room -= 1;
+        remaining -= 1;
         let subset = subsets.entry(ports).or_default();
         let side = if all || service_pods::is_ready(pod) { &mut subset.ready } else { &mut subset.unready };
         side.insert((ip, meta::uid(pod).to_owned()), endpoint(service, pod, address));
@@ -240,7 +234,7 @@ mod tests {
         let reference = json!({ "kind": "Pod", "name": "q", "namespace": "d", "uid": "u-q" });
         assert_eq!(subset["addresses"][0], json!({ "ip": "10.1.0.9", "nodeName": "n", "targetRef": reference }));
         let world = world.with(&ENDPOINTS, "d", "s", object);
-        assert_eq!(world.told(&CONTROLLER, &key()), [""; 0], "a second run has nothing to do");
+        assert_eq!(world.planned(&CONTROLLER, &key()), [""; 0], "a second run has nothing to do");
     }
 
     #[test]
@@ -267,7 +261,7 @@ mod tests {
 
     #[test]
     fn deletes_managed_endpoints_with_service() {
-        let check = |world: World, expect: &[&str]| assert_eq!(world.told(&CONTROLLER, &key()), expect);
+        let check = |world: World, expect: &[&str]| assert_eq!(world.planned(&CONTROLLER, &key()), expect);
         check(world(), &["create endpoints d/s"]);
         let ours = json!({ "metadata": { "labels": { MANAGED_BY: MANAGER } } });
         check(World::default().with(&ENDPOINTS, "d", "s", ours), &["delete endpoints d/s "]);

@@ -2,21 +2,15 @@
 //! with the pod.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/ephemeral-volumes/#generic-ephemeral-volumes>.
 
-use api::{
-    kinds::{
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{POD, claim_name},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::{POD, claim_name};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    workload::{News, is_controlled_by, owner_reference},
-};
+use crate::workload::{PendingEvent, is_controlled_by, owner_reference};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The ephemeral volume controller.
 pub const CONTROLLER: Controller = Controller {
@@ -26,12 +20,12 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&POD), keys: of_pods },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claims },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 /// The retry delay when an unrelated PVC has the name. No watch reports when the name becomes free.
-const TAKEN_PAUSE: SignedDuration = SignedDuration::from_secs(60);
+const CONFLICT_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(60);
 
 /// Enqueues only pods that may have an ephemeral volume, which few do.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
@@ -42,8 +36,8 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the owner pod of a deleted PVC.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
-    let gone = change.before().filter(|_| change.removed());
-    let Some(claim) = gone else { return };
+    let deleted = change.before().filter(|_| change.removed());
+    let Some(claim) = deleted else { return };
     let owner = meta::controller_of(&claim).filter(|owner| text(owner, "/kind") == "Pod");
     keys.extend(owner.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
 }
@@ -57,12 +51,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         match view.get(&PERSISTENT_VOLUME_CLAIM, &key.namespace, &name) {
             Some(claim) if is_controlled_by(&claim, &pod) => {}
             Some(_) => {
-                plan.actions.push(unable(&pod, volume, &taken(&pod, &name)));
-                plan.wake_at = now.checked_add(TAKEN_PAUSE).ok();
+                plan.actions.push(failed_binding(&pod, volume, &not_owner_message(&pod, &name)));
+                plan.wake_at = now.checked_add(CONFLICT_RETRY_DELAY).ok();
             }
             None => {
                 let why = view.failure().map(|why| format!("create PVC {name}: {why}"));
-                plan.actions.extend(why.map(|why| unable(&pod, volume, &why)));
+                plan.actions.extend(why.map(|why| failed_binding(&pod, volume, &why)));
                 plan.actions.push(create(&pod, volume, name));
             }
         }
@@ -70,14 +64,14 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-fn taken(pod: &Value, claim: &str) -> String {
+fn not_owner_message(pod: &Value, claim: &str) -> String {
     let (namespace, name) = (meta::namespace(pod), meta::name(pod));
     format!("PVC {namespace}/{claim} was not created for pod {namespace}/{name} (pod is not owner)")
 }
 
-fn unable(pod: &Value, volume: &Value, why: &str) -> Action {
+fn failed_binding(pod: &Value, volume: &Value, why: &str) -> Action {
     let message = format!("ephemeral volume {}: {why}", text(volume, "/name"));
-    News::warning("FailedBinding", message).tell(pod, "ephemeral_volume")
+    PendingEvent::warning("FailedBinding", message).record(pod, "ephemeral_volume")
 }
 
 fn create(pod: &Value, volume: &Value, name: String) -> Action {
@@ -107,7 +101,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("n", "p")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("n", "p")), expect);
     }
 
     #[test]

@@ -5,15 +5,15 @@
 //! lookup is needed. An owner of a kind that is not served counts as deleted only if its deletion was observed, as
 //! happens when a CustomResourceDefinition is deleted together with its objects.
 
-use api::{kinds::Kind, meta};
+use api::kinds::Kind;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch, view::Object,
-};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch};
 
-mod circle;
+mod cycle;
 mod owner;
 
 use owner::Owners;
@@ -23,7 +23,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "garbage-collector",
     account: "generic-garbage-collector",
     watches: &[Watch { kinds: Kinds::Owned, keys }],
-    facts: crate::change::no_facts,
+    on_cluster_change: crate::change::ignore_cluster,
     reconcile,
 };
 
@@ -34,10 +34,10 @@ const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
 /// The key prefix for the UID of a deleted object.
-const GONE: &str = "uid/";
+const DELETED_UID: &str = "uid/";
 
 /// The maximum number of dependents per run. The key is requeued if there are more.
-const DEPENDENTS: usize = 500;
+const MAX_DEPENDENTS: usize = 500;
 
 /// Returns an object's key: its namespace, and its name after the kind's storage prefix.
 fn key_of(kind: &Kind, namespace: &str, name: &str) -> Option<Key> {
@@ -53,7 +53,7 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
     let own = || key_of(change.kind(), change.namespace(), change.name());
     let Some(new) = new else {
         let Some(old) = old else { return };
-        keys.push(Key::new("", format!("{GONE}{}", meta::uid(&old))));
+        keys.push(Key::new("", format!("{DELETED_UID}{}", meta::uid(&old))));
         keys.extend(owner::keys(change.catalog(), &old));
         return;
     };
@@ -73,11 +73,11 @@ fn waits(object: &Value, finalizer: &str) -> bool {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let actions: Vec<Action> = match key.name.strip_prefix(GONE) {
+    let actions: Vec<Action> = match key.name.strip_prefix(DELETED_UID) {
         Some(uid) => collect_all(view, view.by_owner(uid), Some(uid)),
-        None => find(view, key).map(|object| attend(view, &object)).unwrap_or_default(),
+        None => find(view, key).map(|object| sync_object(view, &object)).unwrap_or_default(),
     };
-    let wake_at = (actions.len() >= DEPENDENTS).then_some(now);
+    let wake_at = (actions.len() >= MAX_DEPENDENTS).then_some(now);
     Plan { actions, wake_at }
 }
 
@@ -88,12 +88,12 @@ fn find(view: &dyn View, key: &Key) -> Option<Object> {
     view.get(kind, &key.namespace, name)
 }
 
-fn attend(view: &dyn View, object: &Value) -> Vec<Action> {
+fn sync_object(view: &dyn View, object: &Value) -> Vec<Action> {
     if waits(object, ORPHAN) {
         return orphan(view, object);
     }
     if waits(object, FOREGROUND) {
-        return after_dependents(view, object);
+        return delete_foreground(view, object);
     }
     collect(view, object, None)
 }
@@ -101,25 +101,25 @@ fn attend(view: &dyn View, object: &Value) -> Vec<Action> {
 /// Removes the owner's references from its dependents, then removes its finalizer.
 fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
-    let dependents = view.by_owner(uid).take(DEPENDENTS);
+    let dependents = view.by_owner(uid).take(MAX_DEPENDENTS);
     let freed: Vec<Action> = dependents.filter_map(|one| keep_owners(view, &one, |r| r["uid"] != uid)).collect();
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
 /// Deletes the dependents that block an owner. Removes the owner's finalizer once none remain.
-fn after_dependents(view: &dyn View, owner: &Value) -> Vec<Action> {
+fn delete_foreground(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let mut holding = view.by_owner(uid).filter(|one| owner::blocks(one, uid)).peekable();
     if holding.peek().is_none() {
         return without_finalizer(view, owner, FOREGROUND).into_iter().collect();
     }
-    let going = collect_all(view, holding, None);
-    if going.is_empty() { circle::open(view, owner) } else { going }
+    let deletions = collect_all(view, holding, None);
+    if deletions.is_empty() { cycle::break_cycle(view, owner) } else { deletions }
 }
 
 /// Collects one batch of the objects that are not already terminating.
 fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>, deleted: Option<&str>) -> Vec<Action> {
-    let staying = objects.filter(|object| !meta::is_being_deleted(object)).take(DEPENDENTS);
+    let staying = objects.filter(|object| !meta::is_being_deleted(object)).take(MAX_DEPENDENTS);
     staying.flat_map(|object| collect(view, &object, deleted)).collect()
 }
 
@@ -135,8 +135,8 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
     }
     if owners.unknown() {
         // Drop the reference now: when the last owner is deleted, nothing else can tell that this one is gone too.
-        let is_kept = |reference: &Value| deleted.is_none_or(|uid| reference["uid"] != uid);
-        return keep_owners(view, object, is_kept).into_iter().collect();
+        let keep = |reference: &Value| deleted.is_none_or(|uid| reference["uid"] != uid);
+        return keep_owners(view, object, keep).into_iter().collect();
     }
     if owners.any_solid() {
         let solid = owners.solid();
@@ -168,11 +168,11 @@ fn target(view: &dyn View, object: &Value) -> Option<Target> {
 /// Removes the owner references that `keep` rejects. Returns `None` if there are none.
 fn keep_owners(view: &dyn View, object: &Value, keep: impl Fn(&Value) -> bool) -> Option<Action> {
     let all = meta::owner_references(object);
-    let kept: Vec<Value> = all.iter().filter(|reference| keep(reference)).cloned().collect();
-    if kept.len() == all.len() {
+    let remaining: Vec<Value> = all.iter().filter(|reference| keep(reference)).cloned().collect();
+    if remaining.len() == all.len() {
         return None;
     }
-    metadata(view, object, "ownerReferences", kept)
+    metadata(view, object, "ownerReferences", remaining)
 }
 
 fn without_finalizer(view: &dyn View, object: &Value, finalizer: &str) -> Option<Action> {

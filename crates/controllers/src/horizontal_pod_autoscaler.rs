@@ -5,35 +5,30 @@
 //! the [`ScalingHistory`] and calls [`decide`]. Messages match upstream, because users search for them. Scaling to zero
 //! is not implemented; upstream disables it too.
 
+mod behavior;
 mod calculate;
-mod figures;
-mod pace;
+mod metrics;
 mod source;
 #[cfg(test)]
 mod tests;
 
-use api::{
-    catalog::Catalog,
-    condition,
-    kinds::{
-        Kind,
-        read::{items, text},
-        workload::{count, scale},
-    },
-    meta,
-    selector::Labels,
-};
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use api::kinds::read::{items, text};
+use api::kinds::workload::{count, scale};
+use api::selector::Labels;
+use api::{condition, meta};
+pub use behavior::ScalingHistory;
 use jiff::Timestamp;
+pub use metrics::{MetricScope, metric_path};
 use serde_json::{Value, json};
 
-pub use figures::{Question, question};
-pub use pace::Memory;
-
-use crate::{view::Object, workload::News};
+use crate::view::Object;
+use crate::workload::PendingEvent;
 
 /// The inputs of a scaling decision.
 #[derive(Clone, Copy, Debug)]
-pub struct Seen<'a> {
+pub struct ScalingInput<'a> {
     /// The autoscaler.
     pub autoscaler: &'a Value,
     /// The `Scale` of its target.
@@ -41,9 +36,9 @@ pub struct Seen<'a> {
     /// The pods that match the scale's selector.
     pub pods: &'a [Object],
     /// All autoscalers that select any of these pods.
-    pub rivals: &'a [(String, String)],
+    pub selecting_autoscalers: &'a [(String, String)],
     /// The response or error for each metric. Fetched only if [`needs_metrics`] returns true.
-    pub answers: &'a [Result<Value, String>],
+    pub responses: &'a [Result<Value, String>],
     /// The current time.
     pub now: Timestamp,
 }
@@ -53,7 +48,7 @@ pub struct Seen<'a> {
 pub struct Outcome {
     /// The new status.
     pub status: Value,
-    news: Vec<News>,
+    pending_events: Vec<PendingEvent>,
     now: Timestamp,
 }
 
@@ -92,36 +87,36 @@ pub fn target(catalog: &Catalog, autoscaler: &Value) -> Result<&'static Kind, St
 
 /// Returns whether the decision needs metrics. It does not if the target is scaled to zero or is outside the bounds.
 #[must_use]
-pub fn wants_figures(autoscaler: &Value, scale: &Value) -> bool {
+pub fn needs_metrics(autoscaler: &Value, scale: &Value) -> bool {
     let now = count(scale, "/spec/replicas");
-    now != 0 && (least(autoscaler)..=count(autoscaler, "/spec/maxReplicas")).contains(&now)
+    now != 0 && (min_replicas(autoscaler)..=count(autoscaler, "/spec/maxReplicas")).contains(&now)
 }
 
-fn least(autoscaler: &Value) -> i64 {
+fn min_replicas(autoscaler: &Value) -> i64 {
     autoscaler.pointer("/spec/minReplicas").and_then(Value::as_i64).unwrap_or(1)
 }
 
 /// Returns the new replica count, or `None` if it does not change.
-pub fn decide(seen: &Seen<'_>, memory: &mut Memory, outcome: &mut Outcome) -> Option<Rescale> {
-    let (one, current) = (seen.autoscaler, count(seen.scale, "/spec/replicas"));
-    let (least, most) = (least(one), count(one, "/spec/maxReplicas"));
+pub fn decide(input: &ScalingInput<'_>, memory: &mut ScalingHistory, outcome: &mut Outcome) -> Option<Rescale> {
+    let (one, current) = (input.autoscaler, count(input.scale, "/spec/replicas"));
+    let (min_replicas, max_replicas) = (min_replicas(one), count(one, "/spec/maxReplicas"));
     outcome.able(
         "True",
         "SucceededGetScale",
         "the HPA controller was able to get the target's current scale".to_owned(),
     );
-    memory.begin(current, seen.now);
+    memory.begin(current, input.now);
     let bounded = |replicas, reason: &str| Some(Rescale { replicas, reason: reason.to_owned() });
-    let (wanted, metrics) = if current == 0 {
+    let (rescale, metrics) = if current == 0 {
         let why = "scaling is disabled since the replica count of the target is zero";
         outcome.active("False", "ScalingDisabled", why.to_owned());
         (None, Value::Null)
-    } else if current > most {
-        (bounded(most, "Current number of replicas above Spec.MaxReplicas"), Value::Null)
-    } else if current < least {
-        (bounded(least, "Current number of replicas below Spec.MinReplicas"), Value::Null)
+    } else if current > max_replicas {
+        (bounded(max_replicas, "Current number of replicas above Spec.MaxReplicas"), Value::Null)
+    } else if current < min_replicas {
+        (bounded(min_replicas, "Current number of replicas below Spec.MinReplicas"), Value::Null)
     } else {
-        match weigh(seen, current, memory, outcome) {
+        match scale_by_metrics(input, current, memory, outcome) {
             Ok(weighed) => weighed,
             Err(metrics) => {
                 outcome.count(current, count(one, "/status/desiredReplicas"), metrics);
@@ -129,22 +124,22 @@ pub fn decide(seen: &Seen<'_>, memory: &mut Memory, outcome: &mut Outcome) -> Op
             }
         }
     };
-    outcome.count(current, wanted.as_ref().map_or(current, |wanted| wanted.replicas), metrics);
-    wanted
+    outcome.count(current, rescale.as_ref().map_or(current, |rescale| rescale.replicas), metrics);
+    rescale
 }
 
 /// Returns the highest proposal, limited by the scaling behavior, and the metric statuses. If no count can be computed,
 /// returns only the statuses, and the previous desired count stays.
-fn weigh(
-    seen: &Seen<'_>,
+fn scale_by_metrics(
+    input: &ScalingInput<'_>,
     current: i64,
-    memory: &mut Memory,
+    memory: &mut ScalingHistory,
     outcome: &mut Outcome,
 ) -> Result<(Option<Rescale>, Value), Value> {
-    let (highest, statuses) = match proposals(seen, current, outcome) {
+    let (highest, statuses) = match proposals(input, current, outcome) {
         Ok(found) => found,
         Err((why, statuses)) => {
-            outcome.news.push(News::warning("FailedComputeMetricsReplicas", why));
+            outcome.pending_events.push(PendingEvent::warning("FailedComputeMetricsReplicas", why));
             return Err(statuses);
         }
     };
@@ -153,30 +148,30 @@ fn weigh(
         std::cmp::Ordering::Less => "All metrics below target".to_owned(),
         std::cmp::Ordering::Equal => String::new(),
     };
-    let (one, now) = (seen.autoscaler, seen.now);
-    let bounds = (least(one), count(one, "/spec/maxReplicas"));
-    let paced = memory.pace(one.pointer("/spec/behavior"), (current, highest.replicas), bounds, now);
+    let (one, now) = (input.autoscaler, input.now);
+    let bounds = (min_replicas(one), count(one, "/spec/maxReplicas"));
+    let paced = memory.normalize(one.pointer("/spec/behavior"), (current, highest.replicas), bounds, now);
     outcome.able("True", paced.able.0, paced.able.1.to_owned());
     let limited = if paced.is_limited { "True" } else { "False" };
     outcome.set("ScalingLimited", limited, paced.limited.0, paced.limited.1.to_owned());
-    let wanted = (paced.replicas != current).then_some(Rescale { replicas: paced.replicas, reason });
-    Ok((wanted, statuses))
+    let rescale = (paced.replicas != current).then_some(Rescale { replicas: paced.replicas, reason });
+    Ok((rescale, statuses))
 }
 
 /// Returns the highest proposal and the metric statuses. If a metric fails, the others can scale up but not down.
 fn proposals(
-    seen: &Seen<'_>,
+    input: &ScalingInput<'_>,
     current: i64,
     outcome: &mut Outcome,
 ) -> Result<(source::Proposal, Value), (String, Value)> {
-    check_selector(seen, outcome).map_err(|why| (why, Value::Null))?;
-    let metrics = items(seen.autoscaler, "/spec/metrics");
-    let on = calculate::On::new(seen, current);
+    check_selector(input, outcome).map_err(|why| (why, Value::Null))?;
+    let metrics = items(input.autoscaler, "/spec/metrics");
+    let on = calculate::ReplicaCalculator::new(input, current);
     let (mut highest, mut failed, mut statuses): (Option<source::Proposal>, Vec<source::Failure>, Vec<Value>) =
         (None, Vec::new(), Vec::new());
-    let unasked = Err("no metrics returned".to_owned());
+    let missing = Err("no metrics returned".to_owned());
     for (at, metric) in metrics.iter().enumerate() {
-        match source::weigh(metric, seen.answers.get(at).unwrap_or(&unasked), &on) {
+        match source::evaluate(metric, input.responses.get(at).unwrap_or(&missing), &on) {
             Ok(mut proposal) => {
                 statuses.push(proposal.status.take());
                 if highest.as_ref().is_none_or(|highest| proposal.replicas > highest.replicas) {
@@ -184,7 +179,7 @@ fn proposals(
                 }
             }
             Err(failure) => {
-                outcome.news.push(News::warning(failure.reason, failure.why.clone()));
+                outcome.pending_events.push(PendingEvent::warning(failure.reason, failure.why.clone()));
                 statuses.push(json!({ "type": "" }));
                 failed.push(failure);
             }
@@ -201,32 +196,33 @@ fn proposals(
             let Some(first) = first else { return Err(("no metrics are listed".to_owned(), statuses)) };
             let why = format!("the HPA was unable to compute the replica count: {}", first.why);
             outcome.active("False", first.reason, why);
-            let (all, whole) = (metrics.len(), first.whole);
+            let (all, whole) = (metrics.len(), first.full_message);
             Err((format!("invalid metrics ({count} invalid out of {all}), first error is: {whole}"), statuses))
         }
     }
 }
 
 /// Checks that the target's selector is valid and that no other autoscaler selects its pods.
-fn check_selector(seen: &Seen<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let told = text(seen.scale, "/status/selector");
-    let mut refuse = |event: &'static str, reason: &'static str, why: String, message: Option<&str>| {
-        outcome.news.push(News::warning(event, why.clone()));
+fn check_selector(input: &ScalingInput<'_>, outcome: &mut Outcome) -> Result<(), String> {
+    let selector = text(input.scale, "/status/selector");
+    let mut reject = |event: &'static str, reason: &'static str, why: String, message: Option<&str>| {
+        outcome.pending_events.push(PendingEvent::warning(event, why.clone()));
         outcome.active("False", reason, message.unwrap_or(&why).to_owned());
         why
     };
-    if told.is_empty() {
+    if selector.is_empty() {
         let message = "the HPA target's scale is missing a selector";
-        return Err(refuse("SelectorRequired", "InvalidSelector", "selector is required".to_owned(), Some(message)));
+        return Err(reject("SelectorRequired", "InvalidSelector", "selector is required".to_owned(), Some(message)));
     }
-    if let Err(error) = Labels::parse(told) {
+    if let Err(error) = Labels::parse(selector) {
         let why = format!("couldn't convert selector into a corresponding internal selector object: {error}");
-        return Err(refuse("InvalidSelector", "InvalidSelector", why, None));
+        return Err(reject("InvalidSelector", "InvalidSelector", why, None));
     }
-    if seen.rivals.len() > 1 {
-        let all: Vec<String> = seen.rivals.iter().map(|(namespace, name)| format!("{{{name} {namespace}}}")).collect();
-        let why = format!("pods by selector {told} are controlled by multiple HPAs: [{}]", all.join(" "));
-        return Err(refuse("AmbiguousSelector", "AmbiguousSelector", why, None));
+    if input.selecting_autoscalers.len() > 1 {
+        let all: Vec<String> =
+            input.selecting_autoscalers.iter().map(|(namespace, name)| format!("{{{name} {namespace}}}")).collect();
+        let why = format!("pods by selector {selector} are controlled by multiple HPAs: [{}]", all.join(" "));
+        return Err(reject("AmbiguousSelector", "AmbiguousSelector", why, None));
     }
     Ok(())
 }
@@ -235,12 +231,12 @@ impl Outcome {
     /// Starts from the autoscaler's current status.
     #[must_use]
     pub fn of(autoscaler: &Value, now: Timestamp) -> Self {
-        Self { status: autoscaler.get("status").cloned().unwrap_or_default(), news: Vec::new(), now }
+        Self { status: autoscaler.get("status").cloned().unwrap_or_default(), pending_events: Vec::new(), now }
     }
 
     /// Records that the target's scale could not be read.
     pub fn no_scale(&mut self, why: &str) {
-        self.news.push(News::warning("FailedGetScale", why.to_owned()));
+        self.pending_events.push(PendingEvent::warning("FailedGetScale", why.to_owned()));
         let message = format!("the HPA controller was unable to get the target's current scale: {why}");
         self.able("False", "FailedGetScale", message);
     }
@@ -248,7 +244,8 @@ impl Outcome {
     /// Records a successful rescale.
     pub fn scaled(&mut self, to: &Rescale) {
         let Rescale { replicas, reason } = to;
-        self.news.push(News::normal("SuccessfulRescale", format!("New size: {replicas}; reason: {reason}")));
+        self.pending_events
+            .push(PendingEvent::normal("SuccessfulRescale", format!("New size: {replicas}; reason: {reason}")));
         let how = format!("the HPA controller was able to update the target scale to {replicas}");
         self.able("True", "SucceededRescale", how);
         self.status["lastScaleTime"] = meta::time(self.now).into();
@@ -257,8 +254,8 @@ impl Outcome {
     /// Records a failed rescale. The previous desired count stays.
     pub fn not_scaled(&mut self, autoscaler: &Value, to: &Rescale, why: &str) {
         let Rescale { replicas, reason } = to;
-        let told = format!("New size: {replicas}; reason: {reason}; error: {why}");
-        self.news.push(News::warning("FailedRescale", told));
+        let event_message = format!("New size: {replicas}; reason: {reason}; error: {why}");
+        self.pending_events.push(PendingEvent::warning("FailedRescale", event_message));
         let message = format!("the HPA controller was unable to update the target scale: {why}");
         self.able("False", "FailedUpdateScale", message);
         self.status["desiredReplicas"] = count(autoscaler, "/status/desiredReplicas").into();
@@ -266,7 +263,7 @@ impl Outcome {
 
     /// Returns the Events to record.
     pub fn events(self, autoscaler: &Value) -> impl Iterator<Item = crate::Event> {
-        self.news.into_iter().map(|News { severity, reason, message }| crate::Event {
+        self.pending_events.into_iter().map(|PendingEvent { severity, reason, message }| crate::Event {
             about: autoscaler.clone(),
             component: COMPONENT,
             severity,
@@ -284,8 +281,8 @@ impl Outcome {
     }
 
     fn set(&mut self, kind: &str, status: &str, reason: &str, message: String) {
-        let told = json!({ "type": kind, "status": status, "reason": reason, "message": message });
-        condition::set(&mut self.status, told, self.now);
+        let updated = json!({ "type": kind, "status": status, "reason": reason, "message": message });
+        condition::set(&mut self.status, updated, self.now);
     }
 
     fn count(&mut self, current: i64, desired: i64, metrics: Value) {

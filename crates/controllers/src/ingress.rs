@@ -2,24 +2,20 @@
 //! Events.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 //!
-//! [`routing::ingress`] parses the Ingresses, and the nodes serve them.
+//! [`ingress_routes::ingress`] parses the Ingresses, and the nodes serve them.
 
-use api::{
-    kinds::{
-        ingress::INGRESS,
-        ingress_class::INGRESS_CLASS,
-        node::NODE,
-        read::{items, text},
-        service::SERVICE,
-    },
-    meta,
-};
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::INGRESS_CLASS;
+use api::kinds::node::NODE;
+use api::kinds::read::{items, text};
+use api::kinds::service::SERVICE;
+use api::meta;
+use ingress_routes::{IngressAddress, Name, gateway, ingress, ingress_address};
 use jiff::Timestamp;
-use routing::{Entrance, Name, entrance, gateway, ingress};
 use serde_json::{Value, json};
 
 use crate::{
-    Action, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, entrances,
+    Action, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, node_addresses,
 };
 
 /// The Ingress controller.
@@ -29,10 +25,10 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kinds: Kinds::One(&INGRESS), keys: change::itself },
         Watch { kinds: Kinds::One(&INGRESS_CLASS), keys: |_, keys| keys.push(ALL) },
-        Watch { kinds: Kinds::One(&NODE), keys: |change, keys| entrances::of_node(change, ALL, keys) },
-        Watch { kinds: Kinds::One(&SERVICE), keys: |change, keys| entrances::of_service(change, ALL, keys) },
+        Watch { kinds: Kinds::One(&NODE), keys: |change, keys| node_addresses::of_node(change, ALL, keys) },
+        Watch { kinds: Kinds::One(&SERVICE), keys: |change, keys| node_addresses::of_service(change, ALL, keys) },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -40,12 +36,12 @@ pub const CONTROLLER: Controller = Controller {
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let entrances = entrances::entrances(view);
+    let entrances = node_addresses::list(view);
     let actions = match *key == ALL {
-        true => view.list(&INGRESS, "").flat_map(|one| settle(view, &one, &entrances, false)).collect(),
+        true => view.list(&INGRESS, "").flat_map(|one| sync_ingress(view, &one, &entrances, false)).collect(),
         false => view
             .get(&INGRESS, &key.namespace, &key.name)
-            .map(|one| settle(view, &one, &entrances, true))
+            .map(|one| sync_ingress(view, &one, &entrances, true))
             .unwrap_or_default(),
     };
     Plan { actions, wake_at: None }
@@ -53,38 +49,40 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
 /// Updates an Ingress's status and records warnings. Warnings are repeated whenever the Ingress's own key runs
 /// (`warn`), so that they do not expire while they apply.
-fn settle(view: &dyn View, object: &Value, entrances: &[Entrance], tell: bool) -> Vec<Action> {
+fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], warn: bool) -> Vec<Action> {
     let class = view.get(&INGRESS_CLASS, "", ingress::class(object));
     let ours = class.is_some_and(|class| text(&class, "/spec/controller") == ingress::CONTROLLER);
     if !ours || meta::is_being_deleted(object) {
         return Vec::new();
     }
     let reading = ingress::read(object);
-    let wanted: Vec<Value> = match &reading.refused {
+    let desired: Vec<Value> = match &reading.refused {
         Some(_) => Vec::new(),
-        None => entrances.iter().filter_map(point).collect(),
+        None => entrances.iter().filter_map(status_entry).collect(),
     };
-    let write = (items(object, "/status/loadBalancer/ingress") != wanted).then(|| Action::Patch {
+    let write = (items(object, "/status/loadBalancer/ingress") != desired).then(|| Action::Patch {
         target: Target::of(&INGRESS, object),
         part: "status",
-        patch: Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": wanted } } })),
+        patch: Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": desired } } })),
         only: Preconditions::uid(object),
     });
     let is_new = write.is_some();
-    let taken = entrance::told(entrances, &ingress::PORTS).filter(|_| reading.refused.is_none() && (tell || is_new));
-    let refused = reading.refused.filter(|_| tell).map(|why| told(object, "Refused", format!("not served: {why}")));
-    let ignored = (tell && is_new && !reading.ignored.is_empty())
-        .then(|| told(object, "AnnotationsIgnored", format!("without effect here: {}", reading.ignored.join(", "))));
-    let taken = taken.map(|words| told(object, "PortTaken", words));
+    let taken = ingress_address::describe_conflicts(entrances, &ingress::PORTS)
+        .filter(|_| reading.refused.is_none() && (warn || is_new));
+    let refused = reading.refused.filter(|_| warn).map(|why| warning(object, "Refused", format!("not served: {why}")));
+    let ignored = (warn && is_new && !reading.ignored.is_empty())
+        .then(|| warning(object, "AnnotationsIgnored", format!("without effect here: {}", reading.ignored.join(", "))));
+    let taken = taken.map(|message| warning(object, "PortTaken", message));
     let invalid = reading.invalid_paths.map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
     let key = gateway::Key { plural: INGRESS.plural, name: Name::new(meta::namespace(object), meta::name(object)) };
-    let rejected = view.judge().findings.rejections.get(&key).map(|one| one.messages()).unwrap_or_default();
-    let partial = invalid.into_iter().chain(rejected).filter(|_| tell).map(|(reason, why)| told(object, reason, why));
+    let rejected = view.gateway_evaluator().findings.rejections.get(&key).map(|one| one.messages()).unwrap_or_default();
+    let partial =
+        invalid.into_iter().chain(rejected).filter(|_| warn).map(|(reason, why)| warning(object, reason, why));
     write.into_iter().chain(refused).chain(partial).chain(ignored).chain(taken).collect()
 }
 
 /// Returns the status entry for an address, or `None` if Services occupy both ports.
-fn point(entrance: &Entrance) -> Option<Value> {
+fn status_entry(entrance: &IngressAddress) -> Option<Value> {
     let open = ingress::PORTS.map(|port| entrance.is_open(port));
     let port = |(port, open): (u16, bool)| match open {
         true => json!({ "port": port, "protocol": "TCP" }),
@@ -102,7 +100,7 @@ fn point(entrance: &Entrance) -> Option<Value> {
 /// The status error for a port that a Service occupies.
 const TAKEN: &str = "mesh.dev/PortOfService";
 
-fn told(object: &Value, reason: &'static str, message: String) -> Action {
+fn warning(object: &Value, reason: &'static str, message: String) -> Action {
     let (about, component) = (object.clone(), "ingress-controller");
     Action::Event(Event { about, component, severity: "Warning", reason, message })
 }
@@ -143,8 +141,8 @@ mod tests {
         let written =
             r#"patch ingresses d/web {"status":{"loadBalancer":{"ingress":[{"ip":"10.0.0.1"},{"ip":"192.0.2.2"}]}}}"#;
         for key in [Key::new("d", "web"), ALL] {
-            assert_eq!(world(json!({}), "mesh").told(&CONTROLLER, &key), [written]);
-            assert_eq!(world(json!({}), "nginx").told(&CONTROLLER, &key), [""; 0]);
+            assert_eq!(world(json!({}), "mesh").planned(&CONTROLLER, &key), [written]);
+            assert_eq!(world(json!({}), "nginx").planned(&CONTROLLER, &key), [""; 0]);
         }
     }
 
@@ -155,49 +153,51 @@ mod tests {
         let one = service(json!([{ "port": 80, "protocol": "TCP" }, { "port": 443, "protocol": "UDP" }]));
         let woken = World::keys(&CONTROLLER, &SERVICE, "a", "nginx", None, Some(one.clone()));
         assert_eq!(woken, [ALL]);
-        let told = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", one).told(&CONTROLLER, &ALL);
+        let warning = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", one).planned(&CONTROLLER, &ALL);
         let ports = r#"[{"port":80,"protocol":"TCP","error":"mesh.dev/PortOfService"},{"port":443,"protocol":"TCP"}]"#;
         let ports: Value = serde_json::from_str(ports).unwrap();
         let points = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "10.0.0.1", "ports": ports }, { "ip": "192.0.2.2" }] } } });
-        assert_eq!(told[0], format!("patch ingresses d/web {points}"));
+        assert_eq!(warning[0], format!("patch ingresses d/web {points}"));
         assert!(
-            told[1].starts_with("event PortTaken: port 80 of 10.0.0.1 leads to Service a/nginx: set pools"),
-            "{told:?}"
+            warning[1].starts_with("event PortTaken: port 80 of 10.0.0.1 leads to Service a/nginx: set pools"),
+            "{warning:?}"
         );
         let both = service(json!([{ "port": 80 }, { "port": 443 }]));
-        let told = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", both).told(&CONTROLLER, &ALL);
-        assert!(told[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{told:?}");
+        let warning = world(json!({}), "mesh").with(&SERVICE, "a", "nginx", both).planned(&CONTROLLER, &ALL);
+        assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
     }
 
     #[test]
     fn warns_about_unsupported_parts() {
         let key = Key::new("d", "web");
         let guarded = world(json!({ "nginx.ingress.kubernetes.io/auth-url": "http://a" }), "mesh");
-        let [told] = &guarded.told(&CONTROLLER, &key)[..] else { panic!("expected one action") };
+        let [warning] = &guarded.planned(&CONTROLLER, &key)[..] else { panic!("expected one action") };
         assert!(
-            told.starts_with("event Refused: not served: annotation nginx.ingress.kubernetes.io/auth-url"),
-            "{told}"
+            warning.starts_with("event Refused: not served: annotation nginx.ingress.kubernetes.io/auth-url"),
+            "{warning}"
         );
-        assert_eq!(guarded.told(&CONTROLLER, &ALL), [""; 0]);
+        assert_eq!(guarded.planned(&CONTROLLER, &ALL), [""; 0]);
         let odd = world(json!({ "nginx.ingress.kubernetes.io/limit-rps": "1" }), "mesh");
-        let all = odd.told(&CONTROLLER, &key);
+        let all = odd.planned(&CONTROLLER, &key);
         assert_eq!(all[1], "event AnnotationsIgnored: without effect here: nginx.ingress.kubernetes.io/limit-rps");
     }
 
     #[test]
     fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
-        let mut judge = gateway::Judge::default();
+        let mut judge = gateway::GatewayEvaluator::default();
         judge.findings.excluded_nodes.insert("a".into());
-        let rejection =
-            routing::registry::Rejection { hosts: [("a.test".into(), "other".into())].into(), over_budget: false };
+        let rejection = ingress_routes::registry::Rejection {
+            hosts: [("a.test".into(), "other".into())].into(),
+            over_budget: false,
+        };
         judge
             .findings
             .rejections
             .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
-        let told = world(json!({}), "mesh").judged(judge).told(&CONTROLLER, &Key::new("d", "web"));
-        assert!(told[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{told:?}");
+        let warning = world(json!({}), "mesh").with_evaluator(judge).planned(&CONTROLLER, &Key::new("d", "web"));
+        assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
         assert!(
-            told[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")
+            warning[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")
         );
     }
 

@@ -9,41 +9,35 @@
 //! The other submodules are `state` (the Job and its pods), `verdict` (whether it has finished), `policy` (failure and
 //! success policies), `backoff` and `pods` (creation and deletion). Jobs managed by another controller are ignored.
 
-use api::{
-    kinds::{
-        job::{JOB, MANAGER, TRACKING, is_finished},
-        pod::POD,
-        read::{is_true, text},
-        workload::selector,
-    },
-    meta,
-};
+use api::kinds::job::{JOB, MANAGER, TRACKING, is_finished};
+use api::kinds::pod::POD;
+use api::kinds::read::{is_true, text};
+use api::kinds::workload::selector;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
-    view::Object,
-    workload::{adopt, controlled, labels, release, sooner},
-};
+use crate::view::Object;
+use crate::workload::{adopt, controlled, labels, release, sooner};
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 mod backoff;
 mod pods;
 mod policy;
-mod seen;
+mod state;
 #[cfg(test)]
 mod tests;
 mod tracking;
 mod verdict;
 
-use seen::Seen;
+use state::JobState;
 
 /// The Job controller.
 pub const CONTROLLER: Controller = Controller {
     name: NAME,
     account: NAME,
     watches: &[Watch { kinds: Kinds::One(&JOB), keys: of_jobs }, Watch { kinds: Kinds::One(&POD), keys: of_pods }],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -59,7 +53,8 @@ const BURST: usize = 500;
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
     if let Some(old) = change.before().filter(|_| change.removed()) {
-        let left = change.neighbours(&POD).into_iter().filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
+        let left =
+            change.list_in_namespace(&POD).into_iter().filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
         keys.extend(left.map(|pod| orphan_key(change.namespace(), meta::name(&pod))));
     }
 }
@@ -73,8 +68,8 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = new else { return };
     let same = |old: &Object| labels(old) == labels(&pod) && meta::controller_of(old).is_none();
     let free = meta::controller_of(&pod).is_none() && !old.as_ref().is_some_and(same) && !labels(&pod).is_empty();
-    let ends = api::kinds::pod::is_terminal(&pod) || meta::is_being_deleted(&pod) || old.is_none();
-    if free || (is_tracked(&pod) && ends) {
+    let may_be_orphan = api::kinds::pod::is_terminal(&pod) || meta::is_being_deleted(&pod) || old.is_none();
+    if free || (is_tracked(&pod) && may_be_orphan) {
         keys.push(orphan_key(change.namespace(), change.name()));
     }
 }
@@ -107,36 +102,36 @@ fn is_foreign(job: &Value) -> bool {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(pod) = key.name.strip_prefix(ORPHAN) {
         let pod = view.get(&POD, &key.namespace, pod);
-        return Plan { actions: pod.and_then(|pod| place(view, &pod)).into_iter().collect(), wake_at: None };
+        return Plan { actions: pod.and_then(|pod| sync_orphan(view, &pod)).into_iter().collect(), wake_at: None };
     }
     let job = view.get(&JOB, &key.namespace, &key.name).filter(|job| !is_foreign(job) && !is_finished(job));
-    job.map(|job| attend(view, &job, now)).unwrap_or_default()
+    job.map(|job| sync_job(view, &job, now)).unwrap_or_default()
 }
 
 /// Removes the finalizer of a pod whose Job is deleted or finished. Lets a matching Job adopt a pod without a
 /// controller.
-fn place(view: &dyn View, pod: &Value) -> Option<Action> {
+fn sync_orphan(view: &dyn View, pod: &Value) -> Option<Action> {
     let namespace = meta::namespace(pod);
     let Some(controller) = meta::controller_of(pod) else {
-        let wants = |job: &Object| wants(job, pod) && !is_finished(job) && !is_foreign(job);
-        let taker = view.list(&JOB, namespace).find(wants).filter(|_| !meta::is_being_deleted(pod));
-        return taker.map(|job| take_in(pod, &job)).or_else(|| is_tracked(pod).then(|| let_go(pod)));
+        let can_adopt = |job: &Object| can_adopt(job, pod) && !is_finished(job) && !is_foreign(job);
+        let adopter = view.list(&JOB, namespace).find(can_adopt).filter(|_| !meta::is_being_deleted(pod));
+        return adopter.map(|job| adopt_pod(pod, &job)).or_else(|| is_tracked(pod).then(|| remove_finalizer(pod)));
     };
     let owner = owner(pod).filter(|_| is_tracked(pod))?;
     let job = view.get(&JOB, namespace, text(controller, "/name"));
     match job.filter(|job| meta::uid(job) == text(owner, "/uid")) {
         Some(job) if is_foreign(&job) || !is_finished(&job) => None,
-        _ => Some(let_go(pod)),
+        _ => Some(remove_finalizer(pod)),
     }
 }
 
 /// Returns whether the Job selects the pod and can adopt it.
-fn wants(job: &Value, pod: &Value) -> bool {
+fn can_adopt(job: &Value, pod: &Value) -> bool {
     !meta::is_being_deleted(job) && selector(job).matches(&labels(pod))
 }
 
 /// Adopts a pod and adds the tracking finalizer.
-fn take_in(pod: &Value, job: &Value) -> Action {
+fn adopt_pod(pod: &Value, job: &Value) -> Action {
     let mut action = adopt(&POD, pod, job);
     if let Action::Patch { patch: Patch::Merge(patch), .. } = &mut action {
         let others = meta::finalizers(pod).filter(|one| *one != TRACKING);
@@ -146,7 +141,7 @@ fn take_in(pod: &Value, job: &Value) -> Action {
 }
 
 /// Removes the tracking finalizer.
-fn let_go(pod: &Value) -> Action {
+fn remove_finalizer(pod: &Value) -> Action {
     let others: Vec<Value> = meta::finalizers(pod).filter(|one| *one != TRACKING).map(Value::from).collect();
     let others = if others.is_empty() { Value::Null } else { others.into() };
     let patch = Patch::Merge(json!({ "metadata": { "finalizers": others } }));
@@ -155,41 +150,41 @@ fn let_go(pod: &Value) -> Action {
 
 /// Adopts and releases pods. These actions must complete before any others.
 fn claim(view: &dyn View, job: &Value, all: &[Object]) -> Vec<Action> {
-    let (going, wanted) = (meta::is_being_deleted(job), selector(job));
-    let strangers = all.iter().filter(|pod| !going && !wanted.matches(&labels(pod)));
-    let mut actions: Vec<Action> = strangers.map(|pod| release(&POD, pod, job)).collect();
+    let (is_deleting, pod_selector) = (meta::is_being_deleted(job), selector(job));
+    let mismatched = all.iter().filter(|pod| !is_deleting && !pod_selector.matches(&labels(pod)));
+    let mut actions: Vec<Action> = mismatched.map(|pod| release(&POD, pod, job)).collect();
     // `status.ready` is set once a Job has been reconciled, so this scan runs only for new Jobs.
-    if !going && job.pointer("/status/ready").is_none() {
+    if !is_deleting && job.pointer("/status/ready").is_none() {
         let free = |pod: &Object| meta::controller_of(pod).is_none() && !meta::is_being_deleted(pod);
-        let mine = |pod: &Object| free(pod) && wanted.matches(&labels(pod));
+        let mine = |pod: &Object| free(pod) && pod_selector.matches(&labels(pod));
         let orphans = view.list(&POD, meta::namespace(job)).filter(mine);
-        actions.extend(orphans.map(|pod| take_in(&pod, job)));
+        actions.extend(orphans.map(|pod| adopt_pod(&pod, job)));
     }
     actions.truncate(BURST);
     actions
 }
 
-fn attend(view: &dyn View, job: &Value, now: Timestamp) -> Plan {
+fn sync_job(view: &dyn View, job: &Value, now: Timestamp) -> Plan {
     let all = controlled(view, &POD, job);
     let claims = claim(view, job, &all);
     if !claims.is_empty() {
         return Plan { actions: claims, wake_at: None };
     }
-    let seen = Seen::of(job, &all, now);
-    let verdict = verdict::of(&seen);
+    let state = JobState::of(job, &all, now);
+    let verdict = verdict::of(&state);
     let mut actions = Vec::new();
     let mut wake_at = verdict.is_none().then(|| verdict::deadline(job)).flatten();
     match &verdict {
-        Some(verdict) if verdict.stored => actions.extend(pods::stop(&seen)),
+        Some(verdict) if verdict.stored => actions.extend(pods::stop(&state)),
         None if !meta::is_being_deleted(job) => {
-            let managed = pods::manage(view, &seen);
+            let managed = pods::manage(view, &state);
             actions.extend(managed.actions);
             wake_at = sooner(wake_at, managed.wake_at);
         }
         _ => {}
     }
     let suspended = is_true(job, "/spec/suspend");
-    actions.extend(tracking::written(&seen, verdict.as_ref(), suspended));
-    actions.extend(tracking::released(&seen, verdict.as_ref()));
+    actions.extend(tracking::status_actions(&state, verdict.as_ref(), suspended));
+    actions.extend(tracking::release_actions(&state, verdict.as_ref()));
     Plan { actions, wake_at }
 }

@@ -18,6 +18,7 @@ pub mod attach_detach;
 pub mod change;
 pub mod cluster_role_aggregation;
 pub mod cluster_services;
+mod controller_revision;
 pub mod cron_job;
 pub mod custom_resource_definition;
 pub mod daemon_set;
@@ -27,17 +28,16 @@ pub mod disruption;
 pub mod endpoint_slice;
 pub mod endpoint_slice_mirroring;
 pub mod endpoints;
-mod entrances;
 pub mod ephemeral_volume;
-pub mod expiry;
+pub mod event_ttl;
 pub mod garbage_collector;
 pub mod gateway;
-mod history;
 pub mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;
 pub mod load_balancer;
 pub mod namespace;
+mod node_addresses;
 pub mod node_lifecycle;
 pub mod persistent_volume;
 pub mod plan;
@@ -59,9 +59,8 @@ mod workload;
 #[cfg(test)]
 mod world;
 
-use jiff::Timestamp;
-
 pub use change::{Change, Kinds, Watch};
+use jiff::Timestamp;
 pub use plan::{Action, Event, Patch, Plan, Preconditions, Propagation, Target};
 pub use view::{Cluster, Object, View};
 
@@ -95,7 +94,7 @@ pub struct Controller {
     pub watches: &'static [Watch],
     /// Enqueues keys when the cluster state changes. Use [`change::ignore_cluster`] if the controller does not depend
     /// on it.
-    pub facts: fn(&Cluster, &mut Vec<Key>),
+    pub on_cluster_change: fn(&Cluster, &mut Vec<Key>),
     /// Returns the changes needed for one key.
     pub reconcile: fn(&dyn View, &Key, Timestamp) -> Plan,
 }

@@ -7,36 +7,30 @@
 
 mod assign;
 mod nodes;
-mod own;
+mod ownership;
+mod request;
 pub mod settings;
 #[cfg(test)]
 mod tests;
-mod wish;
 
 use std::net::IpAddr;
 
-use api::{
-    condition,
-    kinds::{
-        config_map::CONFIG_MAP,
-        endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME},
-        node::NODE,
-        service::SERVICE,
-    },
-    meta,
-};
-use assign::{Outcome, Refusal, assign};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
+use api::kinds::node::NODE;
+use api::kinds::service::SERVICE;
+use api::{condition, meta};
+use assign::{AssignError, Outcome, assign};
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;
 use nodes::Nodes;
-pub use own::CLASS;
+pub use ownership::CLASS;
+use request::{AddressRequest, ingress};
 use serde_json::{Value, json};
 use settings::Settings;
-use wish::{Wish, ingress};
 
-use crate::{
-    Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, view::Object,
-};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The load balancer controller.
 pub const CONTROLLER: Controller = Controller {
@@ -48,7 +42,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NODE), keys: of_node },
         Watch { kinds: Kinds::One(&CONFIG_MAP), keys: of_settings },
     ],
-    facts: |_, keys| keys.push(addresses()),
+    on_cluster_change: |_, keys| keys.push(addresses()),
     reconcile,
 };
 
@@ -67,21 +61,21 @@ fn addresses() -> Key {
 }
 
 /// The key for reporting invalid settings.
-fn told_settings() -> Key {
+fn settings_key() -> Key {
     Key::new("", "settings")
 }
 
 fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
     let (before, after) = (change.before(), change.after());
-    let facts = |service: &Object| {
+    let relevant_state = |service: &Object| {
         let status = service.pointer("/status/loadBalancer").cloned();
-        own::is_balanced(service)
+        ownership::is_load_balancer(service)
             .then(|| (service["spec"].clone(), status, annotations(service), meta::is_being_deleted(service)))
     };
-    if before.as_ref().and_then(facts) != after.as_ref().and_then(facts) {
+    if before.as_ref().and_then(relevant_state) != after.as_ref().and_then(relevant_state) {
         keys.push(addresses());
     }
-    if after.is_some_and(|service| own::waits_for_cleanup(&service)) {
+    if after.is_some_and(|service| ownership::waits_for_cleanup(&service)) {
         keys.push(Key::new(change.namespace(), change.name()));
     }
 }
@@ -101,23 +95,24 @@ fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     };
     let Some(slice) = after.as_ref().or(before.as_ref()).filter(|_| ready(&before) != ready(&after)) else { return };
     let name = meta::label(slice, SERVICE_NAME).unwrap_or_default();
-    let concerns =
-        |service: &Object| meta::name(service) == name && own::is_balanced(service) && Wish::of(service).is_local;
-    if change.neighbours(&SERVICE).iter().any(concerns) {
+    let concerns = |service: &Object| {
+        meta::name(service) == name && ownership::is_load_balancer(service) && AddressRequest::of(service).is_local
+    };
+    if change.list_in_namespace(&SERVICE).iter().any(concerns) {
         keys.push(addresses());
     }
 }
 
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let facts = |node: Option<Object>| node.map(|node| nodes::facts(&node));
-    if facts(change.before()) != facts(change.after()) {
+    let relevant_state = |node: Option<Object>| node.map(|node| nodes::relevant_state(&node));
+    if relevant_state(change.before()) != relevant_state(change.after()) {
         keys.push(addresses());
     }
 }
 
 fn of_settings(change: &dyn Change, keys: &mut Vec<Key>) {
-    if settings::is_here(change.namespace(), change.name()) {
-        keys.extend([addresses(), told_settings()]);
+    if settings::is_settings(change.namespace(), change.name()) {
+        keys.extend([addresses(), settings_key()]);
     }
 }
 
@@ -127,10 +122,11 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     }
     let config = view.get(&CONFIG_MAP, NAMESPACE, settings::NAME);
     let settings = Settings::read(config.as_deref());
-    if *key == told_settings() {
-        let wrong = config.iter().flat_map(|config| settings.wrong.iter().map(move |words| (config, words)));
-        let tell = |(config, words): (&Object, &String)| event(config, "Warning", "InvalidSetting", words.clone());
-        return Plan { actions: wrong.map(tell).collect(), wake_at: None };
+    if *key == settings_key() {
+        let invalid = config.iter().flat_map(|config| settings.errors.iter().map(move |message| (config, message)));
+        let to_event =
+            |(config, message): (&Object, &String)| event(config, "Warning", "InvalidSetting", message.clone());
+        return Plan { actions: invalid.map(to_event).collect(), wake_at: None };
     }
     let mut actions: Vec<Vec<Action>> = changes(view, &settings, now);
     let more = actions.len() > PER_RUN;
@@ -145,37 +141,37 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
         return Vec::new();
     }
     let is_ours = |service: &&Object| {
-        own::is_of_class(service) && own::is_given_here(service) && !meta::is_being_deleted(service)
+        ownership::is_of_class(service) && ownership::owns_addresses(service) && !meta::is_being_deleted(service)
     };
     let (ours, others): (Vec<&Object>, Vec<&Object>) = services.iter().partition(is_ours);
     let nodes = Nodes::of(view);
     let is_left = |service: &&Object| match settings.enabled {
         Some(is_enabled) => !is_enabled,
-        None => nodes.are_clouds && !own::names_us(service),
+        None => nodes.cloud_managed && !ownership::has_explicit_class(service),
     };
     let (left, ours): (Vec<&Object>, Vec<&Object>) = ours.into_iter().partition(is_left);
     let left = left.into_iter().map(|service| withdraw(service));
     if ours.is_empty() {
         return left.filter(|actions| !actions.is_empty()).collect();
     }
-    let wishes: Vec<Wish<'_>> = ours.iter().map(|service| Wish::of(service)).collect();
-    let others: Vec<Wish<'_>> = others.iter().map(|service| Wish::of(service)).collect();
-    let outcomes = assign(view, settings, &nodes, &wishes, &others);
+    let requests: Vec<AddressRequest<'_>> = ours.iter().map(|service| AddressRequest::of(service)).collect();
+    let others: Vec<AddressRequest<'_>> = others.iter().map(|service| AddressRequest::of(service)).collect();
+    let outcomes = assign(view, settings, &nodes, &requests, &others);
     let written = ours.into_iter().zip(outcomes).map(|(service, outcome)| match outcome {
-        Outcome::Given(addresses) => give(service, &addresses),
-        Outcome::Waits(refusal) => refuse(service, &refusal, now),
+        Outcome::Assigned(addresses) => publish(service, &addresses),
+        Outcome::Pending(error) => report_pending(service, &error, now),
     });
     left.chain(written).filter(|actions| !actions.is_empty()).collect()
 }
 
-fn give(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
+fn publish(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
     let points: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string(), "ipMode": "VIP" })).collect();
     let mut status = service["status"].clone();
     condition::remove(&mut status, READY);
     status["loadBalancer"]["ingress"] = json!(points);
     let mut finalizers: Vec<&str> = meta::finalizers(service).collect();
-    if !finalizers.contains(&own::CLEANUP) {
-        finalizers.push(own::CLEANUP);
+    if !finalizers.contains(&ownership::CLEANUP) {
+        finalizers.push(ownership::CLEANUP);
     }
     let Some(write) = write(service, &status, &finalizers) else { return Vec::new() };
     let is_new = ingress(service).is_empty();
@@ -188,15 +184,15 @@ fn give(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
 }
 
 /// Records why a Service has no address. Emits an Event only if the status changed.
-fn refuse(service: &Value, refusal: &Refusal, now: Timestamp) -> Vec<Action> {
+fn report_pending(service: &Value, error: &AssignError, now: Timestamp) -> Vec<Action> {
     let mut status = service["status"].clone();
     status["loadBalancer"] = json!({});
-    let said = json!({ "type": READY, "status": "False", "reason": refusal.reason, "message": refusal.message });
-    condition::set(&mut status, said, now);
+    let not_ready = json!({ "type": READY, "status": "False", "reason": error.reason, "message": error.message });
+    condition::set(&mut status, not_ready, now);
     let finalizers: Vec<&str> = meta::finalizers(service).collect();
     let Some(write) = write(service, &status, &finalizers) else { return Vec::new() };
-    let words = format!("Error syncing load balancer: {}", refusal.message);
-    vec![write.then(event(service, "Warning", "SyncLoadBalancerFailed", words))]
+    let message = format!("Error syncing load balancer: {}", error.message);
+    vec![write.then(event(service, "Warning", "SyncLoadBalancerFailed", message))]
 }
 
 /// Removes the assigned addresses, so that another load balancer can take over.
@@ -208,7 +204,7 @@ fn withdraw(service: &Value) -> Vec<Action> {
     write(
         service,
         &status,
-        &meta::finalizers(service).filter(|name| !ours || *name != own::CLEANUP).collect::<Vec<_>>(),
+        &meta::finalizers(service).filter(|name| !ours || *name != ownership::CLEANUP).collect::<Vec<_>>(),
     )
     .into_iter()
     .collect()
@@ -216,9 +212,9 @@ fn withdraw(service: &Value) -> Vec<Action> {
 
 /// Removes the finalizer of a Service that no longer needs a load balancer.
 fn clean_up(view: &dyn View, key: &Key) -> Vec<Action> {
-    let service = view.get(&SERVICE, &key.namespace, &key.name).filter(|service| own::waits_for_cleanup(service));
+    let service = view.get(&SERVICE, &key.namespace, &key.name).filter(|service| ownership::waits_for_cleanup(service));
     let Some(service) = service else { return Vec::new() };
-    let left: Vec<&str> = meta::finalizers(&service).filter(|name| *name != own::CLEANUP).collect();
+    let left: Vec<&str> = meta::finalizers(&service).filter(|name| *name != ownership::CLEANUP).collect();
     let begin = event(&service, "Normal", "DeletingLoadBalancer", "Deleting load balancer".to_owned());
     let end = event(&service, "Normal", "DeletedLoadBalancer", "Deleted load balancer".to_owned());
     let status = service["status"].clone();

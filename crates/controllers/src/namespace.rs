@@ -3,14 +3,10 @@
 //!
 //! Pods are deleted first, before the policies, Secrets and volumes that they may still need.
 
-use api::{
-    kinds::{
-        namespace::{FINALIZER, NAMESPACE},
-        pod::POD,
-        read::items,
-    },
-    meta,
-};
+use api::kinds::namespace::{FINALIZER, NAMESPACE};
+use api::kinds::pod::POD;
+use api::kinds::read::items;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -18,7 +14,7 @@ use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propaga
 
 mod conditions;
 
-use conditions::Left;
+use conditions::RemainingContent;
 
 /// The namespace controller.
 pub const CONTROLLER: Controller = Controller {
@@ -26,17 +22,17 @@ pub const CONTROLLER: Controller = Controller {
     account: "namespace-controller",
     watches: &[
         Watch { kinds: Kinds::One(&NAMESPACE), keys: change::itself },
-        Watch { kinds: Kinds::Namespaced, keys: emptier },
+        Watch { kinds: Kinds::Namespaced, keys: of_removed },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 /// The maximum number of deletions per run, to keep runs short. The deletions trigger the next run.
-const DELETES: usize = 500;
+const MAX_DELETES: usize = 500;
 
 /// A terminating namespace accepts no new objects, so only removals matter.
-fn emptier(change: &dyn Change, keys: &mut Vec<Key>) {
+fn of_removed(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         keys.push(Key::new("", change.namespace()));
     }
@@ -47,15 +43,15 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(namespace) = dying else { return Plan::default() };
     let (mut actions, left) = contents(view, &key.name);
     actions.extend(match actions.is_empty() && left.is_empty() {
-        true => let_go(&namespace).or_else(|| told(&namespace, &left, now)),
-        false => told(&namespace, &left, now),
+        true => finalize(&namespace).or_else(|| update_conditions(&namespace, &left, now)),
+        false => update_conditions(&namespace, &left, now),
     });
     Plan { actions, wake_at: None }
 }
 
 /// Returns the deletions, and the objects that will remain for a while after deletion.
-fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Left) {
-    let (mut deletes, mut left) = (Vec::new(), Left::default());
+fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, RemainingContent) {
+    let (mut deletes, mut left) = (Vec::new(), RemainingContent::default());
     let has_pods = view.list(&POD, namespace).next().is_some();
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
         for object in view.list(kind, namespace) {
@@ -63,7 +59,7 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Left) {
             if dying || meta::finalizers(&object).next().is_some() {
                 left.add(kind, &object);
             }
-            if !dying && deletes.len() < DELETES {
+            if !dying && deletes.len() < MAX_DELETES {
                 deletes.push(Action::Delete {
                     target: Target::of(kind, &object),
                     only: Preconditions::uid(&object),
@@ -76,7 +72,7 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Left) {
 }
 
 /// Removes this controller's finalizer, if present.
-fn let_go(namespace: &Value) -> Option<Action> {
+fn finalize(namespace: &Value) -> Option<Action> {
     let finalizers = items(namespace, "/spec/finalizers");
     let others: Vec<Value> = finalizers.iter().filter(|one| *one != FINALIZER).cloned().collect();
     if others.len() == finalizers.len() {
@@ -88,18 +84,19 @@ fn let_go(namespace: &Value) -> Option<Action> {
 }
 
 /// Updates the status conditions if anything blocks or has blocked the deletion.
-fn told(namespace: &Value, left: &Left, now: Timestamp) -> Option<Action> {
+fn update_conditions(namespace: &Value, left: &RemainingContent, now: Timestamp) -> Option<Action> {
     if left.is_empty() && items(namespace, "/status/conditions").is_empty() {
         return None;
     }
     let mut object = namespace.clone();
-    conditions::tell(&mut object["status"], &left.conditions(), now);
+    conditions::set_all(&mut object["status"], &left.conditions(), now);
     (object != *namespace).then_some(Action::Update { kind: &NAMESPACE, part: "status", object })
 }
 
 #[cfg(test)]
 mod tests {
-    use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
+    use api::kinds::config_map::CONFIG_MAP;
+    use api::kinds::secret::SECRET;
     use serde_json::json;
 
     use super::*;
@@ -112,7 +109,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("", "a")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("", "a")), expect);
     }
 
     #[test]
@@ -164,9 +161,9 @@ mod tests {
 
     #[test]
     fn limits_deletions_per_run() {
-        let many = 0..DELETES + 10;
+        let many = 0..MAX_DELETES + 10;
         let full = many.fold(world(&json!([])), |world, at| world.with(&SECRET, "a", &format!("s{at}"), json!({})));
-        assert_eq!(full.told(&CONTROLLER, &Key::new("", "a")).len(), DELETES);
+        assert_eq!(full.planned(&CONTROLLER, &Key::new("", "a")).len(), MAX_DELETES);
     }
 
     #[test]

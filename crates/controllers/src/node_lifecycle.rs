@@ -10,22 +10,17 @@
 mod conditions;
 mod taints;
 
-use api::{
-    kinds::{
-        lease::LEASE,
-        node::{MEMBER_ID, NODE},
-        pod::{NODE_INDEX, POD},
-        read::text,
-    },
-    meta,
-};
+use api::kinds::lease::LEASE;
+use api::kinds::node::{MEMBER_ID, NODE};
+use api::kinds::pod::{NODE_INDEX, POD};
+use api::kinds::read::text;
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
-    view::Silence, workload::News,
-};
+use crate::view::Outage;
+use crate::workload::PendingEvent;
+use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The node lifecycle controller.
 pub const CONTROLLER: Controller = Controller {
@@ -35,25 +30,25 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NODE), keys: change::itself },
         Watch { kinds: Kinds::One(&LEASE), keys: leases },
     ],
-    facts,
+    on_cluster_change: of_members,
     reconcile,
 };
 
 /// How long a member must be unreachable to count as down. Gossip takes about two seconds to notice, so the total is
 /// under 5 s.
-const SILENCE: SignedDuration = SignedDuration::from_secs(2);
+const MEMBER_GRACE: SignedDuration = SignedDuration::from_secs(2);
 
 /// The Lease age at which a non-member node counts as down: upstream's node-monitor-grace-period, rounded up.
 const LEASE_GRACE: SignedDuration = SignedDuration::from_secs(50);
 
 /// The most that a taint is backdated: the time to detect an outage and write the taint. If the outage is older, the
 /// data plane was reachable until now, so pods get their full toleration.
-const NOTICED_WITHIN: SignedDuration = SignedDuration::from_secs(5);
+const MAX_BACKDATE: SignedDuration = SignedDuration::from_secs(5);
 
 /// The namespace of node Leases.
 const LEASES: &str = "kube-node-lease";
 
-fn facts(cluster: &Cluster, keys: &mut Vec<Key>) {
+fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
     keys.extend(cluster.members.iter().map(|member| Key::new("", &member.name)));
 }
 
@@ -71,23 +66,23 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             Action::Delete { target: Target::of(&NODE, &node), only: Preconditions::uid(&node), propagation: None };
         return Plan { actions: vec![delete], wake_at: None };
     }
-    let (silent, wake_at) = match silent_at(view, &node) {
+    let (is_down, wake_at) = match down_at(view, &node) {
         Some(at) if at > now => (false, Some(at)),
-        silent => (silent.is_some(), None),
+        is_down => (is_down.is_some(), None),
     };
-    let silence = view.cluster().member(&key.name).and_then(|member| member.silent);
-    let reachable = silence.is_some_and(|silence| silence.reachable);
+    let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
+    let reachable = outage.is_some_and(|outage| outage.data_plane_reachable);
     let mut actions = Vec::new();
-    if silent && let Some(unknown) = conditions::unknown(&node, now) {
+    if is_down && let Some(unknown) = conditions::unknown(&node, now) {
         let patch = Patch::Merge(json!({ "status": { "conditions": unknown } }));
         actions.push(patched(&node, "status", patch));
-        actions.push(told(&node));
-    } else if let Some(wanted) = taints::wanted(&node, reachable, dated(silence, now)) {
+        actions.push(not_ready_event(&node));
+    } else if let Some(desired) = taints::desired(&node, reachable, taint_time(outage, now)) {
         // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
         // triggers.
-        actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": wanted } }))));
+        actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
     }
-    if silent && !reachable {
+    if is_down && !reachable {
         actions.extend(view.by_index(&POD, NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
     Plan { actions, wake_at }
@@ -100,9 +95,9 @@ fn is_former(cluster: &Cluster, node: &Value) -> bool {
 }
 
 /// Returns when the node counts as down, or `None` while it is reachable.
-fn silent_at(view: &dyn View, node: &Value) -> Option<Timestamp> {
+fn down_at(view: &dyn View, node: &Value) -> Option<Timestamp> {
     if let Some(member) = view.cluster().member(meta::name(node)) {
-        return member.silent.map(|silence| after(silence.since, SILENCE));
+        return member.outage.map(|outage| after(outage.since, MEMBER_GRACE));
     }
     let lease = view.get(&LEASE, LEASES, meta::name(node))?;
     // A fresh Lease is checked again when it would expire.
@@ -110,8 +105,8 @@ fn silent_at(view: &dyn View, node: &Value) -> Option<Timestamp> {
 }
 
 /// Returns `timeAdded` for a new taint. For an unreachable node, this is the start of the outage.
-fn dated(silence: Option<Silence>, now: Timestamp) -> Timestamp {
-    silence.map_or(now, |silence| silence.since.clamp(after(now, -NOTICED_WITHIN), now))
+fn taint_time(outage: Option<Outage>, now: Timestamp) -> Timestamp {
+    outage.map_or(now, |outage| outage.since.clamp(after(now, -MAX_BACKDATE), now))
 }
 
 fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
@@ -122,9 +117,9 @@ fn patched(node: &Value, part: &'static str, patch: Patch) -> Action {
     Action::Patch { target: Target::of(&NODE, node), part, patch, only: Preconditions::unchanged(node) }
 }
 
-fn told(node: &Value) -> Action {
+fn not_ready_event(node: &Value) -> Action {
     let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
-    News::normal("NodeNotReady", message).tell(node, "node-controller")
+    PendingEvent::normal("NodeNotReady", message).record(node, "node-controller")
 }
 
 /// Marks a pod on an unreachable node as not ready, so it gets no traffic. The kubelet reverts this when it returns.

@@ -10,27 +10,20 @@
 
 use std::collections::BTreeSet;
 
-use api::{
-    kinds::{
-        persistent_volume::{
-            PERSISTENT_VOLUME,
-            index::{self, free_of},
-        },
-        persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, index::WANTS},
-        pod::POD,
-        read::text,
-        storage_class::{STORAGE_CLASS, is_default},
-    },
-    meta,
-};
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume::index::{self, unclaimed_class};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::persistent_volume_claim::index::UNBOUND;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::storage_class::{STORAGE_CLASS, is_default};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    view::Object,
-    workload::{News, sooner},
-};
+use crate::view::Object;
+use crate::workload::{PendingEvent, sooner};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 mod bind;
 mod claims;
@@ -52,7 +45,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&STORAGE_CLASS), keys: of_class },
         Watch { kinds: Kinds::One(&POD), keys: first_use::of_pod },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -63,7 +56,7 @@ const COMPONENT: &str = "persistentvolume-controller";
 const BURST: usize = 500;
 
 /// The retry delay after provisioning fails. No watch reports when the cause is fixed.
-const PAUSE: SignedDuration = SignedDuration::from_secs(15);
+const RETRY_DELAY: SignedDuration = SignedDuration::from_secs(15);
 
 /// Returns the key for the claims that wait for a volume of this class.
 fn class_key(class: &str) -> Key {
@@ -77,7 +70,7 @@ fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new("", format!("volume/{}", change.name())));
     let claims = [&old, &new].into_iter().flatten().filter_map(|volume| index::claim(volume));
     keys.extend(claims.map(|(namespace, name)| Key::new(namespace, name)));
-    keys.extend(new.iter().filter_map(|volume| free_of(volume)).map(class_key));
+    keys.extend(new.iter().filter_map(|volume| unclaimed_class(volume)).map(class_key));
 }
 
 /// Enqueues the claim and its old and new volume.
@@ -107,7 +100,7 @@ struct Run<'a> {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut run = Run { view, now, taken: BTreeSet::new() };
     match (key.namespace.as_str(), key.name.as_str()) {
-        ("", wanted) if wanted.contains('/') => run.waiting(wanted),
+        ("", awaited) if awaited.contains('/') => run.sync_pending(awaited),
         ("", name) => view.get(&PERSISTENT_VOLUME, "", name).map(|one| plan(run.volume(&one))).unwrap_or_default(),
         (namespace, name) => {
             let mut plan = run.claim(namespace, name);
@@ -120,12 +113,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 impl Run<'_> {
     /// Reconciles the claims that wait for a volume or class, oldest first. Drops their Events, which were already
     /// recorded.
-    fn waiting(&mut self, wanted: &str) -> Plan {
-        let mut claims: Vec<Object> = self.view.by_index(&PERSISTENT_VOLUME_CLAIM, WANTS, wanted).collect();
+    fn sync_pending(&mut self, awaited: &str) -> Plan {
+        let mut claims: Vec<Object> = self.view.by_index(&PERSISTENT_VOLUME_CLAIM, UNBOUND, awaited).collect();
         claims.sort_by_cached_key(|claim| meta::creation_timestamp(claim).to_owned());
         let mut all = Plan::default();
         for claim in claims {
-            let Plan { actions, wake_at } = self.attend(&claim);
+            let Plan { actions, wake_at } = self.sync_claim(&claim);
             all.actions.extend(actions.into_iter().filter(|action| !matches!(action, Action::Event(_))));
             all.wake_at = sooner(all.wake_at, wake_at);
             if all.actions.len() >= BURST {
@@ -141,14 +134,14 @@ fn plan(actions: Vec<Action>) -> Plan {
 }
 
 fn normal(about: &Value, reason: &'static str, message: impl Into<String>) -> Action {
-    News::normal(reason, message.into()).tell(about, COMPONENT)
+    PendingEvent::normal(reason, message.into()).record(about, COMPONENT)
 }
 
 fn warning(about: &Value, reason: &'static str, message: impl Into<String>) -> Action {
-    News::warning(reason, message.into()).tell(about, COMPONENT)
+    PendingEvent::warning(reason, message.into()).record(about, COMPONENT)
 }
 
 /// Sets a claim to Pending and records an Event with the reason.
-fn pending(claim: &Value, news: Action) -> Vec<Action> {
-    bind::claim_phase(claim, "Pending", None).into_iter().chain([news]).collect()
+fn pending(claim: &Value, event: Action) -> Vec<Action> {
+    bind::claim_phase(claim, "Pending", None).into_iter().chain([event]).collect()
 }

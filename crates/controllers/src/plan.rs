@@ -1,6 +1,7 @@
 //! The actions that reconcilers return.
 
-use api::{kinds::Kind, meta};
+use api::kinds::Kind;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -147,7 +148,7 @@ impl Action {
 
     /// Splits the action into its first step and an optional follow-up.
     #[must_use]
-    pub fn parted(self) -> (Self, Option<Self>) {
+    pub fn split(self) -> (Self, Option<Self>) {
         match self {
             Self::Then(first, second) => (*first, Some(*second)),
             only => (only, None),
@@ -180,16 +181,16 @@ impl Preconditions {
 impl Patch {
     /// Returns the patch document with the preconditions embedded.
     #[must_use]
-    pub fn guarded(&self, only: &Preconditions) -> Value {
+    pub fn with_preconditions(&self, only: &Preconditions) -> Value {
         match self {
-            Self::Merge(patch) => guarded_merge(patch.clone(), only),
-            Self::Json(patch) => guarded_json(patch, only),
+            Self::Merge(patch) => merge_with_preconditions(patch.clone(), only),
+            Self::Json(patch) => json_with_preconditions(patch, only),
         }
     }
 }
 
 /// The API rejects changes to the UID and `resourceVersion`, so including them acts as a precondition.
-fn guarded_merge(mut patch: Value, only: &Preconditions) -> Value {
+fn merge_with_preconditions(mut patch: Value, only: &Preconditions) -> Value {
     meta::set_uid(&mut patch, only.uid.as_str());
     if let Some(version) = &only.version {
         meta::set_resource_version(&mut patch, version.as_str());
@@ -197,7 +198,7 @@ fn guarded_merge(mut patch: Value, only: &Preconditions) -> Value {
     patch
 }
 
-fn guarded_json(patch: &Value, only: &Preconditions) -> Value {
+fn json_with_preconditions(patch: &Value, only: &Preconditions) -> Value {
     let test = |field: &str, value: &str| json!({ "op": "test", "path": format!("/metadata/{field}"), "value": value });
     let mut steps = vec![test("uid", &only.uid)];
     steps.extend(only.version.as_deref().map(|version| test("resourceVersion", version)));
@@ -224,7 +225,8 @@ mod tests {
     #[test]
     fn patches_include_preconditions() {
         let only = Preconditions { uid: "u".into(), version: Some("7".into()) };
-        let check = |patch: Patch, only: &Preconditions, expect: Value| assert_eq!(patch.guarded(only), expect);
+        let check =
+            |patch: Patch, only: &Preconditions, expect: Value| assert_eq!(patch.with_preconditions(only), expect);
         let merge = || Patch::Merge(json!({ "metadata": { "finalizers": null } }));
         check(merge(), &only, json!({ "metadata": { "finalizers": null, "uid": "u", "resourceVersion": "7" } }));
         check(

@@ -5,29 +5,23 @@
 //! A node counts as deleted only if it has neither a Node object nor a member, because a member recreates its Node.
 //! Unscheduled pods need no handling, because the API server deletes them immediately.
 
-use api::{
-    condition,
-    kinds::{
-        node::NODE,
-        pod::{self, Condition, NODE_INDEX, POD, is_terminal},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::pod::{self, Condition, NODE_INDEX, POD, is_terminal};
+use api::kinds::read::{items, text};
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, view::Object,
-    workload::sooner,
-};
+use crate::view::Object;
+use crate::workload::sooner;
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The pod garbage collector.
 pub const CONTROLLER: Controller = Controller {
     name: "pod-garbage-collector",
     account: "pod-garbage-collector",
     watches: &[Watch { kinds: Kinds::One(&NODE), keys: of_nodes }, Watch { kinds: Kinds::One(&POD), keys: of_pods }],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -35,13 +29,13 @@ pub const CONTROLLER: Controller = Controller {
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
 
 /// The number of terminated pods that are retained. Same as upstream.
-const ENDED_MAX: usize = 12_500;
+const MAX_TERMINATED: usize = 12_500;
 
 /// The maximum number of pods deleted per run.
 const BURST: usize = 500;
 
 /// The key for all terminated pods. It is not a valid node name.
-const ENDED: &str = "ended/";
+const TERMINATED_KEY: &str = "ended/";
 
 /// The taint with which an operator marks a node as shut down.
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
@@ -57,16 +51,16 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
         keys.push(Key::new("", text(&pod, "/spec/nodeName")));
     }
     if is_terminal(&pod) {
-        keys.push(Key::new("", ENDED));
+        keys.push(Key::new("", TERMINATED_KEY));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match key.name.as_str() {
-        ENDED => Plan { actions: ended(view), wake_at: None },
+        TERMINATED_KEY => Plan { actions: collect_terminated(view), wake_at: None },
         "" => Plan::default(),
         node => match view.get(&NODE, "", node) {
-            Some(object) => Plan { actions: off(view, &object), wake_at: None },
+            Some(object) => Plan { actions: collect_out_of_service(view, &object), wake_at: None },
             None if is_gone(view, node) => orphaned(view, node, now),
             None => Plan::default(),
         },
@@ -74,9 +68,9 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Force-deletes the terminating pods of an out-of-service node.
-fn off(view: &dyn View, node: &Value) -> Vec<Action> {
-    let says = |key: &str| items(node, "/spec/taints").iter().any(|taint| text(taint, "/key") == key);
-    if condition::holds(node, "Ready") || !says(OUT_OF_SERVICE) {
+fn collect_out_of_service(view: &dyn View, node: &Value) -> Vec<Action> {
+    let has_taint = |key: &str| items(node, "/spec/taints").iter().any(|taint| text(taint, "/key") == key);
+    if condition::holds(node, "Ready") || !has_taint(OUT_OF_SERVICE) {
         return Vec::new();
     }
     let pods = view.by_index(&POD, NODE_INDEX, meta::name(node)).filter(|pod| meta::is_being_deleted(pod));
@@ -97,7 +91,7 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
             plan.actions.push(remove(&pod));
             continue;
         }
-        let at = seen_without_node(&pod, now);
+        let at = quarantine_end(&pod, now);
         if at <= now {
             plan.actions.push(if is_terminal(&pod) { remove(&pod) } else { failed(&pod, now) });
         } else {
@@ -109,7 +103,7 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
 
 /// Returns when the pod's quarantine expires. The Node's deletion time is not recorded, so the wait starts at the pod's
 /// deletion timestamp, or else its creation.
-fn seen_without_node(pod: &Value, now: Timestamp) -> Timestamp {
+fn quarantine_end(pod: &Value, now: Timestamp) -> Timestamp {
     let times = [meta::deletion_timestamp(pod), meta::creation_timestamp(pod)];
     let since = times.into_iter().find_map(meta::parse_time).unwrap_or(now);
     since.saturating_add(QUARANTINE).unwrap_or(now)
@@ -135,9 +129,9 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
 }
 
 /// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
-fn ended(view: &dyn View) -> Vec<Action> {
+fn collect_terminated(view: &dyn View) -> Vec<Action> {
     let mut all: Vec<Object> = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase)).concat();
-    let surplus = all.len().saturating_sub(ENDED_MAX).min(BURST);
+    let surplus = all.len().saturating_sub(MAX_TERMINATED).min(BURST);
     let evicted = |pod: &Value| text(pod, "/status/reason") == "Evicted";
     all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
     all.iter().take(surplus).map(|pod| remove(pod)).collect()
@@ -151,10 +145,11 @@ fn remove(pod: &Value) -> Action {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{view::Member, world::World};
+    use crate::view::Member;
+    use crate::world::World;
 
     fn world() -> World {
-        let member = Member { id: "1".into(), name: "member".into(), api_addresses: Vec::new(), silent: None };
+        let member = Member { id: "1".into(), name: "member".into(), api_addresses: Vec::new(), outage: None };
         World::default().at(100).member(member)
     }
 
@@ -167,9 +162,9 @@ mod tests {
     }
 
     fn check(world: &World, node: &str, expect: &[&str]) {
-        let told = world.told(&CONTROLLER, &Key::new("", node));
+        let actions = world.planned(&CONTROLLER, &Key::new("", node));
         let short = |text: &String| text.split(" {").next().unwrap_or_default().to_owned();
-        assert_eq!(told.iter().map(short).collect::<Vec<_>>(), expect);
+        assert_eq!(actions.iter().map(short).collect::<Vec<_>>(), expect);
     }
 
     #[test]

@@ -4,24 +4,22 @@
 //! Pods are created in slow-start batches, and deleted in the order that `rank` defines. Matching orphans are adopted
 //! when the set is new or the orphan changes. Pods that no longer match are released.
 
-use api::{
-    kinds::{
-        pod::POD, read::text, replica_set::REPLICA_SET, replication_controller::REPLICATION_CONTROLLER, workload::count,
-    },
-    meta,
-};
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::replication_controller::REPLICATION_CONTROLLER;
+use api::kinds::workload::count;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{
-    Action, Controller, Key, Kinds, Plan, View, Watch, change,
-    view::Object,
-    workload::{
-        News, batch,
-        claim::{Claim, Claimed},
-        controlled, end_pod, fresh_name, is_active, is_terminating, pod_of, sooner, without_made_name, write_status,
-    },
+use crate::view::Object;
+use crate::workload::adoption::{Adoption, OwnedPods};
+use crate::workload::{
+    PendingEvent, batch, controlled, delete_pod_then, fresh_name, is_active, is_terminating, pod_of, sooner,
+    strip_generated_suffix, write_status,
 };
+use crate::{Action, Controller, Key, Kinds, Plan, View, Watch, change};
 
 pub(crate) mod rank;
 mod status;
@@ -34,33 +32,36 @@ pub const CONTROLLER: Controller = Controller {
     account: SETS.name,
     watches: &[
         Watch { kinds: Kinds::One(&REPLICA_SET), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| SETS.claim.of_pods(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| SETS.adoption.of_pods(change, keys) },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, now| SETS.reconcile(view, key, now),
 };
 
 /// The ReplicationController controller.
 pub const REPLICATION: Controller = Controller {
-    name: OLDER.name,
-    account: OLDER.name,
+    name: REPLICATION_CONTROLLERS.name,
+    account: REPLICATION_CONTROLLERS.name,
     watches: &[
         Watch { kinds: Kinds::One(&REPLICATION_CONTROLLER), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| OLDER.claim.of_pods(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| REPLICATION_CONTROLLERS.adoption.of_pods(change, keys) },
     ],
-    facts: change::no_facts,
-    reconcile: |view, key, now| OLDER.reconcile(view, key, now),
+    on_cluster_change: change::ignore_cluster,
+    reconcile: |view, key, now| REPLICATION_CONTROLLERS.reconcile(view, key, now),
 };
 
-const SETS: Keeper =
-    Keeper { claim: Claim::any(&REPLICA_SET), name: "replicaset-controller", counts_terminating: true };
+const SETS: ReplicaManager =
+    ReplicaManager { adoption: Adoption::any(&REPLICA_SET), name: "replicaset-controller", counts_terminating: true };
 
-const OLDER: Keeper =
-    Keeper { claim: Claim::any(&REPLICATION_CONTROLLER), name: "replication-controller", counts_terminating: false };
+const REPLICATION_CONTROLLERS: ReplicaManager = ReplicaManager {
+    adoption: Adoption::any(&REPLICATION_CONTROLLER),
+    name: "replication-controller",
+    counts_terminating: false,
+};
 
 /// The settings that differ between ReplicaSets and ReplicationControllers.
-struct Keeper {
-    claim: Claim,
+struct ReplicaManager {
+    adoption: Adoption,
     name: &'static str,
     /// Whether the status has `terminatingReplicas`.
     counts_terminating: bool,
@@ -69,42 +70,42 @@ struct Keeper {
 /// The maximum number of pods created or deleted per run.
 const BURST: usize = 500;
 
-impl Keeper {
+impl ReplicaManager {
     fn reconcile(&self, view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-        self.claim.reconcile(view, key, |set| self.attend(view, set, now))
+        self.adoption.reconcile(view, key, |set| self.sync(view, set, now))
     }
 
-    fn attend(&self, view: &dyn View, set: &Value, now: Timestamp) -> Plan {
-        let Claimed { pods, mut actions } = self.claim.pods(view, set);
+    fn sync(&self, view: &dyn View, set: &Value, now: Timestamp) -> Plan {
+        let OwnedPods { pods, mut actions } = self.adoption.pods(view, set);
         let active: Vec<&Object> = pods.iter().filter(|pod| is_active(pod)).collect();
         let terminating = pods.iter().filter(|pod| is_terminating(pod)).count();
-        let wanted = usize::try_from(count(set, "/spec/replicas")).unwrap_or_default();
+        let desired = usize::try_from(count(set, "/spec/replicas")).unwrap_or_default();
         let mut wake_at = None;
         let mut failure = None;
-        let refused = view.failure().map(|why| without_made_name(why, set));
+        let write_error = view.failure().map(|why| strip_generated_suffix(why, set));
         if !meta::is_being_deleted(set) {
-            if active.len() < wanted {
-                failure = refused.as_deref().map(|why| ("FailedCreate", why));
-                let batch = batch(active.len(), wanted - active.len(), failure.is_some()).min(BURST);
+            if active.len() < desired {
+                failure = write_error.as_deref().map(|why| ("FailedCreate", why));
+                let batch = batch(active.len(), desired - active.len(), failure.is_some()).min(BURST);
                 actions.extend(self.create(view, set, batch));
-                wake_at = (active.len() + batch < wanted).then_some(now);
-            } else if active.len() > wanted {
-                failure = refused.as_deref().map(|why| ("FailedDelete", why));
-                actions.extend(self.delete(view, set, &active, active.len() - wanted, now));
+                wake_at = (active.len() + batch < desired).then_some(now);
+            } else if active.len() > desired {
+                failure = write_error.as_deref().map(|why| ("FailedDelete", why));
+                actions.extend(self.delete(view, set, &active, active.len() - desired, now));
             }
         }
         if let Some((reason @ "FailedCreate", why)) = failure {
-            actions.push(News::warning(reason, format!("Error creating: {why}")).tell(set, self.name));
+            actions.push(PendingEvent::warning(reason, format!("Error creating: {why}")).record(set, self.name));
         }
-        let seen = status::Seen {
+        let observed = status::ObservedSet {
             set,
             active: &active,
             terminating: self.counts_terminating.then_some(terminating),
             failure,
             now,
         };
-        let later = seen.available_later();
-        actions.extend(write_status(self.claim.kind, set, seen.status()));
+        let later = observed.available_later();
+        actions.extend(write_status(self.adoption.kind, set, observed.status()));
         Plan { actions, wake_at: sooner(wake_at, later) }
     }
 
@@ -112,8 +113,8 @@ impl Keeper {
         let template = set.pointer("/spec/template").cloned().unwrap_or_default();
         let one = |at: usize| {
             let name = fresh_name(view, &POD, set, at);
-            let news = News::normal("SuccessfulCreate", format!("Created pod: {name}"));
-            pod_of(set, &template, name).then(news.tell(set, self.name))
+            let event = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
+            pod_of(set, &template, name).then(event.record(set, self.name))
         };
         (0..count).map(one).collect()
     }
@@ -123,8 +124,8 @@ impl Keeper {
         let mut ranked = rank::ranked(active, &related, now);
         ranked.truncate(surplus.min(BURST));
         let one = |pod: &Object| {
-            let news = News::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
-            end_pod(pod, news.tell(set, self.name))
+            let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
+            delete_pod_then(pod, event.record(set, self.name))
         };
         ranked.into_iter().map(one).collect()
     }

@@ -4,22 +4,18 @@
 //! A key's prefix says whether it is a pod or a claim. A deallocated claim keeps its finalizer until it is deleted.
 //! Removing it earlier could race with the scheduler and leave the next allocation unprotected.
 
-use api::{
-    kinds::{
-        pod::{POD, is_terminal},
-        read::{items, text},
-        resource_claim::{FINALIZER, OF_POD, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE, claim_of_pod},
-    },
-    meta,
-};
+use api::kinds::pod::{POD, is_terminal};
+use api::kinds::read::{items, text};
+use api::kinds::resource_claim::{FINALIZER, POD_CLAIM_NAME, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE, claim_of_pod};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change,
-    view::Object,
-    workload::{News, controlled, fresh_name_from, is_controlled_by, owner_reference, without_made_name},
+use crate::view::Object;
+use crate::workload::{
+    PendingEvent, controlled, fresh_name_from, is_controlled_by, owner_reference, strip_generated_suffix,
 };
+use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The ResourceClaim controller.
 pub const CONTROLLER: Controller = Controller {
@@ -30,7 +26,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&RESOURCE_CLAIM), keys: of_claims },
         Watch { kinds: Kinds::One(&RESOURCE_CLAIM_TEMPLATE), keys: of_templates },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -50,13 +46,13 @@ fn key(namespace: &str, sort: &str, name: &str) -> Key {
 /// Enqueues a running pod, or the claims of a finished or deleted one.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after().or_else(|| change.before()) else { return };
-    let wanted = items(&pod, "/spec/resourceClaims");
-    if wanted.is_empty() && pod.pointer("/status/extendedResourceClaimStatus").is_none() {
+    let requested = items(&pod, "/spec/resourceClaims");
+    if requested.is_empty() && pod.pointer("/status/extendedResourceClaimStatus").is_none() {
         return;
     }
     if change.removed() || is_done(&pod) {
         let extended = pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").and_then(Value::as_str);
-        let claims = wanted.iter().filter_map(|one| claim_of_pod(&pod, one)).chain(extended);
+        let claims = requested.iter().filter_map(|one| claim_of_pod(&pod, one)).chain(extended);
         keys.extend(claims.map(|claim| key(change.namespace(), CLAIMS, claim)));
     } else {
         keys.push(key(change.namespace(), PODS, change.name()));
@@ -77,10 +73,11 @@ fn of_templates(change: &dyn Change, keys: &mut Vec<Key>) {
         return;
     }
     let waits = |pod: &Object| {
-        let mut wanted = items(pod, "/spec/resourceClaims").iter();
-        wanted.any(|one| text(one, "/resourceClaimTemplateName") == change.name() && claim_of_pod(pod, one).is_none())
+        let mut requested = items(pod, "/spec/resourceClaims").iter();
+        requested
+            .any(|one| text(one, "/resourceClaimTemplateName") == change.name() && claim_of_pod(pod, one).is_none())
     };
-    let pods = change.neighbours(&POD).into_iter().filter(waits);
+    let pods = change.list_in_namespace(&POD).into_iter().filter(waits);
     keys.extend(pods.map(|pod| key(change.namespace(), PODS, meta::name(&pod))));
 }
 
@@ -92,8 +89,8 @@ fn is_done(pod: &Value) -> bool {
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let named = |sort: &str| key.name.strip_prefix(sort);
     let actions = match (named(PODS), named(CLAIMS)) {
-        (Some(name), _) => view.get(&POD, &key.namespace, name).map(|pod| of_pod(view, &pod)),
-        (_, Some(name)) => view.get(&RESOURCE_CLAIM, &key.namespace, name).map(|claim| of_claim(view, &claim)),
+        (Some(name), _) => view.get(&POD, &key.namespace, name).map(|pod| sync_pod(view, &pod)),
+        (_, Some(name)) => view.get(&RESOURCE_CLAIM, &key.namespace, name).map(|claim| sync_claim(view, &claim)),
         _ => None,
     };
     Plan { actions: actions.unwrap_or_default(), wake_at: None }
@@ -101,30 +98,31 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
 /// Creates a pod's missing claims, records their names in its status, and reserves claims that no scheduler has
 /// reserved.
-fn of_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
+fn sync_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
     if meta::is_being_deleted(pod) || is_done(pod) {
         return Vec::new();
     }
     let made = controlled(view, &RESOURCE_CLAIM, pod);
-    let (mut actions, mut told) = (Vec::new(), items(pod, "/status/resourceClaimStatuses").to_vec());
-    for (at, wanted) in items(pod, "/spec/resourceClaims").iter().enumerate() {
-        let known = claim_of_pod(pod, wanted).and_then(|name| view.get(&RESOURCE_CLAIM, meta::namespace(pod), name));
-        let is_there = known.as_ref().is_some_and(|claim| is_controlled_by(claim, pod));
-        let (name, template) = (text(wanted, "/name"), text(wanted, "/resourceClaimTemplateName"));
+    let (mut actions, mut statuses) = (Vec::new(), items(pod, "/status/resourceClaimStatuses").to_vec());
+    for (at, requested) in items(pod, "/spec/resourceClaims").iter().enumerate() {
+        let existing =
+            claim_of_pod(pod, requested).and_then(|name| view.get(&RESOURCE_CLAIM, meta::namespace(pod), name));
+        let is_there = existing.as_ref().is_some_and(|claim| is_controlled_by(claim, pod));
+        let (name, template) = (text(requested, "/name"), text(requested, "/resourceClaimTemplateName"));
         if template.is_empty() || is_there {
-            actions.extend(known.and_then(|claim| reserve(pod, &claim)));
+            actions.extend(existing.and_then(|claim| reserve(pod, &claim)));
             continue;
         }
-        match made.iter().find(|claim| meta::annotation(claim, OF_POD) == Some(name)) {
+        match made.iter().find(|claim| meta::annotation(claim, POD_CLAIM_NAME) == Some(name)) {
             Some(claim) => {
-                told.retain(|one| text(one, "/name") != name);
-                told.push(json!({ "name": name, "resourceClaimName": meta::name(claim) }));
+                statuses.retain(|one| text(one, "/name") != name);
+                statuses.push(json!({ "name": name, "resourceClaimName": meta::name(claim) }));
             }
             None => actions.extend(create(view, pod, (name, template), at)),
         }
     }
-    if told != items(pod, "/status/resourceClaimStatuses") {
-        let change = Patch::Merge(json!({ "status": { "resourceClaimStatuses": told } }));
+    if statuses != items(pod, "/status/resourceClaimStatuses") {
+        let change = Patch::Merge(json!({ "status": { "resourceClaimStatuses": statuses } }));
         let only = Preconditions::uid(pod);
         actions.push(Action::Patch { target: Target::of(&POD, pod), part: "status", patch: change, only });
     }
@@ -152,7 +150,7 @@ fn status(claim: &Value, change: Value) -> Action {
 fn create(view: &dyn View, pod: &Value, (name, template): (&str, &str), at: usize) -> Vec<Action> {
     let unable = |why: String| {
         let message = format!("PodResourceClaim {name}: {why}");
-        News::warning("FailedResourceClaimCreation", message).tell(pod, "resource_claim")
+        PendingEvent::warning("FailedResourceClaimCreation", message).record(pod, "resource_claim")
     };
     let namespace = meta::namespace(pod);
     let Some(found) = view.get(&RESOURCE_CLAIM_TEMPLATE, namespace, template) else {
@@ -169,9 +167,10 @@ fn create(view: &dyn View, pod: &Value, (name, template): (&str, &str), at: usiz
     }
     let metadata = &mut object["metadata"];
     metadata["name"] = fresh_name_from(view, &RESOURCE_CLAIM, pod, &stem(meta::name(pod), name), at).into();
-    metadata["annotations"][OF_POD] = name.into();
+    metadata["annotations"][POD_CLAIM_NAME] = name.into();
     metadata["ownerReferences"] = json!([owner_reference(pod)]);
-    let failed = view.failure().map(|why| unable(format!("create ResourceClaim: {}", without_made_name(why, pod))));
+    let failed =
+        view.failure().map(|why| unable(format!("create ResourceClaim: {}", strip_generated_suffix(why, pod))));
     let create = Action::Create { kind: &RESOURCE_CLAIM, namespace: namespace.to_owned(), object };
     failed.into_iter().chain([create]).collect()
 }
@@ -184,7 +183,7 @@ fn stem(pod: &str, claim: &str) -> String {
 }
 
 /// Removes finished pods from a claim's reservations, and deallocates the claim once it has none.
-fn of_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
+fn sync_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
     let namespace = meta::namespace(claim);
     let uses = |one: &&Value| {
         let is_pod = text(one, "/apiGroup").is_empty() && text(one, "/resource") == "pods";
@@ -244,9 +243,12 @@ mod tests {
     }
 
     fn check(world: &World, key: &str, expect: &[&str]) {
-        let told = world.told(&CONTROLLER, &Key::new("n", key));
-        assert_eq!(told.len(), expect.len(), "{told:?}");
-        told.iter().zip(expect).for_each(|(told, part)| assert!(told.contains(part), "{told} does not contain {part}"));
+        let actual = world.planned(&CONTROLLER, &Key::new("n", key));
+        assert_eq!(actual.len(), expect.len(), "{actual:?}");
+        actual
+            .iter()
+            .zip(expect)
+            .for_each(|(actual, part)| assert!(actual.contains(part), "{actual} does not contain {part}"));
     }
 
     #[test]
@@ -261,7 +263,7 @@ mod tests {
         check(&world, "pods/p", &["create resourceclaims n/p-gpu-"]);
         let plan = world.plan(&CONTROLLER, &Key::new("n", "pods/p"));
         let [Action::Create { object, .. }] = plan.actions.as_slice() else { panic!("{plan:?}") };
-        assert_eq!((meta::annotation(object, OF_POD), meta::label(object, "a")), (Some("gpu"), Some("b")));
+        assert_eq!((meta::annotation(object, POD_CLAIM_NAME), meta::label(object, "a")), (Some("gpu"), Some("b")));
         assert_eq!(object["spec"]["devices"]["requests"][0]["name"], "a");
         let world = world.with(&RESOURCE_CLAIM, "n", "p-gpu-x", object.clone());
         check(&world, "pods/p", &[r#"[{"name":"gpu","resourceClaimName":"p-gpu-x"}]"#]);

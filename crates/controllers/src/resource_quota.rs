@@ -5,22 +5,19 @@
 //! is created or changed, or when usage may have dropped. Both write the whole total, conditional on the version they
 //! read, so neither loses the other's update.
 
-use api::{
-    kinds::{
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD, read::entries, resource_quota::RESOURCE_QUOTA,
-        service::SERVICE,
-    },
-    meta,
-    quantity::{Format, Quantity},
-    quota::{self, Amounts},
-};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
+use api::kinds::read::entries;
+use api::kinds::resource_quota::RESOURCE_QUOTA;
+use api::kinds::service::SERVICE;
+use api::meta;
+use api::quantity::{Format, Quantity};
+use api::quota::{self, Amounts};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    workload::{sooner, write_status},
-};
+use crate::workload::{sooner, write_status};
+use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The ResourceQuota controller.
 pub const CONTROLLER: Controller = Controller {
@@ -28,21 +25,21 @@ pub const CONTROLLER: Controller = Controller {
     account: "resourcequota-controller",
     watches: &[
         Watch { kinds: Kinds::One(&RESOURCE_QUOTA), keys: change::itself },
-        Watch { kinds: Kinds::Namespaced, keys: of_what_ended },
+        Watch { kinds: Kinds::Namespaced, keys: of_reduced_usage },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 /// Enqueues the quotas whose usage may have dropped: an object was deleted, a pod finished, a Service lost ports, or a
 /// claim shrank.
-fn of_what_ended(change: &dyn Change, keys: &mut Vec<Key>) {
+fn of_reduced_usage(change: &dyn Change, keys: &mut Vec<Key>) {
     let kind = change.kind();
     let may_shrink = [&POD, &SERVICE, &PERSISTENT_VOLUME_CLAIM].into_iter().any(|one| std::ptr::eq(kind, one));
     if std::ptr::eq(kind, &RESOURCE_QUOTA) || !(change.removed() || may_shrink) {
         return;
     }
-    for limit in change.neighbours(&RESOURCE_QUOTA) {
+    for limit in change.list_in_namespace(&RESOURCE_QUOTA) {
         let counts = entries(&limit, "/spec/hard").any(|(name, _)| quota::tracks(kind, name));
         if counts && (change.removed() || shrank(change, &limit)) {
             keys.push(Key::new(change.namespace(), meta::name(&limit)));
@@ -82,7 +79,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
                 used.insert(name.clone(), sum);
             }
             if std::ptr::eq(kind, &POD) {
-                wake_at = sooner(wake_at, quota::ends(&object).filter(|end| *end > now));
+                wake_at = sooner(wake_at, quota::usage_end(&object).filter(|end| *end > now));
             }
         }
     }
@@ -92,10 +89,13 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 #[cfg(test)]
 mod tests {
-    use api::kinds::{config_map::CONFIG_MAP, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, secret::SECRET};
+    use api::kinds::config_map::CONFIG_MAP;
+    use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+    use api::kinds::secret::SECRET;
 
     use super::*;
-    use crate::{Action, world::World};
+    use crate::Action;
+    use crate::world::World;
 
     fn limited(hard: Value, used: Value) -> World {
         let quota = json!({ "spec": { "hard": hard }, "status": { "hard": hard, "used": used } });
@@ -108,7 +108,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("a", "q")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("a", "q")), expect);
     }
 
     #[test]
@@ -134,7 +134,7 @@ mod tests {
     fn only_reduced_usage_enqueues_quota() {
         let hard = json!({ "pods": "4" });
         let keys = |kind, before: Option<Value>, after: Option<Value>| {
-            limited(hard.clone(), json!({})).woken(&CONTROLLER, kind, "a", "x", before, after)
+            limited(hard.clone(), json!({})).enqueued(&CONTROLLER, kind, "a", "x", before, after)
         };
         let quota = [Key::new("a", "q")];
         assert_eq!(keys(&POD, Some(pod("Running")), None), quota);
@@ -159,7 +159,7 @@ mod tests {
         let world = World::default().with(&RESOURCE_QUOTA, "a", "q", quota);
         let mut ends = pod("Running");
         ends["spec"]["activeDeadlineSeconds"] = 5.into();
-        assert_eq!(world.woken(&CONTROLLER, &POD, "a", "x", Some(pod("Running")), Some(ends)), [Key::new("a", "q")]);
+        assert_eq!(world.enqueued(&CONTROLLER, &POD, "a", "x", Some(pod("Running")), Some(ends)), [Key::new("a", "q")]);
     }
 
     #[test]
@@ -173,7 +173,7 @@ mod tests {
         );
         let keys = |before: &str, after: &str| {
             let (before, after) = (Some(claim(before)), Some(claim(after)));
-            world.woken(&CONTROLLER, &PERSISTENT_VOLUME_CLAIM, "a", "c", before, after)
+            world.enqueued(&CONTROLLER, &PERSISTENT_VOLUME_CLAIM, "a", "c", before, after)
         };
         assert_eq!(keys("2Gi", "1Gi"), [Key::new("a", "q")]);
         assert_eq!(keys("1Gi", "1Gi"), []);

@@ -3,10 +3,9 @@
 //! Spec:
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#bound-service-account-tokens>.
 
-use api::{
-    kinds::{config_map::CONFIG_MAP, namespace::NAMESPACE},
-    meta,
-};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::namespace::NAMESPACE;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -20,7 +19,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NAMESPACE), keys: change::itself },
         Watch { kinds: Kinds::One(&CONFIG_MAP), keys: published },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -48,13 +47,13 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     }
     let action = match view.get(&CONFIG_MAP, &key.name, NAME) {
         None => create(&key.name, &data),
-        Some(present) if is_kept(&present, &data) => return Plan::default(),
-        Some(present) => mend(&present, data),
+        Some(present) if is_up_to_date(&present, &data) => return Plan::default(),
+        Some(present) => repair(&present, data),
     };
     Plan { actions: vec![action], wake_at: None }
 }
 
-fn is_kept(present: &Value, data: &Value) -> bool {
+fn is_up_to_date(present: &Value, data: &Value) -> bool {
     present.get("data") == Some(data) && meta::annotation(present, ANNOTATION) == Some(DESCRIPTION)
 }
 
@@ -64,7 +63,7 @@ fn create(namespace: &str, data: &Value) -> Action {
 }
 
 /// Uses an update, because the controller's role cannot patch.
-fn mend(present: &Value, data: Value) -> Action {
+fn repair(present: &Value, data: Value) -> Action {
     let mut object = present.clone();
     object["data"] = data;
     let described = json!({ ANNOTATION: DESCRIPTION });
@@ -81,7 +80,7 @@ mod tests {
     use crate::world::{World, dying};
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("", "a")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("", "a")), expect);
     }
 
     #[test]
@@ -98,8 +97,8 @@ mod tests {
 
     #[test]
     fn repairs_config_map_and_preserves_other_fields() {
-        let spoilt = json!({ "data": {}, "metadata": { "annotations": { "own": "1" }, "name": NAME } });
-        let Action::Update { object, .. } = mend(&spoilt, json!({ "ca.crt": "PEM" })) else { panic!("no update") };
+        let modified = json!({ "data": {}, "metadata": { "annotations": { "own": "1" }, "name": NAME } });
+        let Action::Update { object, .. } = repair(&modified, json!({ "ca.crt": "PEM" })) else { panic!("no update") };
         assert_eq!(object["data"], json!({ "ca.crt": "PEM" }));
         assert_eq!(meta::annotation(&object, "own"), Some("1"));
         assert_eq!(meta::annotation(&object, ANNOTATION), Some(DESCRIPTION));

@@ -1,10 +1,9 @@
 //! Creates the `default` ServiceAccount in every active namespace.
 //! Spec: <https://kubernetes.io/docs/concepts/security/service-accounts/#default-service-accounts>.
 
-use api::{
-    kinds::{namespace::NAMESPACE, service_account::SERVICE_ACCOUNT},
-    meta,
-};
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::json;
 
@@ -18,7 +17,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NAMESPACE), keys: change::itself },
         Watch { kinds: Kinds::One(&SERVICE_ACCOUNT), keys: removed },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -47,7 +46,7 @@ mod tests {
     use crate::world::{World, dying};
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("", "a")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("", "a")), expect);
     }
 
     #[test]

@@ -3,20 +3,15 @@
 //!
 //! Upstream's cleanup of auto-generated legacy tokens that are unused for a year is not implemented.
 
-use api::{
-    kinds::{
-        read::{is_true, items, text},
-        secret::{ACCOUNT_NAME, ACCOUNT_UID, SECRET, TOKEN, decoded},
-        service_account::SERVICE_ACCOUNT,
-    },
-    meta,
-};
+use api::kinds::read::{is_true, items, text};
+use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, SECRET, TOKEN, decoded};
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change, view::Object,
-};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 /// The ServiceAccount token controller.
 pub const CONTROLLER: Controller = Controller {
@@ -26,7 +21,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&SECRET), keys: of_secret },
         Watch { kinds: Kinds::One(&SERVICE_ACCOUNT), keys: of_account },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
@@ -48,14 +43,14 @@ fn of_secret(change: &dyn Change, keys: &mut Vec<Key>) {
 fn of_account(change: &dyn Change, keys: &mut Vec<Key>) {
     let its = |secret: &Object| is_token(secret) && meta::annotation(secret, ACCOUNT_NAME) == Some(change.name());
     if change.removed() {
-        keys.extend(change.neighbours(&SECRET).into_iter().filter(its).map(|secret| key_of(&secret)));
+        keys.extend(change.list_in_namespace(&SECRET).into_iter().filter(its).map(|secret| key_of(&secret)));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let Some((name, account)) = key.name.split_once('/') else { return Plan::default() };
     let action = match view.get(&SECRET, &key.namespace, name) {
-        None => forget(view, &key.namespace, account, name),
+        None => remove_reference(view, &key.namespace, account, name),
         Some(secret) if !is_token(&secret) || meta::is_being_deleted(&secret) => None,
         Some(secret) => match owner(view, &secret) {
             None => Some(Action::Delete {
@@ -78,7 +73,7 @@ fn owner(view: &dyn View, secret: &Value) -> Option<Object> {
 }
 
 /// Removes a deleted token from the account's `secrets`.
-fn forget(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
+fn remove_reference(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
     let account = view.get(&SERVICE_ACCOUNT, namespace, account)?;
     let listed = items(&account, "/secrets");
     let others: Vec<Value> = listed.iter().filter(|one| text(one, "/name") != secret).cloned().collect();
@@ -123,7 +118,7 @@ mod tests {
     }
 
     fn check(world: &World, expect: &[&str]) {
-        assert_eq!(world.told(&CONTROLLER, &Key::new("d", "t/robot")), expect);
+        assert_eq!(world.planned(&CONTROLLER, &Key::new("d", "t/robot")), expect);
     }
 
     #[test]
@@ -167,7 +162,7 @@ mod tests {
     #[test]
     fn only_tokens_and_deleted_accounts_enqueue() {
         let world = world(token(json!({})));
-        let woken = |kind, name: &str, old, new| world.woken(&CONTROLLER, kind, "d", name, old, new);
+        let woken = |kind, name: &str, old, new| world.enqueued(&CONTROLLER, kind, "d", name, old, new);
         let key = [Key::new("d", "t/robot")];
         assert_eq!(woken(&SECRET, "t", None, Some(token(json!({})))), key);
         assert_eq!(woken(&SECRET, "t", Some(token(json!({}))), None), key);

@@ -6,19 +6,15 @@
 
 use std::net::IpAddr;
 
-use api::{
-    condition,
-    kinds::{
-        ip_address::IP_ADDRESS,
-        service_cidr::{PROTECTION, READY, SERVICE_CIDR, ranges},
-    },
-    meta,
-};
+use api::kinds::ip_address::IP_ADDRESS;
+use api::kinds::service_cidr::{PROTECTION, READY, SERVICE_CIDR, ranges};
+use api::{condition, meta};
 use ipnet::IpNet;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, view::Object};
+use crate::view::Object;
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch};
 
 /// The ServiceCIDR controller.
 pub const CONTROLLER: Controller = Controller {
@@ -28,7 +24,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&SERVICE_CIDR), keys: of_range },
         Watch { kinds: Kinds::One(&IP_ADDRESS), keys: of_address },
     ],
-    facts: crate::change::no_facts,
+    on_cluster_change: crate::change::ignore_cluster,
     reconcile,
 };
 
@@ -36,24 +32,24 @@ pub const CONTROLLER: Controller = Controller {
 const OF_SERVICES: (&str, &str) = ("ipaddress.kubernetes.io/managed-by", "ipallocator.k8s.io");
 
 /// The key for all terminating ranges. When an address is deleted, it is not known which of them it blocked.
-const GOING: &str = "";
+const TERMINATING: &str = "";
 
 /// Also enqueues the terminating ranges, because a new range may cover the addresses that block them.
 fn of_range(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend([change.name(), GOING].map(|name| Key::new("", name)));
+    keys.extend([change.name(), TERMINATING].map(|name| Key::new("", name)));
 }
 
 fn of_address(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(change.removed().then(|| Key::new("", GOING)));
+    keys.extend(change.removed().then(|| Key::new("", TERMINATING)));
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let all: Vec<Object> = view.list(&SERVICE_CIDR, "").collect();
-    let asked = |range: &&Object| match key.name.as_str() {
-        GOING => meta::is_being_deleted(range),
+    let is_selected = |range: &&Object| match key.name.as_str() {
+        TERMINATING => meta::is_being_deleted(range),
         name => meta::name(range) == name,
     };
-    let actions = all.iter().filter(asked).filter_map(|range| decide(view, &all, range, now)).collect();
+    let actions = all.iter().filter(is_selected).filter_map(|range| decide(view, &all, range, now)).collect();
     Plan { actions, wake_at: None }
 }
 
@@ -62,11 +58,11 @@ fn decide(view: &dyn View, all: &[Object], range: &Value, now: Timestamp) -> Opt
     let has = meta::finalizers(range).any(|one| one == PROTECTION);
     match (meta::is_being_deleted(range), has) {
         (false, false) => Some(protect(range, true)),
-        (false, true) => tell(range, ("True", "", "Kubernetes Service CIDR is ready"), now),
+        (false, true) => set_ready(range, ("True", "", "Kubernetes Service CIDR is ready"), now),
         (true, false) => None,
         (true, true) if is_used(view, all, range) => {
             let why = "There are still IPAddresses referencing the ServiceCIDR, please remove them or create a new ServiceCIDR";
-            tell(range, ("False", "Terminating", why), now)
+            set_ready(range, ("False", "Terminating", why), now)
         }
         (true, true) => Some(protect(range, false)),
     }
@@ -82,21 +78,21 @@ fn is_used(view: &dyn View, all: &[Object], range: &Value) -> bool {
     taken.iter().filter_map(|one| meta::name(one).parse().ok()).any(|ip| holds(&own, &ip) && !holds(&others, &ip))
 }
 
-fn protect(range: &Value, wanted: bool) -> Action {
+fn protect(range: &Value, protected: bool) -> Action {
     let others = meta::finalizers(range).filter(|one| *one != PROTECTION);
-    let all: Vec<Value> = others.chain(wanted.then_some(PROTECTION)).map(Value::from).collect();
+    let all: Vec<Value> = others.chain(protected.then_some(PROTECTION)).map(Value::from).collect();
     let mut object = range.clone();
     meta::set(&mut object, "finalizers", (!all.is_empty()).then(|| all.into()));
     Action::Update { kind: &SERVICE_CIDR, part: "", object }
 }
 
-fn tell(range: &Value, (status, reason, message): (&str, &str, &str), now: Timestamp) -> Option<Action> {
-    if condition::of(range, READY).is_some_and(|known| known["status"] == status) {
+fn set_ready(range: &Value, (status, reason, message): (&str, &str, &str), now: Timestamp) -> Option<Action> {
+    if condition::of(range, READY).is_some_and(|existing| existing["status"] == status) {
         return None;
     }
     let mut object = range.clone();
-    let said = json!({ "type": READY, "status": status, "reason": reason, "message": message });
-    condition::set(&mut object["status"], said, now);
+    let ready = json!({ "type": READY, "status": status, "reason": reason, "message": message });
+    condition::set(&mut object["status"], ready, now);
     Some(Action::Update { kind: &SERVICE_CIDR, part: "status", object })
 }
 
@@ -127,7 +123,7 @@ mod tests {
                 _ => {}
             }
             let world = World::default().with(&SERVICE_CIDR, "", "more", object.clone());
-            let told = world.told(&CONTROLLER, &key);
+            let told = world.planned(&CONTROLLER, &key);
             assert_eq!(told.first().map(String::as_str).unwrap_or_default(), expect, "{step}");
         }
     }
@@ -141,7 +137,7 @@ mod tests {
             if let Some(other) = other {
                 world = world.with(&SERVICE_CIDR, "", "other", other);
             }
-            let actions = world.plan(&CONTROLLER, &Key::new("", GOING)).actions;
+            let actions = world.plan(&CONTROLLER, &Key::new("", TERMINATING)).actions;
             let [Action::Update { part, .. }] = &actions[..] else { panic!("one update: {actions:?}") };
             assert_eq!(*part == "status", stays, "{taken}");
         };
@@ -151,6 +147,6 @@ mod tests {
         check("10.44.0.1", Some(range(&["10.44.0.0/24"], json!({}))), false);
         check("10.44.0.1", Some(range(&["10.44.0.0/24"], dying(&["x"]))), true);
         let woken = World::keys(&CONTROLLER, &IP_ADDRESS, "", "10.44.0.1", Some(address()), None);
-        assert_eq!(woken, [Key::new("", GOING)]);
+        assert_eq!(woken, [Key::new("", TERMINATING)]);
     }
 }

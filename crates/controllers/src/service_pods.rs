@@ -2,18 +2,14 @@
 //! Services.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
 
-use api::{
-    condition,
-    kinds::{
-        pod::POD,
-        read::{entries, is_true, items, text},
-        service::{SERVICE, fields},
-    },
-    meta,
-};
+use api::kinds::pod::POD;
+use api::kinds::read::{entries, is_true, items, text};
+use api::kinds::service::{SERVICE, fields};
+use api::{condition, meta};
 use serde_json::{Value, json};
 
-use crate::{Change, Key, View, view::Object};
+use crate::view::Object;
+use crate::{Change, Key, View};
 
 /// The label on the endpoints of a headless Service.
 pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
@@ -22,26 +18,26 @@ pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     let (before, after) = (change.before(), change.after());
     if let (Some(before), Some(after)) = (&before, &after)
-        && facts(before) == facts(after)
+        && relevant_state(before) == relevant_state(after)
     {
         return;
     }
     let concerns = |service: &Object| {
         fields::has_selector(service) && [&before, &after].into_iter().flatten().any(|pod| selects(service, pod))
     };
-    let found = change.neighbours(&SERVICE).into_iter().filter(concerns);
+    let found = change.list_in_namespace(&SERVICE).into_iter().filter(concerns);
     keys.extend(found.map(|service| Key::new(meta::namespace(&service), meta::name(&service))));
 }
 
 /// Returns the pod fields that endpoints depend on.
-fn facts(pod: &Value) -> Value {
+fn relevant_state(pod: &Value) -> Value {
     json!([
         pod.pointer("/metadata/labels"),
         pod.pointer("/status/podIPs"),
         pod.pointer("/spec/nodeName"),
         pod.pointer("/spec/hostname"),
         pod.pointer("/spec/subdomain"),
-        [is_ready(pod), meta::is_being_deleted(pod), has_ended(pod)],
+        [is_ready(pod), meta::is_being_deleted(pod), is_finished(pod)],
     ])
 }
 
@@ -56,10 +52,10 @@ fn selector(service: &Value) -> Vec<(&str, &str)> {
 /// Returns the Service's non-terminal pods that have an IP address.
 pub(crate) fn of_service(view: &dyn View, service: &Value) -> Vec<Object> {
     let pods = view.labelled(&POD, meta::namespace(service), &selector(service));
-    pods.into_iter().filter(|pod| !has_ended(pod) && !items(pod, "/status/podIPs").is_empty()).collect()
+    pods.into_iter().filter(|pod| !is_finished(pod) && !items(pod, "/status/podIPs").is_empty()).collect()
 }
 
-fn has_ended(pod: &Value) -> bool {
+fn is_finished(pod: &Value) -> bool {
     matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
 }
 

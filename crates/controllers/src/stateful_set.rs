@@ -5,22 +5,20 @@
 //! duplicated. A run finds the revisions, plans the next steps (`steps`) for the pods (`identity`) and their PVCs
 //! (`claims`), and computes the status (`status`).
 
-use api::kinds::{
-    controller_revision::CONTROLLER_REVISION, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD, read::text,
-    stateful_set::STATEFUL_SET, workload::count,
-};
+use api::kinds::controller_revision::CONTROLLER_REVISION;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::stateful_set::STATEFUL_SET;
+use api::kinds::workload::count;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{
-    Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    history::{History, Present, collided, drop_revision},
-    view::Object,
-    workload::{
-        claim::{Claim, Claimed},
-        write_status,
-    },
-};
+use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
+use crate::view::Object;
+use crate::workload::adoption::{Adoption, OwnedPods};
+use crate::workload::write_status;
+use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 mod claims;
 mod identity;
@@ -38,18 +36,19 @@ pub const CONTROLLER: Controller = Controller {
     account: NAME,
     watches: &[
         Watch { kinds: Kinds::One(&STATEFUL_SET), keys: change::itself },
-        Watch { kinds: Kinds::One(&POD), keys: |change, keys| CLAIM.of_pods(change, keys) },
-        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| CLAIM.of_owned(change, keys) },
+        Watch { kinds: Kinds::One(&POD), keys: |change, keys| ADOPTION.of_pods(change, keys) },
+        Watch { kinds: Kinds::One(&CONTROLLER_REVISION), keys: |change, keys| ADOPTION.of_owned(change, keys) },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claims },
     ],
-    facts: change::no_facts,
-    reconcile: |view, key, now| CLAIM.reconcile(view, key, |set| attend(view, set, now)),
+    on_cluster_change: change::ignore_cluster,
+    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |set| sync(view, set, now)),
 };
 
 const NAME: &str = "statefulset-controller";
 
 /// A StatefulSet owns only the pods named `<set>-<ordinal>`.
-const CLAIM: Claim = Claim::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(set, pod).is_some()).with_revisions();
+const ADOPTION: Adoption =
+    Adoption::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(set, pod).is_some()).with_revisions();
 
 /// The label that holds a revision's hash.
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
@@ -57,24 +56,24 @@ const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 /// Enqueues the sets that may be waiting for a PVC's deletion.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
-        let sets = change.neighbours(&STATEFUL_SET).into_iter().filter(|set| claims::is_of(set, change.name()));
+        let sets = change.list_in_namespace(&STATEFUL_SET).into_iter().filter(|set| claims::is_of(set, change.name()));
         keys.extend(sets.map(|set| Key::new(change.namespace(), api::meta::name(&set))));
     }
 }
 
-fn attend(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
-    let Claimed { pods, mut actions } = CLAIM.pods(view, set);
+fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
+    let OwnedPods { pods, mut actions } = ADOPTION.pods(view, set);
     let mut history = History::of(view, set, HASH_LABEL);
-    let update = history.present();
+    let update = history.current();
     actions.append(&mut history.actions);
     let update = match update {
-        Present::Known(update) => update,
+        CurrentRevision::Found(update) => update,
         _ if api::meta::is_being_deleted(set) => return Plan { actions, wake_at: None },
-        Present::Missing(make) => {
+        CurrentRevision::Missing(make) => {
             actions.push(*make);
             return Plan { actions, wake_at: None };
         }
-        Present::Taken => {
+        CurrentRevision::Collision => {
             actions.extend(write_status(&STATEFUL_SET, set, collided(set)));
             return Plan { actions, wake_at: None };
         }
@@ -92,9 +91,9 @@ fn attend(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
 fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Object]) -> Vec<crate::Action> {
     let name = api::meta::name;
     let live = |one: &&Object| name(one) == name(current) || pods.iter().any(|pod| revision_of(pod) == name(one));
-    let idle: Vec<&Object> = history.but(name(update)).filter(|one| !live(one)).collect();
+    let idle: Vec<&Object> = history.except(name(update)).filter(|one| !live(one)).collect();
     let surplus = idle.len().saturating_sub(history.limit());
-    idle.into_iter().take(surplus).map(drop_revision).collect()
+    idle.into_iter().take(surplus).map(delete_revision).collect()
 }
 
 /// Returns the first ordinal.

@@ -5,25 +5,19 @@
 //! The API server adds the finalizers on creation, and these controllers restore missing ones. Only scheduled pods
 //! count as users, because an unscheduled pod cannot start with a terminating claim.
 
-use api::{
-    kinds::{
-        Kind,
-        persistent_volume::{self, PERSISTENT_VOLUME},
-        persistent_volume_claim::{self, PERSISTENT_VOLUME_CLAIM},
-        pod::{CLAIM_INDEX, POD, claim_name},
-        read::{items, text},
-        volume_attributes_class::{self, BY_ATTRIBUTES, VOLUME_ATTRIBUTES_CLASS, named_by},
-    },
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME};
+use api::kinds::persistent_volume_claim::{self, PERSISTENT_VOLUME_CLAIM};
+use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
+use api::kinds::read::{items, text};
+use api::kinds::volume_attributes_class::{self, BY_ATTRIBUTES, VOLUME_ATTRIBUTES_CLASS, referenced_classes};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{
-    Action, Change, Controller, Key, Kinds, Plan, View, Watch, change,
-    view::Object,
-    workload::{is_bound, is_controlled_by},
-};
+use crate::view::Object;
+use crate::workload::{is_bound, is_controlled_by};
+use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
 /// The PVC protection controller.
 pub const CLAIMS: Controller = Controller {
@@ -33,7 +27,7 @@ pub const CLAIMS: Controller = Controller {
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: change::itself },
         Watch { kinds: Kinds::One(&POD), keys: of_pods },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, _| claim(view, key),
 };
 
@@ -42,7 +36,7 @@ pub const VOLUMES: Controller = Controller {
     name: "persistentvolume-protection-controller",
     account: "pv-protection-controller",
     watches: &[Watch { kinds: Kinds::One(&PERSISTENT_VOLUME), keys: change::itself }],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, _: Timestamp| volume(view, key),
 };
 
@@ -55,21 +49,21 @@ pub const ATTRIBUTES: Controller = Controller {
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_users },
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME), keys: of_users },
     ],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile: |view, key, _| attributes(view, key),
 };
 
 /// Enqueues the classes that a claim or volume no longer references.
 fn of_users(change: &dyn Change, keys: &mut Vec<Key>) {
-    let named = |object: Option<Object>| object.map(|object| named_by(&object)).unwrap_or_default();
+    let named = |object: Option<Object>| object.map(|object| referenced_classes(&object)).unwrap_or_default();
     let now = named(change.after());
     keys.extend(named(change.before()).iter().filter(|name| !now.contains(name)).map(|name| Key::new("", name)));
 }
 
 /// Enqueues the claims of a pod that has shut down.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let ends = change.after().is_none_or(|pod| is_shut_down(&pod));
-    let Some(pod) = change.before().or_else(|| change.after()).filter(|_| ends) else { return };
+    let has_stopped = change.after().is_none_or(|pod| is_shut_down(&pod));
+    let Some(pod) = change.before().or_else(|| change.after()).filter(|_| has_stopped) else { return };
     let names = items(&pod, "/spec/volumes").iter().filter_map(|volume| claim_name(&pod, volume));
     keys.extend(names.map(|name| Key::new(change.namespace(), name)));
 }
@@ -130,9 +124,9 @@ mod tests {
     use super::*;
     use crate::world::World;
 
-    fn object(finalizers: &[&str], going: bool, phase: &str) -> Value {
+    fn object(finalizers: &[&str], terminating: bool, phase: &str) -> Value {
         let mut object = json!({ "metadata": { "finalizers": finalizers }, "status": { "phase": phase } });
-        if going {
+        if terminating {
             meta::set_deletion_timestamp(&mut object, "2026-01-01T00:00:00Z");
         }
         object
@@ -163,9 +157,9 @@ mod tests {
     fn protects_claim_used_by_pod() {
         let named = || json!({ "name": "v", "persistentVolumeClaim": { "claimName": "p-v" } });
         let made = || json!({ "name": "v", "ephemeral": { "volumeClaimTemplate": {} } });
-        let going = || object(&[OWN, "x"], true, "Bound");
+        let terminating = || object(&[OWN, "x"], true, "Bound");
         let its = || {
-            let mut claim = going();
+            let mut claim = terminating();
             claim["metadata"]["ownerReferences"] = json!([{ "uid": "u-p", "controller": true }]);
             claim
         };
@@ -174,23 +168,23 @@ mod tests {
         let freed: Option<&[&str]> = Some(&["x"]);
         check(object(&[OWN], false, "Bound"), None, None);
         check(object(&[], false, "Bound"), None, Some(&[OWN]));
-        check(going(), None, freed);
+        check(terminating(), None, freed);
         check(object(&["x"], true, "Bound"), None, None);
-        check(going(), Some(pod("n1", named(), json!({}))), None);
-        check(going(), Some(pod("n1", named(), json!({ "status": { "phase": "Succeeded" } }))), None);
-        check(going(), Some(pod("n1", named(), off.clone())), None);
-        check(going(), Some(pod("", named(), json!({}))), freed);
-        check(going(), Some(pod("n1", json!({ "name": "v", "emptyDir": {} }), json!({}))), freed);
+        check(terminating(), Some(pod("n1", named(), json!({}))), None);
+        check(terminating(), Some(pod("n1", named(), json!({ "status": { "phase": "Succeeded" } }))), None);
+        check(terminating(), Some(pod("n1", named(), off.clone())), None);
+        check(terminating(), Some(pod("", named(), json!({}))), freed);
+        check(terminating(), Some(pod("n1", json!({ "name": "v", "emptyDir": {} }), json!({}))), freed);
         check(its(), Some(pod("n1", made(), json!({}))), None);
         check(its(), Some(pod("n1", made(), off)), freed);
-        check(going(), Some(pod("n1", made(), json!({}))), freed);
+        check(terminating(), Some(pod("n1", made(), json!({}))), freed);
     }
 
     #[test]
     fn protects_bound_volume() {
         let check = |volume: Value, expect: &[&str]| {
             let world = World::default().with(&PERSISTENT_VOLUME, "", "v", volume);
-            assert_eq!(world.told(&VOLUMES, &Key::new("", "v")), expect);
+            assert_eq!(world.planned(&VOLUMES, &Key::new("", "v")), expect);
         };
         let own = [persistent_volume::PROTECTION];
         check(object(&own, true, "Bound"), &[]);
@@ -205,7 +199,7 @@ mod tests {
         let own = [volume_attributes_class::PROTECTION];
         let check = |kind, user: Value, expect: &[&str]| {
             let world = World::default().with(&VOLUME_ATTRIBUTES_CLASS, "", "a", object(&own, true, ""));
-            assert_eq!(world.with(kind, "n", "x", user).told(&ATTRIBUTES, &Key::new("", "a")), expect);
+            assert_eq!(world.with(kind, "n", "x", user).planned(&ATTRIBUTES, &Key::new("", "a")), expect);
         };
         let freed = ["update volumeattributesclasses a"];
         let (is, was) = (json!({ "volumeAttributesClassName": "a" }), json!({ "volumeAttributesClassName": "b" }));

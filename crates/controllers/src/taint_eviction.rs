@@ -4,26 +4,22 @@
 //! A pod on an unreachable node is only marked for deletion; it is removed once its kubelet confirms. Evictions from
 //! unhealthy nodes are rate-limited as upstream (`rate_limit`).
 
-mod pace;
+mod rate_limit;
 pub(crate) mod tolerance;
 
 use std::cell::LazyCell;
 
-use api::{
-    kinds::{
-        node::NODE,
-        pod::{NODE_INDEX, POD},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::pod::{NODE_INDEX, POD};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 pub(crate) use tolerance::Tolerance;
 
+use crate::workload::PendingEvent;
 use crate::{
     Action, Change, Cluster, Controller, Key, Kinds, Object, Patch, Plan, Preconditions, Target, View, Watch, change,
-    workload::News,
 };
 
 /// The taint eviction controller.
@@ -31,7 +27,7 @@ pub const CONTROLLER: Controller = Controller {
     name: "taint-eviction",
     account: "node-controller",
     watches: &[Watch { kinds: Kinds::One(&NODE), keys: change::itself }, Watch { kinds: Kinds::One(&POD), keys: pods }],
-    facts,
+    on_cluster_change: of_members,
     reconcile,
 };
 
@@ -49,7 +45,7 @@ fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-fn facts(cluster: &Cluster, keys: &mut Vec<Key>) {
+fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
     keys.extend(cluster.members.iter().map(|member| Key::new("", &member.name)));
 }
 
@@ -61,15 +57,15 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         return plan;
     }
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
-    let earliest = LazyCell::new(|| pace::earliest(view, &node, &taints, now));
+    let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
     for pod in view.by_index(&POD, NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
         match Tolerance::of(&pod, &taints) {
             Tolerance::Forever => {}
             Tolerance::Until(at) => {
-                let at = at.max(heard_until(view, key, &pod, &taints));
+                let at = at.max(local_deadline(view, key, &pod, &taints));
                 let at = if at <= now { *earliest } else { at };
                 if at <= now {
-                    plan.actions.extend(evict(&pod, now, &MANAGER));
+                    plan.actions.extend(evict(&pod, now, &EVICTOR));
                 } else {
                     plan.wake_at = Some(plan.wake_at.map_or(at, |wake: Timestamp| wake.min(at)));
                 }
@@ -81,29 +77,29 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns whether a taint evicts. The unreachable taint is ignored while this leader can reach the node.
 fn evicts(view: &dyn View, key: &Key, taint: &Value) -> bool {
-    let heard = view.cluster().member(&key.name).is_some_and(|member| member.silent.is_none());
-    text(taint, "/effect") == "NoExecute" && !(heard && text(taint, "/key") == UNREACHABLE)
+    let is_reachable = view.cluster().member(&key.name).is_some_and(|member| member.outage.is_none());
+    text(taint, "/effect") == "NoExecute" && !(is_reachable && text(taint, "/key") == UNREACHABLE)
 }
 
 /// Returns the earliest eviction time by this leader's own record of the outage. `timeAdded` comes from another clock,
 /// which may be wrong.
-fn heard_until(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Timestamp {
-    let silence = view.cluster().member(&key.name).and_then(|member| member.silent);
-    match (silence, Tolerance::wait(pod, taints)) {
-        (Some(silence), Some(wait)) => silence.since.checked_add(wait).unwrap_or(Timestamp::MAX),
+fn local_deadline(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Timestamp {
+    let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
+    match (outage, Tolerance::wait(pod, taints)) {
+        (Some(outage), Some(wait)) => outage.since.checked_add(wait).unwrap_or(Timestamp::MAX),
         _ => Timestamp::MIN,
     }
 }
 
 /// The Event and condition texts of an evicting controller.
-pub(crate) struct Manager {
+pub(crate) struct Evictor {
     pub(crate) event: &'static str,
     pub(crate) component: &'static str,
     pub(crate) reason: &'static str,
     pub(crate) message: &'static str,
 }
 
-const MANAGER: Manager = Manager {
+const EVICTOR: Evictor = Evictor {
     event: "TaintManagerEviction",
     component: "taint-eviction-controller",
     reason: "DeletionByTaintManager",
@@ -111,7 +107,7 @@ const MANAGER: Manager = Manager {
 };
 
 /// Deletes a pod, with an Event and a DisruptionTarget condition.
-pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Manager) -> [Action; 3] {
+pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Evictor) -> [Action; 3] {
     let mut condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": by.reason, "message": by.message,
         "lastTransitionTime": meta::time(now),
@@ -123,7 +119,7 @@ pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Manager) -> [Action; 3] {
     let target = || Target::of(&POD, pod);
     let message = format!("Marking for deletion Pod {}/{}", meta::namespace(pod), meta::name(pod));
     [
-        News::normal(by.event, message).tell(pod, by.component),
+        PendingEvent::normal(by.event, message).record(pod, by.component),
         Action::Patch { target: target(), part: "status", patch: add, only: Preconditions::uid(pod) },
         Action::Delete { target: target(), only: Preconditions::uid(pod), propagation: None },
     ]
@@ -132,14 +128,13 @@ pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Manager) -> [Action; 3] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        view::{Member, Silence},
-        world::World,
-    };
+    use crate::view::{Member, Outage};
+    use crate::world::World;
 
-    fn world(taint: Value, tolerations: Value, silent: Option<i64>) -> World {
-        let silent = silent.map(|at| Silence { since: Timestamp::from_second(at).unwrap(), reachable: false });
-        let member = Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), silent };
+    fn world(taint: Value, tolerations: Value, down_since: Option<i64>) -> World {
+        let down_since =
+            down_since.map(|at| Outage { since: Timestamp::from_second(at).unwrap(), data_plane_reachable: false });
+        let member = Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage: down_since };
         World::default().member(member).with(&NODE, "", "a", json!({ "spec": { "taints": [taint] } })).with(
             &POD,
             "n",

@@ -1,13 +1,9 @@
 //! Deletes finished Jobs and their pods after `ttlSecondsAfterFinished`.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/ttlafterfinished/>.
 
-use api::{
-    kinds::{
-        job::JOB,
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::job::JOB;
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -18,13 +14,13 @@ pub const CONTROLLER: Controller = Controller {
     name: "ttl-after-finished-controller",
     account: "ttl-after-finished-controller",
     watches: &[Watch { kinds: Kinds::One(&JOB), keys: change::itself }],
-    facts: change::no_facts,
+    on_cluster_change: change::ignore_cluster,
     reconcile,
 };
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(job) = view.get(&JOB, &key.namespace, &key.name) else { return Plan::default() };
-    let Some(at) = ends_at(&job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
+    let Some(at) = expiry_time(&job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
     }
@@ -34,10 +30,10 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the Job expires, or `None` if it is unfinished or has no TTL.
-fn ends_at(job: &Value) -> Option<Timestamp> {
+fn expiry_time(job: &Value) -> Option<Timestamp> {
     let seconds = job.pointer("/spec/ttlSecondsAfterFinished").and_then(Value::as_i64)?;
-    let ended = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
-    let condition = items(job, "/status/conditions").iter().find(ended)?;
+    let finished = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
+    let condition = items(job, "/status/conditions").iter().find(finished)?;
     let since = meta::parse_time(text(condition, "/lastTransitionTime"))?;
     Some(since.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
@@ -50,11 +46,11 @@ mod tests {
     use crate::world::World;
 
     fn check(ttl: Value, condition: &str, now: i64, expect: &[&str], wakes: Option<i64>) {
-        let ended = json!({ "type": condition, "status": "True", "lastTransitionTime": "1970-01-01T00:01:40Z" });
-        let job = json!({ "spec": { "ttlSecondsAfterFinished": ttl }, "status": { "conditions": [ended] } });
+        let finished = json!({ "type": condition, "status": "True", "lastTransitionTime": "1970-01-01T00:01:40Z" });
+        let job = json!({ "spec": { "ttlSecondsAfterFinished": ttl }, "status": { "conditions": [finished] } });
         let world = World::default().at(now).with(&JOB, "n", "j", job);
         let key = Key::new("n", "j");
-        assert_eq!(world.told(&CONTROLLER, &key), expect, "{condition} {now}");
+        assert_eq!(world.planned(&CONTROLLER, &key), expect, "{condition} {now}");
         assert_eq!(world.plan(&CONTROLLER, &key).wake_at, wakes.map(|at| Timestamp::from_second(at).unwrap()));
     }
 

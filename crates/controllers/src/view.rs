@@ -1,13 +1,12 @@
 //! The reconcilers' input: a snapshot of all objects at one revision.
 
-use std::{
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
-use api::{catalog::Catalog, kinds::Kind};
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use ingress_routes::gateway::GatewayEvaluator;
 use jiff::Timestamp;
-use routing::gateway::Judge;
 use serde_json::Value;
 
 /// A stored object, including `apiVersion`, `kind` and `resourceVersion`. It is decoded once, shared and immutable.
@@ -34,17 +33,17 @@ pub struct Member {
     /// The addresses of its API server.
     pub api_addresses: Vec<SocketAddr>,
     /// Set while its control process is unreachable.
-    pub silent: Option<Silence>,
+    pub outage: Option<Outage>,
 }
 
 /// The state of a member whose control process is unreachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Silence {
+pub struct Outage {
     /// When the outage began, on the leader's clock. The elapsed time is measured monotonically.
     pub since: Timestamp,
     /// Whether the data plane still responds. If so, only the control process is down, as during an upgrade, and the
     /// pods keep serving.
-    pub reachable: bool,
+    pub data_plane_reachable: bool,
 }
 
 impl Cluster {
@@ -91,8 +90,8 @@ pub trait View {
     fn cluster(&self) -> &Cluster;
 
     /// Returns the evaluation of all Gateways and routes. It may briefly differ from this revision.
-    fn judge(&self) -> Judge {
-        Judge::default()
+    fn gateway_evaluator(&self) -> GatewayEvaluator {
+        GatewayEvaluator::default()
     }
 
     /// Returns the API error of this key's last plan, or `None` if it succeeded.

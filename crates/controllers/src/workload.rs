@@ -1,21 +1,17 @@
 //! Helpers shared by the workload controllers: pod states, ownership, generated names and Events.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
-use api::{
-    condition,
-    kinds::{
-        Kind,
-        pod::{self, POD},
-        read::{is_true, text},
-    },
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::pod::{self, POD};
+use api::kinds::read::{is_true, text};
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use crate::{Action, Event, Patch, Preconditions, Target, View, view::Object};
+use crate::view::Object;
+use crate::{Action, Event, Patch, Preconditions, Target, View};
 
-pub(crate) mod claim;
+pub(crate) mod adoption;
 
 /// The alphabet of generated names. It has no vowels, so they cannot spell words.
 const LETTERS: &[u8; 27] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -72,7 +68,7 @@ pub(crate) fn fresh_name_from(view: &dyn View, kind: &Kind, owner: &Value, stem:
 }
 
 /// Strips the generated suffix from an object name in an error message, so that the message is the same on every retry.
-pub(crate) fn without_made_name(why: &str, owner: &Value) -> String {
+pub(crate) fn strip_generated_suffix(why: &str, owner: &Value) -> String {
     let start: String = format!("\"{}-", meta::name(owner)).chars().take(STEM_BYTES + 1).collect();
     let Some(at) = why.find(&start).map(|at| at + start.len()) else { return why.to_owned() };
     let made = why[at..].bytes().take_while(|byte| LETTERS.contains(byte)).count();
@@ -156,8 +152,8 @@ fn owned_by(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
 }
 
 /// Returns the slow-start batch size. It doubles each run, and is one after a failure.
-pub(crate) fn batch(there: usize, missing: usize, failed: bool) -> usize {
-    missing.min(if failed { 1 } else { there + 1 })
+pub(crate) fn batch(existing: usize, missing: usize, failed: bool) -> usize {
+    missing.min(if failed { 1 } else { existing + 1 })
 }
 
 /// Creates a pod from its owner's template.
@@ -176,13 +172,13 @@ pub(crate) fn pod_of(owner: &Value, template: &Value, name: String) -> Action {
 
 /// An Event that is not yet attached to an object.
 #[derive(Clone, Debug)]
-pub(crate) struct News {
+pub(crate) struct PendingEvent {
     pub(crate) severity: &'static str,
     pub(crate) reason: &'static str,
     pub(crate) message: String,
 }
 
-impl News {
+impl PendingEvent {
     pub(crate) fn normal(reason: &'static str, message: String) -> Self {
         Self { severity: "Normal", reason, message }
     }
@@ -192,7 +188,7 @@ impl News {
     }
 
     /// Returns the action that records this Event for an object.
-    pub(crate) fn tell(self, about: &Value, component: &'static str) -> Action {
+    pub(crate) fn record(self, about: &Value, component: &'static str) -> Action {
         let Self { severity, reason, message } = self;
         Action::Event(Event { about: about.clone(), component, severity, reason, message })
     }
@@ -219,8 +215,8 @@ pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
 }
 
 /// Deletes a pod, then records the Event.
-pub(crate) fn end_pod(pod: &Value, news: Action) -> Action {
-    Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }.then(news)
+pub(crate) fn delete_pod_then(pod: &Value, event: Action) -> Action {
+    Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }.then(event)
 }
 
 /// Returns whether a pod is bound to a node.

@@ -1,19 +1,18 @@
 //! An in-memory `View` for tests. It describes plans with one line per action.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use api::{
-    catalog::Catalog,
-    kinds::{Kind, OWNER_INDEX},
-    meta,
-};
+use api::catalog::Catalog;
+use api::kinds::{Kind, OWNER_INDEX};
+use api::meta;
+use ingress_routes::gateway::GatewayEvaluator;
 use jiff::Timestamp;
-use routing::gateway::Judge;
 use serde_json::{Value, json};
 
 use crate::{Action, Change, Cluster, Controller, Key, Object, Patch, Plan, Target, View};
 
-mod carry;
+mod apply;
 
 /// Objects by storage prefix, namespace and name.
 #[derive(Debug)]
@@ -22,7 +21,7 @@ pub(crate) struct World {
     objects: BTreeMap<(&'static str, String, String), Object>,
     cluster: Cluster,
     failure: Option<String>,
-    judge: Judge,
+    evaluator: GatewayEvaluator,
     now: Timestamp,
 }
 
@@ -33,7 +32,7 @@ impl Default for World {
             objects: BTreeMap::new(),
             cluster: Cluster { root_ca_pem: "PEM".into(), ..Cluster::default() },
             failure: None,
-            judge: Judge::default(),
+            evaluator: GatewayEvaluator::default(),
             now: Timestamp::UNIX_EPOCH,
         }
     }
@@ -85,8 +84,8 @@ impl World {
         self.get(kind, namespace, name).unwrap_or_else(|| panic!("{} {namespace}/{name} does not exist", kind.plural))
     }
 
-    pub(crate) fn judged(self, judge: Judge) -> Self {
-        Self { judge, ..self }
+    pub(crate) fn with_evaluator(self, evaluator: GatewayEvaluator) -> Self {
+        Self { evaluator, ..self }
     }
 
     /// Simulates that the last plan failed with this error.
@@ -106,8 +105,8 @@ impl World {
     }
 
     /// Describes the actions that a controller plans for a key.
-    pub(crate) fn told(&self, controller: &Controller, key: &Key) -> Vec<String> {
-        each(self.plan(controller, key).actions).iter().map(tell).collect()
+    pub(crate) fn planned(&self, controller: &Controller, key: &Key) -> Vec<String> {
+        each(self.plan(controller, key).actions).iter().map(describe).collect()
     }
 
     /// Returns the keys that a change enqueues in an empty world.
@@ -119,11 +118,11 @@ impl World {
         old: Option<Value>,
         new: Option<Value>,
     ) -> Vec<Key> {
-        Self::default().woken(controller, kind, namespace, name, old, new)
+        Self::default().enqueued(controller, kind, namespace, name, old, new)
     }
 
     /// Returns the keys that a change enqueues.
-    pub(crate) fn woken(
+    pub(crate) fn enqueued(
         &self,
         controller: &Controller,
         kind: &'static Kind,
@@ -135,7 +134,7 @@ impl World {
         let whole = |object: Option<Value>| object.map(|object| Arc::new(complete(kind, namespace, name, object)));
         let change = Changed { kind, namespace, name, old: whole(old), new: whole(new), world: self };
         let watches = controller.watches.iter();
-        let concerned = watches.filter(|watch| watch.kinds.take(kind));
+        let concerned = watches.filter(|watch| watch.kinds.includes(kind));
         let mut keys = Vec::new();
         concerned.for_each(|watch| (watch.keys)(&change, &mut keys));
         keys
@@ -145,18 +144,18 @@ impl World {
 /// Flattens chained actions.
 fn each(actions: Vec<Action>) -> Vec<Action> {
     let both = |action: Action| {
-        let (first, second) = action.parted();
+        let (first, second) = action.split();
         std::iter::once(first).chain(second)
     };
     actions.into_iter().flat_map(both).collect()
 }
 
-fn tell(action: &Action) -> String {
+fn describe(action: &Action) -> String {
     let at = |namespace: &str, name: &str| match namespace {
         "" => name.to_owned(),
         namespace => format!("{namespace}/{name}"),
     };
-    let place = |target: &Target| format!("{} {}", target.kind.plural, at(&target.namespace, &target.name));
+    let describe_target = |target: &Target| format!("{} {}", target.kind.plural, at(&target.namespace, &target.name));
     match action {
         Action::Create { kind, namespace, object } => {
             format!("create {} {}", kind.plural, at(namespace, meta::name(object)))
@@ -166,22 +165,22 @@ fn tell(action: &Action) -> String {
             format!("update {}{part} {}", kind.plural, at(meta::namespace(object), meta::name(object)))
         }
         Action::Patch { target, patch: Patch::Merge(patch) | Patch::Json(patch), .. } => {
-            format!("patch {} {patch}", place(target))
+            format!("patch {} {patch}", describe_target(target))
         }
-        Action::ForceDelete { target, .. } => format!("remove {}", place(target)),
+        Action::ForceDelete { target, .. } => format!("remove {}", describe_target(target)),
         Action::Delete { target, propagation, .. } => {
-            format!("delete {} {}", place(target), propagation.map_or("", |how| how.as_str()))
+            format!("delete {} {}", describe_target(target), propagation.map_or("", |how| how.as_str()))
         }
         Action::SignToken(secret) => format!("sign {}", at(meta::namespace(secret), meta::name(secret))),
         Action::RemoveData { node, handle } => format!("remove data {node} {handle}"),
         Action::Event(event) => format!("event {}: {}", event.reason, event.message),
-        Action::Then(first, second) => format!("{}, then {}", tell(first), tell(second)),
+        Action::Then(first, second) => format!("{}, then {}", describe(first), describe(second)),
     }
 }
 
 impl View for World {
-    fn judge(&self) -> Judge {
-        self.judge.clone()
+    fn gateway_evaluator(&self) -> GatewayEvaluator {
+        self.evaluator.clone()
     }
 
     fn revision(&self) -> u64 {
@@ -263,7 +262,7 @@ impl Change for Changed<'_> {
         self.new.is_none()
     }
 
-    fn neighbours(&self, kind: &'static Kind) -> Vec<Object> {
+    fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
         self.world.list(kind, self.namespace).collect()
     }
 

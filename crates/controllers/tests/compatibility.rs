@@ -35,7 +35,7 @@ fn rows() -> Vec<Vec<String>> {
 }
 
 /// Returns a kind's expected cells: group, version and kind, then verbs and subresources.
-fn decided(kind: &Kind) -> Vec<String> {
+fn expected_cells(kind: &Kind) -> Vec<String> {
     let verbs = if kind.verbs == ALL_VERBS { "all".to_owned() } else { kind.verbs.join(" ") };
     let parts = kind.subresources.iter().map(|part| format!("`{}` ({})", part.name, part.verbs.join(" ")));
     let parts = parts.collect::<Vec<_>>().join(", ");
@@ -46,15 +46,23 @@ fn decided(kind: &Kind) -> Vec<String> {
 #[test]
 fn documents_exactly_the_served_kinds() {
     let kinds = rows().into_iter().filter(|row| ![COMMAND, GATES].iter().any(|start| row[0].starts_with(start)));
-    let told: Vec<Vec<String>> = kinds.map(|row| row[..COLUMNS - 1].to_vec()).collect();
-    let served: Vec<Vec<String>> = KINDS.iter().map(|kind| decided(kind)).collect();
+    let documented: Vec<Vec<String>> = kinds.map(|row| row[..COLUMNS - 1].to_vec()).collect();
+    let served: Vec<Vec<String>> = KINDS.iter().map(|kind| expected_cells(kind)).collect();
     for row in &served {
-        assert!(told.contains(row), "the API coverage page needs a row that begins with\n| {} |", row.join(" | "));
+        assert!(
+            documented.contains(row),
+            "the API coverage page needs a row that begins with\n| {} |",
+            row.join(" | ")
+        );
     }
-    for row in &told {
-        assert!(served.contains(row), "the API coverage page lists something that is not served\n| {} |", row.join(" | "));
+    for row in &documented {
+        assert!(
+            served.contains(row),
+            "the API coverage page lists something that is not served\n| {} |",
+            row.join(" | ")
+        );
     }
-    assert_eq!(told.len(), served.len(), "a kind is listed twice");
+    assert_eq!(documented.len(), served.len(), "a kind is listed twice");
 }
 
 #[test]
@@ -68,8 +76,8 @@ fn every_row_is_complete() {
 #[test]
 fn documents_exactly_the_built_in_controllers() {
     let page = page();
-    let told = page.lines().find_map(|line| line.strip_prefix(LISTED)).expect("a line of controllers");
-    let told: BTreeSet<&str> = told.trim_end_matches('.').split(", ").collect();
+    let documented = page.lines().find_map(|line| line.strip_prefix(LISTED)).expect("a line of controllers");
+    let documented: BTreeSet<&str> = documented.trim_end_matches('.').split(", ").collect();
     let there: BTreeSet<&str> = CONTROLLERS.iter().map(|controller| controller.name).collect();
-    assert_eq!(told, there);
+    assert_eq!(documented, there);
 }

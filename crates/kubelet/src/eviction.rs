@@ -1,266 +1,238 @@
-//! Evicts pods that exceed their local ephemeral storage limits.
+//! The eviction manager. It evicts pods that exceed their ephemeral storage limits, and relieves node pressure.
 //!
-//! [`required_measurements`] returns what to measure, and [`plan`] returns the pods to evict.
+//! [`EvictionManager`] is a singleton [`Work`] that takes the measurements. The `eviction` module of `kubelet-core`
+//! selects the pods.
 //!
 //! See <https://kubernetes.io/docs/concepts/configuration/manage-resources-containers/#local-ephemeral-storage>.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
 
-use api::{gotext::quote, kinds::priority_class::USER_VALUE_MAX, quantity::Quantity};
+use container_runtime::log::log_path;
+use container_runtime::{ContainerId, PodRef};
+use futures::future::BoxFuture;
+use kubelet_core::Observed;
+use kubelet_core::eviction::pressure::{self, PodUsage};
+use kubelet_core::eviction::{self, Candidate, Eviction, Input, Measurements, Usage};
+use kubelet_core::eviction_thresholds::{Shortage, Signal};
+use kubelet_core::model::Pod;
+use kubelet_core::resources::cgroup_parent;
+use parking_lot::Mutex;
+use supervisor::{Error, Next, Rules, Work};
+use tokio::time::Instant;
+use tracing::{debug, info};
 
-use crate::{
-    model::{Pod, Volume},
-    resources::{quantity, total::total},
-};
+use super::context::KubeletContext;
+use super::disk_usage::{Budget, measure};
+use super::image_gc::ImageGc;
+use super::volumes::mounts::blocking;
+use super::{Uid, log_archive};
 
-/// The `status.reason` of an evicted pod, and the reason of its Event.
-pub const REASON: &str = "Evicted";
+/// The monitoring interval, as upstream.
+const PERIOD: Duration = Duration::from_secs(10);
 
-/// Grace period of an evicted pod in seconds, as upstream.
-const GRACE_SECONDS: i64 = 1;
+/// After a measurement, a pod is skipped for this multiple of its duration, so that one with millions of files cannot
+/// keep the disk busy.
+const COOLDOWN_FACTOR: u32 = 100;
 
-/// The priority of `system-cluster-critical`. Pods at or above it are never evicted.
-pub(crate) const CRITICAL: i64 = 2 * USER_VALUE_MAX;
+/// Pods that have not been measured after this long wait for the next run.
+const RUN_MAX: Duration = Duration::from_secs(30);
 
-const STORAGE: &str = "ephemeral-storage";
+/// Subdirectories of a pod's directory that are measured separately or are only mounts of others.
+const EXCLUDED_DIRS: &[&str] = &["volumes", "volume-subpaths"];
 
-pub mod pressure;
-
-/// The parts of a pod whose disk usage must be measured.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Measures {
-    /// Volumes, by name.
-    pub volumes: BTreeSet<String>,
-    /// Whether to also measure the containers, their logs and the pod's small files.
-    pub containers: bool,
+/// Returns the supervision rules for [`EvictionManager`].
+pub fn rules() -> Rules<()> {
+    Rules { name: "evictor", deadline: Duration::from_secs(120), resync: Some((PERIOD, vec![()])) }
 }
 
-/// A pod's disk usage in bytes. Parts that were not measured are absent.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Usage {
-    /// Volumes, by name.
-    pub volumes: BTreeMap<String, i64>,
-    /// The latest attempt of each container, by name.
-    pub containers: BTreeMap<String, ContainerUsage>,
-    /// Per-pod files that containers can write to, such as `/etc/hosts`.
-    pub files: i64,
+/// Measures pods and triggers evictions.
+#[derive(Debug)]
+pub struct EvictionManager {
+    kubelet: Arc<KubeletContext>,
+    /// When each pod is next measured.
+    due: Mutex<BTreeMap<Uid, Instant>>,
+    images: ImageGc,
 }
 
-impl Usage {
-    /// Returns the total usage.
-    #[must_use]
-    pub fn bytes(&self) -> i64 {
-        let containers = self.containers.values().flat_map(|one| [&one.layer, &one.logs]);
-        self.volumes.values().chain(containers).fold(self.files, |sum, more| sum.saturating_add(*more))
-    }
+/// The directories that hold a pod's data.
+struct PodPaths {
+    pod: PathBuf,
+    volumes: Vec<(String, PathBuf)>,
+    /// Each container's name, writable layer and log directory.
+    containers: Vec<(String, Option<PathBuf>, PathBuf)>,
 }
 
-/// A container's disk usage in bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ContainerUsage {
-    /// The writable layer.
-    pub layer: i64,
-    /// The log files.
-    pub logs: i64,
-}
-
-/// A pod and its disk usage.
-#[derive(Clone, Copy, Debug)]
-pub struct Candidate<'a> {
-    /// A pod that has not terminated.
-    pub pod: &'a Pod,
-    /// The measured usage.
-    pub usage: &'a Usage,
-}
-
-/// The input of [`plan`].
-#[derive(Clone, Copy, Debug)]
-pub struct Input<'a> {
-    /// The running pods.
-    pub pods: &'a [Candidate<'a>],
-    /// Whether writable layers are on a different filesystem than volumes and logs. If so, they do not count toward
-    /// container limits.
-    pub layers_apart: bool,
-}
-
-/// A decision to evict a pod.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Eviction {
-    /// `metadata.uid`.
-    pub uid: String,
-    /// `status.reason`.
-    pub reason: &'static str,
-    /// `status.message`.
-    pub message: String,
-    /// The termination grace period.
-    pub grace_seconds: i64,
-}
-
-/// Returns what must be measured to enforce a pod's limits. The result is empty if the pod has no limits.
-#[must_use]
-pub fn measures(pod: &Pod) -> Measures {
-    let all = pod.spec.init_containers.iter().chain(&pod.spec.containers);
-    let whole = pod.spec.resources.iter().chain(all.map(|one| &one.resources));
-    let containers = whole.into_iter().any(|one| quantity(&one.limits, STORAGE).is_some());
-    let limited = |one: &&Volume| one.empty_dir.as_ref().is_some_and(|dir| dir.limit().is_some());
-    let volumes = pod.spec.volumes.iter().filter(|one| limited(one) || (containers && is_ephemeral(one)));
-    Measures { volumes: volumes.map(|one| one.name.clone()).collect(), containers }
-}
-
-/// Returns what must be measured to get a pod's total disk usage.
-#[must_use]
-pub fn all(pod: &Pod) -> Measures {
-    let volumes = pod.spec.volumes.iter().filter(|one| is_ephemeral(one));
-    Measures { volumes: volumes.map(|one| one.name.clone()).collect(), containers: true }
-}
-
-/// Returns whether a volume is on the node's disk and is deleted with the pod.
-fn is_ephemeral(volume: &Volume) -> bool {
-    volume.config_map.is_some() || volume.empty_dir.as_ref().is_some_and(|dir| dir.medium.is_empty())
-}
-
-/// Returns the pods to evict now.
-#[must_use]
-pub fn plan(input: &Input<'_>) -> Vec<Eviction> {
-    let over = input.pods.iter().filter(|one| !is_critical(one.pod));
-    let over = over.filter_map(|one| {
-        let message = volume(one).or_else(|| whole(one)).or_else(|| container(one, input.layers_apart))?;
-        Some(Eviction { uid: one.pod.metadata.uid.clone(), reason: REASON, message, grace_seconds: GRACE_SECONDS })
-    });
-    over.collect()
-}
-
-/// Returns whether the pod is a static pod.
-pub(crate) fn is_own(pod: &Pod) -> bool {
-    pod.metadata.annotations.contains_key("kubernetes.io/config.source")
-}
-
-pub(crate) fn is_critical(pod: &Pod) -> bool {
-    // No controller would replace an evicted static pod.
-    is_own(pod) || pod.spec.priority.is_some_and(|priority| priority >= CRITICAL)
-}
-
-fn exceeds(used: i64, limit: &Quantity) -> bool {
-    limit.nanos() > 0 && used > limit.value()
-}
-
-/// Returns the eviction message if an `emptyDir` exceeds its `sizeLimit`.
-fn volume(one: &Candidate<'_>) -> Option<String> {
-    one.pod.spec.volumes.iter().find_map(|volume| {
-        let limit = volume.empty_dir.as_ref()?.limit()?;
-        let used = *one.usage.volumes.get(&volume.name)?;
-        let (name, limit_text) = (quote(&volume.name), quote(&limit.to_string()));
-        exceeds(used, &limit).then(|| format!("Usage of EmptyDir volume {name} exceeds the limit {limit_text}. "))
-    })
-}
-
-/// Returns the eviction message if the pod exceeds the sum of its limits.
-fn whole(one: &Candidate<'_>) -> Option<String> {
-    let limit = total(one.pod, |one| &one.limits).remove(STORAGE)?;
-    let limit = match quantity(&one.pod.spec.overhead, STORAGE) {
-        Some(more) => limit.plus(&more),
-        None => limit,
-    };
-    let ephemeral = one.pod.spec.volumes.iter().filter(|volume| is_ephemeral(volume));
-    let volumes = ephemeral.filter_map(|volume| one.usage.volumes.get(&volume.name));
-    let containers = one.usage.containers.values().flat_map(|one| [&one.layer, &one.logs]);
-    let used = volumes.chain(containers).fold(one.usage.files, |sum, more| sum.saturating_add(*more));
-    (used > limit.value())
-        .then(|| format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}. "))
-}
-
-/// Returns the eviction message if a container exceeds its own limit.
-fn container(one: &Candidate<'_>, layers_apart: bool) -> Option<String> {
-    one.pod.spec.containers.iter().find_map(|container| {
-        let limit = quantity(&container.resources.limits, STORAGE)?;
-        let used = one.usage.containers.get(&container.name)?;
-        let bytes = if layers_apart { used.logs } else { used.logs.saturating_add(used.layer) };
-        let (name, limit_text) = (&container.name, quote(&limit.to_string()));
-        exceeds(bytes, &limit)
-            .then(|| format!("Container {name} exceeded its local ephemeral storage limit {limit_text}. "))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    const MIB: i64 = 1 << 20;
-
-    fn limited(name: &str, limit: &str) -> Value {
-        json!({"name": name, "resources": {"limits": {"ephemeral-storage": limit}}})
+impl EvictionManager {
+    /// Creates the eviction manager for this node.
+    pub fn new(kubelet: Arc<KubeletContext>) -> Self {
+        Self { kubelet, due: Mutex::default(), images: ImageGc::default() }
     }
 
-    /// Builds the usage of volumes and containers (layer, logs) from sizes in MiB.
-    fn usage(volumes: &[(&str, i64)], containers: &[(&str, i64, i64)]) -> Usage {
-        let container = |(name, layer, logs): &(&str, i64, i64)| {
-            ((*name).to_owned(), ContainerUsage { layer: layer * MIB, logs: logs * MIB })
-        };
-        Usage {
-            volumes: volumes.iter().map(|(name, used)| ((*name).to_owned(), used * MIB)).collect(),
-            containers: containers.iter().map(container).collect(),
-            files: 0,
+    async fn refresh(&self) -> Result<Next, Error> {
+        if !self.kubelet.is_ready() {
+            return Ok(Next::Done);
         }
+        let pods = self.pods();
+        let began = Instant::now();
+        let (mut measured, mut dedicated_image_fs) = (Vec::new(), false);
+        for (pod, required) in &pods {
+            if began.elapsed() > RUN_MAX {
+                break;
+            }
+            let started = Instant::now();
+            match self.usage(pod, required).await {
+                Ok((usage, apart)) => {
+                    measured.push((pod, usage));
+                    dedicated_image_fs |= apart;
+                }
+                // The pod is retried later and must not block the others.
+                Err(error) => debug!(pod = pod.metadata.name, %error, "cannot measure the pod's disk usage"),
+            }
+            self.due.lock().insert(pod.metadata.uid.clone(), Instant::now() + started.elapsed() * COOLDOWN_FACTOR);
+        }
+        let pods: Vec<Candidate<'_>> = measured.iter().map(|(pod, usage)| Candidate { pod, usage }).collect();
+        eviction::plan(&Input { pods: &pods, dedicated_image_fs })
+            .into_iter()
+            .for_each(|eviction| self.evict(eviction));
+        self.reclaim().await?;
+        Ok(Next::Done)
     }
 
-    fn check(spec: Value, usage: &Usage, layers_apart: bool, expect: Option<&str>) {
-        let pod = Pod::read(&json!({"metadata": {"uid": "u"}, "spec": spec})).unwrap();
-        let found = plan(&Input { pods: &[Candidate { pod: &pod, usage }], layers_apart });
-        let expect = expect.map(|message| Eviction {
-            uid: "u".into(),
-            reason: REASON,
-            message: message.into(),
-            grace_seconds: 1,
-        });
-        assert_eq!(found, Vec::from_iter(expect), "{spec} {usage:?}");
+    fn evict(&self, eviction: Eviction) {
+        info!(pod = eviction.uid, message = eviction.message, "evicting pod");
+        let uid = eviction.uid.clone();
+        self.kubelet.evictions.lock().insert(uid.clone(), eviction);
+        self.kubelet.wake(&uid);
     }
 
-    #[test]
-    fn enforces_empty_dir_size_limit() {
-        let dir = |limit: &str| json!({"volumes": [{"name": "scratch", "emptyDir": {"sizeLimit": limit}}]});
-        let message = "Usage of EmptyDir volume \"scratch\" exceeds the limit \"1Mi\". ";
-        check(dir("1Mi"), &usage(&[("scratch", 5)], &[]), false, Some(message));
-        check(dir("1Mi"), &usage(&[("scratch", 1)], &[]), false, None);
-        check(dir("1Mi"), &usage(&[], &[]), false, None);
-        check(dir("0"), &usage(&[("scratch", 5)], &[]), false, None);
-        let mut critical = dir("1Mi");
-        critical["priority"] = 2_000_001_000.into();
-        check(critical, &usage(&[("scratch", 5)], &[]), false, None);
-    }
-
-    #[test]
-    fn enforces_container_and_pod_limits() {
-        let one = json!({"containers": [limited("a", "4Mi"), limited("b", "4Mi")]});
-        let own = Some("Container a exceeded its local ephemeral storage limit \"4Mi\". ");
-        check(one.clone(), &usage(&[], &[("a", 3, 2), ("b", 1, 0)]), false, own);
-        check(one.clone(), &usage(&[], &[("a", 3, 2), ("b", 1, 0)]), true, None);
-        check(one.clone(), &usage(&[], &[("a", 3, 1), ("b", 1, 0)]), false, None);
-        let all = Some("Pod ephemeral local storage usage exceeds the total limit of containers 8Mi. ");
-        check(one, &usage(&[], &[("a", 4, 0), ("b", 4, 1)]), true, all);
-        let with = |volume: Value| json!({"containers": [limited("a", "4Mi"), {"name": "b"}], "volumes": [volume]});
-        let used = usage(&[("v", 4)], &[("b", 1, 0)]);
-        let all = Some("Pod ephemeral local storage usage exceeds the total limit of containers 4Mi. ");
-        check(with(json!({"name": "v", "emptyDir": {}})), &used, false, all);
-        check(with(json!({"name": "v", "emptyDir": {"medium": "Memory"}})), &used, false, None);
-    }
-
-    #[test]
-    fn measures_only_what_has_a_limit() {
-        let check = |spec: Value, volumes: &[&str], containers: bool| {
-            let pod = Pod::read(&json!({"spec": spec})).unwrap();
-            let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
-            assert_eq!(measures(&pod), Measures { volumes, containers });
+    /// Relieves node pressure. Archived logs and unused images are removed first, then pods are evicted one at a time.
+    async fn reclaim(&self) -> Result<(), Error> {
+        let host = self.kubelet.host_info().await;
+        let Some(shortage) = host.eviction_thresholds.shortages(&host).into_iter().next() else {
+            return self.images.collect(&self.kubelet, &host, false).await.map(drop);
         };
-        let volumes = json!([
-            {"name": "free", "emptyDir": {}},
-            {"name": "bound", "emptyDir": {"sizeLimit": "1Gi"}},
-            {"name": "map", "configMap": {"name": "m"}},
-            {"name": "host", "hostPath": {"path": "/"}},
-        ]);
-        check(json!({"volumes": volumes, "containers": [{"name": "a"}]}), &["bound"], false);
-        check(json!({"volumes": volumes, "containers": [limited("a", "1Gi")]}), &["bound", "free", "map"], true);
-        check(json!({"containers": [{"name": "a"}]}), &[], false);
+        if shortage.is_disk() && log_archive::remove_all(&self.kubelet).await > 0 {
+            return Ok(());
+        }
+        if shortage.is_disk() && self.images.collect(&self.kubelet, &host, true).await? > 0 {
+            return Ok(());
+        }
+        if self.kubelet.evictions.lock().is_empty() {
+            let loads = self.loads(&shortage).await;
+            pressure::next(&shortage, &loads).into_iter().for_each(|eviction| self.evict(eviction));
+        }
+        Ok(())
+    }
+
+    /// Returns each running pod's usage of the starved resource. A pod that cannot be measured counts as zero.
+    async fn loads(&self, shortage: &Shortage) -> Vec<PodUsage> {
+        let began = Instant::now();
+        let mut loads = Vec::new();
+        for pod in self.kubelet.running() {
+            let (used, containers) = match shortage.signal {
+                Signal::Memory => self.memory_load(&pod).await,
+                // Process counts are not measured, so the pod with the lowest priority is evicted.
+                Signal::Pids => Default::default(),
+                _ if began.elapsed() > RUN_MAX => Default::default(),
+                _ => self.disk_load(&pod).await,
+            };
+            loads.push(PodUsage { pod: Pod::clone(&pod), used, containers });
+        }
+        loads
+    }
+
+    async fn disk_load(&self, pod: &Pod) -> (i64, BTreeMap<String, i64>) {
+        let usage = self.usage(pod, &eviction::all(pod)).await.map(|(usage, _)| usage).unwrap_or_default();
+        let containers = usage.containers.iter().map(|(name, one)| (name.clone(), one.layer.saturating_add(one.logs)));
+        (usage.bytes(), containers.collect())
+    }
+
+    async fn memory_load(&self, pod: &Pod) -> (i64, BTreeMap<String, i64>) {
+        let cgroup = cgroup_parent(&self.kubelet.node_info().cgroup_root, pod);
+        let containers = self.newest(&pod.metadata.uid);
+        let cgroups = containers.values().map(|id| cgroup.join(id.as_str())).chain([cgroup.clone()]).collect();
+        let used = self.kubelet.runtime.usage(cgroups).await.unwrap_or_default();
+        let of = |cgroup: &Path| used.get(cgroup).map_or(0, |usage| usage.working_set);
+        (of(&cgroup), containers.into_iter().map(|(name, id)| (name, of(&cgroup.join(id.as_str())))).collect())
+    }
+
+    /// Returns the IDs of a pod's latest containers, by name.
+    fn newest(&self, uid: &str) -> BTreeMap<String, ContainerId> {
+        let mut observed = Observed::default();
+        self.kubelet.cache.observe(uid, &mut observed);
+        observed.containers.sort_by_key(|one| one.attempt);
+        observed.containers.into_iter().map(|one| (one.name, one.id)).collect()
+    }
+
+    /// Returns the running pods with limits that are due, with what to measure, longest overdue first.
+    fn pods(&self) -> Vec<(Arc<Pod>, Measurements)> {
+        let all = self.kubelet.running();
+        let runs = |uid: &Uid| all.iter().any(|pod| pod.metadata.uid == *uid);
+        self.kubelet.evictions.lock().retain(|uid, _| runs(uid));
+        let mut due = self.due.lock();
+        due.retain(|uid, _| runs(uid));
+        let now = Instant::now();
+        let at = |pod: &Pod| due.get(&pod.metadata.uid).copied();
+        let with = all.into_iter().map(|pod| (eviction::required_measurements(&pod), pod));
+        let required =
+            with.filter(|(required, pod)| *required != Measurements::default() && at(pod).is_none_or(|at| at <= now));
+        let mut pods: Vec<(Arc<Pod>, Measurements)> = required.map(|(required, pod)| (pod, required)).collect();
+        pods.sort_by_key(|(pod, _)| at(pod));
+        pods
+    }
+
+    async fn usage(&self, pod: &Pod, required: &Measurements) -> Result<(Usage, bool), Error> {
+        let paths = self.pod_paths(pod, required).await?;
+        Ok(blocking(move || usage(&paths)).await?)
+    }
+
+    async fn pod_paths(&self, pod: &Pod, required: &Measurements) -> Result<PodPaths, Error> {
+        let (uid, paths) = (&pod.metadata.uid, &self.kubelet.paths);
+        let dir = self.kubelet.pod_dir(uid);
+        let volumes = required.volumes.iter().map(|name| (name.clone(), dir.join("volumes").join(name)));
+        let mut found = PodPaths { volumes: volumes.collect(), pod: dir, containers: Vec::new() };
+        if !required.containers {
+            return Ok(found);
+        }
+        let metadata = &pod.metadata;
+        let of = PodRef { uid: uid.clone(), namespace: metadata.namespace.clone(), name: metadata.name.clone() };
+        for (name, id) in self.newest(uid) {
+            let written = self.kubelet.runtime.writable_layer(&id).await?;
+            let logs = log_path(&paths.logs, &of, &name, 0).parent().map(Path::to_owned).unwrap_or_default();
+            found.containers.push((name, written, logs));
+        }
+        Ok(found)
+    }
+}
+
+/// Returns a pod's disk usage, and whether its writable layers are on a different filesystem than its volumes.
+fn usage(paths: &PodPaths) -> io::Result<(Usage, bool)> {
+    let (mut found, mut apart, mut budget) = (Usage::default(), false, Budget::whole());
+    for (name, path) in &paths.volumes {
+        found.volumes.insert(name.clone(), measure(path, &[], &mut budget)?);
+    }
+    for (name, written, logs) in &paths.containers {
+        let layer = written.as_ref().map_or(Ok(0), |written| measure(written, &[], &mut budget))?;
+        let logs = measure(logs, &[], &mut budget)?;
+        found.containers.insert(name.clone(), eviction::ContainerUsage { layer, logs });
+        let device = |path: &Path| fs::metadata(path).map(|known| known.dev()).ok();
+        apart |= written.as_ref().is_some_and(|written| device(written) != device(&paths.pod));
+    }
+    if !paths.containers.is_empty() {
+        found.files = measure(&paths.pod, EXCLUDED_DIRS, &mut budget)?;
+    }
+    Ok((found, apart))
+}
+
+impl Work for EvictionManager {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.refresh())
     }
 }

@@ -1,38 +1,281 @@
-//! The kubelet's decision logic, with no clock or I/O. [`pod::plan`] compares a pod with what is running and returns
-//! the next steps and the pod's status. [`node`] handles pod admission and node status.
+//! The kubelet: runs the pods that are bound to this node.
 //!
-//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>. Every
-//! decision is derived from the observed state and the persisted [`PodHistory`], so a restarted kubelet resumes where
-//! the previous one stopped.
+//! [`Kubelet`] is a [`Work`] keyed by pod UID. `kubelet-core` decides a pod's next steps; this crate observes the node,
+//! executes the steps and reports the results. A sync only observes, plans and starts tasks. It does nothing slow, so
+//! no pod waits for another. Step sequences, status writes and Events run as separate tasks, and each finished sequence
+//! triggers another sync of its pod.
 //!
-//! The `kubelet` crate executes the steps.
+//! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
-pub mod accounts;
-pub mod config;
-pub mod env;
-pub mod event;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::read::text;
+use api::meta;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use kubelet_core::model::Pod;
+use kubelet_core::observed::{NodeInfo, References};
+use kubelet_core::pod_history::{PodFailure, PodHistory};
+use kubelet_core::resize::{self, PendingResize};
+use kubelet_core::{Input, Observed, Outcome, Plan, node, pod};
+use parking_lot::Mutex;
+use pod_worker::PodWorker;
+use serde_json::Value;
+use supervisor::{Error, Next, Rules, Work};
+use tracing::{debug, warn};
+
+pub mod checkpoint;
+pub mod context;
+pub mod credential_providers;
+pub mod csi;
+pub mod devices;
+pub mod disk_usage;
+pub mod dra;
+pub mod events;
 pub mod eviction;
-pub mod history;
-pub mod image;
-pub mod marks;
-pub mod model;
-pub mod node;
-pub mod observed;
-pub mod pod;
-pub mod probe;
-pub mod resize;
-pub mod resources;
-pub mod root;
-pub mod security;
-pub mod shutdown;
-pub mod status;
-pub mod step;
-pub mod text;
-pub mod users;
-pub mod volume;
+pub mod grpc;
+pub mod host_info;
+pub mod image_gc;
+pub mod log_archive;
+pub mod log_links;
+pub mod network;
+pub mod node_shutdown;
+pub mod node_status;
+pub mod orphans;
+pub mod plugin_watcher;
+pub mod pod_manager;
+pub mod pod_resources;
+pub mod pod_store;
+pub mod pod_worker;
+pub mod prober;
+pub mod pull_records;
+pub mod references;
+pub mod runtime_cache;
+pub mod security_profiles;
+pub mod sequences;
+pub mod start;
+pub mod static_pods;
+pub mod stats_collector;
+pub mod steps;
+pub mod sync_triggers;
+pub mod teardown;
+pub mod user_namespaces;
+pub mod volumes;
 
-pub use config::Config;
-pub use history::History;
-pub use observed::Observed;
-pub use pod::{Input, Plan};
-pub use step::{Lane, LaneKey, Outcome, Step, StepResult};
+pub use context::{KubeletContext, Membership};
+pub use start::{Running, Setup, start};
+
+/// A pod's `metadata.uid`.
+pub type Uid = String;
+
+/// The deadline of a sync, which only observes, plans and starts tasks.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// Minimum delay of a timed sync, so that a plan with an immediate wake-up cannot spin.
+const MIN_SYNC_DELAY: Duration = Duration::from_millis(10);
+
+/// Supervision rules for [`Kubelet`]. The event feed handles resyncs.
+pub const RULES: Rules<Uid> = Rules { name: "kubelet", deadline: DEADLINE, resync: None };
+
+/// Syncs the pods of this node. Dropping it cancels the steps in flight, but containers keep running.
+#[derive(Debug)]
+pub struct Kubelet {
+    kubelet: Arc<KubeletContext>,
+    workers: Mutex<BTreeMap<Uid, Arc<PodWorker>>>,
+}
+
+impl Kubelet {
+    /// Creates the kubelet.
+    pub fn new(kubelet: Arc<KubeletContext>) -> Self {
+        Self { kubelet, workers: Mutex::default() }
+    }
+
+    async fn sync_pod(&self, uid: Uid) -> Result<Next, Error> {
+        // Planning needs the runtime's state and the network. Each triggers a sync of all pods when it becomes ready.
+        if !self.kubelet.is_ready() {
+            return Ok(Next::Done);
+        }
+        let worker = self.worker(&uid);
+        let object = worker.newest(self.kubelet.pod(&uid));
+        let plan = match &object {
+            Some(object) => self.plan(&worker, object).await?,
+            // A missing pod is an orphan only once the pod list has synced.
+            None if !self.kubelet.knows_pods() => return Ok(Next::Done),
+            None => self.plan_orphan(&worker),
+        };
+        let next = self.execute(&worker, object.as_deref(), plan);
+        self.kubelet.planned.notify_waiters();
+        Ok(next)
+    }
+
+    fn worker(&self, uid: &Uid) -> Arc<PodWorker> {
+        let mut workers = self.workers.lock();
+        workers.entry(uid.clone()).or_insert_with(|| Arc::new(PodWorker::load(uid, &self.kubelet))).clone()
+    }
+
+    async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
+        let mut pod = worker.read(object)?;
+        let references = self.kubelet.references.of(&pod);
+        let observed = self.observe(worker, Some((&pod, &references))).await;
+        let node_info = self.kubelet.node_info();
+        let now = clock::now();
+        let (history, results, in_flight) = worker.begin_plan();
+        let rejection = match history.first_seen {
+            None => self.admit(&pod, &node_info).await.err(),
+            Some(_) => self.kubelet.csi.rejection(&worker.uid),
+        };
+        let pending = self.resize(&mut pod, &history);
+        let evicted = self.kubelet.evictions.lock().get(&worker.uid).cloned();
+        let input = Input {
+            pod: &pod,
+            observed: &observed,
+            history: &history,
+            results: &results,
+            in_flight: &in_flight,
+            references: &references,
+            node: &node_info,
+            rejection: rejection.as_ref(),
+            pending: pending.as_ref(),
+            evicted: evicted.as_ref(),
+            now,
+        };
+        Ok(pod::plan(&input))
+    }
+
+    fn plan_orphan(&self, worker: &Arc<PodWorker>) -> Plan {
+        let observed = self.observe_now(worker);
+        let (history, results, in_flight) = worker.begin_plan();
+        for result in &results {
+            // There is no Pod object to record an Event for.
+            if let Outcome::Failed { message } = &result.outcome {
+                warn!(pod = worker.uid, message, "cannot clean up an orphaned pod yet");
+            }
+        }
+        pod::plan_orphan(&observed, &history, &results, &in_flight, clock::now())
+    }
+
+    /// Runs admission for a pod that is seen for the first time.
+    async fn admit(&self, pod: &Pod, node_info: &NodeInfo) -> Result<(), PodFailure> {
+        if *self.kubelet.shutting_down.borrow() {
+            return Err(node::shutdown_rejection());
+        }
+        node::sysctls::permit(pod, &node_info.config.allowed_unsafe_sysctls)?;
+        self.fits(pod)?;
+        security_profiles::app_armor(pod).await
+    }
+
+    /// Admits a requested resize, or resets `pod` to its allocated resources.
+    fn resize(&self, pod: &mut Arc<Pod>, history: &PodHistory) -> Option<PendingResize> {
+        let node = self.kubelet.node.borrow().clone()?;
+        if !resize::is_requested(pod, history) {
+            return None;
+        }
+        let others = self.others(pod);
+        resize::admit_resize(Arc::make_mut(pod), history, &others, &node)
+    }
+
+    /// Checks the pod against the node's capacity and constraints.
+    fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
+        let node = self.kubelet.node.borrow().clone();
+        node.map_or(Ok(()), |node| node::admit(pod, &self.others(pod), &node))
+    }
+
+    /// Returns the other active pods on this node, with their allocated resources.
+    fn others(&self, pod: &Pod) -> Vec<Arc<Pod>> {
+        let others = self.kubelet.pods.list();
+        let others = others.iter().filter(|other| {
+            meta::uid(other) != pod.metadata.uid && !["Succeeded", "Failed"].contains(&text(other, "/status/phase"))
+        });
+        let seen =
+            others.filter(|other| self.workers.lock().get(meta::uid(other)).is_some_and(|worker| worker.is_seen()));
+        seen.filter_map(|other| self.kubelet.pods.read(other).ok()).map(resize::with_allocated).collect()
+    }
+
+    async fn observe(&self, worker: &Arc<PodWorker>, pod: Option<(&Pod, &References)>) -> Observed {
+        let mut observed = self.observe_now(worker);
+        if let Some((pod, known)) = pod {
+            let references = pod.all_containers().map(|(_, container)| container.image.clone());
+            observed.images = self.kubelet.cache.images(references.collect()).await;
+            self.kubelet.pulled.withhold(pod, known, &mut observed.images);
+        }
+        observed
+    }
+
+    fn observe_now(&self, worker: &Arc<PodWorker>) -> Observed {
+        let mut observed = Observed::default();
+        self.kubelet.cache.observe(&worker.uid, &mut observed);
+        worker.observe(&mut observed);
+        self.kubelet.expire_rotated_tokens(&mut observed);
+        self.kubelet.devices.observe(&mut observed);
+        observed.has_devices = self.kubelet.claims.has(&worker.uid);
+        if observed.network.is_none() {
+            observed.network = self.kubelet.attachment(&worker.uid);
+        }
+        observed
+    }
+
+    fn execute(&self, worker: &Arc<PodWorker>, object: Option<&Value>, plan: Plan) -> Next {
+        let finished = plan.finished;
+        let held = worker.status_delay(plan.status.as_ref());
+        if let Err(error) = worker.store_history(&self.kubelet, plan.history, plan.persist) {
+            warn!(pod = %worker.uid, %error, "cannot write the pod checkpoint; retrying at the next change");
+        }
+        if let Some(object) = object {
+            let pod = worker.pod_ref();
+            for event in plan.events {
+                debug!(
+                    namespace = pod.namespace,
+                    name = pod.name,
+                    reason = event.reason,
+                    message = event.message,
+                    "event"
+                );
+                self.kubelet.recorder.pod(object, event);
+            }
+            if let Some(status) = plan.status.filter(|_| held.is_none()) {
+                worker.clone().write_status(self.kubelet.clone(), object, status);
+            }
+        }
+        for sequence in plan.sequences {
+            worker.clone().start(self.kubelet.clone(), sequence);
+        }
+        if finished && worker.is_idle() {
+            self.forget(worker, object.is_none());
+            return Next::Done;
+        }
+        match plan.wake_at.map(until).into_iter().chain(held).min() {
+            Some(pause) => Next::After(pause.max(MIN_SYNC_DELAY)),
+            None => Next::Done,
+        }
+    }
+
+    /// Drops the state of a finished pod once it is gone from the API. Until then, the history records that cleanup is
+    /// complete.
+    fn forget(&self, worker: &Arc<PodWorker>, gone: bool) {
+        if gone {
+            self.kubelet.references.release(&worker.uid);
+            if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(&worker.uid)) {
+                warn!(pod = %worker.uid, %error, "cannot remove the pod directory");
+            }
+            self.workers.lock().remove(&worker.uid);
+        }
+    }
+}
+
+/// Returns the time until `at`, or zero if it has passed.
+fn until(at: Timestamp) -> Duration {
+    Duration::try_from(at.duration_since(clock::now())).unwrap_or(Duration::ZERO)
+}
+
+impl Work for Kubelet {
+    type Key = Uid;
+
+    fn run(&self, uid: Uid) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.sync_pod(uid))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -44,12 +44,12 @@ impl Addresses {
     ///
     /// A member whose new address is still recorded for another one releases its old address this way. Two members that
     /// swapped addresses would otherwise wait for each other forever.
-    pub fn retained_in(&self, wanted: &Self) -> Self {
+    pub fn retained_in(&self, requested: &Self) -> Self {
         let retain = |old: &[SocketAddr], new| old.iter().copied().filter(|one| has_ip(new, one.ip())).collect();
         Self {
-            control: retain(&self.control, &wanted.control),
-            api: retain(&self.api, &wanted.api),
-            pods: retain(&self.pods, &wanted.pods),
+            control: retain(&self.control, &requested.control),
+            api: retain(&self.api, &requested.api),
+            pods: retain(&self.pods, &requested.pods),
         }
     }
 }
@@ -118,25 +118,25 @@ impl AddressPolicy<'_> {
 /// Returns the first address that is rejected.
 pub fn validate(
     member: &Member,
-    wanted: &Addresses,
+    requested: &Addresses,
     others: &[&Member],
     reserved: &[IpNet],
 ) -> Result<(), AddressError> {
     let is_on_loopback = |one: &Member| one.role == Role::Voter && one.addresses.iter().any(is_loopback);
     let on_loopback = others.is_empty() || is_on_loopback(member) || others.iter().any(|one| is_on_loopback(one));
     let endpoints = [
-        (&member.addresses, &wanted.control, on_loopback),
+        (&member.addresses, &requested.control, on_loopback),
         // `--api-listen 127.0.0.1:6443` keeps a node's API private in any cluster.
-        (&member.api_addresses, &wanted.api, true),
-        (&member.pod_addresses, &wanted.pods, on_loopback),
+        (&member.api_addresses, &requested.api, true),
+        (&member.pod_addresses, &requested.pods, on_loopback),
     ];
-    for (recorded, wanted, allow_loopback) in endpoints {
-        if wanted.len() > ADDRESSES_MAX {
+    for (recorded, requested, allow_loopback) in endpoints {
+        if requested.len() > ADDRESSES_MAX {
             return Err(AddressError::TooMany);
         }
         // A member that shares a machine or a NAT gateway with another one may use its control IP for all endpoints.
         let is_own = |ip| has_ip(recorded, ip) || has_ip(&member.addresses, ip);
-        for address in wanted.iter().filter(|address| address.port() == 0 || !is_own(address.ip())) {
+        for address in requested.iter().filter(|address| address.port() == 0 || !is_own(address.ip())) {
             AddressPolicy { reserved, allow_loopback }.check(*address)?;
             let holder = others.iter().find(|other| holds(other, address.ip()));
             if let Some(holder) = holder.filter(|_| member.role != Role::Voter && !is_loopback(address)) {
@@ -148,9 +148,9 @@ pub fn validate(
 }
 
 /// Returns the control addresses at which the member must prove its key before they are recorded.
-pub fn needing_proof(member: &Member, wanted: &Addresses) -> Vec<SocketAddr> {
+pub fn needing_proof(member: &Member, requested: &Addresses) -> Vec<SocketAddr> {
     let is_new = |address: &SocketAddr| member.role != Role::Voter && !has_ip(&member.addresses, address.ip());
-    wanted.control.iter().copied().filter(is_new).collect()
+    requested.control.iter().copied().filter(is_new).collect()
 }
 
 fn is_loopback(address: &SocketAddr) -> bool {

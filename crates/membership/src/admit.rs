@@ -44,7 +44,7 @@ pub struct Candidate {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Admission {
     /// It is already a member, and nothing changes.
-    Already(Member),
+    AlreadyMember(Member),
     /// Propose the command. If it is rejected, decide again on a newer view.
     Admit {
         /// The new member record.
@@ -58,7 +58,7 @@ pub enum Admission {
 
 /// The reason why a candidate is rejected. The join protocol has its own messages for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum AdmissionError {
     /// The token does not exist.
     #[error("unknown token")]
     UnknownToken,
@@ -100,17 +100,17 @@ pub enum Refused {
 ///
 /// # Errors
 /// Returns the reason for the rejection.
-pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -> Result<Admission, Refused> {
-    let cluster = cluster(view).ok_or(Refused::NotReady)?;
+pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -> Result<Admission, AdmissionError> {
+    let cluster = cluster(view).ok_or(AdmissionError::NotReady)?;
     if let Some(known) = member(view, candidate.id).filter(|known| known.key == candidate.key) {
-        return Ok(Admission::Already(known));
+        return Ok(Admission::AlreadyMember(known));
     }
     let token = check_token(view, candidate, now)?;
-    refuse_removed(view, candidate)?;
+    reject_removed(view, candidate)?;
     let members = members(view);
     let retired = retired(&members, candidate)?;
     if let Some(voter) = retired.filter(|old| token.worker && old.voter.may_vote()) {
-        return Err(Refused::WorkerOnly(voter.name.clone()));
+        return Err(AdmissionError::WorkerOnly(voter.name.clone()));
     }
     let voter = token.grants(candidate.voter);
     let member = Member { voter, ..new_member(view, &members, candidate)? };
@@ -120,7 +120,7 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
         let pod_ranges = ranges::pools(view).into_iter().map(|pool| pool.range);
         let reserved: Vec<_> = pod_ranges.chain(cluster.service_ranges).collect();
         let newcomer = Addresses::default().apply_to(&member);
-        addresses::validate(&newcomer, &Addresses::of(&member), &others, &reserved).map_err(Refused::Address)?;
+        addresses::validate(&newcomer, &Addresses::of(&member), &others, &reserved).map_err(AdmissionError::Address)?;
     }
     let mut guards = vec![Guard::Absent(keys::member(candidate.id)), token_guard(view, &token)];
     let mut ops = Vec::new();
@@ -138,7 +138,7 @@ pub fn admit(view: &View, candidate: &Candidate, now: i64, request: RequestId) -
 }
 
 /// Builds the transaction that bootstraps a cluster with its first member. `secrets` must already be encrypted.
-pub fn found(cluster: &Cluster, first: &Member, secrets: &[(&str, Vec<u8>)], request: RequestId) -> Command {
+pub fn bootstrap(cluster: &Cluster, first: &Member, secrets: &[(&str, Vec<u8>)], request: RequestId) -> Command {
     let mut ops = vec![put(keys::CLUSTER.into(), cluster)];
     ops.extend(entry(first));
     ops.extend(secrets.iter().map(|(name, sealed)| Op::Put {
@@ -158,19 +158,20 @@ pub fn remove(member: &Member, request: RequestId) -> Command {
 
 /// Returns the pod ranges of a cluster's first member.
 pub fn first_pod_ranges(cluster: &Cluster) -> Vec<IpNet> {
-    ranges::free(&ranges::founding(cluster), &BTreeSet::new()).unwrap_or_default()
+    ranges::free(&ranges::initial_pools(cluster), &BTreeSet::new()).unwrap_or_default()
 }
 
-fn check_token(view: &View, candidate: &Candidate, now: i64) -> Result<TokenRecord, Refused> {
-    let token = tokens(view).into_iter().find(|token| token.id == candidate.token_id).ok_or(Refused::UnknownToken)?;
+fn check_token(view: &View, candidate: &Candidate, now: i64) -> Result<TokenRecord, AdmissionError> {
+    let token =
+        tokens(view).into_iter().find(|token| token.id == candidate.token_id).ok_or(AdmissionError::UnknownToken)?;
     if token.secret_hash != candidate.token_hash {
-        return Err(Refused::WrongSecret);
+        return Err(AdmissionError::WrongSecret);
     }
     if let Some(name) = &token.used_by {
-        return Err(Refused::Used(name.clone()));
+        return Err(AdmissionError::Used(name.clone()));
     }
     if now >= token.expires {
-        return Err(Refused::Expired);
+        return Err(AdmissionError::Expired);
     }
     Ok(token)
 }
@@ -183,27 +184,27 @@ fn token_guard(view: &View, token: &TokenRecord) -> Guard {
     }
 }
 
-fn refuse_removed(view: &View, candidate: &Candidate) -> Result<(), Refused> {
+fn reject_removed(view: &View, candidate: &Candidate) -> Result<(), AdmissionError> {
     let former = former::is_former(view, candidate.id, candidate.key);
-    if former { Err(Refused::Removed(candidate.id)) } else { Ok(()) }
+    if former { Err(AdmissionError::Removed(candidate.id)) } else { Ok(()) }
 }
 
-fn retired<'a>(members: &'a [Member], candidate: &Candidate) -> Result<Option<&'a Member>, Refused> {
+fn retired<'a>(members: &'a [Member], candidate: &Candidate) -> Result<Option<&'a Member>, AdmissionError> {
     let holder = members.iter().find(|member| member.name == candidate.name);
     match holder {
         Some(holder) if !candidate.replace => {
-            Err(Refused::NameTaken { name: candidate.name.clone(), holder: holder.id })
+            Err(AdmissionError::NameTaken { name: candidate.name.clone(), holder: holder.id })
         }
         holder => Ok(holder),
     }
 }
 
-fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<Member, Refused> {
+fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<Member, AdmissionError> {
     let taken = members.iter().flat_map(|member| member.pod_ranges.iter().copied()).collect();
     let pools = ranges::pools(view);
     let pod_ranges = ranges::free(&pools, &taken).ok_or_else(|| {
         let all: Vec<String> = pools.iter().map(|pool| pool.range.to_string()).collect();
-        Refused::NoPodRange(all.join(", "))
+        AdmissionError::NoPodRange(all.join(", "))
     })?;
     Ok(Member {
         id: candidate.id,
@@ -240,8 +241,8 @@ fn removal(member: &Member) -> Vec<Op> {
     let mut ops = vec![
         Op::Delete(keys::member(member.id)),
         Op::Delete(keys::features(member.id)),
-        Op::Delete(keys::audit(member.id)),
-        former::note(member.id),
+        Op::Delete(keys::state_hash(member.id)),
+        former::removal_record(member.id),
         Op::Release { name: keys::name_claim(&member.name), owner: owner.clone() },
     ];
     let ranges = member.pod_ranges.iter().map(|range| keys::pod_range_claim(*range));

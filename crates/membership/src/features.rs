@@ -41,11 +41,11 @@ pub fn level(view: &View) -> u32 {
 
 /// Returns the level that each member supports. A member without an entry runs the first release or has just joined.
 pub fn known(view: &View) -> BTreeMap<NodeId, u32> {
-    said(view, Revision(0))
+    reported_after(view, Revision(0))
 }
 
 /// Returns the levels reported after revision `after`.
-pub fn said(view: &View, after: Revision) -> BTreeMap<NodeId, u32> {
+pub fn reported_after(view: &View, after: Revision) -> BTreeMap<NodeId, u32> {
     let records = view.range(keys::FEATURES, None).filter(|record| record.modified > after);
     let known = records.filter_map(|record| {
         let id = record.key.strip_prefix(keys::FEATURES)?.parse().ok()?;
@@ -55,7 +55,7 @@ pub fn said(view: &View, after: Revision) -> BTreeMap<NodeId, u32> {
 }
 
 /// Returns the operation that records the level a member supports.
-pub fn say(member: NodeId, level: u32) -> Op {
+pub fn report(member: NodeId, level: u32) -> Op {
     put(keys::features(member), &level)
 }
 
@@ -66,12 +66,12 @@ pub fn raise(members: impl IntoIterator<Item = NodeId>, known: &BTreeMap<NodeId,
 }
 
 /// Returns the precondition and operation that activate a level, unless the level changes concurrently.
-pub fn put_in_force(view: &View, level: u32) -> (Guard, Op) {
-    (Guard::Flag(FLAG.into(), view.flag(FLAG).into()), found_with(level))
+pub fn activate(view: &View, level: u32) -> (Guard, Op) {
+    (Guard::Flag(FLAG.into(), view.flag(FLAG).into()), set_level(level))
 }
 
 /// Returns the operation that sets the level. A new cluster starts at its first member's highest level.
-pub fn found_with(level: u32) -> Op {
+pub fn set_level(level: u32) -> Op {
     Op::SetFlag(FLAG.into(), level.to_string().into())
 }
 
@@ -96,11 +96,11 @@ mod tests {
             (&[7, 7, 7], NEWEST, None),
             (&[], 1, None),
         ];
-        for (said, now, expected) in rows {
-            let said = (1..).map(NodeId).zip(said.iter().copied());
-            let known = said.clone().filter(|(_, level)| *level > 0).collect();
-            let members: Vec<_> = said.clone().map(|(id, _)| id).collect();
-            assert_eq!(raise(members, &known, *now), *expected, "{:?} at {now}", said.collect::<Vec<_>>());
+        for (reported_after, now, expected) in rows {
+            let reported_after = (1..).map(NodeId).zip(reported_after.iter().copied());
+            let known = reported_after.clone().filter(|(_, level)| *level > 0).collect();
+            let members: Vec<_> = reported_after.clone().map(|(id, _)| id).collect();
+            assert_eq!(raise(members, &known, *now), *expected, "{:?} at {now}", reported_after.collect::<Vec<_>>());
         }
     }
 
@@ -114,9 +114,9 @@ mod tests {
     fn level_is_activated_once() {
         let mut state = State::default();
         assert_eq!((level(&state.view()), known(&state.view())), (OLDEST, BTreeMap::new()));
-        let (guard, op) = put_in_force(&state.view(), 2);
+        let (guard, op) = activate(&state.view(), 2);
         let outcomes = [1, 2].map(|request| {
-            let (guards, ops) = (vec![guard.clone()], vec![op.clone(), say(NodeId(5), 2)]);
+            let (guards, ops) = (vec![guard.clone()], vec![op.clone(), report(NodeId(5), 2)]);
             let command = Command { request: RequestId(request), guards, ops };
             state.apply(Entry { index: request as u64, term: 1 }, &command).outcome
         });

@@ -13,10 +13,10 @@ use crate::{features, keys};
 const LEVEL: u32 = 3;
 
 /// Former members that stay stored individually, which add 10 KiB to each join response.
-const KEPT: usize = 256;
+const RETAINED: usize = 256;
 
 /// Folding starts only above this count, so that the filter is not rewritten at each removal.
-const MOST: usize = 2 * KEPT;
+const FOLD_THRESHOLD: usize = 2 * RETAINED;
 
 /// Size of the filter. The false positive rate is 1% with 50,000 former members, and negligible with 10,000.
 const FILTER_BYTES: usize = 128 << 10;
@@ -32,8 +32,8 @@ pub fn removed(view: &View) -> Vec<(NodeId, KeyFingerprint)> {
         let id = name.strip_prefix(keys::ID_CLAIMS)?.parse().ok()?;
         Some((id, key))
     });
-    let gone = parsed.filter(|(id, _)| view.get(&keys::member(*id)).is_none());
-    gone.filter_map(|(id, key)| Some((id, key.parse().ok()?))).collect()
+    let without_record = parsed.filter(|(id, _)| view.get(&keys::member(*id)).is_none());
+    without_record.filter_map(|(id, key)| Some((id, key.parse().ok()?))).collect()
 }
 
 /// Returns whether a member was removed after revision `after`.
@@ -55,14 +55,14 @@ pub fn knows_key(view: &View, key: KeyFingerprint) -> bool {
 }
 
 /// Returns the extra operation of a removal, which records the order of removals.
-pub(crate) fn note(id: NodeId) -> Op {
+pub(crate) fn removal_record(id: NodeId) -> Op {
     put(keys::former(id), Vec::new())
 }
 
 /// Moves the oldest former members into the filter if too many are stored individually.
 pub fn fold(view: &View) -> Option<(Vec<Guard>, Vec<Op>)> {
     let mut former = removed(view);
-    if former.len() <= MOST || features::level(view) < LEVEL {
+    if former.len() <= FOLD_THRESHOLD || features::level(view) < LEVEL {
         return None;
     }
     // Members without a removal record were removed before those records existed.
@@ -73,7 +73,7 @@ pub fn fold(view: &View) -> Option<(Vec<Guard>, Vec<Op>)> {
     };
     let mut filter = Filter::of(view).unwrap_or_default();
     let mut ops = Vec::new();
-    for (id, key) in &former[..former.len() - KEPT] {
+    for (id, key) in &former[..former.len() - RETAINED] {
         filter.add(seed_of_id(*id));
         filter.add(seed_of_key(*key));
         ops.extend([

@@ -1,9 +1,11 @@
 //! Node identity: a random ID created with the data directory, and bound to the node's key in the replicated
 //! membership.
 
-use std::{fmt, str::FromStr};
+use std::fmt;
+use std::str::FromStr;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::de::Error as _;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The random ID of one data directory, shown as 16 hexadecimal digits. It is never reused after its node has left. The
 /// upper 8 bits identify the cell and are 0 in the first release. The format must stay stable.

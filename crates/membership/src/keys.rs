@@ -33,10 +33,10 @@ pub const REVOKED_CERTIFICATES: &str = "mesh/revoked/certificates/";
 pub const FEATURES: &str = "mesh/features/";
 
 /// Writing this key starts a round of the consistency check.
-pub const AUDIT: &str = "mesh/audit";
+pub const CONSISTENCY_CHECK: &str = "mesh/audit";
 
 /// Prefix of the voters' hashes in the consistency check.
-const AUDITS: &str = "mesh/audits/";
+const STATE_HASHES: &str = "mesh/audits/";
 
 /// The filter of former members ([`crate::former`]).
 pub const FORMER: &str = "mesh/former";
@@ -68,8 +68,8 @@ pub fn features(id: NodeId) -> Arc<str> {
 }
 
 /// Returns the key of a voter's hash in the consistency check.
-pub fn audit(id: NodeId) -> Arc<str> {
-    format!("{AUDITS}{id}").into()
+pub fn state_hash(id: NodeId) -> Arc<str> {
+    format!("{STATE_HASHES}{id}").into()
 }
 
 /// Returns the key of a former member's removal record.

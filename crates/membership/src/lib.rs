@@ -5,7 +5,7 @@
 
 pub mod addresses;
 mod admit;
-pub mod audit;
+pub mod consistency_check;
 pub mod features;
 #[cfg(test)]
 mod fixture;
@@ -19,7 +19,7 @@ pub mod token;
 pub mod trust;
 pub mod voters;
 
-pub use admit::{Admission, Candidate, Refused, admit, first_pod_ranges, found, remove};
+pub use admit::{Admission, AdmissionError, Candidate, admit, bootstrap, first_pod_ranges, remove};
 pub use former::removed;
 pub use id::{KeyFingerprint, NodeId, Role};
 pub use member::{Cluster, Member, VoterPreference};

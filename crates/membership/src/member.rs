@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use store::{Body, Key, Op, Record, Revision, View};
 
 use crate::id::{KeyFingerprint, NodeId, Role};
@@ -55,11 +56,11 @@ impl VoterPreference {
 
     /// Returns the preference after the member itself requests another. A barred member stays barred, and a member
     /// cannot bar itself.
-    pub fn wishing(self, wish: Self) -> Self {
-        match (self, wish) {
+    pub fn with_request(self, requested: Self) -> Self {
+        match (self, requested) {
             (Self::Barred, _) => Self::Barred,
             (_, Self::Barred) => Self::Never,
-            (_, wish) => wish,
+            (_, requested) => requested,
         }
     }
 }
@@ -167,11 +168,11 @@ mod tests {
 
     #[test]
     fn barred_member_cannot_request_vote() {
-        for wish in [Auto, Prefer, Never, Barred] {
-            assert!(!Barred.wishing(wish).may_vote(), "{wish:?}");
-            assert_ne!(Auto.wishing(wish), Barred, "{wish:?}: a member cannot bar itself");
+        for requested in [Auto, Prefer, Never, Barred] {
+            assert!(!Barred.with_request(requested).may_vote(), "{requested:?}");
+            assert_ne!(Auto.with_request(requested), Barred, "{requested:?}: a member cannot bar itself");
         }
-        assert!(Never.wishing(Prefer).may_vote());
+        assert!(Never.with_request(Prefer).may_vote());
     }
 
     #[test]

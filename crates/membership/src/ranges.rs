@@ -14,7 +14,7 @@ use crate::member::{Cluster, Member, cluster, decode, members, put};
 const ADDED_MAX: usize = 64;
 
 /// Members that get a range of the second IP family in one transaction.
-const AT_ONCE: usize = 64;
+const BATCH_SIZE: usize = 64;
 
 /// Prefix lengths of the largest and smallest IPv4 range of a node: 32,766 and 2 pods.
 const NODE_PREFIXES: (u8, u8) = (17, 30);
@@ -33,7 +33,7 @@ pub struct Pool {
 
 /// The reason why a pool cannot be added.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RangeRefused {
+pub enum RangeError {
     /// The cluster record does not exist yet.
     #[error("the cluster has not been created yet")]
     NotReady,
@@ -55,22 +55,22 @@ impl Pool {
     }
 
     /// Returns the default node prefix length for a range.
-    fn usual_prefix(cluster: &Cluster, range: &IpNet) -> u8 {
+    fn default_prefix(cluster: &Cluster, range: &IpNet) -> u8 {
         if range.addr().is_ipv4() { cluster.node_prefix } else { NODE_PREFIX_V6 }
     }
 
-    fn check(&self) -> Result<(), RangeRefused> {
+    fn check(&self) -> Result<(), RangeError> {
         let (largest, smallest) =
             if self.range.addr().is_ipv4() { NODE_PREFIXES } else { (NODE_PREFIX_V6, NODE_PREFIX_V6) };
         let largest = largest.max(self.range.prefix_len());
         let fits = (largest..=smallest).contains(&self.node_prefix);
-        if fits { Ok(()) } else { Err(RangeRefused::NodePrefix(self.range, largest, smallest)) }
+        if fits { Ok(()) } else { Err(RangeError::NodePrefix(self.range, largest, smallest)) }
     }
 }
 
 /// Returns the pools set at bootstrap.
-pub(crate) fn founding(cluster: &Cluster) -> Vec<Pool> {
-    let pool = |range: &IpNet| Pool { range: range.trunc(), node_prefix: Pool::usual_prefix(cluster, range) };
+pub(crate) fn initial_pools(cluster: &Cluster) -> Vec<Pool> {
+    let pool = |range: &IpNet| Pool { range: range.trunc(), node_prefix: Pool::default_prefix(cluster, range) };
     cluster.pod_ranges.iter().map(pool).collect()
 }
 
@@ -80,8 +80,8 @@ fn added(view: &View) -> Vec<Pool> {
 
 /// Returns all pools, in allocation order.
 pub fn pools(view: &View) -> Vec<Pool> {
-    let founding = cluster(view).map(|cluster| founding(&cluster)).unwrap_or_default();
-    founding.into_iter().chain(added(view)).collect()
+    let initial_pools = cluster(view).map(|cluster| initial_pools(&cluster)).unwrap_or_default();
+    initial_pools.into_iter().chain(added(view)).collect()
 }
 
 /// Builds the transaction that adds a pool. Without `node_prefix`, the cluster's default applies. A pool of the other
@@ -94,15 +94,15 @@ pub fn add(
     range: IpNet,
     node_prefix: Option<u8>,
     services: &[IpNet],
-) -> Result<(Vec<Guard>, Vec<Op>), RangeRefused> {
-    let cluster = cluster(view).ok_or(RangeRefused::NotReady)?;
+) -> Result<(Vec<Guard>, Vec<Op>), RangeError> {
+    let cluster = cluster(view).ok_or(RangeError::NotReady)?;
     let range = range.trunc();
-    let pool = Pool { range, node_prefix: node_prefix.unwrap_or_else(|| Pool::usual_prefix(&cluster, &range)) };
+    let pool = Pool { range, node_prefix: node_prefix.unwrap_or_else(|| Pool::default_prefix(&cluster, &range)) };
     pool.check()?;
-    refuse_overlap(view, &cluster, range, services)?;
+    check_overlap(view, &cluster, range, services)?;
     let mut pools = added(view);
     if pools.len() >= ADDED_MAX {
-        return Err(RangeRefused::TooMany);
+        return Err(RangeError::TooMany);
     }
     pools.push(pool);
     let guard = match view.get(keys::POD_RANGES) {
@@ -115,18 +115,18 @@ pub fn add(
 /// Builds a transaction that gives some members a range of the IP family that they lack, because it was added after
 /// they joined. Returns `None` if no member lacks one or no range is free.
 pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)> {
-    let has = |ranges: &[IpNet], four| ranges.iter().any(|range| range.addr().is_ipv4() == four);
+    let has = |ranges: &[IpNet], is_ipv4| ranges.iter().any(|range| range.addr().is_ipv4() == is_ipv4);
     let lacks = |member: &&Member| !(has(&member.pod_ranges, true) && has(&member.pod_ranges, false));
     let mut incomplete = members.iter().filter(lacks).peekable();
     incomplete.peek()?;
     let pools = pools(view);
-    let families = [true, false].map(|four| pools.iter().any(|pool| pool.range.addr().is_ipv4() == four));
+    let families = [true, false].map(|is_ipv4| pools.iter().any(|pool| pool.range.addr().is_ipv4() == is_ipv4));
     if families != [true, true] {
         return None;
     }
     let mut taken: BTreeSet<IpNet> = members.iter().flat_map(|member| &member.pod_ranges).copied().collect();
     let (mut guards, mut ops) = (Vec::new(), Vec::new());
-    for member in incomplete.take(AT_ONCE) {
+    for member in incomplete.take(BATCH_SIZE) {
         let record = view.get(&keys::member(member.id))?;
         let Some(part) = part(&pools, !has(&member.pod_ranges, true), &taken) else { break };
         taken.insert(part);
@@ -138,14 +138,14 @@ pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)
     (!ops.is_empty()).then_some((guards, ops))
 }
 
-fn refuse_overlap(view: &View, cluster: &Cluster, range: IpNet, more: &[IpNet]) -> Result<(), RangeRefused> {
+fn check_overlap(view: &View, cluster: &Cluster, range: IpNet, more: &[IpNet]) -> Result<(), RangeError> {
     let pods = pools(view).into_iter().map(|pool| (pool.range, "pods have it"));
     let services = cluster.service_ranges.iter().chain(more).map(|range| (*range, "Services have it"));
     let machines = members(view).into_iter().flat_map(|member| member.addresses);
     let machines = machines.map(|address: SocketAddr| (IpNet::from(address.ip()), "a node has it"));
     let overlaps = |other: &IpNet| other.contains(&range) || range.contains(other);
     let taken = pods.chain(services).chain(machines).find(|(other, _)| overlaps(other));
-    taken.map_or(Ok(()), |(other, whose)| Err(RangeRefused::Overlap(range, other, whose)))
+    taken.map_or(Ok(()), |(other, user)| Err(RangeError::Overlap(range, other, user)))
 }
 
 /// Returns the first free range of each IP family, in pool order, or `None` if a family is exhausted.

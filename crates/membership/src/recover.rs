@@ -6,9 +6,8 @@ use std::collections::BTreeSet;
 use store::{Command, Op, RequestId, View};
 
 use crate::id::{NodeId, Role};
-use crate::keys;
 use crate::member::{Cluster, Member, cluster, member, members, put};
-use crate::{found, remove};
+use crate::{bootstrap, keys, remove};
 
 /// The plan of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,13 +24,13 @@ pub struct Recovery {
 
 /// The reason why a state cannot be recovered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RecoveryRefused {
+pub enum RecoveryError {
     /// The state has no cluster record.
     #[error("it holds no cluster: it never received the cluster's state")]
-    Unfounded,
+    NoCluster,
     /// According to its own disk, the survivor was removed or never admitted.
     #[error("node {0} is not a member in the state on its own disk")]
-    NoMember(NodeId),
+    NotMember(NodeId),
 }
 
 /// Makes one member the only voter. The other voters are removed, because two of them that come back could elect a
@@ -45,17 +44,19 @@ pub fn survive(
     voters: &BTreeSet<NodeId>,
     incarnation: u64,
     request: RequestId,
-) -> Result<Recovery, RecoveryRefused> {
-    let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryRefused::Unfounded)? };
-    let own = member(view, survivor).ok_or(RecoveryRefused::NoMember(survivor))?;
+) -> Result<Recovery, RecoveryError> {
+    let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryError::NoCluster)? };
+    let own = member(view, survivor).ok_or(RecoveryError::NotMember(survivor))?;
     let voter = Member { role: Role::Voter, leaving: false, ..own };
     let others = members(view).into_iter().filter(|member| member.id != survivor);
-    let (forgotten, kept): (Vec<_>, Vec<_>) =
+    let (forgotten, remaining): (Vec<_>, Vec<_>) =
         others.partition(|member| member.role == Role::Voter || voters.contains(&member.id));
     let mut ops = vec![put(keys::CLUSTER.into(), &cluster), put(keys::member(survivor), &voter)];
     ops.extend(forgotten.iter().flat_map(|member| removal(member, request)));
     // None of them holds a log of the new history.
-    ops.extend(kept.into_iter().map(|member| put(keys::member(member.id), &Member { role: Role::Worker, ..member })));
+    ops.extend(
+        remaining.into_iter().map(|member| put(keys::member(member.id), &Member { role: Role::Worker, ..member })),
+    );
     Ok(Recovery { command: Command { request, guards: Vec::new(), ops }, voter, forgotten, cluster })
 }
 
@@ -64,11 +65,11 @@ pub fn survive(
 ///
 /// # Errors
 /// Returns [`RecoveryError::NoCluster`] if the state has no cluster record.
-pub fn restore(view: &View, voter: Member, incarnation: u64, request: RequestId) -> Result<Recovery, RecoveryRefused> {
-    let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryRefused::Unfounded)? };
+pub fn restore(view: &View, voter: Member, incarnation: u64, request: RequestId) -> Result<Recovery, RecoveryError> {
+    let cluster = Cluster { incarnation, ..cluster(view).ok_or(RecoveryError::NoCluster)? };
     let forgotten = members(view);
     let mut ops: Vec<Op> = forgotten.iter().flat_map(|member| removal(member, request)).collect();
-    ops.extend(found(&cluster, &voter, &[], request).ops);
+    ops.extend(bootstrap(&cluster, &voter, &[], request).ops);
     Ok(Recovery { command: Command { request, guards: Vec::new(), ops }, voter, forgotten, cluster })
 }
 

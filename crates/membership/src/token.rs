@@ -37,9 +37,9 @@ impl TokenRecord {
     }
 
     /// Returns the voter preference of a node that joins with this token and requests `requested`.
-    pub fn grants(&self, wish: VoterPreference) -> VoterPreference {
+    pub fn grants(&self, requested: VoterPreference) -> VoterPreference {
         let right = if self.worker { VoterPreference::Barred } else { VoterPreference::Auto };
-        right.wishing(wish)
+        right.with_request(requested)
     }
 }
 

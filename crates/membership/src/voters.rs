@@ -25,7 +25,7 @@ pub struct Quorum {
     pub caught_up: BTreeSet<NodeId>,
     /// The nodes whose disks were rolled back and may have lost votes and entries. They do not vote until they have
     /// been learners.
-    pub rewound: BTreeSet<NodeId>,
+    pub rolled_back: BTreeSet<NodeId>,
 }
 
 /// The next change to make.
@@ -55,7 +55,7 @@ pub fn quorum_size(members: usize, max: usize) -> usize {
 
 /// The reason why a member cannot be removed: the remaining cluster would have no quorum.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unremovable {
+pub enum RemovalError {
     /// It is the last member.
     #[error(
         "node {0} is the last member and cannot be removed; `mesh uninstall` deletes the cluster together with its volumes"
@@ -85,32 +85,32 @@ pub enum Unremovable {
 pub fn removable(
     members: &[Member],
     quorum: &Quorum,
-    silent: &BTreeSet<NodeId>,
+    unreachable: &BTreeSet<NodeId>,
     leaver: &Member,
     max: usize,
-) -> Result<(), Unremovable> {
+) -> Result<(), RemovalError> {
     let rest: Vec<Member> = members.iter().filter(|member| member.id != leaver.id).cloned().collect();
     if rest.is_empty() {
-        return Err(Unremovable::Last(leaver.name.clone()));
+        return Err(RemovalError::Last(leaver.name.clone()));
     }
-    let voters = wanted_voters(&rest, quorum, silent, max);
-    let lost = rest.iter().filter(|member| voters.contains(&member.id) && silent.contains(&member.id));
+    let voters = desired_voters(&rest, quorum, unreachable, max);
+    let lost = rest.iter().filter(|member| voters.contains(&member.id) && unreachable.contains(&member.id));
     let lost: Vec<String> = lost.map(|member| member.name.clone()).collect();
     let (wanted, alive) = (voters.len(), voters.len() - lost.len());
     if alive * 2 > wanted {
         return Ok(());
     }
-    Err(Unremovable::Quorum { name: leaver.name.clone(), alive, wanted, silent: lost })
+    Err(RemovalError::Quorum { name: leaver.name.clone(), alive, wanted, silent: lost })
 }
 
 /// Returns the next step toward the desired voter set, or `None` if there is nothing to do. `dead` are the members that
 /// have been unreachable long enough to be replaced.
 pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<Step> {
-    if let Some(rest) = without_rewound(quorum, dead) {
+    if let Some(rest) = without_rolled_back(quorum, dead) {
         return Some(Step::SetVoters(rest));
     }
-    let voters = wanted_voters(members, quorum, dead, max);
-    let learners = wanted_learners(members, quorum, &voters, dead);
+    let voters = desired_voters(members, quorum, dead, max);
+    let learners = desired_learners(members, quorum, &voters, dead);
     let known = |id: &NodeId| quorum.voters.contains(id) || quorum.learners.contains(id);
     if let Some(id) = voters.union(&learners).find(|id| !known(id)) {
         return Some(Step::AddLearner(*id));
@@ -121,7 +121,8 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     if let Some(member) = members.iter().find(newcomer) {
         return Some(Step::SetRole(member.id, Role::Standby));
     }
-    let ready = can_agree(&voters, dead) && voters.difference(&quorum.voters).all(|id| quorum.caught_up.contains(id));
+    let ready =
+        has_live_majority(&voters, dead) && voters.difference(&quorum.voters).all(|id| quorum.caught_up.contains(id));
     if voters != quorum.voters && ready && !voters.is_empty() {
         return Some(Step::SetVoters(voters));
     }
@@ -144,25 +145,25 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
 
 /// Returns whether a majority of `voters` is alive. A joint change needs both majorities (Raft, section 6), so changing
 /// to a mostly dead set would block writes. A leaving member therefore keeps its vote until another can take it.
-fn can_agree(voters: &BTreeSet<NodeId>, dead: &BTreeSet<NodeId>) -> bool {
+fn has_live_majority(voters: &BTreeSet<NodeId>, dead: &BTreeSet<NodeId>) -> bool {
     voters.difference(dead).count() * 2 > voters.len()
 }
 
 /// Returns the voter set without rolled-back voters, if there are any. Those did not vote, so the same number must
 /// agree as before. Later steps restore the set's size.
-fn without_rewound(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
-    let rest: BTreeSet<NodeId> = quorum.voters.difference(&quorum.rewound).copied().collect();
-    (rest.len() < quorum.voters.len() && can_agree(&rest, dead)).then_some(rest)
+fn without_rolled_back(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTreeSet<NodeId>> {
+    let rest: BTreeSet<NodeId> = quorum.voters.difference(&quorum.rolled_back).copied().collect();
+    (rest.len() < quorum.voters.len() && has_live_majority(&rest, dead)).then_some(rest)
 }
 
 /// Replaces a dead voter immediately with any caught-up member, even if a better candidate is still catching up.
 /// Another failure in the meantime could lose the quorum.
 fn stopgap(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<BTreeSet<NodeId>> {
     // A leaving member keeps its vote a little longer.
-    let will_do = |member: &&Member| {
+    let is_suitable = |member: &&Member| {
         quorum.voters.contains(&member.id) || is_eligible(member) && quorum.caught_up.contains(&member.id)
     };
-    let holders = members.iter().filter(will_do).collect();
+    let holders = members.iter().filter(is_suitable).collect();
     // Keep the current size, even if it is even.
     let voters = best(holders, max.min(quorum.voters.len()), quorum, dead);
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();
@@ -179,11 +180,11 @@ fn set_roles(members: &[Member], quorum: &Quorum) -> Option<Step> {
     if let Some(member) = wrong {
         return Some(Step::SetRole(member.id, actual(&member.id)));
     }
-    let gone = members.iter().find(|member| member.leaving && member.role == Role::Worker);
-    gone.map(|member| Step::Remove(member.id))
+    let departed = members.iter().find(|member| member.leaving && member.role == Role::Worker);
+    departed.map(|member| Step::Remove(member.id))
 }
 
-fn wanted_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
+fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
     let staying = members.iter().filter(|member| !member.leaving).count();
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
     let size = largest_odd(quorum_size(staying, max).min(eligible.len()));
@@ -200,8 +201,8 @@ fn best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<No
     let mut chosen = BTreeSet::new();
     while chosen.len() < size {
         let rank = |member: &&Member| {
-            let crowd = zones.get(member.zone.as_str()).copied().unwrap_or(0);
-            rank(member, quorum, dead, crowd)
+            let zone_voters = zones.get(member.zone.as_str()).copied().unwrap_or(0);
+            rank(member, quorum, dead, zone_voters)
         };
         let Some(at) = (0..left.len()).min_by_key(|at| rank(&left[*at])) else { break };
         let member = left.swap_remove(at);
@@ -220,7 +221,7 @@ fn largest_odd(count: usize) -> usize {
 /// can catch up); the leader (deposing it costs an election); `Prefer`; a zone with fewer voters; already a voter (each
 /// change has a cost); having the log. A set that is already spread stays unchanged, because its voters come first
 /// within each zone.
-fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, crowd: usize) -> impl Ord + use<> {
+fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, zone_voters: usize) -> impl Ord + use<> {
     let id = member.id;
     let preference = member.voter != VoterPreference::Prefer;
     let dead = dead.contains(&id);
@@ -229,7 +230,7 @@ fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, crowd: usize)
         dead && !quorum.voters.contains(&id),
         quorum.leader != Some(id),
         preference,
-        crowd,
+        zone_voters,
         !quorum.voters.contains(&id),
         !quorum.caught_up.contains(&id),
         !quorum.learners.contains(&id),
@@ -238,7 +239,7 @@ fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, crowd: usize)
 }
 
 /// Returns the desired learners: the future voters, and the standbys, preferring members that already have the log.
-fn wanted_learners(
+fn desired_learners(
     members: &[Member],
     quorum: &Quorum,
     voters: &BTreeSet<NodeId>,

@@ -9,15 +9,15 @@ use serde::{Deserialize, Serialize};
 pub(crate) mod api_probe;
 mod backup;
 pub(crate) mod client;
+mod credentials;
 pub(crate) mod images;
 pub(crate) mod ping;
 mod pod_ranges;
+mod raft;
 mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;
-mod steer;
 mod tokens;
-mod trust;
 
 /// File name of the admin socket in the data directory.
 pub(crate) const SOCKET: &str = "mesh.sock";
@@ -194,4 +194,4 @@ pub(crate) struct Down {
 }
 
 /// The response to a request: a JSON value, or an error message for the user.
-pub(crate) type Answer = Result<serde_json::Value, String>;
+pub(crate) type AdminResponse = Result<serde_json::Value, String>;

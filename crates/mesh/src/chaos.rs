@@ -9,24 +9,24 @@ mod compose;
 pub(crate) mod flags;
 pub(crate) mod forwarder;
 mod hooks;
-mod kept;
 mod links;
-mod place;
+mod node;
+pub(crate) mod random;
 mod rules;
-pub(crate) mod storm;
+mod store;
 mod target;
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use anyhow::{Context, Result, ensure};
+pub(crate) use hooks::Hooks;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
-
-use crate::dev::Part;
-pub(crate) use hooks::Hooks;
-use kept::Kept;
+use store::FaultStore;
 pub(crate) use target::{Health, Target};
+
+use crate::dev::Component;
 
 /// Maximum number of active faults. More than this indicates a runaway script.
 const FAULTS_LIMIT: usize = 1000;
@@ -53,33 +53,33 @@ pub(crate) enum Kind {
     /// The whole node, or one of its processes, is killed.
     Kill {
         /// Kill only this process.
-        only: Option<Part>,
+        only: Option<Component>,
     },
     /// Processes are stopped with SIGSTOP.
     Pause {
         /// Stop only this process. `None` stops every process of the node.
-        only: Option<Part>,
+        only: Option<Component>,
     },
     /// All packets between nodes are dropped.
-    Partition(Cut),
+    Partition(TrafficSelector),
     /// Some packets between nodes are dropped.
     Loss {
         /// The affected traffic.
-        cut: Cut,
+        cut: TrafficSelector,
         /// The loss rate in each direction, in thousandths.
         per_mille: u16,
     },
     /// Packets between nodes arrive late.
     Delay {
         /// The affected traffic.
-        cut: Cut,
+        cut: TrafficSelector,
         /// The delay in each direction, in milliseconds.
         delay_millis: u64,
     },
     /// The links between nodes have a limited rate.
     Bandwidth {
         /// The affected traffic.
-        cut: Cut,
+        cut: TrafficSelector,
         /// The rate of each direction between two nodes.
         bits_per_second: u64,
     },
@@ -100,17 +100,17 @@ pub(crate) enum Kind {
 /// Selects traffic between a node and its peers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Cut {
+pub(crate) struct TrafficSelector {
     /// The peers. Empty means all other nodes.
     pub(crate) from: Vec<String>,
     /// The direction.
-    pub(crate) way: Way,
+    pub(crate) way: Direction,
 }
 
 /// A traffic direction, relative to the affected node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Way {
+pub(crate) enum Direction {
     /// Inbound and outbound.
     Both,
     /// Inbound.
@@ -120,7 +120,7 @@ pub(crate) enum Way {
 }
 
 /// How to apply and revert one kind of fault.
-struct Row {
+struct FaultHandler {
     /// The name of the subcommand.
     name: &'static str,
     /// Returns whether this entry handles the kind.
@@ -132,33 +132,33 @@ struct Row {
 }
 
 /// One entry per kind of fault.
-const ROWS: &[Row] = &[
+const HANDLERS: &[FaultHandler] = &[
     // Simulates power loss: removes all processes and all state that a reboot would clear. Healing starts whatever is
     // not running.
-    Row { name: "kill", is: |kind| matches!(kind, Kind::Kill { .. }), begin: power_off, end: power_on },
+    FaultHandler { name: "kill", is: |kind| matches!(kind, Kind::Kill { .. }), begin: power_off, end: power_on },
     // Sends SIGSTOP, and SIGCONT to heal. Sockets stay open but nothing responds.
-    Row { name: "pause", is: |kind| matches!(kind, Kind::Pause { .. }), begin: stop, end: go_on },
+    FaultHandler { name: "pause", is: |kind| matches!(kind, Kind::Pause { .. }), begin: stop, end: resume },
     // Packet filter rules in the nodes' network namespaces. Healing rebuilds the rules from the remaining faults.
-    Row { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: settled, end: settled },
-    Row { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: settled, end: settled },
+    FaultHandler { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: no_op, end: no_op },
+    FaultHandler { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: no_op, end: no_op },
     // A forwarder per node holds packets back; it exits when no such fault is left.
-    Row { name: "delay", is: |kind| matches!(kind, Kind::Delay { .. }), begin: settled, end: settled },
-    Row { name: "bandwidth", is: |kind| matches!(kind, Kind::Bandwidth { .. }), begin: settled, end: settled },
+    FaultHandler { name: "delay", is: |kind| matches!(kind, Kind::Delay { .. }), begin: no_op, end: no_op },
+    FaultHandler { name: "bandwidth", is: |kind| matches!(kind, Kind::Bandwidth { .. }), begin: no_op, end: no_op },
     // Healing is a second address change, back to the original one.
-    Row {
+    FaultHandler {
         name: "readdress",
         is: |kind| *kind == Kind::Readdress,
         begin: |target, fault| target.readdress(&fault.node, true),
         end: |target, fault| target.readdress(&fault.node, false),
     },
     // The node reads the hooks file before each sync. Healing removes the file.
-    Row { name: "slow-disk", is: |kind| matches!(kind, Kind::SlowDisk { .. }), begin: settled, end: settled },
+    FaultHandler { name: "slow-disk", is: |kind| matches!(kind, Kind::SlowDisk { .. }), begin: no_op, end: no_op },
     // The node polls the hooks file every half second. A process that starts after the fault was injected ignores the
     // skew.
-    Row { name: "clock", is: |kind| matches!(kind, Kind::Clock { .. }), begin: settled, end: settled },
+    FaultHandler { name: "clock", is: |kind| matches!(kind, Kind::Clock { .. }), begin: no_op, end: no_op },
 ];
 
-fn settled(_: &Target, _: &Fault) -> Result<()> {
+fn no_op(_: &Target, _: &Fault) -> Result<()> {
     Ok(())
 }
 
@@ -178,23 +178,23 @@ fn stop(target: &Target, fault: &Fault) -> Result<()> {
     Ok(())
 }
 
-fn go_on(target: &Target, fault: &Fault) -> Result<()> {
+fn resume(target: &Target, fault: &Fault) -> Result<()> {
     // SIGCONT is harmless to a process that was not stopped, so send it to all.
     target.signal(&fault.node, None, Signal::SIGCONT).map(drop)
 }
 
 impl Kind {
-    fn row(&self) -> Result<&'static Row> {
-        ROWS.iter().find(|row| (row.is)(self)).with_context(|| format!("no handler for fault {self:?}"))
+    fn handler(&self) -> Result<&'static FaultHandler> {
+        HANDLERS.iter().find(|handler| (handler.is)(self)).with_context(|| format!("no handler for fault {self:?}"))
     }
 
     /// Returns the name of the subcommand.
     pub(crate) fn name(&self) -> &'static str {
-        self.row().map_or("", |row| row.name)
+        self.handler().map_or("", |handler| handler.name)
     }
 
     /// Returns the traffic that a network fault affects.
-    fn cut(&self) -> Option<&Cut> {
+    fn cut(&self) -> Option<&TrafficSelector> {
         match self {
             Self::Partition(cut) | Self::Loss { cut, .. } | Self::Delay { cut, .. } | Self::Bandwidth { cut, .. } => {
                 Some(cut)
@@ -213,7 +213,7 @@ impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name())?;
         let part =
-            |only: &Option<Part>| only.map_or(" of the whole node".into(), |part| format!(" of {}", part.name()));
+            |only: &Option<Component>| only.map_or(" of the whole node".into(), |part| format!(" of {}", part.name()));
         match self {
             Self::Kill { only } | Self::Pause { only } => f.write_str(&part(only)),
             Self::Partition(cut) => write!(f, "{cut}"),
@@ -230,13 +230,13 @@ impl fmt::Display for Kind {
     }
 }
 
-impl fmt::Display for Cut {
+impl fmt::Display for TrafficSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let others = if self.from.is_empty() { "all other nodes".to_owned() } else { self.from.join(", ") };
         match self.way {
-            Way::Both => write!(f, " from {others}"),
-            Way::In => write!(f, " of traffic from {others}"),
-            Way::Out => write!(f, " of traffic to {others}"),
+            Direction::Both => write!(f, " from {others}"),
+            Direction::In => write!(f, " of traffic from {others}"),
+            Direction::Out => write!(f, " of traffic to {others}"),
         }
     }
 }
@@ -260,7 +260,7 @@ impl Chaos {
     /// # Errors
     /// Fails if the faults file cannot be read.
     pub(crate) fn faults(&self) -> Result<Vec<Fault>> {
-        Ok(Kept::open(&self.target.folder())?.faults)
+        Ok(FaultStore::open(&self.target.dir())?.faults)
     }
 
     /// Injects a fault. It replaces an active fault of the same kind on the same node.
@@ -268,21 +268,24 @@ impl Chaos {
     /// # Errors
     /// Fails if a node does not exist or the fault cannot be applied.
     pub(crate) fn begin(&self, fault: &Fault) -> Result<()> {
-        let names: BTreeSet<String> = self.target.places()?.into_iter().map(|place| place.name).collect();
+        let names: BTreeSet<String> = self.target.nodes()?.into_iter().map(|place| place.name).collect();
         for node in std::iter::once(&fault.node).chain(fault.kind.others()) {
             ensure!(names.contains(node), "{} has no node {node:?}; its nodes are {}", self.target, join(&names));
         }
         ensure!(!fault.kind.others().contains(&fault.node), "--from must not include {} itself", fault.node);
-        let mut kept = Kept::open(&self.target.folder())?;
-        ensure!(kept.faults.len() < FAULTS_LIMIT, "{FAULTS_LIMIT} faults are already active: run `mesh chaos heal` first");
+        let mut store = FaultStore::open(&self.target.dir())?;
+        ensure!(
+            store.faults.len() < FAULTS_LIMIT,
+            "{FAULTS_LIMIT} faults are already active: run `mesh chaos heal` first"
+        );
         // Record the fault first, so that `heal` can revert it even if the next steps fail.
-        kept.faults.retain(|one| !same(one, fault));
-        kept.faults.push(fault.clone());
-        kept.save()?;
-        self.settle(&kept.faults)?;
-        (fault.kind.row()?.begin)(&self.target, fault)?;
+        store.faults.retain(|one| !same(one, fault));
+        store.faults.push(fault.clone());
+        store.save()?;
+        self.reconcile(&store.faults)?;
+        (fault.kind.handler()?.begin)(&self.target, fault)?;
         // The rules of other faults name the node by its address.
-        if fault.kind == Kind::Readdress { self.settle(&kept.faults) } else { Ok(()) }
+        if fault.kind == Kind::Readdress { self.reconcile(&store.faults) } else { Ok(()) }
     }
 
     /// Reverts the faults that match `chosen` and returns them.
@@ -290,24 +293,24 @@ impl Chaos {
     /// # Errors
     /// Fails if a fault cannot be reverted. That fault stays active.
     pub(crate) fn heal(&self, chosen: impl Fn(&Fault) -> bool) -> Result<Vec<Fault>> {
-        let mut kept = Kept::open(&self.target.folder())?;
-        let (healed, left): (Vec<_>, Vec<_>) = kept.faults.iter().cloned().partition(chosen);
+        let mut store = FaultStore::open(&self.target.dir())?;
+        let (healed, left): (Vec<_>, Vec<_>) = store.faults.iter().cloned().partition(chosen);
         for fault in &healed {
-            (fault.kind.row()?.end)(&self.target, fault)?;
+            (fault.kind.handler()?.end)(&self.target, fault)?;
         }
         // Reconcile even if no fault was recorded, to clean up after a crash.
-        self.settle(&left)?;
-        kept.faults = left;
-        kept.save()?;
+        self.reconcile(&left)?;
+        store.faults = left;
+        store.save()?;
         Ok(healed)
     }
 
     /// Makes every node's packet filter, links and hooks match these faults.
-    fn settle(&self, faults: &[Fault]) -> Result<()> {
-        let places = self.target.places()?;
-        for place in places.iter().filter(|place| place.namespace.exists()) {
-            rules::install(place, &rules::of(place, &places, faults))?;
-            links::install(place, &self.target.folder(), &links::of(place, &places, faults))?;
+    fn reconcile(&self, faults: &[Fault]) -> Result<()> {
+        let nodes = self.target.nodes()?;
+        for place in nodes.iter().filter(|place| place.namespace.exists()) {
+            rules::install(place, &rules::of(place, &nodes, faults))?;
+            links::install(place, &self.target.dir(), &links::of(place, &nodes, faults))?;
             Hooks::of(&place.name, faults).write(&place.hooks)?;
         }
         Ok(())

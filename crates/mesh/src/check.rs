@@ -3,23 +3,22 @@
 //! State is collected first, either by the running node ([`gather`]) or from a machine that is not yet a node
 //! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks never change anything.
 
-mod agreement;
 mod api;
-pub(crate) mod facts;
+mod consensus;
+pub(crate) mod diagnostics;
 pub(crate) mod firewall;
 pub(crate) mod gather;
-pub(crate) mod glance;
-mod here;
 pub(crate) mod machine;
 mod packages;
 mod pods;
 pub(crate) mod pre;
 mod program;
+mod resources;
+pub(crate) mod summary;
 mod sync;
 
+use diagnostics::Diagnostics;
 use serde::Serialize;
-
-use facts::Facts;
 
 /// The outcome of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -57,54 +56,54 @@ pub(crate) struct Finding {
 }
 
 /// A check on state of type `F`.
-pub(crate) struct Row<F> {
+pub(crate) struct Check<F> {
     /// The name of the check. Scripts match on it in JSON output.
     pub(crate) name: &'static str,
     /// Evaluates the check. Returns `None` if it does not apply to this node.
-    pub(crate) judge: fn(&F) -> Option<Verdict>,
+    pub(crate) evaluate: fn(&F) -> Option<Verdict>,
 }
 
 /// The checks for a running node, in output order.
-const GROUPS: &[&[Row<Facts>]] = &[agreement::ROWS, api::ROWS, pods::ROWS, here::ROWS];
+const GROUPS: &[&[Check<Diagnostics>]] = &[consensus::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS];
 
 /// Runs all checks for a running node.
-pub(crate) fn running(facts: &Facts) -> Vec<Finding> {
-    GROUPS.iter().flat_map(|rows| judge(rows, facts)).collect()
+pub(crate) fn running(facts: &Diagnostics) -> Vec<Finding> {
+    GROUPS.iter().flat_map(|rows| evaluate_all(rows, facts)).collect()
 }
 
 /// Runs these checks.
-pub(crate) fn judge<F>(rows: &[Row<F>], facts: &F) -> Vec<Finding> {
-    let found = rows.iter().filter_map(|row| Some(Finding { name: row.name, verdict: (row.judge)(facts)? }));
+pub(crate) fn evaluate_all<F>(checks: &[Check<F>], facts: &F) -> Vec<Finding> {
+    let found = checks.iter().filter_map(|row| Some(Finding { name: row.name, verdict: (row.evaluate)(facts)? }));
     found.collect()
 }
 
-fn ok(figure: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Ok, figure: figure.into(), remedy: String::new() })
+fn ok(message: impl Into<String>) -> Option<Verdict> {
+    Some(Verdict { state: State::Ok, figure: message.into(), remedy: String::new() })
 }
 
-fn warn(figure: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Warn, figure: figure.into(), remedy: remedy.into() })
+fn warn(message: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
+    Some(Verdict { state: State::Warn, figure: message.into(), remedy: remedy.into() })
 }
 
-fn fail(figure: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Fail, figure: figure.into(), remedy: remedy.into() })
+fn fail(message: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
+    Some(Verdict { state: State::Fail, figure: message.into(), remedy: remedy.into() })
 }
 
 /// Grades a value for which higher is worse. `limits` holds the warning and failure thresholds.
-fn high(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<Verdict> {
+fn high(value: u64, limits: (u64, u64), message: String, remedy: &str) -> Option<Verdict> {
     match value {
-        value if value >= limits.1 => fail(figure, remedy),
-        value if value >= limits.0 => warn(figure, remedy),
-        _ => ok(figure),
+        value if value >= limits.1 => fail(message, remedy),
+        value if value >= limits.0 => warn(message, remedy),
+        _ => ok(message),
     }
 }
 
 /// Grades a value for which lower is worse. `limits` holds the warning and failure thresholds.
-fn low(value: u64, limits: (u64, u64), figure: String, remedy: &str) -> Option<Verdict> {
+fn low(value: u64, limits: (u64, u64), message: String, remedy: &str) -> Option<Verdict> {
     match value {
-        value if value < limits.1 => fail(figure, remedy),
-        value if value < limits.0 => warn(figure, remedy),
-        _ => ok(figure),
+        value if value < limits.1 => fail(message, remedy),
+        value if value < limits.0 => warn(message, remedy),
+        _ => ok(message),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
 #[cfg(test)]
-mod answers;
+mod json_support;
 #[cfg(test)]
 mod manual;
 
@@ -82,7 +82,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60")]
         wait: Option<u64>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Print a kubeconfig for the cluster administrator or for another user
     Kubeconfig {
@@ -90,9 +90,9 @@ pub(crate) enum Command {
         #[arg(long, value_name = "https://HOST:PORT")]
         server: Option<String>,
         #[command(flatten)]
-        holder: HolderArgs,
+        holder: IdentityArgs,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Print a URL that signs you in to the dashboard as an administrator
     Ui {
@@ -103,7 +103,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "8h", value_parser = crate::text::seconds)]
         ttl: i64,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Search and follow container logs across all nodes, including those of deleted pods
     Logs(crate::command::logs::LogsArgs),
@@ -120,7 +120,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE", group = "which")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
     #[command(subcommand)]
@@ -142,7 +142,7 @@ pub(crate) enum Command {
         #[arg(short, long, default_value = "1s", value_parser = crate::chaos::flags::period)]
         interval: std::time::Duration,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Trace a pod's connection through network policies, Services and tunnels. Exits with 1 if it would be dropped
     Inspect(crate::command::inspect::InspectArgs),
@@ -166,12 +166,12 @@ pub(crate) enum Command {
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,
         #[command(flatten)]
-        here: Here,
+        here: DirArgs,
     },
     /// Run this node's data plane: the pod network, Services and DNS. `mesh up` and `mesh join` start it automatically
     Dataplane {
         #[command(flatten)]
-        here: Here,
+        here: DirArgs,
         /// Set when the control process starts and supervises the data plane
         #[arg(long, hide = true)]
         by_node: bool,
@@ -181,10 +181,10 @@ pub(crate) enum Command {
         takes_api: bool,
         /// Overlay transport mode. Change it if your kernel or NIC drops GSO packets [default: gso]
         #[arg(long = "overlay-mode", env = "MESH_OVERLAY_MODE", value_enum, value_name = "MODE")]
-        packets: Option<crate::command::dataplane::Packets>,
+        packets: Option<crate::command::dataplane::OverlayMode>,
         /// The former name of --overlay-mode
         #[arg(long = "packets", env = "MESH_PODS_PACKETS", value_enum, value_name = "MODE", hide = true)]
-        legacy_packets: Option<crate::command::dataplane::Packets>,
+        legacy_packets: Option<crate::command::dataplane::OverlayMode>,
     },
     /// Remove a permanently lost member and delete its pods. Its ID and key can never be used again
     Remove {
@@ -194,7 +194,7 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Recover from permanent quorum loss by making this node the only voter. Stop mesh on this node first
     Recover {
@@ -202,7 +202,7 @@ pub(crate) enum Command {
         #[arg(long)]
         yes_lose_data: bool,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Transfer Raft leadership to another voter
     #[command(subcommand)]
@@ -211,7 +211,7 @@ pub(crate) enum Command {
     /// `mesh backup`
     Snapshot {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Back up the running cluster's state to a file. Run it on a voter. The file contains Secrets and keys unencrypted
     #[command(args_conflicts_with_subcommands = true)]
@@ -225,7 +225,7 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        at: At,
+        at: DataDirArgs,
     },
     /// Restore a backup into an empty data directory, with this machine as the only member. Run `mesh up` afterwards
     Restore {
@@ -245,7 +245,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         drain: DrainArgs,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Upgrade the cluster one node at a time, stopping if a node does not come back. Run it on a voter
     Upgrade(crate::command::upgrade::UpgradeArgs),
@@ -272,7 +272,7 @@ pub(crate) enum LeaderCommand {
         /// Name or ID of the new leader, as shown by `mesh status` [default: the most up-to-date voter]
         node: Option<String>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
 }
 
@@ -282,12 +282,12 @@ pub(crate) enum RotateCommand {
     /// them
     Begin {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Show what still depends on the old CAs
     Status {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Remove the old CAs and keys. Fails if they are known to be in use
     Finish {
@@ -295,13 +295,13 @@ pub(crate) enum RotateCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
 }
 
 /// The identity that a kubeconfig authenticates as.
 #[derive(Debug, Args)]
-pub(crate) struct HolderArgs {
+pub(crate) struct IdentityArgs {
     /// User name. The user has only the permissions that RBAC grants [default: the cluster administrator]
     #[arg(long, value_name = "NAME")]
     pub(crate) user: Option<String>,
@@ -359,7 +359,7 @@ pub(crate) enum DevCommand {
         node: String,
         /// Kill only this process
         #[arg(long, value_enum)]
-        only: Option<crate::dev::Part>,
+        only: Option<crate::dev::Component>,
         #[command(flatten)]
         name: DevName,
     },
@@ -410,7 +410,7 @@ pub(crate) struct DevName {
 
 /// Selects the local node by its data directory.
 #[derive(Debug, Args)]
-pub(crate) struct At {
+pub(crate) struct DataDirArgs {
     /// The node's data directory
     #[arg(long, env = "MESH_DATA_DIR", default_value = "/var/lib/mesh")]
     pub(crate) data_dir: PathBuf,
@@ -418,17 +418,17 @@ pub(crate) struct At {
 
 /// Selects the local node and the output format.
 #[derive(Debug, Args)]
-pub(crate) struct Ask {
+pub(crate) struct ClientArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     #[command(flatten)]
-    pub(crate) at: At,
+    pub(crate) at: DataDirArgs,
 }
 
 /// The local node's data and state directories.
 #[derive(Debug, Args)]
-pub(crate) struct Here {
+pub(crate) struct DirArgs {
     /// The node's data directory
     #[arg(long, env = "MESH_DATA_DIR", default_value = "/var/lib/mesh")]
     pub(crate) data_dir: PathBuf,

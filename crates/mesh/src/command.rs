@@ -45,55 +45,59 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Join { addresses, token, token_file, replace, service, output, node } => {
             up::join(&addresses, (token.as_deref(), token_file.as_deref()), replace, (service, output), &node)
         }
-        Command::Token(token) => short()?.block_on(token::run(token)),
-        Command::PodRange(command) => short()?.block_on(pod_range::run(command)),
-        Command::Status { wait, ask } => short()?.block_on(status::run(wait, &ask)),
-        Command::Kubeconfig { server, holder, ask } => short()?.block_on(kubeconfig::run(server, holder, &ask)),
-        Command::Ui { server, ttl, ask } => short()?.block_on(ui::run(server, ttl, &ask)),
-        Command::Logs(args) => short()?.block_on(logs::run(args)),
-        Command::Events(args) => short()?.block_on(events::run(args)),
-        Command::Image(image) => short()?.block_on(image::run(image)),
-        Command::Dev(dev) => short()?.block_on(dev::run(dev)),
-        Command::Ping { node, count, interval, ask } => short()?.block_on(ping::run(&node, count, interval, &ask)),
-        Command::Inspect(asked) => short()?.block_on(inspect::run(asked)),
-        Command::Check { pre, output, node } => short()?.block_on(check::run(pre, output, &node)),
-        Command::Chaos(chaos) => short()?.block_on(chaos::run(chaos)),
-        Command::Down { output, here } => short()?.block_on(down::run(output, here)),
+        Command::Token(token) => cli_runtime()?.block_on(token::run(token)),
+        Command::PodRange(command) => cli_runtime()?.block_on(pod_range::run(command)),
+        Command::Status { wait, ask } => cli_runtime()?.block_on(status::run(wait, &ask)),
+        Command::Kubeconfig { server, holder, ask } => cli_runtime()?.block_on(kubeconfig::run(server, holder, &ask)),
+        Command::Ui { server, ttl, ask } => cli_runtime()?.block_on(ui::run(server, ttl, &ask)),
+        Command::Logs(args) => cli_runtime()?.block_on(logs::run(args)),
+        Command::Events(args) => cli_runtime()?.block_on(events::run(args)),
+        Command::Image(image) => cli_runtime()?.block_on(image::run(image)),
+        Command::Dev(dev) => cli_runtime()?.block_on(dev::run(dev)),
+        Command::Ping { node, count, interval, ask } => {
+            cli_runtime()?.block_on(ping::run(&node, count, interval, &ask))
+        }
+        Command::Inspect(asked) => cli_runtime()?.block_on(inspect::run(asked)),
+        Command::Check { pre, output, node } => cli_runtime()?.block_on(check::run(pre, output, &node)),
+        Command::Chaos(chaos) => cli_runtime()?.block_on(chaos::run(chaos)),
+        Command::Down { output, here } => cli_runtime()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),
         Command::Dataplane { here, by_node, packets, legacy_packets, .. } => {
-            dataplane::run(here, by_node, dataplane::Packets::choose(packets, legacy_packets)?)
+            dataplane::run(here, by_node, dataplane::OverlayMode::choose(packets, legacy_packets)?)
         }
-        Command::Remove { node, force, ask } => short()?.block_on(remove::run(node, force, &ask)),
+        Command::Remove { node, force, ask } => cli_runtime()?.block_on(remove::run(node, force, &ask)),
         Command::Recover { yes_lose_data, ask } => recover::run(yes_lose_data, &ask),
         Command::Backup { command: Some(BackupCommand::Verify { file, output }), .. } => verify::run(&file, output),
-        Command::Backup { command: None, output, force, at } => short()?.block_on(backup::run(output, force, &at)),
-        Command::Leader(leader) => short()?.block_on(leader::run(leader)),
-        Command::Snapshot { ask } => short()?.block_on(snapshot::run(&ask)),
+        Command::Backup { command: None, output, force, at } => {
+            cli_runtime()?.block_on(backup::run(output, force, &at))
+        }
+        Command::Leader(leader) => cli_runtime()?.block_on(leader::run(leader)),
+        Command::Snapshot { ask } => cli_runtime()?.block_on(snapshot::run(&ask)),
         Command::Restore { file, new_authorities, output, node } => restore::run(&file, new_authorities, output, &node),
-        Command::Rotate(rotate) => short()?.block_on(rotate::run(rotate)),
-        Command::Revoke { user, file, ask } => short()?.block_on(revoke::run(user, file.as_deref(), &ask)),
-        Command::Leave { drain, ask } => short()?.block_on(leave::run(&drain, &ask)),
-        Command::Upgrade(args) => short()?.block_on(upgrade::run(args)),
-        Command::Uninstall(args) => short()?.block_on(uninstall::run(args)),
+        Command::Rotate(rotate) => cli_runtime()?.block_on(rotate::run(rotate)),
+        Command::Revoke { user, file, ask } => cli_runtime()?.block_on(revoke::run(user, file.as_deref(), &ask)),
+        Command::Leave { drain, ask } => cli_runtime()?.block_on(leave::run(&drain, &ask)),
+        Command::Upgrade(args) => cli_runtime()?.block_on(upgrade::run(args)),
+        Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
         Command::Completion { shell } => completion::complete(shell),
-        Command::Manual { folder } => completion::manual(&folder),
+        Command::Manual { folder: dir } => completion::manual(&dir),
     }
 }
 
 /// Builds a single-threaded runtime for a short-lived command.
-fn short() -> Result<Runtime> {
+fn cli_runtime() -> Result<Runtime> {
     Ok(Builder::new_current_thread().enable_all().build()?)
 }
 
 /// Builds a multi-threaded runtime for a long-running process. Its threads are called `name`, and there is one per core
 /// unless `threads` is set.
-fn long(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
-    clock::lay_grid();
+fn daemon_runtime(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
+    clock::enable_grid();
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);
     }
     let runtime = Arc::new(builder.enable_all().thread_name(name).build()?);
-    runtime.spawn(crate::memory::give_back());
+    runtime.spawn(crate::memory::release_when_idle());
     Ok(runtime)
 }

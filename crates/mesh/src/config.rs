@@ -42,7 +42,7 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
     }
     legacy::settings::translate(&mut environment, variable)?;
     let figment = figment.merge(Serialized::defaults(environment)).merge(Serialized::defaults(flags(args)?));
-    let config: Config = figment.extract().map_err(|error| words(&figment, &error))?;
+    let config: Config = figment.extract().map_err(|error| describe_error(&figment, &error))?;
     config.check()?;
     Ok(config)
 }
@@ -64,11 +64,11 @@ fn read(path: &Path) -> Result<Value> {
 /// Decodes the file on its own, so that its errors can be reported with the file's name.
 fn known_fields(file: &Value) -> Result<()> {
     let figment = Figment::from(Serialized::defaults(Config::default())).merge(Serialized::defaults(file));
-    figment.extract::<Config>().map(drop).map_err(|error| words(&figment, &error))
+    figment.extract::<Config>().map(drop).map_err(|error| describe_error(&figment, &error))
 }
 
 /// Formats a decoding error with the setting's name and value.
-fn words(figment: &Figment, error: &figment::Error) -> anyhow::Error {
+fn describe_error(figment: &Figment, error: &figment::Error) -> anyhow::Error {
     let path = error.path.join(".");
     match figment.find_value(&path).ok().and_then(|value| serde_json::to_string(&value).ok()) {
         Some(value) if !path.is_empty() && value.len() <= SHOWN_LIMIT => anyhow!("{path}: {value}: {}", error.kind),

@@ -4,8 +4,8 @@
 //! Process IDs are not recorded: a node's processes are whichever ones are in its network namespaces. Anything left by
 //! a crash is therefore found, and removed or reused.
 
+pub(crate) mod cgroups;
 mod containerd;
-pub(crate) mod groups;
 pub(crate) mod mounts;
 mod network;
 mod node;
@@ -16,9 +16,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
+pub(crate) use node::{Component, Node};
 use serde::{Deserialize, Serialize};
-
-pub(crate) use node::{Node, Part};
 
 /// The directory for the nodes' persistent data.
 const HOME: &str = "/var/lib/mesh-dev";
@@ -50,15 +49,19 @@ pub(crate) struct Sandbox {
 impl Sandbox {
     /// Opens the sandbox with this name, creating or growing it as needed.
     pub(crate) fn make(name: &str, nodes: u16, dual_stack: bool) -> Result<Self> {
-        ready_to_run(name)?;
+        check_prerequisites(name)?;
         ensure!((1..=MAX_NODES).contains(&nodes), "--nodes {nodes}: expected 1 to {MAX_NODES}");
-        if let Some(there) = Self::find(name)? {
-            ensure!(there.nodes <= nodes, "{name} has {} nodes and cannot shrink: run `mesh dev down --name {name}` first", there.nodes);
+        if let Some(existing) = Self::find(name)? {
             ensure!(
-                there.dual_stack || !dual_stack,
+                existing.nodes <= nodes,
+                "{name} has {} nodes and cannot shrink: run `mesh dev down --name {name}` first",
+                existing.nodes
+            );
+            ensure!(
+                existing.dual_stack || !dual_stack,
                 "{name} was created without IPv6: run `mesh dev down --name {name}` first"
             );
-            let grown = Self { nodes, ..there };
+            let grown = Self { nodes, ..existing };
             grown.save()?;
             return Ok(grown);
         }
@@ -69,7 +72,7 @@ impl Sandbox {
 
     /// Opens an existing sandbox.
     pub(crate) fn open(name: &str) -> Result<Self> {
-        ready_to_run(name)?;
+        check_prerequisites(name)?;
         let found = Self::find(name)?;
         found.with_context(|| format!("dev cluster {name:?} not found: create it with `mesh dev up --name {name}`"))
     }
@@ -93,7 +96,7 @@ impl Sandbox {
     }
 
     /// Returns whether the sandbox's directory exists, even if it is incomplete.
-    pub(crate) fn is_there(name: &str) -> bool {
+    pub(crate) fn exists(name: &str) -> bool {
         Path::new(HOME).join(name).exists()
     }
 
@@ -121,7 +124,8 @@ impl Sandbox {
     /// Returns the node with this name or number.
     pub(crate) fn node(&self, name: &str) -> Result<Node<'_>> {
         let found = self.nodes().find(|node| node.name() == name || node.number.to_string() == name);
-        found.with_context(|| format!("{} has no node {name:?}; its nodes are node-1 to node-{}", self.name, self.nodes))
+        found
+            .with_context(|| format!("{} has no node {name:?}; its nodes are node-1 to node-{}", self.name, self.nodes))
     }
 
     /// Returns the path of the optional configuration file that all nodes share.
@@ -146,27 +150,27 @@ impl Sandbox {
             killed += node.kill_all()?;
         }
         network::remove(self)?;
-        for folder in [self.run(), self.home()] {
-            mounts::remove_all(&folder)?;
+        for dir in [self.run(), self.home()] {
+            mounts::remove_all(&dir)?;
         }
         subnet::free(Path::new(RUN), self.subnet)?;
-        for folder in [RUN, HOME] {
+        for dir in [RUN, HOME] {
             // This succeeds only after the last sandbox is removed.
-            let _ = fs::remove_dir(folder);
+            let _ = fs::remove_dir(dir);
         }
         Ok(killed)
     }
 }
 
 /// Checks the name, root privileges and the required binaries.
-fn ready_to_run(name: &str) -> Result<()> {
-    let wrong = api::names::dns1123_label(name);
+fn check_prerequisites(name: &str) -> Result<()> {
+    let errors = api::names::dns1123_label(name);
     ensure!(
-        wrong.is_empty() && name.len() <= MAX_NAME,
+        errors.is_empty() && name.len() <= MAX_NAME,
         "--name {name:?}: expected up to {MAX_NAME} lower case letters, digits and '-'"
     );
     ensure!(nix::unistd::geteuid().is_root(), "mesh dev creates network namespaces: run it as root");
-    let missing: Vec<_> = PROGRAMS.iter().filter(|(program, _)| !is_there(program)).collect();
+    let missing: Vec<_> = PROGRAMS.iter().filter(|(program, _)| !is_installed(program)).collect();
     if !missing.is_empty() {
         let mut packages: Vec<_> = missing.iter().map(|(_, package)| *package).collect();
         packages.dedup();
@@ -186,7 +190,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("setsid", "util-linux"),
 ];
 
-fn is_there(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
+    std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
 }

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use http::{Request, Response, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
@@ -26,7 +28,7 @@ use tokio_rustls::TlsConnector;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Maximum size of an error response that is read, in bytes.
-const REFUSAL_BYTES: usize = 1 << 20;
+const ERROR_BODY_MAX: usize = 1 << 20;
 
 /// An API server and the credentials for it.
 pub(crate) struct Server {
@@ -41,30 +43,32 @@ pub(crate) struct Server {
 /// Returns the existing files that kubectl would read.
 pub(crate) fn files() -> Vec<PathBuf> {
     let named = std::env::var_os("KUBECONFIG").filter(|named| !named.is_empty());
-    let usual = || std::env::home_dir().map(|home| home.join(".kube/config"));
-    let all =
-        named.map_or_else(|| usual().into_iter().collect(), |named| std::env::split_paths(&named).collect::<Vec<_>>());
+    let default_path = || std::env::home_dir().map(|home| home.join(".kube/config"));
+    let all = named.map_or_else(
+        || default_path().into_iter().collect(),
+        |named| std::env::split_paths(&named).collect::<Vec<_>>(),
+    );
     all.into_iter().filter(|file| file.is_file()).collect()
 }
 
 /// Merges kubeconfig files. The first definition wins, and relative paths are resolved against the file that contains
 /// them.
 pub(crate) fn read(files: &[PathBuf]) -> Result<Value> {
-    let mut whole = json!({ "clusters": [], "users": [], "contexts": [] });
+    let mut merged = json!({ "clusters": [], "users": [], "contexts": [] });
     for file in files {
         let text = std::fs::read_to_string(file).with_context(|| file.display().to_string())?;
         let mut one = parse(&text).with_context(|| file.display().to_string())?;
-        let folder = file.parent().unwrap_or(Path::new("."));
+        let dir = file.parent().unwrap_or(Path::new("."));
         for list in ["clusters", "users", "contexts"] {
             let entries = one[list].as_array_mut().map(std::mem::take).unwrap_or_default();
-            let entries = entries.into_iter().map(|entry| located(entry, folder));
-            whole[list].as_array_mut().into_iter().for_each(|all| all.extend(entries.clone()));
+            let entries = entries.into_iter().map(|entry| resolve_paths(entry, dir));
+            merged[list].as_array_mut().into_iter().for_each(|all| all.extend(entries.clone()));
         }
-        if whole["current-context"].as_str().is_none_or(str::is_empty) {
-            whole["current-context"] = one["current-context"].take();
+        if merged["current-context"].as_str().is_none_or(str::is_empty) {
+            merged["current-context"] = one["current-context"].take();
         }
     }
-    Ok(whole)
+    Ok(merged)
 }
 
 /// Parses one kubeconfig.
@@ -75,11 +79,11 @@ pub(crate) fn parse(text: &str) -> Result<Value> {
 }
 
 /// Resolves an entry's relative file paths against `dir`.
-fn located(mut entry: Value, folder: &Path) -> Value {
+fn resolve_paths(mut entry: Value, dir: &Path) -> Value {
     for part in ["cluster", "user"] {
         for name in ["certificate-authority", "client-certificate", "client-key", "tokenFile"] {
             if let Some(file) = entry[part][name].as_str() {
-                entry[part][name] = folder.join(file).display().to_string().into();
+                entry[part][name] = dir.join(file).display().to_string().into();
             }
         }
     }
@@ -129,8 +133,10 @@ impl Server {
         let connected = timeout(CONNECT_TIMEOUT, connecting).await;
         let connected = connected.map_err(|_| anyhow!("no response within {CONNECT_TIMEOUT:?}"));
         let stream = connected.and_then(|connected| Ok(connected?)).with_context(|| {
-            format!("cannot connect to {authority} (every node serves the API: choose another with --context, or use \
-             its kubeconfig)")
+            format!(
+                "cannot connect to {authority} (every node serves the API: choose another with --context, or use \
+             its kubeconfig)"
+            )
         })?;
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
@@ -144,7 +150,8 @@ impl Server {
             return Ok(response);
         }
         let code = response.status();
-        let body = Limited::new(response.into_body(), REFUSAL_BYTES).collect().await.map_err(|error| anyhow!(error))?;
+        let body =
+            Limited::new(response.into_body(), ERROR_BODY_MAX).collect().await.map_err(|error| anyhow!(error))?;
         let status: Value = serde_json::from_slice(&body.to_bytes()).unwrap_or_default();
         bail!(
             "{}",
@@ -163,8 +170,10 @@ fn bytes(of: &Value, name: &str) -> Result<Option<Vec<u8>>> {
 
 fn tls(cluster: &Value, user: &Value) -> Result<Arc<ClientConfig>> {
     if cluster["insecure-skip-tls-verify"] == true {
-        bail!("the kubeconfig uses \"insecure-skip-tls-verify\", which mesh does not support: set \
-         certificate-authority instead");
+        bail!(
+            "the kubeconfig uses \"insecure-skip-tls-verify\", which mesh does not support: set \
+         certificate-authority instead"
+        );
     }
     let authority = bytes(cluster, "certificate-authority")?;
     let authority = authority.context("the kubeconfig has no certificate-authority for its cluster")?;
@@ -195,12 +204,13 @@ fn credentials(exec: &Value) -> Result<Value> {
     }
     let info = json!({ "apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": { "interactive": false } });
     command.env("KUBERNETES_EXEC_INFO", info.to_string()).stderr(std::process::Stdio::inherit());
-    let told = command.output().with_context(|| format!("cannot run the credential plugin {program}"))?;
-    ensure!(told.status.success(), "the credential plugin {program} failed: {}", told.status);
-    let told: Value = serde_json::from_slice(&told.stdout).with_context(|| format!("invalid output from the credential plugin {program}"))?;
-    let pem = |name: &str| told["status"][name].as_str().map(|pem| STANDARD.encode(pem));
+    let output = command.output().with_context(|| format!("cannot run the credential plugin {program}"))?;
+    ensure!(output.status.success(), "the credential plugin {program} failed: {}", output.status);
+    let output: Value = serde_json::from_slice(&output.stdout)
+        .with_context(|| format!("invalid output from the credential plugin {program}"))?;
+    let pem = |name: &str| output["status"][name].as_str().map(|pem| STANDARD.encode(pem));
     Ok(json!({
-        "token": told["status"]["token"],
+        "token": output["status"]["token"],
         "client-certificate-data": pem("clientCertificateData"),
         "client-key-data": pem("clientKeyData"),
     }))
@@ -212,9 +222,9 @@ mod tests {
 
     #[test]
     fn merges_files_and_first_definition_wins() {
-        let folder = tempfile::tempdir().expect("a directory");
+        let dir = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str| {
-            let file = folder.path().join(name);
+            let file = dir.path().join(name);
             std::fs::write(&file, text).expect("writes");
             file
         };
@@ -225,10 +235,10 @@ mod tests {
         assert_eq!(config["current-context"], "x");
         let authority = config["clusters"][0]["cluster"]["certificate-authority"].as_str().expect("a file");
         assert!(Path::new(authority).is_absolute(), "{authority}");
-        let told = Server::of(&config, None).err().expect("no such file").to_string();
-        assert!(told.ends_with("ca.pem"), "{told}");
-        let told = Server::of(&config, Some("y")).err().expect("no such context").to_string();
-        assert_eq!(told, "the kubeconfig has no context \"y\"");
+        let error = Server::of(&config, None).err().expect("no such file").to_string();
+        assert!(error.ends_with("ca.pem"), "{error}");
+        let error = Server::of(&config, Some("y")).err().expect("no such context").to_string();
+        assert_eq!(error, "the kubeconfig has no context \"y\"");
     }
 
     #[test]
@@ -240,8 +250,8 @@ mod tests {
                 "clusters": [{ "name": "c", "cluster": cluster }],
                 "users": [{ "name": "u", "user": user }],
             });
-            let told = Server::of(&config, None).err().expect("refused").to_string();
-            assert!(told.contains(expect), "{told}");
+            let error = Server::of(&config, None).err().expect("refused").to_string();
+            assert!(error.contains(expect), "{error}");
         };
         check(json!({ "proxy-url": "http://p" }), json!({}), "proxy-url");
         check(json!({ "server": "http://h" }), json!({}), "not an https://");
@@ -250,6 +260,10 @@ mod tests {
             json!({}),
             "insecure-skip-tls-verify",
         );
-        check(json!({ "server": "https://h" }), json!({ "exec": { "command": "/no/such" } }), "cannot run the credential plugin /no/such");
+        check(
+            json!({ "server": "https://h" }),
+            json!({ "exec": { "command": "/no/such" } }),
+            "cannot run the credential plugin /no/such",
+        );
     }
 }

@@ -11,23 +11,24 @@ mod cli;
 mod command;
 mod config;
 mod dev;
+mod host_paths;
 mod kubeconfig;
 mod legacy;
 mod memory;
-mod places;
 mod telemetry;
 mod text;
 
 use clap::Parser;
 
 fn main() -> std::process::ExitCode {
-    if let Some(code) = runtime::helper_main() {
+    if let Some(code) = container_runtime::helper_main() {
         return code;
     }
-    heap::settle();
+    malloc_tuning::tune_allocator();
     let cli = cli::Cli::parse();
     telemetry::install(&cli.log);
-    let written = || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
+    let written =
+        || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
     match command::run(cli).and_then(|()| written()) {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(error) => {

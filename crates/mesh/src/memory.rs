@@ -10,17 +10,17 @@ const PERIOD: Duration = Duration::from_secs(60);
 
 /// The runtime is idle if it was busy for less than this in one period. A busy process would only have to fault the
 /// released memory back in.
-const RESTING: Duration = Duration::from_secs(3);
+const IDLE_BUSY_MAX: Duration = Duration::from_secs(3);
 
 /// Releases the code pages that only startup needed, then trims the heap whenever the process is idle.
-pub(crate) async fn give_back() {
+pub(crate) async fn release_when_idle() {
     sleep(PERIOD).await;
-    heap::leave_program();
+    malloc_tuning::release_binary_pages();
     loop {
         let before = busy();
         sleep(PERIOD).await;
-        if busy().saturating_sub(before) < RESTING {
-            heap::trim();
+        if busy().saturating_sub(before) < IDLE_BUSY_MAX {
+            malloc_tuning::trim();
         }
     }
 }

@@ -18,10 +18,10 @@ pub(crate) enum Output {
 
 impl Output {
     /// Prints `value` as JSON or `text` as it is, depending on the format.
-    pub(crate) fn tell(self, value: &(impl Serialize + ?Sized), words: impl Display) -> Result<()> {
+    pub(crate) fn print(self, value: &(impl Serialize + ?Sized), text: impl Display) -> Result<()> {
         match self {
             Self::Json => println!("{}", printable(&serde_json::to_string_pretty(value)?)),
-            Self::Table => println!("{words}"),
+            Self::Table => println!("{text}"),
         }
         Ok(())
     }
@@ -45,13 +45,15 @@ pub(crate) fn printable(text: &str) -> String {
 /// Returns whether to use color: standard output is a terminal, and the user has not opted out
 /// (<https://no-color.org>).
 pub(crate) fn colours() -> bool {
-    let said = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    std::io::stdout().is_terminal() && said("NO_COLOR").is_none() && said("TERM").is_none_or(|term| term != "dumb")
+    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
+    std::io::stdout().is_terminal()
+        && variable("NO_COLOR").is_none()
+        && variable("TERM").is_none_or(|term| term != "dumb")
 }
 
 /// Wraps text in the ECMA-48 escape sequence for a color.
-pub(crate) fn painted(colour: u8, words: &str) -> String {
-    format!("\x1b[{colour}m{words}\x1b[0m")
+pub(crate) fn painted(colour: u8, text: &str) -> String {
+    format!("\x1b[{colour}m{text}\x1b[0m")
 }
 
 /// Parses a number with the unit s, m, h or d into seconds.
@@ -85,10 +87,10 @@ const LAST_COLUMN: usize = 30;
 /// terminal the last column wraps; in a pipe each row stays on one line.
 pub(crate) fn table(header: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
     let terminal = terminal_size::terminal_size_of(std::io::stdout());
-    laid_out(header, rows, terminal.map(|(width, _)| usize::from(width.0)))
+    lay_out(header, rows, terminal.map(|(width, _)| usize::from(width.0)))
 }
 
-fn laid_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Option<usize>) -> String {
+fn lay_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Option<usize>) -> String {
     let header = header.iter().map(|&cell| cell.to_owned()).collect();
     let rows = rows.map(|row| row.iter().map(|cell| printable(cell)).collect());
     let rows: Vec<Vec<String>> = std::iter::once(header).chain(rows).collect();
@@ -97,10 +99,10 @@ fn laid_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opt
     let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0) + 3).collect();
     let last = columns.saturating_sub(1);
     let start: usize = widths.iter().take(last).sum();
-    let room = limit.map(|limit| limit.saturating_sub(start)).filter(|room| *room >= LAST_COLUMN);
+    let available = limit.map(|limit| limit.saturating_sub(start)).filter(|available| *available >= LAST_COLUMN);
     let line = |row: &Vec<String>| {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match room {
-            Some(room) if column == last => folded(cell, room).join(&format!("\n{:start$}", "")),
+        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| match available {
+            Some(available) if column == last => wrap(cell, available).join(&format!("\n{:start$}", "")),
             _ => format!("{cell:width$}"),
         });
         cells.collect::<String>().trim_end().to_owned()
@@ -109,7 +111,7 @@ fn laid_out(header: &[&str], rows: impl Iterator<Item = Vec<String>>, limit: Opt
 }
 
 /// Wraps text to this width. A longer word is not split, so that it can be copied.
-fn folded(text: &str, width: usize) -> Vec<String> {
+fn wrap(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let line = lines.len() - 1;
@@ -126,18 +128,18 @@ fn folded(text: &str, width: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{laid_out, printable, seconds};
+    use super::{lay_out, printable, seconds};
 
     #[test]
     fn wraps_last_column_only_on_narrow_terminal() {
-        let words = "one two three four five six seven eight nine";
-        let rows = || [vec!["a".to_owned(), words.to_owned()]].into_iter();
-        assert_eq!(laid_out(&["X", "Y"], rows(), None), format!("X   Y\na   {words}"));
+        let text = "one two three four five six seven eight nine";
+        let rows = || [vec!["a".to_owned(), text.to_owned()]].into_iter();
+        assert_eq!(lay_out(&["X", "Y"], rows(), None), format!("X   Y\na   {text}"));
         assert_eq!(
-            laid_out(&["X", "Y"], rows(), Some(36)),
+            lay_out(&["X", "Y"], rows(), Some(36)),
             "X   Y\na   one two three four five six\n    seven eight nine"
         );
-        assert_eq!(laid_out(&["X", "Y"], rows(), Some(20)), format!("X   Y\na   {words}"), "too narrow to wrap");
+        assert_eq!(lay_out(&["X", "Y"], rows(), Some(20)), format!("X   Y\na   {text}"), "too narrow to wrap");
     }
 
     #[test]
@@ -154,7 +156,7 @@ mod tests {
         let hostile = "a\x1b]0;title\x07\r\u{9b}2J\u{202e}é";
         let escaped = r"a\u001b]0;title\u0007\u000d\u009b2J\u202eé";
         assert_eq!(printable(hostile), escaped);
-        assert_eq!(laid_out(&["X"], [vec![hostile.to_owned()]].into_iter(), None), format!("X\n{escaped}"));
+        assert_eq!(lay_out(&["X"], [vec![hostile.to_owned()]].into_iter(), None), format!("X\n{escaped}"));
         let json = printable(&serde_json::to_string_pretty(&[hostile]).unwrap());
         assert!(!json.contains('\u{9b}'));
         assert_eq!(serde_json::from_str::<[String; 1]>(&json).unwrap(), [hostile]);

@@ -14,8 +14,8 @@ use api::selector::Labels;
 use serde_json::{Value, json};
 
 use super::pod::{Pod, labels};
-use super::policy::{Other, Port, Rule, Set, selector};
-use super::rule::{Action, Ports, Protocol, Ruled};
+use super::policy::{PeerSelector, Port, Rule, Set, selector};
+use super::rule::{Action, Ports, Protocol, TierRule};
 
 /// The API group. Users install its CRDs.
 pub const GROUP: &str = "policy.networking.k8s.io";
@@ -40,13 +40,13 @@ pub struct ClusterPolicy {
     /// Lower values are evaluated first.
     pub(crate) priority: i64,
     pub(crate) subject: Set,
-    pub(crate) ingress: Vec<Ruling>,
-    pub(crate) egress: Vec<Ruling>,
+    pub(crate) ingress: Vec<ClusterRule>,
+    pub(crate) egress: Vec<ClusterRule>,
 }
 
 /// One rule of a policy. The first matching rule decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ruling {
+pub(crate) struct ClusterRule {
     pub(crate) name: String,
     pub(crate) action: Action,
     pub(crate) rule: Rule,
@@ -54,7 +54,7 @@ pub(crate) struct Ruling {
 
 /// Returns the part of a policy that is sent to nodes, or `None` for other kinds in the group.
 #[must_use]
-pub fn told(object: &Value) -> Option<Value> {
+pub fn for_nodes(object: &Value) -> Option<Value> {
     ClusterPolicy::read(object)?;
     Some(json!({ "kind": meta::kind(object), "metadata": { "name": meta::name(object) }, "spec": object["spec"] }))
 }
@@ -71,9 +71,9 @@ pub fn resolve_nodes(policy: &mut Value, nodes: &[Value]) {
     let rules = policy.pointer_mut("/spec/egress").and_then(Value::as_array_mut).into_iter().flatten();
     let peers = rules.filter_map(|rule| rule.get_mut("to")?.as_array_mut()).flatten();
     for peer in peers {
-        let Some(wanted) = peer.get("nodes").map(selector) else { continue };
-        let meant = nodes.iter().filter(|node| wanted.matches(&labels(node)));
-        let ips = meant
+        let Some(node_selector) = peer.get("nodes").map(selector) else { continue };
+        let selected = nodes.iter().filter(|node| node_selector.matches(&labels(node)));
+        let ips = selected
             .flat_map(|node| items(node, "/status/addresses"))
             .filter_map(|one| text(one, "/address").parse().ok());
         let ranges = ips.map(|ip: IpAddr| format!("{ip}/{}", if ip.is_ipv4() { 32 } else { 128 }));
@@ -93,13 +93,13 @@ impl ClusterPolicy {
             "BaselineAdminNetworkPolicy" => (Tier::Baseline, LAST),
             _ => return None,
         };
-        let nobody = || Set::Among(Labels::nothing(), Labels::nothing());
+        let no_pods = || Set::Among(Labels::nothing(), Labels::nothing());
         let rules =
-            |list: &str, peers: &str| items(object, list).iter().map(|rule| Ruling::read(rule, peers)).collect();
+            |list: &str, peers: &str| items(object, list).iter().map(|rule| ClusterRule::read(rule, peers)).collect();
         Some(Self {
             tier,
             priority,
-            subject: spec.get("subject").and_then(pods).unwrap_or_else(nobody),
+            subject: spec.get("subject").and_then(pods).unwrap_or_else(no_pods),
             ingress: rules("/spec/ingress", "/from"),
             egress: rules("/spec/egress", "/to"),
         })
@@ -121,7 +121,7 @@ fn pods(peer: &Value) -> Option<Set> {
     Some(Set::Among(part(pods, "namespaceSelector"), part(pods, "podSelector")))
 }
 
-impl Ruling {
+impl ClusterRule {
     fn read(rule: &Value, peers: &str) -> Self {
         let name = text(rule, "/name").to_owned();
         let action = match text(rule, "/action") {
@@ -130,7 +130,7 @@ impl Ruling {
             "Pass" => Some(Action::Pass),
             _ => None,
         };
-        let found: Vec<Option<Vec<Other>>> = items(rule, peers).iter().map(others).collect();
+        let found: Vec<Option<Vec<PeerSelector>>> = items(rule, peers).iter().map(others).collect();
         // The older kinds use `ports`.
         let ports: Vec<Option<Vec<Port>>> =
             ["/protocols", "/ports"].iter().flat_map(|list| items(rule, list)).map(ports).collect();
@@ -141,43 +141,43 @@ impl Ruling {
                 let peers = found.into_iter().flatten().flatten().collect();
                 Self { name, action, rule: Rule { peers, ports: some_ports.then_some(ports) } }
             }
-            _ => Self { name, action: Action::Deny, rule: Rule { peers: vec![Other::Any], ports: None } },
+            _ => Self { name, action: Action::Deny, rule: Rule { peers: vec![PeerSelector::Any], ports: None } },
         }
     }
 
-    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> Ruled {
-        Ruled { action: self.action, connections: self.rule.compile(own, sets) }
+    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> TierRule {
+        TierRule { action: self.action, connections: self.rule.compile(own, sets) }
     }
 }
 
-fn others(peer: &Value) -> Option<Vec<Other>> {
+fn others(peer: &Value) -> Option<Vec<PeerSelector>> {
     if let Some(set) = pods(peer) {
-        return Some(vec![Other::Pods(set)]);
+        return Some(vec![PeerSelector::Pods(set)]);
     }
-    let block = |range: &Value| Some(Other::Block { cidr: range.as_str()?.parse().ok()?, except: Vec::new() });
+    let block = |range: &Value| Some(PeerSelector::Block { cidr: range.as_str()?.parse().ok()?, except: Vec::new() });
     peer.get("networks")?.as_array()?.iter().map(block).collect()
 }
 
 fn ports(port: &Value) -> Option<Vec<Port>> {
     const ALL: [Protocol; 3] = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp];
-    let (kind, said) = port.as_object()?.iter().next()?;
+    let (kind, fields) = port.as_object()?.iter().next()?;
     let number = |of: &Value, name: &str| u16::try_from(of.get(name)?.as_u64()?).ok();
     let range = |protocol, first, last| vec![Port::Numbers(Ports::Range { protocol, first, last })];
-    let protocol = Protocol::read(text(said, "/protocol"));
+    let protocol = Protocol::read(text(fields, "/protocol"));
     match kind.as_str() {
         "tcp" | "udp" | "sctp" => {
             let protocol = Protocol::read(&kind.to_uppercase());
-            let Some(wanted) = said.get("destinationPort") else { return Some(range(protocol, 0, u16::MAX)) };
-            if let Some(one) = number(wanted, "number") {
+            let Some(destination) = fields.get("destinationPort") else { return Some(range(protocol, 0, u16::MAX)) };
+            if let Some(one) = number(destination, "number") {
                 return Some(range(protocol, one, one));
             }
-            let wanted = wanted.get("range")?;
-            Some(range(protocol, number(wanted, "start")?, number(wanted, "end")?))
+            let destination = destination.get("range")?;
+            Some(range(protocol, number(destination, "start")?, number(destination, "end")?))
         }
-        "portNumber" => number(said, "port").map(|one| range(protocol, one, one)),
-        "portRange" => Some(range(protocol, number(said, "start")?, number(said, "end")?)),
+        "portNumber" => number(fields, "port").map(|one| range(protocol, one, one)),
+        "portRange" => Some(range(protocol, number(fields, "start")?, number(fields, "end")?)),
         "destinationNamedPort" | "namedPort" => {
-            let name = said.as_str()?;
+            let name = fields.as_str()?;
             Some(ALL.map(|protocol| Port::Named(protocol, name.to_owned())).to_vec())
         }
         _ => None,

@@ -24,7 +24,7 @@ const ID_BYTES: usize = 12;
 
 /// The kind of a change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum About {
+pub enum ChangeKind {
     /// The [`Rules`] of a local pod. Rules with an empty key indicate that policies exist.
     Rules,
     /// A pod's set memberships ([`Member`]).
@@ -35,7 +35,7 @@ pub enum About {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// The kind of change.
-    pub about: About,
+    pub kind: ChangeKind,
     /// The pod.
     pub pod: Key,
     /// The new value as JSON, or `None` if it was removed.
@@ -70,31 +70,31 @@ impl Set {
 impl Compiler {
     /// Sets a NetworkPolicy, or removes it with `None`.
     pub fn set_policy(&mut self, key: Key, policy: Option<&Value>) {
-        let were_any = self.has_policies();
+        let had_policies = self.has_policies();
         let namespace = key.0.clone();
         let policy = policy.map(|policy| Policy::read(&namespace, policy));
         if !replace(&mut self.policies, key, policy) {
             return;
         }
-        self.mark(were_any, Some(&namespace));
+        self.mark(had_policies, Some(&namespace));
     }
 
     /// Sets a cluster-wide policy, or removes it with `None`.
     pub fn set_cluster_policy(&mut self, name: &str, policy: Option<&Value>) {
-        let were_any = self.has_policies();
+        let had_policies = self.has_policies();
         if replace(&mut self.cluster, name.to_owned(), policy.and_then(ClusterPolicy::read)) {
-            self.mark(were_any, None);
+            self.mark(had_policies, None);
         }
     }
 
     /// Marks the rules of one namespace's pods, or of all pods, as stale. All are stale if the first policy was added
     /// or the last one removed.
-    fn mark(&mut self, were_any: bool, namespace: Option<&str>) {
-        let news = were_any != self.has_policies();
-        let namespace = namespace.filter(|_| !news);
+    fn mark(&mut self, had_policies: bool, namespace: Option<&str>) {
+        let toggled = had_policies != self.has_policies();
+        let namespace = namespace.filter(|_| !toggled);
         let local = self.pods.iter().filter(|(key, pod)| pod.is_local && namespace.is_none_or(|only| key.0 == only));
         self.stale_rules.extend(local.map(|(key, _)| key.clone()));
-        if news {
+        if toggled {
             self.stale_rules.insert(Key::default());
         }
     }
@@ -136,17 +136,17 @@ impl Compiler {
     /// all pods, and removed before them.
     pub fn changes(&mut self) -> Vec<Change> {
         let mut rules: Vec<_> =
-            take(&mut self.stale_rules).into_iter().filter_map(|key| self.tell_rules(key)).collect();
+            take(&mut self.stale_rules).into_iter().filter_map(|key| self.update_rules(key)).collect();
         rules.sort_by_key(|change| change.pod == Key::default() && change.json.is_some());
         let members: Vec<_> =
-            take(&mut self.stale_members).into_iter().filter_map(|key| self.tell_member(key)).collect();
+            take(&mut self.stale_members).into_iter().filter_map(|key| self.update_member(key)).collect();
         if !self.has_policies() {
             return rules.into_iter().chain(members).collect();
         }
         members.into_iter().chain(rules).collect()
     }
 
-    fn tell_rules(&mut self, key: Key) -> Option<Change> {
+    fn update_rules(&mut self, key: Key) -> Option<Change> {
         let mut sets = Vec::new();
         let is_mark = key == Key::default();
         let pod = self.pods.get(&key).filter(|pod| pod.is_local);
@@ -157,10 +157,10 @@ impl Compiler {
         };
         let before = self.rules.remove(&key);
         let uses: BTreeSet<String> = sets.iter().map(Set::id).collect();
-        sets.into_iter().for_each(|set| self.note(set));
-        self.count(&uses, before.as_ref().map(|(_, uses)| uses));
+        sets.into_iter().for_each(|set| self.register_set(set));
+        self.update_ref_counts(&uses, before.as_ref().map(|(_, uses)| uses));
         let changed = rules.as_ref() != before.as_ref().map(|(rules, _)| rules);
-        let change = changed.then(|| change(About::Rules, &key, rules.as_ref()));
+        let change = changed.then(|| change(ChangeKind::Rules, &key, rules.as_ref()));
         if let Some(rules) = rules {
             self.rules.insert(key, (rules, uses));
         }
@@ -195,7 +195,7 @@ impl Compiler {
     }
 
     /// Registers a newly referenced set and marks its members as stale.
-    fn note(&mut self, set: Set) {
+    fn register_set(&mut self, set: Set) {
         let id = set.id();
         if !self.sets.contains_key(&id) {
             let within = self.pods.iter().filter(|(key, pod)| self.is_in(&set, &key.0, pod));
@@ -206,7 +206,7 @@ impl Compiler {
     }
 
     /// Updates the sets' reference counts and drops unreferenced sets.
-    fn count(&mut self, uses: &BTreeSet<String>, before: Option<&BTreeSet<String>>) {
+    fn update_ref_counts(&mut self, uses: &BTreeSet<String>, before: Option<&BTreeSet<String>>) {
         let nothing = BTreeSet::new();
         let before = before.unwrap_or(&nothing);
         for id in uses.difference(before) {
@@ -236,11 +236,11 @@ impl Compiler {
         }
     }
 
-    fn tell_member(&mut self, key: Key) -> Option<Change> {
+    fn update_member(&mut self, key: Key) -> Option<Change> {
         let member = self.pods.get(&key).map(|pod| self.member(&key.0, pod));
         let member = member.filter(|member| !(member.sets.is_empty() && member.ports.is_empty()));
         let changed = self.members.get(&key) != member.as_ref();
-        let change = changed.then(|| change(About::Member, &key, member.as_ref()));
+        let change = changed.then(|| change(ChangeKind::Member, &key, member.as_ref()));
         replace(&mut self.members, key, member);
         change
     }
@@ -267,9 +267,9 @@ pub(crate) fn ordered(policies: &BTreeMap<String, ClusterPolicy>) -> Vec<(&Strin
     ordered
 }
 
-fn change(about: About, key: &Key, now: Option<&impl Serialize>) -> Change {
+fn change(kind: ChangeKind, key: &Key, now: Option<&impl Serialize>) -> Change {
     // Serialization cannot fail, because all map keys are strings or numbers.
-    Change { about, pod: key.clone(), json: now.and_then(|now| serde_json::to_vec(now).ok()) }
+    Change { kind, pod: key.clone(), json: now.and_then(|now| serde_json::to_vec(now).ok()) }
 }
 
 /// Inserts or removes a value. Returns whether anything changed.

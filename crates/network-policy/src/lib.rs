@@ -8,7 +8,7 @@ pub mod cluster;
 #[cfg(test)]
 mod cluster_tests;
 mod compiler;
-mod judge;
+mod evaluate;
 mod pod;
 mod policy;
 mod rule;
@@ -16,8 +16,8 @@ mod rule;
 mod tests;
 
 pub use cluster::ClusterPolicy;
-pub use compiler::{About, Change, Compiler, Key};
-pub use judge::{Direction, End, Judgement, Labels, judge_all};
+pub use compiler::{Change, ChangeKind, Compiler, Key};
+pub use evaluate::{ConnectionPeer, Direction, Labels, PolicyVerdict, evaluate_connection};
 pub use pod::{NamedPort, Pod};
 pub use policy::Policy;
-pub use rule::{Action, Allowed, Member, Peer, Ports, Protocol, Ruled, Rules, Rulings};
+pub use rule::{Action, ConnectionMatch, Member, Peer, Ports, Protocol, Rules, TierRule, TierRules};

@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use serde_json::Value;
 
 use super::pod::Pod;
-use super::rule::{Allowed, Peer, Ports, Protocol};
+use super::rule::{ConnectionMatch, Peer, Ports, Protocol};
 
 /// A parsed NetworkPolicy.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,13 +25,13 @@ pub struct Policy {
 /// A rule that matches any of its peers on any of its ports.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
-    pub(crate) peers: Vec<Other>,
+    pub(crate) peers: Vec<PeerSelector>,
     /// `None` matches all ports.
     pub(crate) ports: Option<Vec<Port>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Other {
+pub(crate) enum PeerSelector {
     Any,
     Pods(Set),
     Block { cidr: IpNet, except: Vec<IpNet> },
@@ -69,8 +69,8 @@ impl Policy {
     pub fn read(namespace: &str, policy: &Value) -> Self {
         let types = items(policy, "/spec/policyTypes");
         let rules = |direction: &str, rules: &str, peers: &str| {
-            let told = types.iter().any(|one| one == direction);
-            told.then(|| items(policy, rules).iter().map(|rule| Rule::read(namespace, rule, peers)).collect())
+            let is_covered = types.iter().any(|one| one == direction);
+            is_covered.then(|| items(policy, rules).iter().map(|rule| Rule::read(namespace, rule, peers)).collect())
         };
         Self {
             // An absent selector is an empty one.
@@ -90,8 +90,8 @@ impl Rule {
         let (peers, ports) = (items(rule, peers), items(rule, "/ports"));
         Self {
             peers: match peers {
-                [] => vec![Other::Any],
-                peers => peers.iter().filter_map(|peer| Other::read(namespace, peer)).collect(),
+                [] => vec![PeerSelector::Any],
+                peers => peers.iter().filter_map(|peer| PeerSelector::read(namespace, peer)).collect(),
             },
             ports: (!ports.is_empty()).then(|| ports.iter().filter_map(Port::read).collect()),
         }
@@ -99,7 +99,7 @@ impl Rule {
 
     /// Returns the connections that the rule matches, and adds the sets that it refers to. Named ports are resolved
     /// against `own` if that pod is the destination.
-    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> BTreeSet<Allowed> {
+    pub(crate) fn compile(&self, own: Option<&Pod>, sets: &mut Vec<Set>) -> BTreeSet<ConnectionMatch> {
         let ports: Option<Vec<Ports>> = self.ports.as_ref().map(|ports| {
             let mut all: Vec<_> = ports.iter().flat_map(|port| port.compile(own, sets)).collect();
             all.sort();
@@ -109,11 +109,11 @@ impl Rule {
         if ports.as_ref().is_some_and(Vec::is_empty) {
             return BTreeSet::new();
         }
-        self.peers.iter().map(|peer| Allowed { peer: peer.compile(sets), ports: ports.clone() }).collect()
+        self.peers.iter().map(|peer| ConnectionMatch { peer: peer.compile(sets), ports: ports.clone() }).collect()
     }
 }
 
-impl Other {
+impl PeerSelector {
     fn read(namespace: &str, peer: &Value) -> Option<Self> {
         if let Some(block) = peer.get("ipBlock") {
             let range = |text: &str| text.parse::<IpNet>().ok().map(|range| range.trunc());

@@ -36,27 +36,27 @@ pub struct Rules {
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
     /// The allowed incoming connections. `None` allows all.
-    pub ingress: Option<BTreeSet<Allowed>>,
+    pub ingress: Option<BTreeSet<ConnectionMatch>>,
     /// The allowed outgoing connections. `None` allows all.
-    pub egress: Option<BTreeSet<Allowed>>,
+    pub egress: Option<BTreeSet<ConnectionMatch>>,
     /// Admin-tier rules, evaluated before NetworkPolicies.
     #[serde(skip_serializing_if = "TierRules::is_empty")]
-    pub admin: Rulings,
+    pub admin: TierRules,
     /// Baseline-tier rules, evaluated if no NetworkPolicy applies.
     #[serde(skip_serializing_if = "TierRules::is_empty")]
-    pub baseline: Rulings,
+    pub baseline: TierRules,
 }
 
 /// One tier of cluster-wide rules for a pod. The first matching rule decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Rulings {
+pub struct TierRules {
     /// Rules for incoming connections.
-    pub ingress: Vec<Ruled>,
+    pub ingress: Vec<TierRule>,
     /// Rules for outgoing connections.
-    pub egress: Vec<Ruled>,
+    pub egress: Vec<TierRule>,
 }
 
-impl Rulings {
+impl TierRules {
     fn is_empty(&self) -> bool {
         self.ingress.is_empty() && self.egress.is_empty()
     }
@@ -64,11 +64,11 @@ impl Rulings {
 
 /// A cluster-wide rule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Ruled {
+pub struct TierRule {
     /// The action for matching connections.
     pub action: Action,
     /// The connections that match.
-    pub connections: BTreeSet<Allowed>,
+    pub connections: BTreeSet<ConnectionMatch>,
 }
 
 /// The action of a cluster-wide rule.
@@ -85,7 +85,7 @@ pub enum Action {
 
 /// The connections that a rule matches. NetworkPolicies allow the union of all their matches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Allowed {
+pub struct ConnectionMatch {
     /// The peer.
     pub peer: Peer,
     /// The destination ports. `None` matches all ports and protocols without ports.

@@ -11,7 +11,7 @@ use super::*;
 #[derive(Default)]
 pub(crate) struct World {
     compiler: Compiler,
-    told: BTreeMap<(About, Key), Value>,
+    emitted: BTreeMap<(ChangeKind, Key), Value>,
     /// The policies of `x`, for direct evaluation without compiling.
     policies: Vec<Policy>,
     cluster: BTreeMap<String, ClusterPolicy>,
@@ -55,10 +55,10 @@ impl World {
     fn sync(&mut self) -> usize {
         let changes = self.compiler.changes();
         let count = changes.len();
-        for Change { about, pod, json } in changes {
+        for Change { kind, pod, json } in changes {
             match json {
-                Some(json) => drop(self.told.insert((about, pod), serde_json::from_slice(&json).unwrap())),
-                None => drop(self.told.remove(&(about, pod))),
+                Some(json) => drop(self.emitted.insert((kind, pod), serde_json::from_slice(&json).unwrap())),
+                None => drop(self.emitted.remove(&(kind, pod))),
             }
         }
         count
@@ -83,22 +83,23 @@ impl World {
         self.sync();
     }
 
-    fn passes(&self, side: &Key, direction: &str, other: &Key, asked: (&Key, &str, u64)) -> bool {
-        let Some(rules) = self.told.get(&(About::Rules, side.clone())) else { return true };
-        let means = |list: &Value| self.means(list, other, asked);
+    fn passes(&self, side: &Key, direction: &str, other: &Key, destination: (&Key, &str, u64)) -> bool {
+        let Some(rules) = self.emitted.get(&(ChangeKind::Rules, side.clone())) else { return true };
+        let matches_any = |list: &Value| self.matches_any(list, other, destination);
         let ruled = |tier: &str| {
             let rules = rules[tier][direction].as_array()?;
-            let first = rules.iter().find(|rule| means(&rule["connections"]))?;
+            let first = rules.iter().find(|rule| matches_any(&rule["connections"]))?;
             (first["action"] != "pass").then(|| first["action"] == "accept")
         };
         let own = &rules[direction];
-        ruled("admin").unwrap_or_else(|| if own.is_array() { means(own) } else { ruled("baseline").unwrap_or(true) })
+        ruled("admin")
+            .unwrap_or_else(|| if own.is_array() { matches_any(own) } else { ruled("baseline").unwrap_or(true) })
     }
 
-    fn means(&self, list: &Value, other: &Key, asked: (&Key, &str, u64)) -> bool {
+    fn matches_any(&self, list: &Value, other: &Key, destination: (&Key, &str, u64)) -> bool {
         let Some(rules) = list.as_array() else { return false };
-        let (server, protocol, port) = asked;
-        let member = |key: &Key| self.told.get(&(About::Member, key.clone())).cloned().unwrap_or_default();
+        let (server, protocol, port) = destination;
+        let member = |key: &Key| self.emitted.get(&(ChangeKind::Member, key.clone())).cloned().unwrap_or_default();
         let is_in = |set: &Value| member(other)["sets"].as_array().is_some_and(|sets| sets.contains(set));
         let address: std::net::IpAddr = ip(&other.0, &other.1).parse().unwrap();
         let covers = |range: &Value| range.as_str().unwrap().parse::<ipnet::IpNet>().unwrap().contains(&address);
@@ -125,27 +126,27 @@ impl World {
     }
 
     fn reaches(&self, from: &Key, to: &Key, protocol: &str, port: u64) -> bool {
-        let asked = (to, protocol, port);
+        let destination = (to, protocol, port);
         [(from, "egress", to), (to, "ingress", from)].into_iter().all(|(side, direction, other)| {
-            let passes = self.passes(side, direction, other, asked);
-            let judged = (self.policies.is_empty() && self.cluster.is_empty())
-                || self.judged(side, direction, other, asked) == passes;
-            assert!(judged, "{direction} of {side:?} with {other:?}: the compiled result is {passes}");
+            let passes = self.passes(side, direction, other, destination);
+            let agrees = (self.policies.is_empty() && self.cluster.is_empty())
+                || self.evaluate(side, direction, other, destination) == passes;
+            assert!(agrees, "{direction} of {side:?} with {other:?}: the compiled result is {passes}");
             passes
         })
     }
 
     /// Returns whether direct evaluation allows the connection.
-    fn judged(&self, side: &Key, direction: &str, other: &Key, (_, protocol, port): (&Key, &str, u64)) -> bool {
+    fn evaluate(&self, side: &Key, direction: &str, other: &Key, (_, protocol, port): (&Key, &str, u64)) -> bool {
         let labels = [("ns".to_owned(), other.0.clone())];
         let (own, peer) = (pod(&side.0, &side.1), pod(&other.0, &other.1));
-        let end = End { address: peer.addresses[0], pod: Some((&other.0, &labels, &peer)) };
+        let end = ConnectionPeer { address: peer.addresses[0], pod: Some((&other.0, &labels, &peer)) };
         let direction = if direction == "ingress" { Direction::Ingress } else { Direction::Egress };
         let policies = self.policies.iter().filter(|_| side.0 == "x").map(|policy| ("p", policy));
-        let asked = (Protocol::read(protocol), port.try_into().unwrap());
+        let destination = (Protocol::read(protocol), port.try_into().unwrap());
         let own_labels = [("ns".to_owned(), side.0.clone())];
-        let judged = judge_all(&self.cluster, policies, (&own_labels, &own), direction, end, asked);
-        !matches!(judged, Judgement::Dropped(_) | Judgement::Denied(_))
+        let verdict = evaluate_connection(&self.cluster, policies, (&own_labels, &own), direction, end, destination);
+        !matches!(verdict, PolicyVerdict::Dropped(_) | PolicyVerdict::Denied(_))
     }
 
     /// Returns the pods that can reach `x/a` and the pods that it can reach, on a port such as `TCP 80`.
@@ -282,10 +283,10 @@ fn pod_rules_precede_enforcement_marker() {
 #[test]
 fn emits_only_changes() {
     let mut world = World::new();
-    assert!(world.told.is_empty(), "nothing is emitted without policies");
+    assert!(world.emitted.is_empty(), "nothing is emitted without policies");
     let peers = json!([{ "namespaceSelector": { "matchLabels": { "ns": "y" } }, "podSelector": {} }]);
     world.policies(&[json!({ "podSelector": { "matchLabels": { "pod": "a" } }, "ingress": [{ "from": peers }] })]);
-    assert_eq!(world.told.len(), 10 + 3, "rules of nine pods, the marker, three members");
+    assert_eq!(world.emitted.len(), 10 + 3, "rules of nine pods, the marker, three members");
     assert_eq!(world.around("TCP 80")[0], "ya yb yc");
     // Direct evaluation knows only the original nine pods.
     world.policies.clear();
@@ -302,7 +303,7 @@ fn emits_only_changes() {
     assert_eq!(world.around("TCP 80")[0], "yb yc za zb zc");
     world.compiler.set_policy(key("x", "0"), None);
     world.sync();
-    assert!(world.told.is_empty(), "{:?}", world.told);
+    assert!(world.emitted.is_empty(), "{:?}", world.emitted);
 }
 
 #[test]

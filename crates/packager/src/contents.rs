@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 
 /// The binary's path in the checkout's systemd units, and its path in packages.
-const PLACES: (&str, &str) = ("/usr/local/bin/mesh", "/usr/bin/mesh");
+const BINARY_PATHS: (&str, &str) = ("/usr/local/bin/mesh", "/usr/bin/mesh");
 
 /// Files from the checkout: source and destination.
 const FILES: &[(&str, &str)] = &[
@@ -44,7 +44,7 @@ impl File {
     }
 
     /// Returns whether it is a configuration file, which upgrades must preserve.
-    pub(crate) fn is_setting(&self) -> bool {
+    pub(crate) fn is_config(&self) -> bool {
         self.path.starts_with("etc/")
     }
 }
@@ -80,11 +80,11 @@ impl Contents {
         let native = native.unwrap_or(binary);
         let mut files = vec![File::new("usr/bin/mesh", 0o755, read(binary)?)];
         for (from, to) in FILES {
-            let text = String::from_utf8(read(&root.join(from))?)?.replace(PLACES.0, PLACES.1);
+            let text = String::from_utf8(read(&root.join(from))?)?.replace(BINARY_PATHS.0, BINARY_PATHS.1);
             files.push(File::new(*to, 0o644, text.into_bytes()));
         }
         for (shell, to) in COMPLETIONS {
-            files.push(File::new(*to, 0o644, ask(native, &["completion", shell])?));
+            files.push(File::new(*to, 0o644, run_binary(native, &["completion", shell])?));
         }
         files.extend(manual(native)?);
         files.sort_by(|one, other| one.path.cmp(&other.path));
@@ -101,20 +101,20 @@ impl Contents {
     }
 
     /// Returns the directories that contain the files, parents first.
-    pub(crate) fn folders(&self) -> Vec<String> {
+    pub(crate) fn dirs(&self) -> Vec<String> {
         let parents = self.files.iter().flat_map(|file| Path::new(&file.path).ancestors().skip(1));
-        let mut folders: Vec<String> = parents.map(|path| path.display().to_string()).collect();
-        folders.retain(|folder| !folder.is_empty());
-        folders.sort();
-        folders.dedup();
-        folders
+        let mut dirs: Vec<String> = parents.map(|path| path.display().to_string()).collect();
+        dirs.retain(|dir| !dir.is_empty());
+        dirs.sort();
+        dirs.dedup();
+        dirs
     }
 }
 
 fn manual(binary: &Path) -> Result<Vec<File>> {
-    let folder = tempfile::tempdir()?;
-    ask(binary, &["manual", &folder.path().display().to_string()])?;
-    let pages = fs::read_dir(folder.path())?.map(|page| {
+    let dir = tempfile::tempdir()?;
+    run_binary(binary, &["manual", &dir.path().display().to_string()])?;
+    let pages = fs::read_dir(dir.path())?.map(|page| {
         let page = page?;
         let name = page.file_name().display().to_string();
         Ok(File::new(format!("usr/share/man/man1/{name}"), 0o644, read(&page.path())?))
@@ -122,18 +122,19 @@ fn manual(binary: &Path) -> Result<Vec<File>> {
     pages.collect()
 }
 
-fn ask(binary: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
+fn run_binary(binary: &Path, arguments: &[&str]) -> Result<Vec<u8>> {
     let binary = fs::canonicalize(binary).with_context(|| format!("cannot find {}", binary.display()))?;
-    let answer = Command::new(&binary).args(arguments).output();
-    let answer =
-        answer.with_context(|| format!("cannot run {} on this machine: pass a native binary with --native", binary.display()))?;
+    let output = Command::new(&binary).args(arguments).output();
+    let output = output.with_context(|| {
+        format!("cannot run {} on this machine: pass a native binary with --native", binary.display())
+    })?;
     ensure!(
-        answer.status.success(),
+        output.status.success(),
         "mesh {} failed: {}",
         arguments.join(" "),
-        String::from_utf8_lossy(&answer.stderr)
+        String::from_utf8_lossy(&output.stderr)
     );
-    Ok(answer.stdout)
+    Ok(output.stdout)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>> {
@@ -145,6 +146,6 @@ mod tests {
     #[test]
     fn parent_directories_come_first() {
         let (_, contents) = crate::sample();
-        assert_eq!(contents.folders(), ["etc", "etc/default", "usr", "usr/bin"]);
+        assert_eq!(contents.dirs(), ["etc", "etc/default", "usr", "usr/bin"]);
     }
 }

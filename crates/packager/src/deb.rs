@@ -25,7 +25,7 @@ fn architecture(release: &Release) -> &str {
 /// Builds the package.
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let control = tarball::archive(release.time, &[], &control(release, contents))?;
-    let data = tarball::archive(release.time, &contents.folders(), &contents.files)?;
+    let data = tarball::archive(release.time, &contents.dirs(), &contents.files)?;
     let mut package = ar::Builder::new(Vec::new());
     for (name, bytes) in [("debian-binary", b"2.0\n".to_vec()), ("control.tar.gz", control), ("data.tar.gz", data)] {
         let mut header = ar::Header::new(name.into(), bytes.len() as u64);
@@ -45,7 +45,7 @@ fn control(release: &Release, contents: &Contents) -> Vec<File> {
         architecture(release),
         size.div_ceil(1024),
     );
-    let settings = contents.files.iter().filter(|file| file.is_setting()).map(|file| format!("/{}\n", file.path));
+    let settings = contents.files.iter().filter(|file| file.is_config()).map(|file| format!("/{}\n", file.path));
     let scripts = &contents.scripts;
     // dpkg passes the reason as the first argument. An upgrade removes the old files but not the package.
     let removing = format!("[ \"$1\" = remove ] || exit 0\n{}{}", scripts.removing, scripts.keeping);
@@ -82,14 +82,15 @@ mod tests {
     fn only_purge_removes_data() {
         let (release, contents) = crate::sample();
         let control = control(&release, &contents);
-        let said = |script: &str, reason: &str| {
+        let output = |script: &str, reason: &str| {
             let script = control.iter().find(|file| file.path == script).expect("a script");
             let text = String::from_utf8_lossy(&script.content).into_owned();
-            let said = std::process::Command::new("sh").args(["-c", &text, "dpkg", reason]).output().expect("it runs");
-            String::from_utf8_lossy(&said.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
+            let output =
+                std::process::Command::new("sh").args(["-c", &text, "dpkg", reason]).output().expect("it runs");
+            String::from_utf8_lossy(&output.stdout).split_whitespace().collect::<Vec<_>>().join(" ")
         };
-        assert_eq!([said("prerm", "upgrade"), said("prerm", "remove")], ["", "removing keeping"]);
-        assert_eq!([said("postrm", "remove"), said("postrm", "purge")], ["removed", "removed purged"]);
+        assert_eq!([output("prerm", "upgrade"), output("prerm", "remove")], ["", "removing keeping"]);
+        assert_eq!([output("postrm", "remove"), output("postrm", "purge")], ["removed", "removed purged"]);
     }
 
     #[test]

@@ -1,10 +1,10 @@
 //! Builds the release artifacts from a `mesh` binary: Debian and RPM packages, a tarball, an SBOM and checksums.
 //! `cargo xtask package` runs it. The output is reproducible for the same binary and timestamp.
 
-mod bill;
 mod contents;
 mod deb;
 mod rpm;
+mod sbom;
 mod tarball;
 
 use std::fs;
@@ -69,7 +69,7 @@ fn main() -> Result<()> {
         (deb::name(&release), deb::package(&release, &contents)?),
         (rpm::name(&release), rpm::package(&release, &contents)?),
         (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
-        (format!("{name}.cdx.json"), bill::of(&options.root, &release)?),
+        (format!("{name}.cdx.json"), sbom::of(&options.root, &release)?),
     ];
     fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;
     let mut sums = String::new();

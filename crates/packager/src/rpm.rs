@@ -11,10 +11,10 @@ use crate::{DESCRIPTION, MAINTAINER, Release, SUMMARY};
 const REQUIRES: &[&str] = &["containerd", "runc", "nftables", "iproute", "ca-certificates"];
 
 /// Paths that differ from Debian's.
-const PLACES: &[(&str, &str)] = &[("usr/share/zsh/vendor-completions/", "usr/share/zsh/site-functions/")];
+const PATH_OVERRIDES: &[(&str, &str)] = &[("usr/share/zsh/vendor-completions/", "usr/share/zsh/site-functions/")];
 
 /// A directory that only this package uses. It needs an owner, or it would remain after removal.
-const OWN_FOLDER: &str = "/usr/share/doc/mesh";
+const OWN_DIR: &str = "/usr/share/doc/mesh";
 
 /// Returns the package's file name.
 pub(crate) fn name(release: &Release) -> String {
@@ -30,7 +30,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
         package.requires(Dependency::any(*need));
     }
     package.requires(Dependency::any("libc.so.6(GLIBC_2.34)(64bit)"));
-    package.with_dir_entry(FileOptions::dir(OWN_FOLDER))?;
+    package.with_dir_entry(FileOptions::dir(OWN_DIR))?;
     for file in &contents.files {
         package.with_file_contents(file.content.clone(), options(file))?;
     }
@@ -46,9 +46,9 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
 
 fn options(file: &File) -> rpm::FileOptions {
     let mode = u16::try_from(file.mode).unwrap_or(0o644);
-    let path = PLACES.iter().fold(file.path.clone(), |path, (debian, here)| path.replace(debian, here));
+    let path = PATH_OVERRIDES.iter().fold(file.path.clone(), |path, (debian, here)| path.replace(debian, here));
     let options = FileOptions::new(format!("/{path}")).permissions(mode);
-    match file.is_setting() {
+    match file.is_config() {
         true => options.config().noreplace().into(),
         false => options.into(),
     }

@@ -11,20 +11,20 @@ use crate::contents::{Contents, File};
 /// Builds a tarball whose top directory is named after the release. Its contents are meant to be copied to `/`.
 pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>> {
     let top = format!("mesh-{}-{}-linux", release.version, release.processor);
-    let folders: Vec<String> = contents.folders().iter().map(|folder| format!("{top}/{folder}")).collect();
+    let dirs: Vec<String> = contents.dirs().iter().map(|dir| format!("{top}/{dir}")).collect();
     let files = contents.files.iter().map(|file| File { path: format!("{top}/{}", file.path), ..file.clone() });
-    let folders: Vec<String> = std::iter::once(top.clone()).chain(folders).collect();
-    archive(release.time, &folders, &files.collect::<Vec<_>>())
+    let dirs: Vec<String> = std::iter::once(top.clone()).chain(dirs).collect();
+    archive(release.time, &dirs, &files.collect::<Vec<_>>())
 }
 
 /// Archives these directories and files, owned by root and with the given timestamp.
-pub(crate) fn archive(time: u32, folders: &[String], files: &[File]) -> Result<Vec<u8>> {
+pub(crate) fn archive(time: u32, dirs: &[String], files: &[File]) -> Result<Vec<u8>> {
     let packed = GzBuilder::new().mtime(time).write(Vec::new(), Compression::best());
     let mut archive = tar::Builder::new(packed);
-    for folder in folders {
+    for dir in dirs {
         let mut header = header(time, 0o755, 0);
         header.set_entry_type(tar::EntryType::Directory);
-        archive.append_data(&mut header, format!("./{folder}/"), io::empty())?;
+        archive.append_data(&mut header, format!("./{dir}/"), io::empty())?;
     }
     for file in files {
         let mut header = header(time, file.mode, file.content.len() as u64);

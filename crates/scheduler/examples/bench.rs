@@ -1,7 +1,8 @@
 //! Measures scheduling throughput and CPU time per pod on 1,000 nodes, assuming each placement:
 //! `cargo run --release -p scheduler --example bench`. `cargo xtask bench` parses the first line.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
+use std::time::Instant;
 
 use scheduler::{ClusterSnapshot, Node, Pod, place};
 use serde_json::json;
@@ -58,8 +59,8 @@ fn run(affinity: bool) {
 
 /// Returns this thread's CPU time, or 0 if Linux does not report it.
 fn cpu_nanoseconds() -> f64 {
-    let told = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-    told.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
+    let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    schedstat.split(' ').next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
 }
 
 fn main() {

@@ -14,21 +14,20 @@ use serde_json::Value;
 mod capacity;
 mod claim;
 mod extended;
+mod pod_claims;
 mod pool;
 mod result;
 mod search;
 mod selector;
 mod slice;
-mod wants;
 
 use capacity::Consumed;
 use claim::{Allocation, Claim};
+pub(crate) use extended::ExtendedRequest;
+pub use extended::GeneratedClaim;
+pub(crate) use pod_claims::PodClaims;
 use pool::Pools;
 use slice::Slice;
-
-pub(crate) use extended::Extended;
-pub use extended::Made;
-pub(crate) use wants::Wants;
 
 /// The scheduler's cache of ResourceSlices, DeviceClasses, ResourceClaims and allocations.
 #[derive(Clone, Debug, Default)]
@@ -37,9 +36,9 @@ pub struct Devices {
     claims: HashMap<String, Claim>,
     classes: HashMap<String, Class>,
     pools: Pools,
-    taken: Taken,
+    taken: AllocatedDevices,
     /// The assumed allocations whose write has not been observed yet, by claim.
-    promises: HashMap<String, Allocation>,
+    assumed: HashMap<String, Allocation>,
 }
 
 /// The reservation and allocation to write to a claim before its pod is bound.
@@ -50,7 +49,7 @@ pub struct Grant {
     /// The new `status.allocation`, or `None` if the claim is already allocated.
     pub allocation: Option<Value>,
     /// The claim to create first, if it is generated for extended resources.
-    pub made: Option<Made>,
+    pub made: Option<GeneratedClaim>,
 }
 
 /// A DeviceClass.
@@ -77,11 +76,11 @@ struct ClassSpec {
 
 /// The usage of allocated devices, by [`slice::Device::id`].
 #[derive(Clone, Debug, Default)]
-struct Taken(HashMap<String, Use>);
+struct AllocatedDevices(HashMap<String, DeviceUsage>);
 
 /// How claims use one device.
 #[derive(Clone, Debug, Default)]
-struct Use {
+struct DeviceUsage {
     /// The number of exclusive allocations. More than one occurs only if another client wrote them.
     whole: usize,
     /// The number of shared allocations.
@@ -124,19 +123,19 @@ impl Devices {
     }
 
     /// Treats the grant's devices as allocated until the claim update is observed or [`Devices::forget`] is called.
-    pub fn promise(&mut self, grant: &Grant) {
+    pub fn assume(&mut self, grant: &Grant) {
         let allocation = grant.allocation.as_ref().and_then(|one| Allocation::deserialize(one).ok());
         if let Some(allocation) = allocation {
             self.forget(&grant.claim);
             self.taken.count(&allocation, true);
-            self.promises.insert(grant.claim.clone(), allocation);
+            self.assumed.insert(grant.claim.clone(), allocation);
         }
     }
 
     /// Drops a claim's assumed allocation.
     pub fn forget(&mut self, claim: &str) {
-        if let Some(promised) = self.promises.remove(claim) {
-            self.taken.count(&promised, false);
+        if let Some(allocation) = self.assumed.remove(claim) {
+            self.taken.count(&allocation, false);
         }
     }
 
@@ -150,9 +149,9 @@ impl Devices {
     }
 }
 
-impl Taken {
-    fn count(&mut self, allocation: &Allocation, there: bool) {
-        let step = |count: usize| if there { count + 1 } else { count.saturating_sub(1) };
+impl AllocatedDevices {
+    fn count(&mut self, allocation: &Allocation, add: bool) {
+        let step = |count: usize| if add { count + 1 } else { count.saturating_sub(1) };
         // Admin access does not consume the device.
         for one in allocation.devices.results.iter().filter(|one| !one.admin_access) {
             let id = one.id();
@@ -161,14 +160,14 @@ impl Taken {
                 true => usage.shares = step(usage.shares),
                 false => usage.whole = step(usage.whole),
             }
-            capacity::add(&mut usage.consumed, &one.consumed(), there);
+            capacity::add(&mut usage.consumed, &one.consumed(), add);
             if usage.whole + usage.shares == 0 {
                 self.0.remove(&id);
             }
         }
     }
 
-    fn get(&self, device: &str) -> Option<&Use> {
+    fn get(&self, device: &str) -> Option<&DeviceUsage> {
         self.0.get(device)
     }
 }

@@ -22,27 +22,27 @@ pub(crate) struct Filter {
     /// The upstream plugin's name.
     pub(crate) name: &'static str,
     /// Returns whether the filter applies to this pod. Most filters are skipped for most pods.
-    pub(crate) concerns: fn(&Cycle<'_>) -> bool,
+    pub(crate) applies: fn(&Cycle<'_>) -> bool,
     /// Returns whether the node passes.
     pub(crate) check: fn(&Cycle<'_>, &Candidate<'_>) -> bool,
     /// Returns why the node fails. Called only for nodes that failed `check`.
-    pub(crate) explain: fn(&Cycle<'_>, &Candidate<'_>) -> Refusal,
+    pub(crate) explain: fn(&Cycle<'_>, &Candidate<'_>) -> Rejection,
 }
 
 /// Why a filter rejected a node.
-pub(crate) struct Refusal {
+pub(crate) struct Rejection {
     pub(crate) reasons: Vec<String>,
     /// Whether the node would still be rejected without any pods, so that preemption cannot help.
-    pub(crate) lasting: bool,
+    pub(crate) unresolvable: bool,
 }
 
-impl Refusal {
-    fn passing(reason: &str) -> Self {
-        Self { reasons: vec![reason.to_owned()], lasting: false }
+impl Rejection {
+    fn resolvable(reason: &str) -> Self {
+        Self { reasons: vec![reason.to_owned()], unresolvable: false }
     }
 
-    fn lasting(reason: &str) -> Self {
-        Self { lasting: true, ..Self::passing(reason) }
+    fn unresolvable(reason: &str) -> Self {
+        Self { unresolvable: true, ..Self::resolvable(reason) }
     }
 }
 

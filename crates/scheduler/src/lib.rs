@@ -26,7 +26,7 @@ mod terms;
 mod unschedulable;
 
 pub use amounts::Amounts;
-pub use devices::{Devices, Grant, Made};
+pub use devices::{Devices, GeneratedClaim, Grant};
 pub use labels::Labels;
 pub use node::{Node, NodeError, Taint};
 pub use place::{Placement, place, reaches};
@@ -35,7 +35,7 @@ pub use preempt::{Preemption, preempt};
 pub use snapshot::{Budget, ClusterSnapshot, NodeState};
 pub use storage::{Choice, Storage};
 pub use terms::{NodeTerm, PodTerm, Preference, Spread, Toleration};
-pub use unschedulable::{Preempting, Unschedulable};
+pub use unschedulable::{PreemptionStatus, Unschedulable};
 
 #[cfg(test)]
 mod tests;

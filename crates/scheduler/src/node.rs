@@ -3,11 +3,9 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{
-    amounts::Amounts,
-    labels::{Labels, sorted},
-    raw,
-};
+use crate::amounts::Amounts;
+use crate::labels::{Labels, sorted};
+use crate::raw;
 
 /// A node taint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,16 +3,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::{
-    devices::{self, Grant},
-    filters::{FILTERS, Filter, Refusal, affinity::Neighbours, topology::Spreading},
-    node::Node,
-    pod::Pod,
-    scores,
-    snapshot::{ClusterSnapshot, NodeState},
-    storage::{Choice, Wants},
-    unschedulable::{NO_VICTIMS, NOT_HELPFUL, Preempting, Unschedulable},
-};
+use crate::devices::{self, Grant};
+use crate::filters::affinity::AffinityCounts;
+use crate::filters::topology::SpreadState;
+use crate::filters::{FILTERS, Filter, Rejection};
+use crate::node::Node;
+use crate::pod::Pod;
+use crate::scores;
+use crate::snapshot::{ClusterSnapshot, NodeState};
+use crate::storage::{Choice, PodVolumes};
+use crate::unschedulable::{NO_VICTIMS, NOT_HELPFUL, PreemptionStatus, Unschedulable};
 
 /// The result of scheduling a pod.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,10 +35,10 @@ pub(crate) struct Cycle<'a> {
     pub(crate) snapshot: &'a ClusterSnapshot,
     /// The only nodes to consider, if the pod's affinity lists them by name.
     only: Option<BTreeSet<&'a str>>,
-    pub(crate) spreading: Spreading<'a>,
-    pub(crate) neighbours: Neighbours<'a>,
-    pub(crate) storage: Wants<'a>,
-    pub(crate) devices: devices::Wants<'a>,
+    pub(crate) spreading: SpreadState<'a>,
+    pub(crate) affinity: AffinityCounts<'a>,
+    pub(crate) storage: PodVolumes<'a>,
+    pub(crate) devices: devices::PodClaims<'a>,
     /// The filters that apply to the pod.
     filters: Vec<&'static Filter>,
 }
@@ -58,15 +58,15 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
     if snapshot.is_empty() {
         return Err(Unschedulable::no_nodes().into());
     }
-    let storage =
-        Wants::of(pod, snapshot).map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "VolumeBinding", why))?;
-    let devices = devices::Wants::of(pod, snapshot)
+    let storage = PodVolumes::of(pod, snapshot)
+        .map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "VolumeBinding", why))?;
+    let devices = devices::PodClaims::of(pod, snapshot)
         .map_err(|why| Unschedulable::everywhere(snapshot.len(), pod, "DynamicResources", why))?;
     let cycle = Cycle::new(pod, snapshot, storage, devices);
     // Try the nominated node first, because pods were preempted there for this one.
-    let kept = snapshot.nominated(&pod.key()).and_then(|node| cycle.candidate(node));
-    if let Some(kept) = kept.filter(|one| cycle.fits(one)) {
-        return Ok(cycle.placement(&kept, 0, 1));
+    let nominated = snapshot.nominated(&pod.key()).and_then(|node| cycle.candidate(node));
+    if let Some(nominated) = nominated.filter(|one| cycle.fits(one)) {
+        return Ok(cycle.placement(&nominated, 0, 1));
     }
     let feasible: Vec<Candidate<'_>> = cycle.candidates().filter(|one| cycle.fits(one)).collect();
     match feasible.as_slice() {
@@ -80,7 +80,7 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
 #[must_use]
 pub fn reaches(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
     let node = snapshot.node(node);
-    Wants::of(pod, snapshot).is_ok_and(|wants| node.is_some_and(|node| wants.on(node).is_ok()))
+    PodVolumes::of(pod, snapshot).is_ok_and(|wants| node.is_some_and(|node| wants.on(node).is_ok()))
 }
 
 fn best(cycle: &Cycle<'_>, feasible: &[Candidate<'_>]) -> Placement {
@@ -108,14 +108,14 @@ impl<'a> Cycle<'a> {
     pub(crate) fn new(
         pod: &'a Pod,
         snapshot: &'a ClusterSnapshot,
-        storage: Wants<'a>,
-        devices: devices::Wants<'a>,
+        storage: PodVolumes<'a>,
+        devices: devices::PodClaims<'a>,
     ) -> Self {
         let only = named(pod);
-        let spreading = Spreading::of(pod, snapshot);
-        let neighbours = Neighbours::of(pod, snapshot);
-        let cycle = Self { pod, snapshot, only, spreading, neighbours, storage, devices, filters: Vec::new() };
-        Self { filters: FILTERS.iter().filter(|filter| (filter.concerns)(&cycle)).collect(), ..cycle }
+        let spreading = SpreadState::of(pod, snapshot);
+        let affinity = AffinityCounts::of(pod, snapshot);
+        let cycle = Self { pod, snapshot, only, spreading, affinity, storage, devices, filters: Vec::new() };
+        Self { filters: FILTERS.iter().filter(|filter| (filter.applies)(&cycle)).collect(), ..cycle }
     }
 
     fn placement(&self, on: &Candidate<'_>, score: i64, feasible: usize) -> Placement {
@@ -137,21 +137,21 @@ impl<'a> Cycle<'a> {
     }
 
     pub(crate) fn fits(&self, candidate: &Candidate<'_>) -> bool {
-        self.refusing(candidate).is_none()
+        self.first_rejecting(candidate).is_none()
     }
 
     /// Returns the first filter that rejects a node.
-    fn refusing(&self, candidate: &Candidate<'_>) -> Option<&'static Filter> {
+    fn first_rejecting(&self, candidate: &Candidate<'_>) -> Option<&'static Filter> {
         self.filters.iter().copied().find(|filter| !(filter.check)(self, candidate))
     }
 
     /// Returns whether preempting lower-priority pods could make the node feasible.
-    pub(crate) fn may_yield(&self, candidate: &Candidate<'_>) -> bool {
-        let passing = |filter: &Filter| !(filter.explain)(self, candidate).lasting;
-        self.less_important_on(candidate) && self.refusing(candidate).is_some_and(passing)
+    pub(crate) fn preemption_may_help(&self, candidate: &Candidate<'_>) -> bool {
+        let is_resolvable = |filter: &Filter| !(filter.explain)(self, candidate).unresolvable;
+        self.has_lower_priority_pods(candidate) && self.first_rejecting(candidate).is_some_and(is_resolvable)
     }
 
-    fn less_important_on(&self, candidate: &Candidate<'_>) -> bool {
+    fn has_lower_priority_pods(&self, candidate: &Candidate<'_>) -> bool {
         candidate.state.pods.values().any(|other| other.priority < self.pod.priority)
     }
 
@@ -159,34 +159,34 @@ impl<'a> Cycle<'a> {
     fn explain(&self) -> Unschedulable {
         let mut why = Unschedulable { nodes: self.snapshot.len(), ..Unschedulable::default() };
         let mut preemption = BTreeMap::new();
-        let mut looked_at = 0;
+        let mut evaluated = 0;
         for candidate in self.candidates() {
-            let Some(filter) = self.refusing(&candidate) else { continue };
-            let refusal = (filter.explain)(self, &candidate);
-            looked_at += 1;
+            let Some(filter) = self.first_rejecting(&candidate) else { continue };
+            let rejection = (filter.explain)(self, &candidate);
+            evaluated += 1;
             if why.to_free.is_none() && filter.name == "DynamicResources" {
                 why.to_free = self.devices.to_free(candidate.node).map(str::to_owned);
             }
-            why.refused_by.insert(filter.name);
-            *preemption.entry(self.preemption(&candidate, &refusal)).or_default() += 1;
-            refusal.reasons.into_iter().for_each(|reason| *why.reasons.entry(reason).or_default() += 1);
+            why.rejected_by.insert(filter.name);
+            *preemption.entry(self.preemption(&candidate, &rejection)).or_default() += 1;
+            rejection.reasons.into_iter().for_each(|reason| *why.reasons.entry(reason).or_default() += 1);
         }
-        let others = why.nodes - looked_at;
+        let others = why.nodes - evaluated;
         if others > 0 {
-            why.refused_by.insert("NodeAffinity");
+            why.rejected_by.insert("NodeAffinity");
             why.reasons.insert("node(s) didn't satisfy plugin(s) [NodeAffinity]".to_owned(), others);
             *preemption.entry(NOT_HELPFUL.to_owned()).or_default() += others;
         }
-        why.preemption = Preempting::of(self.pod, preemption);
+        why.preemption = PreemptionStatus::of(self.pod, preemption);
         why.claims_devices = !self.pod.device_claims.is_empty();
         why
     }
 
     /// Returns why preemption on this node would not help.
-    fn preemption(&self, candidate: &Candidate<'_>, refusal: &Refusal) -> String {
-        match refusal.reasons.first() {
-            Some(first) if !refusal.lasting && self.less_important_on(candidate) => first.clone(),
-            _ if refusal.lasting => NOT_HELPFUL.to_owned(),
+    fn preemption(&self, candidate: &Candidate<'_>, rejection: &Rejection) -> String {
+        match rejection.reasons.first() {
+            Some(first) if !rejection.unresolvable && self.has_lower_priority_pods(candidate) => first.clone(),
+            _ if rejection.unresolvable => NOT_HELPFUL.to_owned(),
             _ => NO_VICTIMS.to_owned(),
         }
     }

@@ -8,20 +8,18 @@ use api::kinds::pod::ephemeral_claim;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::{
-    amounts::Amounts,
-    devices::Extended,
-    labels::{Labels, label, sorted},
-    node::{Node, Taint},
-    raw,
-    terms::{NodeTerm, PodTerm, Preference, Spread, Toleration},
-};
+use crate::amounts::Amounts;
+use crate::devices::ExtendedRequest;
+use crate::labels::{Labels, label, sorted};
+use crate::node::{Node, Taint};
+use crate::raw;
+use crate::terms::{NodeTerm, PodTerm, Preference, Spread, Toleration};
 
 /// The CPU request assumed for scoring if a container has none, so that such pods do not all go to one node.
-const USUAL_MILLI_CPU: i64 = 100;
+const DEFAULT_MILLI_CPU: i64 = 100;
 
 /// The memory request in bytes assumed for scoring if a container has none.
-const USUAL_MEMORY: i64 = 200 << 20;
+const DEFAULT_MEMORY: i64 = 200 << 20;
 
 /// The `DisruptionTarget` reason of a preempted pod.
 pub const PREEMPTED: &str = "PreemptionByScheduler";
@@ -62,11 +60,11 @@ pub struct Pod {
     /// Its ResourceClaims.
     pub device_claims: Vec<DeviceClaim>,
     /// Its extended resource requests.
-    pub(crate) extended: Vec<Extended>,
+    pub(crate) extended: Vec<ExtendedRequest>,
     /// Its effective resource requests.
     pub requests: Amounts,
     /// Its requests with defaults for missing CPU and memory, used for scoring.
-    pub usual: Amounts,
+    pub scoring_requests: Amounts,
     /// Its host ports.
     pub ports: Vec<HostPort>,
     /// Its container images, each with a tag or digest.
@@ -78,19 +76,19 @@ pub struct Pod {
     /// Its required node affinity terms, of which one must match.
     pub node_terms: Option<Vec<NodeTerm>>,
     /// Its preferred node affinity.
-    pub liked_nodes: Vec<Preference<NodeTerm>>,
+    pub preferred_nodes: Vec<Preference<NodeTerm>>,
     /// Its required pod affinity.
-    pub near: Vec<PodTerm>,
+    pub pod_affinity: Vec<PodTerm>,
     /// Its required pod anti-affinity.
-    pub far: Vec<PodTerm>,
+    pub pod_anti_affinity: Vec<PodTerm>,
     /// Its preferred pod affinity (positive weights) and anti-affinity (negative weights).
-    pub liked_pods: Vec<Preference<PodTerm>>,
+    pub preferred_pods: Vec<Preference<PodTerm>>,
     /// Its topology spread constraints.
     pub spread: Vec<Spread>,
     /// The names of its PVCs, each with whether it is ephemeral.
     pub claims: Vec<(String, bool)>,
     /// Its serialized pod affinity and anti-affinity. Pods with equal values are counted together.
-    pub(crate) wishes: String,
+    pub(crate) affinity_key: String,
 }
 
 /// A pod's reference to a ResourceClaim.
@@ -99,7 +97,7 @@ pub struct DeviceClaim {
     /// The claim's name, or `None` until it is generated from a template.
     pub claim: Option<String>,
     /// Whether the claim is generated for the pod and deleted with it.
-    pub is_made: bool,
+    pub is_generated: bool,
 }
 
 /// A host port that a pod uses.
@@ -152,8 +150,12 @@ impl Pod {
     pub fn read(object: &Value) -> Result<Self, PodError> {
         let raw = raw::Pod::deserialize(object).map_err(PodError)?;
         let mut pod = Self::of(raw);
-        let wish = |field: &str| object.pointer(&format!("/spec/affinity/{field}")).map(Value::to_string);
-        pod.wishes = [wish("podAffinity"), wish("podAntiAffinity")].into_iter().flatten().collect::<Vec<_>>().join(" ");
+        let serialized = |field: &str| object.pointer(&format!("/spec/affinity/{field}")).map(Value::to_string);
+        pod.affinity_key = [serialized("podAffinity"), serialized("podAntiAffinity")]
+            .into_iter()
+            .flatten()
+            .collect::<Vec<_>>()
+            .join(" ");
         Ok(pod)
     }
 
@@ -168,9 +170,9 @@ impl Pod {
                 .map(|raw| Preference { weight: sign * raw.weight, term: term(&raw.pod_affinity_term) })
                 .collect()
         };
-        let (mut liked_pods, feared): (Vec<_>, Vec<_>) =
+        let (mut preferred_pods, avoided): (Vec<_>, Vec<_>) =
             (liked(&affinity.pod_affinity.preferred, 1), liked(&affinity.pod_anti_affinity.preferred, -1));
-        liked_pods.extend(feared);
+        preferred_pods.extend(avoided);
         let node_terms = affinity.node_affinity.required.as_ref();
         let device_claims = spec.resource_claims.iter().filter_map(|one| one.read(&status.resource_claim_statuses));
         let device_claims: Vec<DeviceClaim> = device_claims.collect();
@@ -193,14 +195,14 @@ impl Pod {
             device_claims,
             extended: spec.extended(),
             requests: spec.requests(0, 0),
-            usual: spec.requests(USUAL_MILLI_CPU, USUAL_MEMORY),
+            scoring_requests: spec.requests(DEFAULT_MILLI_CPU, DEFAULT_MEMORY),
             ports: running().flat_map(|container| &container.ports).filter_map(HostPort::of).collect(),
             images: spec.init_containers.iter().chain(&spec.containers).map(|one| tagged(&one.image)).collect(),
             node_terms: node_terms.map(|terms| terms.node_selector_terms.iter().map(NodeTerm::of).collect()),
-            liked_nodes: affinity.node_affinity.preferred.iter().map(liked_node).collect(),
-            near: affinity.pod_affinity.required.iter().map(term).collect(),
-            far: affinity.pod_anti_affinity.required.iter().map(term).collect(),
-            liked_pods,
+            preferred_nodes: affinity.node_affinity.preferred.iter().map(liked_node).collect(),
+            pod_affinity: affinity.pod_affinity.required.iter().map(term).collect(),
+            pod_anti_affinity: affinity.pod_anti_affinity.required.iter().map(term).collect(),
+            preferred_pods,
             spread: spec.topology_spread_constraints.iter().map(|raw| Spread::of(raw, &labels)).collect(),
             claims: spec.volumes.iter().filter_map(|volume| volume.claim(&metadata.name)).collect(),
             node: spec.node_name,
@@ -212,7 +214,7 @@ impl Pod {
             name: metadata.name,
             uid: metadata.uid,
             labels,
-            wishes: String::new(),
+            affinity_key: String::new(),
         }
     }
 
@@ -230,7 +232,7 @@ impl Pod {
 
     /// Returns the node's first NoSchedule or NoExecute taint that the pod does not tolerate.
     #[must_use]
-    pub fn repelled_by<'a>(&self, node: &'a Node) -> Option<&'a Taint> {
+    pub fn untolerated_taint<'a>(&self, node: &'a Node) -> Option<&'a Taint> {
         let repels =
             |taint: &&Taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute") && !self.tolerates(taint);
         node.taints.iter().find(repels)
@@ -238,7 +240,7 @@ impl Pod {
 
     /// Returns whether a node matches the node selector and required node affinity.
     #[must_use]
-    pub fn may_choose(&self, node: &Node) -> bool {
+    pub fn matches_node(&self, node: &Node) -> bool {
         self.node_selector.iter().all(|(key, value)| label(&node.labels, key) == Some(value))
             && self.node_terms.as_ref().is_none_or(|terms| terms.iter().any(|term| term.matches(node)))
     }
@@ -248,13 +250,13 @@ impl raw::ClaimOfPod {
     /// Returns `None` if the status says that no claim is needed.
     fn read(&self, made: &[raw::MadeClaim]) -> Option<DeviceClaim> {
         if let Some(name) = &self.resource_claim_name {
-            return Some(DeviceClaim { claim: Some(name.clone()), is_made: false });
+            return Some(DeviceClaim { claim: Some(name.clone()), is_generated: false });
         }
         let made = made.iter().find(|one| one.name == self.name).map(|one| &one.resource_claim_name);
         if made.is_some_and(Option::is_none) {
             return None;
         }
-        Some(DeviceClaim { claim: made.cloned().flatten(), is_made: true })
+        Some(DeviceClaim { claim: made.cloned().flatten(), is_generated: true })
     }
 }
 
@@ -305,19 +307,19 @@ impl raw::PodSpec {
             }
         }
         all.raise_to(&starting);
-        self.of_the_pod(&mut all);
+        self.apply_pod_level(&mut all);
         all.add(&Amounts::of(&self.overhead));
         all
     }
 
-    fn extended(&self) -> Vec<Extended> {
+    fn extended(&self) -> Vec<ExtendedRequest> {
         let starting = self.init_containers.iter().map(|one| (one, !one.is_sidecar()));
         let containers = starting.chain(self.containers.iter().map(|one| (one, false))).enumerate();
-        containers.flat_map(|(at, (one, ends))| Extended::of(at, one, ends)).collect()
+        containers.flat_map(|(at, (one, is_init))| ExtendedRequest::of(at, one, is_init)).collect()
     }
 
     /// Pod-level requests replace the sum over the containers.
-    fn of_the_pod(&self, all: &mut Amounts) {
+    fn apply_pod_level(&self, all: &mut Amounts) {
         let whole: &Map<String, Value> = &self.resources.requests;
         let amounts = Amounts::of(whole);
         if whole.contains_key("cpu") {

@@ -4,17 +4,15 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::{
-    devices,
-    place::Cycle,
-    pod::Pod,
-    snapshot::{Bound, ClusterSnapshot},
-    storage::Wants,
-    unschedulable::{Preempting, Unschedulable},
-};
+use crate::devices;
+use crate::place::Cycle;
+use crate::pod::Pod;
+use crate::snapshot::{BoundPod, ClusterSnapshot};
+use crate::storage::PodVolumes;
+use crate::unschedulable::{PreemptionStatus, Unschedulable};
 
 /// The maximum number of candidate nodes, as upstream. More would rarely find a better one.
-const TRIED: usize = 100;
+const MAX_CANDIDATES: usize = 100;
 
 /// A preemption decision.
 #[derive(Clone, Debug)]
@@ -24,7 +22,7 @@ pub struct Preemption {
     /// The pods to evict, most important first.
     pub victims: Vec<Arc<Pod>>,
     /// The lower-priority pods that were nominated to the same node.
-    pub outdone: Vec<Arc<Pod>>,
+    pub displaced: Vec<Arc<Pod>>,
     /// The number of victims whose eviction violates a disruption budget.
     violations: usize,
 }
@@ -32,16 +30,20 @@ pub struct Preemption {
 /// Finds the node where preemption does the least harm, and records the outcome in `why`. Leaves the snapshot
 /// unchanged.
 pub fn preempt(pod: &Pod, snapshot: &mut ClusterSnapshot, why: &mut Unschedulable) -> Option<Preemption> {
-    if !matches!(why.preemption, Preempting::Helpless(_)) {
+    if !matches!(why.preemption, PreemptionStatus::NotHelpful(_)) {
         return None;
     }
     if waits(pod, snapshot) {
-        why.preemption = Preempting::Waits;
+        why.preemption = PreemptionStatus::InProgress;
         return None;
     }
-    let nodes = hopeful(pod, snapshot);
-    let found = nodes.iter().filter_map(|node| on(pod, node, snapshot)).take(TRIED).min_by_key(Preemption::loss)?;
-    why.preemption = Preempting::Done;
+    let nodes = candidate_nodes(pod, snapshot);
+    let found = nodes
+        .iter()
+        .filter_map(|node| select_victims(pod, node, snapshot))
+        .take(MAX_CANDIDATES)
+        .min_by_key(Preemption::cost)?;
+    why.preemption = PreemptionStatus::Done;
     Some(found)
 }
 
@@ -52,46 +54,47 @@ fn waits(pod: &Pod, snapshot: &ClusterSnapshot) -> bool {
 }
 
 /// Returns the nodes whose rejection may be caused by lower-priority pods.
-fn hopeful(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
-    let (Ok(storage), Ok(devices)) = (Wants::of(pod, snapshot), devices::Wants::of(pod, snapshot)) else {
+fn candidate_nodes(pod: &Pod, snapshot: &ClusterSnapshot) -> Vec<String> {
+    let (Ok(storage), Ok(devices)) = (PodVolumes::of(pod, snapshot), devices::PodClaims::of(pod, snapshot)) else {
         return Vec::new();
     };
     let cycle = Cycle::new(pod, snapshot, storage, devices);
     // Evicting pods frees no devices. They are searched for here, within one budget, and not again for each victim.
-    let candidates = cycle.candidates().filter(|one| cycle.may_yield(one) && cycle.devices.on(one.node).is_ok());
+    let candidates =
+        cycle.candidates().filter(|one| cycle.preemption_may_help(one) && cycle.devices.on(one.node).is_ok());
     candidates.map(|one| one.node.name.clone()).collect()
 }
 
 /// Simulates removing all lower-priority pods from a node, then restores those that need not be evicted.
-fn on(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemption> {
+fn select_victims(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Option<Preemption> {
     let state = snapshot.state(node)?;
     let mut less: Vec<Arc<Pod>> = state.pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
     less.sort_by(|one, other| importance(one).cmp(&importance(other)));
-    let outdone = state.awaited.values().filter(|other| other.priority < pod.priority).cloned().collect();
+    let displaced = state.nominated_pods.values().filter(|other| other.priority < pod.priority).cloned().collect();
     let (mut guarded, others): (Vec<_>, Vec<_>) =
-        snapshot.guarded(&less).into_iter().partition(|(_, guarded)| *guarded);
+        snapshot.budget_violations(&less).into_iter().partition(|(_, guarded)| *guarded);
     guarded.extend(others);
-    let taken: Vec<(Bound, bool)> =
+    let taken: Vec<(BoundPod, bool)> =
         guarded.iter().filter_map(|(pod, guarded)| Some((snapshot.take(&pod.key())?, *guarded))).collect();
-    let (mut gone, mut violations) = (Vec::new(), 0);
-    let helps = takes(pod, node, snapshot);
+    let (mut evicted, mut violations) = (Vec::new(), 0);
+    let helps = fits_on(pod, node, snapshot);
     for (bound, is_guarded) in taken {
         let other = bound.pod.clone();
         snapshot.put(bound);
-        if helps && !takes(pod, node, snapshot) {
+        if helps && !fits_on(pod, node, snapshot) {
             violations += usize::from(is_guarded);
-            gone.extend(snapshot.take(&other.key()));
+            evicted.extend(snapshot.take(&other.key()));
         }
     }
-    let mut victims: Vec<Arc<Pod>> = gone.iter().map(|bound| bound.pod.clone()).collect();
+    let mut victims: Vec<Arc<Pod>> = evicted.iter().map(|bound| bound.pod.clone()).collect();
     victims.sort_by(|one, other| importance(one).cmp(&importance(other)));
-    gone.into_iter().for_each(|bound| snapshot.put(bound));
-    (helps && !victims.is_empty()).then(|| Preemption { node: node.to_owned(), victims, outdone, violations })
+    evicted.into_iter().for_each(|bound| snapshot.put(bound));
+    (helps && !victims.is_empty()).then(|| Preemption { node: node.to_owned(), victims, displaced, violations })
 }
 
 /// Returns whether the pod currently fits on a node from [`candidate_nodes`].
-fn takes(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
-    let (Ok(storage), Ok(devices)) = (Wants::of(pod, snapshot), devices::Wants::of(pod, snapshot)) else {
+fn fits_on(pod: &Pod, node: &str, snapshot: &ClusterSnapshot) -> bool {
+    let (Ok(storage), Ok(devices)) = (PodVolumes::of(pod, snapshot), devices::PodClaims::of(pod, snapshot)) else {
         return false;
     };
     let cycle = Cycle::new(pod, snapshot, storage, devices.verified());
@@ -105,7 +108,7 @@ fn importance(pod: &Pod) -> (Reverse<i32>, bool, &str) {
 
 impl Preemption {
     /// Returns a sort key with the least harm first, using upstream's criteria.
-    fn loss(&self) -> (usize, i32, i64, usize, Reverse<(bool, String)>) {
+    fn cost(&self) -> (usize, i32, i64, usize, Reverse<(bool, String)>) {
         let highest = self.victims.first().map_or(i32::MIN, |pod| pod.priority);
         let sum = self.victims.iter().map(|pod| i64::from(pod.priority) - i64::from(i32::MIN)).sum();
         let since = self.victims.first().map_or("", |pod| &pod.started);

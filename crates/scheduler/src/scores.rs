@@ -6,8 +6,8 @@ use crate::place::{Candidate, Cycle};
 mod affinity;
 mod balance;
 mod images;
+mod least_allocated;
 mod node_affinity;
-mod room;
 mod spreading;
 mod taints;
 
@@ -26,7 +26,7 @@ pub(crate) struct Score {
 const SCORES: &[Score] = &[
     taints::SCORE,
     node_affinity::SCORE,
-    room::SCORE,
+    least_allocated::SCORE,
     spreading::SCORE,
     affinity::SCORE,
     balance::SCORE,
@@ -45,7 +45,7 @@ pub(crate) fn totals(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Vec<i64> {
 }
 
 /// Scales the scores so that the largest is [`MAX`].
-fn stretched(scores: impl Iterator<Item = i64>) -> Vec<i64> {
+fn scale_to_max(scores: impl Iterator<Item = i64>) -> Vec<i64> {
     let mut scores: Vec<i64> = scores.collect();
     let largest = scores.iter().copied().max().unwrap_or_default();
     if largest > 0 {

@@ -6,14 +6,12 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use crate::{
-    amounts::Amounts,
-    devices::Devices,
-    labels::Labels,
-    node::Node,
-    pod::{HostPort, Pod},
-    storage::Storage,
-};
+use crate::amounts::Amounts;
+use crate::devices::Devices;
+use crate::labels::Labels;
+use crate::node::Node;
+use crate::pod::{HostPort, Pod};
+use crate::storage::Storage;
 
 mod budget;
 mod classes;
@@ -33,7 +31,7 @@ pub struct ClusterSnapshot {
     free: Vec<Slot>,
     by_name: HashMap<String, Slot>,
     known: usize,
-    pods: HashMap<String, Bound>,
+    pods: HashMap<String, BoundPod>,
     classes: Classes,
     namespaces: HashMap<String, Labels>,
     /// The number of nodes that have each image.
@@ -60,19 +58,19 @@ pub struct NodeState {
     /// The sum of its pods' requests.
     pub requested: Amounts,
     /// The same sum with the default requests used for scoring.
-    pub usual: Amounts,
+    pub scoring_requested: Amounts,
     /// Its pods, by namespace and name.
     pub pods: BTreeMap<String, Arc<Pod>>,
     /// The host ports in use, each with its number of pods.
     pub ports: BTreeMap<HostPort, usize>,
     /// The pending pods nominated to this node, by namespace and name.
-    pub awaited: BTreeMap<String, Arc<Pod>>,
+    pub nominated_pods: BTreeMap<String, Arc<Pod>>,
     pub(crate) slot: Slot,
 }
 
 /// A pod that is bound to, or assumed on, a node.
 #[derive(Clone, Debug)]
-pub(crate) struct Bound {
+pub(crate) struct BoundPod {
     pub(crate) pod: Arc<Pod>,
     slot: Slot,
     assumed: bool,
@@ -118,11 +116,11 @@ impl ClusterSnapshot {
     }
 
     /// Removes a pod and returns what [`Self::put`] needs to restore it.
-    pub(crate) fn take(&mut self, key: &str) -> Option<Bound> {
+    pub(crate) fn take(&mut self, key: &str) -> Option<BoundPod> {
         let bound = self.pods.remove(key)?;
         let state = &mut self.slots[bound.slot];
         state.requested.subtract(&bound.pod.requests);
-        state.usual.subtract(&bound.pod.usual);
+        state.scoring_requested.subtract(&bound.pod.scoring_requests);
         state.pods.remove(key);
         for port in &bound.pod.ports {
             if let Some(count) = state.ports.get_mut(port) {
@@ -137,7 +135,7 @@ impl ClusterSnapshot {
     }
 
     /// Undoes [`Self::take`] on a known node.
-    pub(crate) fn put(&mut self, bound: Bound) {
+    pub(crate) fn put(&mut self, bound: BoundPod) {
         self.insert(bound.pod.key(), bound.pod, bound.slot, bound.assumed);
     }
 
@@ -217,14 +215,14 @@ impl ClusterSnapshot {
     fn insert(&mut self, key: String, pod: Arc<Pod>, slot: Slot, assumed: bool) {
         let state = &mut self.slots[slot];
         state.requested.add(&pod.requests);
-        state.usual.add(&pod.usual);
+        state.scoring_requested.add(&pod.scoring_requests);
         for port in &pod.ports {
             *state.ports.entry(port.clone()).or_default() += 1;
         }
         state.pods.insert(key.clone(), pod.clone());
         self.classes.add(&pod, slot);
         self.count_claims(&pod, true);
-        self.pods.insert(key, Bound { pod, slot, assumed });
+        self.pods.insert(key, BoundPod { pod, slot, assumed });
     }
 
     /// Returns a node's slot, allocating one if needed.
@@ -245,7 +243,7 @@ impl ClusterSnapshot {
     /// Frees a slot that has no node and no pods.
     fn release(&mut self, slot: Slot) {
         let state = &self.slots[slot];
-        if state.node.is_none() && state.pods.is_empty() && state.awaited.is_empty() {
+        if state.node.is_none() && state.pods.is_empty() && state.nominated_pods.is_empty() {
             self.by_name.remove(&state.name);
             self.free.push(slot);
         }
@@ -256,24 +254,24 @@ impl ClusterSnapshot {
         self.claims.get(key).copied().unwrap_or_default()
     }
 
-    fn count_claims(&mut self, pod: &Pod, there: bool) {
+    fn count_claims(&mut self, pod: &Pod, add: bool) {
         for (name, _) in &pod.claims {
             let key = format!("{}/{name}", pod.namespace);
             let count = self.uses_of_claim(&key);
-            match if there { count + 1 } else { count.saturating_sub(1) } {
+            match if add { count + 1 } else { count.saturating_sub(1) } {
                 0 => _ = self.claims.remove(&key),
                 count => _ = self.claims.insert(key, count),
             }
         }
     }
 
-    fn count_images(&mut self, slot: Slot, there: bool) {
+    fn count_images(&mut self, slot: Slot, add: bool) {
         let Some(node) = &self.slots[slot].node else { return };
         for (name, _) in &node.images {
             let count = self.images.entry(name.clone()).or_default();
-            *count = if there { *count + 1 } else { count.saturating_sub(1) };
+            *count = if add { *count + 1 } else { count.saturating_sub(1) };
         }
-        if !there {
+        if !add {
             self.images.retain(|_, count| *count > 0);
         }
     }

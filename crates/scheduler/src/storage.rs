@@ -4,25 +4,21 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use api::{
-    kinds::{
-        persistent_volume::fit::class,
-        persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::persistent_volume::fit::class;
+use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
+use api::kinds::read::{items, text};
+use api::meta;
 use serde_json::Value;
 
 mod class;
 mod drivers;
+mod pod_volumes;
 mod volume;
-mod wants;
 
 pub(crate) use class::Class;
 pub(crate) use drivers::Drivers;
+pub(crate) use pod_volumes::PodVolumes;
 pub(crate) use volume::Volume;
-pub(crate) use wants::Wants;
 
 /// The storage state that volume filters use.
 #[derive(Clone, Debug, Default)]
@@ -34,9 +30,9 @@ pub struct Storage {
     free: HashMap<String, BTreeSet<String>>,
     classes: HashMap<String, Class>,
     /// The assumed choices whose write has not been observed yet, by claim.
-    promises: HashMap<String, Promise>,
+    assumptions: HashMap<String, Assumption>,
     /// The claim of each assumed volume.
-    promised: HashMap<String, String>,
+    assumed_volumes: HashMap<String, String>,
     pub(crate) drivers: Drivers,
 }
 
@@ -59,7 +55,7 @@ pub enum Choice {
 
 /// An assumed choice for a claim.
 #[derive(Clone, Debug)]
-struct Promise {
+struct Assumption {
     choice: Choice,
     node: String,
     /// The number of pods that depend on it.
@@ -114,13 +110,13 @@ impl Storage {
         match kind {
             "CSINode" => self.drivers.set_node(key, object),
             "CSIDriver" => self.drivers.set_driver(key, object),
-            _ => self.drivers.set_room(key, object),
+            _ => self.drivers.set_capacity(key, object),
         }
     }
 
     /// Returns the CSI driver and handle of a claim's volume. An unprovisioned volume uses the claim's key as its
     /// handle.
-    pub(crate) fn remote(&self, key: &str) -> Option<(String, String)> {
+    pub(crate) fn csi_volume(&self, key: &str) -> Option<(String, String)> {
         let claim = self.claim(key)?;
         let volume = self.volume(text(claim, "/spec/volumeName"));
         let driver = match volume {
@@ -152,46 +148,46 @@ impl Storage {
 
     /// Reserves a choice for a pod on a node until it is forgotten. Returns `false` if another pod that shares the
     /// claim already reserved it.
-    pub fn promise(&mut self, choice: &Choice, node: &str) -> bool {
-        if let Some(known) = self.promises.get_mut(choice.claim()) {
-            known.pods += 1;
+    pub fn assume(&mut self, choice: &Choice, node: &str) -> bool {
+        if let Some(existing) = self.assumptions.get_mut(choice.claim()) {
+            existing.pods += 1;
             return false;
         }
         if let Choice::Bind { claim, volume } = choice {
-            self.promised.insert(volume.clone(), claim.clone());
+            self.assumed_volumes.insert(volume.clone(), claim.clone());
         }
-        let promise = Promise { choice: choice.clone(), node: node.to_owned(), pods: 1 };
-        self.promises.insert(choice.claim().to_owned(), promise);
+        let promise = Assumption { choice: choice.clone(), node: node.to_owned(), pods: 1 };
+        self.assumptions.insert(choice.claim().to_owned(), promise);
         true
     }
 
     /// Releases one pod's reservation of a choice.
     pub fn forget(&mut self, choice: &Choice) {
-        let Some(known) = self.promises.get_mut(choice.claim()) else { return };
-        known.pods -= 1;
-        if known.pods > 0 {
+        let Some(existing) = self.assumptions.get_mut(choice.claim()) else { return };
+        existing.pods -= 1;
+        if existing.pods > 0 {
             return;
         }
-        if let Some(Promise { choice: Choice::Bind { volume, .. }, .. }) = self.promises.remove(choice.claim()) {
-            self.promised.remove(&volume);
+        if let Some(Assumption { choice: Choice::Bind { volume, .. }, .. }) = self.assumptions.remove(choice.claim()) {
+            self.assumed_volumes.remove(&volume);
         }
     }
 
     /// Returns the node on which a claim's volume is being provisioned.
     fn node_of<'a>(&'a self, key: &str, claim: &'a Value) -> Option<&'a str> {
-        let making = self.promises.get(key).filter(|known| matches!(known.choice, Choice::Provision { .. }));
-        meta::annotation(claim, SELECTED_NODE).or_else(|| making.map(|known| known.node.as_str()))
+        let making = self.assumptions.get(key).filter(|existing| matches!(existing.choice, Choice::Provision { .. }));
+        meta::annotation(claim, SELECTED_NODE).or_else(|| making.map(|existing| existing.node.as_str()))
     }
 
     /// Returns the class of an unbound claim with delayed binding.
     fn delayed(&self, claim: &Value) -> Option<&Class> {
         let waits = text(claim, "/spec/volumeName").is_empty();
-        self.classes.get(class(claim)?).filter(|class| class.waits && waits)
+        self.classes.get(class(claim)?).filter(|class| class.delays_binding && waits)
     }
 
     /// Returns the volume assumed for a claim.
-    fn promised_to(&self, key: &str) -> Option<&Volume> {
-        match &self.promises.get(key)?.choice {
+    fn assumed_volume(&self, key: &str) -> Option<&Volume> {
+        match &self.assumptions.get(key)?.choice {
             Choice::Bind { volume, .. } => self.volumes.get(volume),
             Choice::Provision { .. } => None,
         }
@@ -200,7 +196,7 @@ impl Storage {
     /// Returns the free volumes of the claim's class that are not assumed for any claim.
     fn candidates<'a>(&'a self, claim: &Value) -> impl Iterator<Item = &'a Volume> {
         let names = self.free.get(class(claim).unwrap_or_default()).into_iter().flatten();
-        names.filter(|name| !self.promised.contains_key(*name)).map(|name| &self.volumes[name])
+        names.filter(|name| !self.assumed_volumes.contains_key(*name)).map(|name| &self.volumes[name])
     }
 }
 
@@ -209,7 +205,7 @@ fn bound(claim: &Value) -> bool {
 }
 
 /// Returns whether the claim is ReadWriteOncePod.
-pub(crate) fn once(claim: &Value) -> bool {
+pub(crate) fn is_single_pod(claim: &Value) -> bool {
     items(claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteOncePod")
 }
 

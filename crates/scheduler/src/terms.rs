@@ -2,16 +2,15 @@
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/>,
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
-use std::{collections::BTreeSet, iter};
+use std::collections::BTreeSet;
+use std::iter;
 
 use api::selector::{self, Operator, Requirement};
 use serde_json::Value;
 
-use crate::{
-    labels::{Labels, label},
-    node::{Node, Taint},
-    raw,
-};
+use crate::labels::{Labels, label};
+use crate::node::{Node, Taint};
+use crate::raw;
 
 /// A node selector term. All its requirements must hold; an empty term matches no node.
 #[derive(Clone, Debug, Default)]

@@ -58,7 +58,7 @@ fn check(nodes: &[Value], bound: &[Value], spec: &Value, expect: &str) {
 }
 
 /// Builds the expected message from the filter and preemption reasons.
-fn refused(nodes: usize, reasons: &str, preemption: &str) -> String {
+fn unschedulable_message(nodes: usize, reasons: &str, preemption: &str) -> String {
     format!(
         "0/{nodes} nodes are available: {reasons}. no new claims to deallocate, preemption: 0/{nodes} nodes are \
          available: {preemption}."
@@ -77,22 +77,32 @@ fn reports_empty_cluster() {
 fn reports_insufficient_resources() {
     let empty = || json!({});
     check(&[empty()], &[], &requests("2", "4Gi"), "a");
-    let beyond = refused(1, "1 Insufficient cpu, 1 Insufficient memory", &format!("1 {NOT_HELPFUL}"));
+    let beyond = unschedulable_message(1, "1 Insufficient cpu, 1 Insufficient memory", &format!("1 {NOT_HELPFUL}"));
     check(&[empty()], &[], &requests("3", "5Gi"), &beyond);
-    let taken = refused(1, "1 Insufficient cpu", &format!("1 {NO_VICTIMS}"));
+    let taken = unschedulable_message(1, "1 Insufficient cpu", &format!("1 {NO_VICTIMS}"));
     check(&[empty()], &[on("a", requests("1500m", "1Gi"))], &requests("600m", "1Gi"), &taken);
     check(&[empty(), empty()], &[on("a", requests("1500m", "1Gi"))], &requests("600m", "1Gi"), "b");
     let extended = json!({ "containers": [{ "resources": { "requests": { "example.com/gpu": "1" } } }] });
-    check(&[empty()], &[], &extended, &refused(1, "1 Insufficient example.com/gpu", &format!("1 {NOT_HELPFUL}")));
+    check(
+        &[empty()],
+        &[],
+        &extended,
+        &unschedulable_message(1, "1 Insufficient example.com/gpu", &format!("1 {NOT_HELPFUL}")),
+    );
     let full = json!({ "status": { "allocatable": { "pods": "1" } } });
-    let crowded = refused(1, "1 Too many pods", &format!("1 {NO_VICTIMS}"));
+    let crowded = unschedulable_message(1, "1 Too many pods", &format!("1 {NO_VICTIMS}"));
     check(&[full], &[on("a", json!({}))], &json!({}), &crowded);
 }
 
 #[test]
 fn pod_waits_for_resource_claim() {
     let claims = json!({ "resourceClaims": [{ "name": "gpu", "resourceClaimName": "one" }] });
-    check(&[json!({})], &[], &claims, &refused(1, r#"resourceclaim "one" not found"#, &format!("1 {NOT_HELPFUL}")));
+    check(
+        &[json!({})],
+        &[],
+        &claims,
+        &unschedulable_message(1, r#"resourceclaim "one" not found"#, &format!("1 {NOT_HELPFUL}")),
+    );
 }
 
 #[test]
@@ -118,7 +128,7 @@ fn aggregates_first_reason_per_node() {
     let reasons = "1 Insufficient cpu, 1 node(s) were unschedulable, 2 node(s) had untolerated taint(s)";
     let nodes = [json!({}), taint("NoSchedule"), taint("NoExecute"), cordoned];
     let preemption = format!("4 {NOT_HELPFUL}");
-    check(&nodes, &[], &requests("3", "1Gi"), &refused(4, reasons, &preemption));
+    check(&nodes, &[], &requests("3", "1Gi"), &unschedulable_message(4, reasons, &preemption));
     let tolerant =
         json!({ "tolerations": [{ "key": "k", "operator": "Equal", "value": "v", "effect": "NoSchedule" }] });
     check(&nodes[1..3], &[], &tolerant, "a");
@@ -141,12 +151,14 @@ fn honors_node_selector_and_affinity() {
     check(&nodes, &[], &json!({ "nodeSelector": { "topology.kubernetes.io/zone": "y" } }), "b");
     check(&nodes, &[], &affinity(json!([{ "matchExpressions": [zones("NotIn", &["x", "y"])] }])), "c");
     check(&nodes, &[], &affinity(json!([{ "matchExpressions": [zones("In", &["x"])] }, {}])), "a");
-    let none = refused(3, "3 node(s) didn't match Pod's node affinity/selector", &format!("3 {NOT_HELPFUL}"));
+    let none =
+        unschedulable_message(3, "3 node(s) didn't match Pod's node affinity/selector", &format!("3 {NOT_HELPFUL}"));
     check(&nodes, &[], &affinity(json!([{ "matchExpressions": [zones("DoesNotExist", &[])] }])), &none);
     let named =
         |name: &str| json!([{ "matchFields": [{ "key": "metadata.name", "operator": "In", "values": [name] }] }]);
     check(&nodes, &[], &affinity(named("b")), "b");
-    let other = refused(3, "3 node(s) didn't satisfy plugin(s) [NodeAffinity]", &format!("3 {NOT_HELPFUL}"));
+    let other =
+        unschedulable_message(3, "3 node(s) didn't satisfy plugin(s) [NodeAffinity]", &format!("3 {NOT_HELPFUL}"));
     check(&nodes, &[], &affinity(named("q")), &other);
     let liked = json!({ "preference": { "matchExpressions": [zones("In", &["y"])] }, "weight": 1 });
     let preferred = json!({ "preferredDuringSchedulingIgnoredDuringExecution": [liked] });
@@ -156,7 +168,11 @@ fn honors_node_selector_and_affinity() {
 #[test]
 fn detects_host_port_conflicts() {
     let port = |ip: &str| json!({ "containers": [{ "ports": [{ "hostPort": 80, "hostIP": ip }] }] });
-    let taken = refused(1, "1 node(s) didn't have free ports for the requested pod ports", &format!("1 {NO_VICTIMS}"));
+    let taken = unschedulable_message(
+        1,
+        "1 node(s) didn't have free ports for the requested pod ports",
+        &format!("1 {NO_VICTIMS}"),
+    );
     check(&[json!({})], &[on("a", port(""))], &port("10.0.0.1"), &taken);
     check(&[json!({})], &[on("a", port("10.0.0.2"))], &port("10.0.0.1"), "a");
     check(&[json!({}), json!({})], &[on("a", port(""))], &port(""), "b");
@@ -179,9 +195,9 @@ fn honors_topology_spread() {
         json!({ "metadata": { "labels": { "topology.kubernetes.io/zone": "y" } }, "spec": { "unschedulable": true } });
     let broken = "1 node(s) didn't match pod topology spread constraints, 1 node(s) were unschedulable";
     let preemption = format!("1 {NO_VICTIMS}, 1 {NOT_HELPFUL}");
-    check(&[zone("x"), tight], &bound[..1], &spread("DoNotSchedule"), &refused(2, broken, &preemption));
+    check(&[zone("x"), tight], &bound[..1], &spread("DoNotSchedule"), &unschedulable_message(2, broken, &preemption));
     let missing = "1 node(s) didn't match pod topology spread constraints (missing required label)";
-    check(&[json!({})], &[], &spread("DoNotSchedule"), &refused(1, missing, &format!("1 {NOT_HELPFUL}")));
+    check(&[json!({})], &[], &spread("DoNotSchedule"), &unschedulable_message(1, missing, &format!("1 {NOT_HELPFUL}")));
 }
 
 #[test]
@@ -213,15 +229,15 @@ fn honors_pod_affinity_and_anti_affinity() {
     check(&nodes, &[on("b", json!({}))], &rule("podAntiAffinity"), "a");
     check(&nodes, &[on("b", rule("podAntiAffinity"))], &json!({}), "a");
     let passing = format!("1 {NO_VICTIMS}");
-    let own = refused(1, "1 node(s) didn't match pod anti-affinity rules", &passing);
+    let own = unschedulable_message(1, "1 node(s) didn't match pod anti-affinity rules", &passing);
     check(&nodes[..1], &[on("a", json!({}))], &rule("podAntiAffinity"), &own);
-    let theirs = refused(1, "1 node(s) didn't satisfy existing pods anti-affinity rules", &passing);
+    let theirs = unschedulable_message(1, "1 node(s) didn't satisfy existing pods anti-affinity rules", &passing);
     check(&nodes[..1], &[on("a", rule("podAntiAffinity"))], &json!({}), &theirs);
-    let mut stranger = rule("podAffinity");
-    stranger["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"] =
+    let mut unrelated = rule("podAffinity");
+    unrelated["affinity"]["podAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"][0]["labelSelector"] =
         json!({ "matchLabels": { "app": "other" } });
-    let alone = refused(1, "1 node(s) didn't match pod affinity rules", &format!("1 {NOT_HELPFUL}"));
-    check(&nodes[..1], &[], &stranger, &alone);
+    let alone = unschedulable_message(1, "1 node(s) didn't match pod affinity rules", &format!("1 {NOT_HELPFUL}"));
+    check(&nodes[..1], &[], &unrelated, &alone);
 }
 
 #[test]
@@ -238,24 +254,24 @@ fn scores_by_capacity_taints_and_images() {
 #[test]
 fn totals_follow_incremental_updates() {
     let mut snapshot = cluster(&[json!({})]);
-    let room = |snapshot: &ClusterSnapshot| snapshot.nodes().next().map(|(state, _)| state.requested.milli_cpu);
+    let free_cpu = |snapshot: &ClusterSnapshot| snapshot.nodes().next().map(|(state, _)| state.requested.milli_cpu);
     let bound = |spec: Value| pod("p", &on("a", spec));
     snapshot.assume(Arc::new(pod("p", &requests("1", "1Gi"))), "a");
-    assert_eq!(room(&snapshot), Some(1000));
+    assert_eq!(free_cpu(&snapshot), Some(1000));
     snapshot.set_pod(pod("p", &requests("1", "1Gi")));
-    assert_eq!(room(&snapshot), Some(1000), "an assumed pod counts until it is bound");
+    assert_eq!(free_cpu(&snapshot), Some(1000), "an assumed pod counts until it is bound");
     snapshot.set_pod(bound(requests("500m", "1Gi")));
-    assert_eq!(room(&snapshot), Some(500));
+    assert_eq!(free_cpu(&snapshot), Some(500));
     snapshot.forget("n/p");
-    assert_eq!(room(&snapshot), Some(500), "a bound pod cannot be forgotten");
+    assert_eq!(free_cpu(&snapshot), Some(500), "a bound pod cannot be forgotten");
     snapshot.remove_node("a");
     assert!(snapshot.is_empty() && snapshot.holds("n/p"));
     snapshot.set_node(Node { name: "a".into(), ..Node::default() });
-    assert_eq!(room(&snapshot), Some(500), "pods outlive their node");
+    assert_eq!(free_cpu(&snapshot), Some(500), "pods outlive their node");
     let mut finished = bound(requests("500m", "1Gi"));
     finished.finished = true;
     snapshot.set_pod(finished);
-    assert_eq!((room(&snapshot), snapshot.holds("n/p")), (Some(0), false));
+    assert_eq!((free_cpu(&snapshot), snapshot.holds("n/p")), (Some(0), false));
 }
 
 /// Returns the node and the victims that preemption selects for a pod of this priority.
@@ -292,9 +308,9 @@ fn preemption_minimizes_harm() {
     check(&full, 10, &half(), &Value::Null, "a: p1");
     check(&full, 10, &requests("2", "1Gi"), &Value::Null, "a: p0 p1");
     check(&full, 3, &half(), &Value::Null, "a: p1");
-    let nobody = refused(2, "2 Insufficient cpu", &format!("2 {NO_VICTIMS}"));
+    let nobody = unschedulable_message(2, "2 Insufficient cpu", &format!("2 {NO_VICTIMS}"));
     check(&full, 1, &half(), &Value::Null, &nobody);
-    let too_little = refused(2, "2 Insufficient cpu", &format!("1 Insufficient cpu, 1 {NO_VICTIMS}"));
+    let too_little = unschedulable_message(2, "2 Insufficient cpu", &format!("1 Insufficient cpu, 1 {NO_VICTIMS}"));
     check(&full, 3, &requests("2", "1Gi"), &Value::Null, &too_little);
     let budget = json!({ "metadata": { "namespace": "n" }, "status": { "disruptionsAllowed": 0 },
                          "spec": { "selector": { "matchLabels": { "app": "x" } } } });

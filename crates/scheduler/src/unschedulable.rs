@@ -31,9 +31,9 @@ pub struct Unschedulable {
     /// The rejection reasons, each with its number of nodes.
     pub reasons: BTreeMap<String, usize>,
     /// The outcome of preemption.
-    pub preemption: Preempting,
+    pub preemption: PreemptionStatus,
     /// The filters that rejected nodes. They determine which changes warrant a retry.
-    pub refused_by: BTreeSet<&'static str>,
+    pub rejected_by: BTreeSet<&'static str>,
     /// Whether the pod has ResourceClaims and reached the filter stage.
     pub claims_devices: bool,
     /// The namespace and name of a claim to deallocate, because no otherwise feasible node can access its devices.
@@ -42,26 +42,26 @@ pub struct Unschedulable {
 
 /// The outcome of preemption.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Preempting {
+pub enum PreemptionStatus {
     /// The pod's `preemptionPolicy` is `Never`.
     Never,
     /// Preemption helps on no node. Holds the reasons, each with its number of nodes.
-    Helpless(BTreeMap<String, usize>),
+    NotHelpful(BTreeMap<String, usize>),
     /// Earlier victims are still terminating.
-    Waits,
+    InProgress,
     /// Victims were selected.
     Done,
 }
 
-impl Default for Preempting {
+impl Default for PreemptionStatus {
     fn default() -> Self {
-        Self::Helpless(BTreeMap::new())
+        Self::NotHelpful(BTreeMap::new())
     }
 }
 
-impl Preempting {
-    pub(crate) fn of(pod: &Pod, helpless: BTreeMap<String, usize>) -> Self {
-        if pod.preempts { Self::Helpless(helpless) } else { Self::Never }
+impl PreemptionStatus {
+    pub(crate) fn of(pod: &Pod, reasons: BTreeMap<String, usize>) -> Self {
+        if pod.preempts { Self::NotHelpful(reasons) } else { Self::Never }
     }
 }
 
@@ -73,8 +73,8 @@ impl Unschedulable {
 
     /// Rejects all nodes because of a problem with the pod itself.
     pub(crate) fn everywhere(nodes: usize, pod: &Pod, filter: &'static str, why: String) -> Self {
-        let preemption = Preempting::of(pod, BTreeMap::from([(NOT_HELPFUL.to_owned(), nodes)]));
-        Self { nodes, everywhere: Some(why), preemption, refused_by: BTreeSet::from([filter]), ..Self::default() }
+        let preemption = PreemptionStatus::of(pod, BTreeMap::from([(NOT_HELPFUL.to_owned(), nodes)]));
+        Self { nodes, everywhere: Some(why), preemption, rejected_by: BTreeSet::from([filter]), ..Self::default() }
     }
 }
 
@@ -87,10 +87,10 @@ impl fmt::Display for Unschedulable {
         let why = self.everywhere.clone().unwrap_or_else(|| counted(&self.reasons));
         write!(f, "0/{nodes} nodes are available: {why}.")?;
         let preemption = match &self.preemption {
-            Preempting::Done => return Ok(()),
-            Preempting::Helpless(reasons) => format!("0/{nodes} nodes are available: {}.", counted(reasons)),
-            Preempting::Never => "not eligible due to preemptionPolicy=Never.".to_owned(),
-            Preempting::Waits => "not eligible due to a terminating pod on the nominated node.".to_owned(),
+            PreemptionStatus::Done => return Ok(()),
+            PreemptionStatus::NotHelpful(reasons) => format!("0/{nodes} nodes are available: {}.", counted(reasons)),
+            PreemptionStatus::Never => "not eligible due to preemptionPolicy=Never.".to_owned(),
+            PreemptionStatus::InProgress => "not eligible due to a terminating pod on the nominated node.".to_owned(),
         };
         let claims = match &self.to_free {
             Some(_) => FREED,

@@ -1,9 +1,10 @@
 //! Benchmarks the state machine: writes with a view and watchers, and a LIST. Run it with `cargo run --profile fast -p
 //! store --example throughput`.
 
-use std::{sync::Arc, time::Instant};
+use std::sync::Arc;
+use std::time::Instant;
 
-use store::{Body, Command, Entry, Hub, Op, Pairs, RequestId, Revision, Scope, State};
+use store::{Body, Command, Entry, Op, Pairs, RequestId, Revision, Scope, State, WatchHub};
 
 /// Number of records, each about the size of a small pod.
 const RECORDS: u64 = 5_000;
@@ -20,7 +21,7 @@ fn put(n: u64) -> Command {
 }
 
 fn main() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let index = |node| Some((Arc::from("spec.nodeName"), Arc::from(format!("node-{node}"))));
     let scope = |node| Scope { prefix: "/registry/pods/".into(), index: index(node) };
     let watches: Vec<_> = (0..10_000).map(|n| hub.watch(scope(n), Revision(0)).expect("nothing compacted")).collect();

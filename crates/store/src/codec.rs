@@ -1,6 +1,7 @@
 //! Encodes wire types as a version byte followed by bincode.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// Bytes that the decoder may claim for one message: four times the largest message (see [`crate::wire`]), because
 /// small integers are encoded in fewer bytes than they claim.

@@ -94,12 +94,12 @@ pub enum Outcome {
         revision: Revision,
     },
     /// The command was rejected and changed nothing.
-    Refused(Refusal),
+    Refused(CommandRejection),
 }
 
 /// The reason why a [`Command`] was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum CommandRejection {
     /// The precondition at this index of [`Command::guards`] failed.
     Guard(usize),
     /// The claim is held by another owner.

@@ -15,17 +15,17 @@ mod watcher;
 use std::sync::Arc;
 
 use futures::StreamExt;
-use parking_lot::Mutex;
-
-use crate::{Batch, Revision, Scope, State, View, Watch, WatchError, Window};
 use overflow::Overflow;
+use parking_lot::Mutex;
 use subscription::Subscription;
 use topics::Topics;
 use watcher::Watcher;
 
+use crate::{Batch, Revision, Scope, State, View, Watch, WatchError, Window};
+
 /// Delivers committed transactions to watchers. Clones share the same hub.
 #[derive(Clone, Debug, Default)]
-pub struct Hub(Arc<Mutex<Inner>>);
+pub struct WatchHub(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
@@ -38,7 +38,7 @@ struct Inner {
     next_subscription: u64,
 }
 
-impl Hub {
+impl WatchHub {
     /// Creates a hub whose watches can start within the state's window.
     #[must_use]
     pub fn new(state: &State) -> Self {

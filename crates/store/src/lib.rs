@@ -22,10 +22,10 @@ mod view;
 mod window;
 pub mod wire;
 
-pub use command::{Command, Guard, Op, Outcome, Refusal, RequestId};
-pub use hub::Hub;
+pub use command::{Command, CommandRejection, Guard, Op, Outcome, RequestId};
+pub use hub::WatchHub;
 pub use memory::MemoryStorage;
-pub use recent::Recent;
+pub use recent::RecentCache;
 pub use record::{Body, Event, Key, Pairs, Record, Revision};
 pub use requests::REMEMBERED_REQUESTS;
 pub use snapshot::{Restore, RestoreError, Snapshot};

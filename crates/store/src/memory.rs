@@ -1,13 +1,14 @@
 //! A single-process [`Storage`] without Raft or a disk, for tests and `dev` tools. It has no clock, so it fails
 //! immediately where a replicated store would wait.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, ready};
 use parking_lot::{Mutex, RwLock};
 
 use crate::{
-    Command, Entry, Freshness, Hub, Outcome, ReadError, Revision, Scope, State, Storage, View, Watch, WatchError,
+    Command, Entry, Freshness, Outcome, ReadError, Revision, Scope, State, Storage, View, Watch, WatchError, WatchHub,
     WriteError,
 };
 
@@ -23,7 +24,7 @@ struct Inner {
     state: Mutex<State>,
     /// The latest published view. It is separate from the state, so that readers never wait for a write.
     view: RwLock<View>,
-    hub: Hub,
+    hub: WatchHub,
     cut_off: Mutex<Option<Duration>>,
 }
 
@@ -31,7 +32,7 @@ impl MemoryStorage {
     /// Creates a storage from a state, such as one restored from a snapshot.
     #[must_use]
     pub fn new(state: State) -> Self {
-        let (view, hub) = (state.view(), Hub::new(&state));
+        let (view, hub) = (state.view(), WatchHub::new(&state));
         Self(Arc::new(Inner { state: Mutex::new(state), view: RwLock::new(view), hub, cut_off: Mutex::default() }))
     }
 
@@ -66,8 +67,8 @@ impl MemoryStorage {
         let view = self.view();
         match (freshness, self.behind()) {
             (Freshness::Linearizable, Some(since)) => Err(ReadError::NoQuorum(since)),
-            (Freshness::AtLeast(wanted), _) if wanted > view.revision() => {
-                Err(ReadError::Ahead { wanted, newest: view.revision() })
+            (Freshness::AtLeast(requested), _) if requested > view.revision() => {
+                Err(ReadError::Ahead { wanted: requested, newest: view.revision() })
             }
             _ => Ok(view),
         }
@@ -127,8 +128,8 @@ mod tests {
 
     #[test]
     fn reports_unreached_revision() {
-        let (wanted, newest) = (Revision(1), Revision(0));
-        let read = block_on(MemoryStorage::default().read(Freshness::AtLeast(wanted)));
-        assert_eq!(read, Err(ReadError::Ahead { wanted, newest }));
+        let (requested, newest) = (Revision(1), Revision(0));
+        let read = block_on(MemoryStorage::default().read(Freshness::AtLeast(requested)));
+        assert_eq!(read, Err(ReadError::Ahead { wanted: requested, newest }));
     }
 }

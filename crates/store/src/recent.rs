@@ -1,21 +1,19 @@
 //! A size-bounded cache of recently used values.
 
-use std::{
-    borrow::Borrow,
-    collections::HashMap,
-    hash::Hash,
-    time::{Duration, Instant},
-};
+use std::borrow::Borrow;
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::time::{Duration, Instant};
 
 /// A two-generation cache of values that are expensive to compute, with sizes in the caller's unit.
 ///
 /// Each rotation drops the values that were not used since the previous one. A rotation happens when the capacity is
 /// used up, and on the first lookup or [`RecentCache::expire`] after the rotation interval.
 #[derive(Debug)]
-pub struct Recent<K, V> {
-    room: usize,
+pub struct RecentCache<K, V> {
+    capacity: usize,
     turn: Duration,
-    turned: Option<Instant>,
+    rotated_at: Option<Instant>,
     /// Values used since the last rotation. `used` is their total size.
     new: HashMap<K, (V, usize)>,
     used: usize,
@@ -23,11 +21,11 @@ pub struct Recent<K, V> {
     old: HashMap<K, (V, usize)>,
 }
 
-impl<K: Hash + Eq, V: Clone> Recent<K, V> {
+impl<K: Hash + Eq, V: Clone> RecentCache<K, V> {
     /// Creates a cache with `capacity` for each of its two generations.
     #[must_use]
-    pub fn new(room: usize, turn: Duration) -> Self {
-        Self { room, turn, turned: None, new: HashMap::new(), used: 0, old: HashMap::new() }
+    pub fn new(capacity: usize, turn: Duration) -> Self {
+        Self { capacity, turn, rotated_at: None, new: HashMap::new(), used: 0, old: HashMap::new() }
     }
 
     /// Returns the cached value for a key.
@@ -35,7 +33,7 @@ impl<K: Hash + Eq, V: Clone> Recent<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.pass(now);
+        self.expire(now);
         if let Some((value, _)) = self.new.get(key) {
             return Some(value.clone());
         }
@@ -47,7 +45,7 @@ impl<K: Hash + Eq, V: Clone> Recent<K, V> {
     /// Inserts or replaces a value.
     pub fn put(&mut self, key: K, value: V, size: usize) {
         self.used -= self.new.remove(&key).map_or(0, |(_, before)| before);
-        if self.used + size > self.room {
+        if self.used + size > self.capacity {
             self.turn();
         }
         self.used += size;
@@ -55,10 +53,10 @@ impl<K: Hash + Eq, V: Clone> Recent<K, V> {
     }
 
     /// Rotates if the interval has passed. Call it periodically if lookups are rare.
-    pub fn pass(&mut self, now: Instant) {
-        if self.turned.is_none_or(|at| now.saturating_duration_since(at) >= self.turn) {
+    pub fn expire(&mut self, now: Instant) {
+        if self.rotated_at.is_none_or(|at| now.saturating_duration_since(at) >= self.turn) {
             self.turn();
-            self.turned = Some(now);
+            self.rotated_at = Some(now);
         }
     }
 
@@ -74,8 +72,8 @@ mod tests {
     #[test]
     fn keeps_used_values_and_drops_unused() {
         let (mut recent, turn, mut now) =
-            (Recent::new(10, Duration::from_secs(1)), Duration::from_secs(1), Instant::now());
-        recent.pass(now);
+            (RecentCache::new(10, Duration::from_secs(1)), Duration::from_secs(1), Instant::now());
+        recent.expire(now);
         recent.put("a", 1, 4);
         recent.put("b", 2, 4);
         recent.put("b", 3, 4);

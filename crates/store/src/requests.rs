@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 
-use crate::{Outcome, Refusal, RequestId, Revision};
+use crate::{CommandRejection, Outcome, RequestId, Revision};
 
 /// Number of remembered outcomes. A proposer retries for a few seconds. This covers ten seconds at 3,000 writes per
 /// second, and takes about 2 MB.
@@ -12,38 +12,38 @@ pub const REMEMBERED_REQUESTS: usize = 32_768;
 
 /// An [`Outcome`] in 16 bytes. Nearly all are `Applied`.
 #[derive(Clone, Debug, PartialEq)]
-enum Answer {
+enum CompactOutcome {
     Applied(Revision),
-    Refused(Arc<Refusal>),
+    Refused(Arc<CommandRejection>),
 }
 
 /// The latest [`REMEMBERED_REQUESTS`] outcomes. The oldest is evicted first.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Requests {
-    answers: OrdMap<RequestId, Answer>,
+    outcomes: OrdMap<RequestId, CompactOutcome>,
     order: Vector<RequestId>,
 }
 
 impl Requests {
     pub(crate) fn outcome(&self, request: RequestId) -> Option<Outcome> {
-        Some(match self.answers.get(&request)? {
-            Answer::Applied(revision) => Outcome::Applied { revision: *revision },
-            Answer::Refused(refusal) => Outcome::Refused(Refusal::clone(refusal)),
+        Some(match self.outcomes.get(&request)? {
+            CompactOutcome::Applied(revision) => Outcome::Applied { revision: *revision },
+            CompactOutcome::Refused(rejection) => Outcome::Refused(CommandRejection::clone(rejection)),
         })
     }
 
     /// Records the outcome of a new request.
     pub(crate) fn remember(&mut self, request: RequestId, outcome: &Outcome) {
-        let answer = match outcome {
-            Outcome::Applied { revision } => Answer::Applied(*revision),
-            Outcome::Refused(refusal) => Answer::Refused(Arc::new(refusal.clone())),
+        let compact = match outcome {
+            Outcome::Applied { revision } => CompactOutcome::Applied(*revision),
+            Outcome::Refused(rejection) => CompactOutcome::Refused(Arc::new(rejection.clone())),
         };
         self.order.push_back(request);
-        self.answers.insert(request, answer);
+        self.outcomes.insert(request, compact);
         if self.order.len() > REMEMBERED_REQUESTS
             && let Some(oldest) = self.order.pop_front()
         {
-            self.answers.remove(&oldest);
+            self.outcomes.remove(&oldest);
         }
     }
 

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use crate::state::State;
 use crate::view::Tree;
-use crate::wire::{self, CHUNK_BYTES, Chunk, CodecError, Past, PastEvent, Start, Totals};
-use crate::{Entry, Event, Incarnation, Key, Outcome, Record, Refusal, Revision, View};
+use crate::wire::{self, CHUNK_BYTES, Chunk, CodecError, RecordRef, Start, Totals, WindowEvent};
+use crate::{CommandRejection, Entry, Event, Incarnation, Key, Outcome, Record, Revision, View};
 
 /// Estimated fixed overhead of an item in a chunk, in bytes.
 const ITEM_OVERHEAD_BYTES: usize = 32;
@@ -82,7 +82,7 @@ impl Snapshot {
         Start { applied: self.0.applied, revision, compacted, incarnation }
     }
 
-    fn past_events(&self) -> impl Iterator<Item = PastEvent> {
+    fn past_events(&self) -> impl Iterator<Item = WindowEvent> {
         let mut known: BTreeMap<Key, Revision> = BTreeMap::new();
         self.0.window.iter().flat_map(|batch| batch.iter()).map(move |event| {
             let key = event.subject().key.clone();
@@ -93,16 +93,16 @@ impl Snapshot {
                 Some(new) => known.insert(key.clone(), new.modified),
                 None => known.remove(&key),
             };
-            PastEvent { revision: event.revision, key, old, new }
+            WindowEvent { revision: event.revision, key, old, new }
         })
     }
 }
 
-fn past(record: Option<&Arc<Record>>, known: Option<Revision>) -> Past {
+fn past(record: Option<&Arc<Record>>, known: Option<Revision>) -> RecordRef {
     match record {
-        None => Past::Nothing,
-        Some(record) if known == Some(record.modified) => Past::Known,
-        Some(record) => Past::Inline(record.clone()),
+        None => RecordRef::Nothing,
+        Some(record) if known == Some(record.modified) => RecordRef::Known,
+        Some(record) => RecordRef::Inline(record.clone()),
     }
 }
 
@@ -137,14 +137,14 @@ fn chunked<T>(
 
 fn outcome_weight(outcome: &Outcome) -> usize {
     match outcome {
-        Outcome::Refused(Refusal::Claimed { name, holder }) => name.len() + holder.len(),
-        Outcome::Refused(Refusal::Ceiling { name, .. }) => name.len(),
-        Outcome::Refused(Refusal::Guard(_)) | Outcome::Applied { .. } => 0,
+        Outcome::Refused(CommandRejection::Claimed { name, holder }) => name.len() + holder.len(),
+        Outcome::Refused(CommandRejection::Ceiling { name, .. }) => name.len(),
+        Outcome::Refused(CommandRejection::Guard(_)) | Outcome::Applied { .. } => 0,
     }
 }
 
-fn past_weight(event: &PastEvent) -> usize {
-    let side = |past: &Past| if let Past::Inline(record) = past { record.weight() } else { 0 };
+fn past_weight(event: &WindowEvent) -> usize {
+    let side = |past: &RecordRef| if let RecordRef::Inline(record) = past { record.weight() } else { 0 };
     event.key.len() + side(&event.old) + side(&event.new)
 }
 
@@ -176,7 +176,7 @@ pub enum RestoreError {
     Damaged(&'static str),
     /// The stream ended before the last chunk.
     #[error("the snapshot is cut off after {0} chunks")]
-    CutOff(usize),
+    Truncated(usize),
 }
 
 /// Rebuilds a state from a snapshot's chunks.
@@ -216,7 +216,7 @@ impl Restore {
     /// # Errors
     /// Returns [`RestoreError::Truncated`] if the last chunk is missing.
     pub fn finish(self) -> Result<State, RestoreError> {
-        if self.ended { Ok(self.state) } else { Err(RestoreError::CutOff(self.place)) }
+        if self.ended { Ok(self.state) } else { Err(RestoreError::Truncated(self.place)) }
     }
 
     fn start(&mut self, start: Start) {
@@ -247,8 +247,8 @@ impl Restore {
         Ok(())
     }
 
-    fn past_event(&mut self, event: PastEvent) -> Result<(), RestoreError> {
-        let PastEvent { revision, key, old, new } = event;
+    fn past_event(&mut self, event: WindowEvent) -> Result<(), RestoreError> {
+        let WindowEvent { revision, key, old, new } = event;
         let old = resolve(old, &key, self.known.get(&key))?;
         let new = resolve(new, &key, self.state.tree.records.get(&key))?;
         if old.is_none() && new.is_none() {
@@ -288,11 +288,11 @@ impl Restore {
     }
 }
 
-fn resolve(past: Past, key: &Key, known: Option<&Arc<Record>>) -> Result<Option<Arc<Record>>, RestoreError> {
+fn resolve(past: RecordRef, key: &Key, known: Option<&Arc<Record>>) -> Result<Option<Arc<Record>>, RestoreError> {
     match past {
-        Past::Nothing => Ok(None),
-        Past::Inline(record) if record.key == *key => Ok(Some(record)),
-        Past::Inline(_) => Err(RestoreError::Damaged("an event whose record has another key")),
-        Past::Known => Ok(Some(known.ok_or(RestoreError::Damaged("an event of an unknown record"))?.clone())),
+        RecordRef::Nothing => Ok(None),
+        RecordRef::Inline(record) if record.key == *key => Ok(Some(record)),
+        RecordRef::Inline(_) => Err(RestoreError::Damaged("an event whose record has another key")),
+        RecordRef::Known => Ok(Some(known.ok_or(RestoreError::Damaged("an event of an unknown record"))?.clone())),
     }
 }

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::requests::Requests;
-use crate::transaction;
 use crate::view::{Batch, Tree};
 use crate::window::Window;
-use crate::{Command, Outcome, Revision, Snapshot, View};
+use crate::{Command, Outcome, Revision, Snapshot, View, transaction};
 
 /// How far recover and restore advance the revision: past anything that the lost history can have reached, so that no
 /// client holds a revision that now means something else.
@@ -53,13 +52,13 @@ pub struct State {
 impl State {
     /// Applies one committed command atomically. A repeated request gets its first outcome and no events.
     pub fn apply(&mut self, entry: Entry, command: &Command) -> Applied {
-        self.note(entry);
+        self.advance(entry);
         if let Some(outcome) = self.requests.outcome(command.request) {
             return Applied { outcome, events: Arc::default() };
         }
         let applied = match transaction::run(&self.tree, entry.term, command) {
             Ok(change) => self.commit(change),
-            Err(refusal) => Applied { outcome: Outcome::Refused(refusal), events: Arc::default() },
+            Err(rejection) => Applied { outcome: Outcome::Refused(rejection), events: Arc::default() },
         };
         self.requests.remember(command.request, &applied.outcome);
         applied
@@ -78,7 +77,7 @@ impl State {
     }
 
     /// Advances past a committed entry without a command, such as a new leader's blank entry or a membership change.
-    pub fn note(&mut self, entry: Entry) {
+    pub fn advance(&mut self, entry: Entry) {
         self.applied = entry;
         if self.tree.term != entry.term {
             Arc::make_mut(&mut self.tree).term = entry.term;

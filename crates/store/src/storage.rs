@@ -1,7 +1,8 @@
 //! The interface between the API server and the store: read, propose and watch. It is implemented by `consensus`, and
 //! by [`crate::memory`] for tests.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use futures::StreamExt;
 
 use crate::{
-    Batch, Body, Command, Freshness, Guard, Key, Op, Outcome, Refusal, RequestId, Revision, Scope, Storage, Watch,
-    WatchError,
+    Batch, Body, Command, CommandRejection, Freshness, Guard, Key, Op, Outcome, RequestId, Revision, Scope, Storage,
+    Watch, WatchError,
 };
 
 /// Builds a put without pairs. `text` is the document's tail.
@@ -41,12 +41,12 @@ pub fn scope(prefix: &str) -> Scope {
 /// Runs every check, each on a new, empty storage.
 pub async fn run<S: Storage, F: Future<Output = S>>(make: impl Fn() -> F) {
     reads_its_own_writes(&make().await).await;
-    refuses_as_a_whole(&make().await).await;
-    answers_a_repeat_identically(&make().await).await;
-    reads_the_past(&make().await).await;
+    rejects_atomically(&make().await).await;
+    deduplicates_requests(&make().await).await;
+    reads_earlier_revisions(&make().await).await;
     watches_from_a_revision(&make().await).await;
     watches_within_a_scope(&make().await).await;
-    shows_no_view_before_its_events(&make().await).await;
+    publishes_events_before_views(&make().await).await;
 }
 
 async fn propose(storage: &impl Storage, request: u128, guards: Vec<Guard>, ops: Vec<Op>) -> Outcome {
@@ -56,7 +56,7 @@ async fn propose(storage: &impl Storage, request: u128, guards: Vec<Guard>, ops:
 async fn applied(storage: &impl Storage, request: u128, ops: Vec<Op>) -> Revision {
     match propose(storage, request, vec![], ops).await {
         Outcome::Applied { revision } => revision,
-        Outcome::Refused(refusal) => panic!("a write without preconditions was rejected: {refusal:?}"),
+        Outcome::Refused(rejection) => panic!("a write without preconditions was rejected: {rejection:?}"),
     }
 }
 
@@ -82,27 +82,27 @@ pub async fn reads_its_own_writes(storage: &impl Storage) {
 }
 
 /// Checks that a failed precondition, claim or counter limit changes nothing.
-pub async fn refuses_as_a_whole(storage: &impl Storage) {
+pub async fn rejects_atomically(storage: &impl Storage) {
     let claim = |owner: &str| Op::Claim { name: "ip/1".into(), owner: owner.into() };
     let count = |delta| Op::Count { name: "quota".into(), delta, ceiling: Some(2) };
     let before = applied(storage, 1, vec![claim("one"), count(2)]).await;
-    let held = Refusal::Claimed { name: "ip/1".into(), holder: "one".into() };
-    let full = Refusal::Ceiling { name: "quota".into(), value: 2 };
+    let held = CommandRejection::Claimed { name: "ip/1".into(), holder: "one".into() };
+    let full = CommandRejection::Ceiling { name: "quota".into(), value: 2 };
     let rows = [
-        (vec![Guard::Present("/a".into())], vec![], Refusal::Guard(0)),
+        (vec![Guard::Present("/a".into())], vec![], CommandRejection::Guard(0)),
         (vec![], vec![claim("two")], held),
         (vec![], vec![count(1)], full),
     ];
-    for (request, (guards, ops, refusal)) in (2..).zip(rows) {
+    for (request, (guards, ops, rejection)) in (2..).zip(rows) {
         let ops = [put("/a", "left behind")].into_iter().chain(ops).collect();
-        assert_eq!(propose(storage, request, guards, ops).await, Outcome::Refused(refusal));
+        assert_eq!(propose(storage, request, guards, ops).await, Outcome::Refused(rejection));
     }
     let view = storage.read(Freshness::Linearizable).await.expect("a healthy storage serves a read");
     assert_eq!((view.revision(), view.len(), view.counter("quota")), (before, 0, 2));
 }
 
 /// Checks that a repeated request gets its first outcome and changes nothing, even if its preconditions no longer hold.
-pub async fn answers_a_repeat_identically(storage: &impl Storage) {
+pub async fn deduplicates_requests(storage: &impl Storage) {
     let once = || propose(storage, 7, vec![Guard::Absent("/a".into())], vec![put("/a", "1")]);
     let first = once().await;
     let last = applied(storage, 8, vec![put("/b", "1")]).await;
@@ -112,7 +112,7 @@ pub async fn answers_a_repeat_identically(storage: &impl Storage) {
 }
 
 /// Checks that earlier revisions in the window can be read by key, range and index.
-pub async fn reads_the_past(storage: &impl Storage) {
+pub async fn reads_earlier_revisions(storage: &impl Storage) {
     let on = |key: &str, text: &str, node: &str| put_indexed(key, text, &[("node", node)]);
     let writes = [
         vec![on("/a", "1", "n1"), on("/b", "1", "n1")],
@@ -172,7 +172,7 @@ pub async fn watches_within_a_scope(storage: &impl Storage) {
 }
 
 /// Checks that a watch already has the events of every readable view, as bookmarks require.
-pub async fn shows_no_view_before_its_events(storage: &impl Storage) {
+pub async fn publishes_events_before_views(storage: &impl Storage) {
     let mut watch = storage.watch(scope("/a"), Revision(0)).expect("nothing is compacted yet");
     for n in 1..=20_u128 {
         applied(storage, n, vec![put("/a", &n.to_string())]).await;

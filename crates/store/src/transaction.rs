@@ -1,9 +1,11 @@
 //! Runs one command atomically against a tree: preconditions first, then operations.
 
-use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
 
 use crate::view::Tree;
-use crate::{Batch, Command, Event, Guard, Key, Op, Pairs, Record, Refusal, Revision};
+use crate::{Batch, Command, CommandRejection, Event, Guard, Key, Op, Pairs, Record, Revision};
 
 /// The tree and the events that result from a command that changed something.
 pub(crate) struct Change {
@@ -12,9 +14,9 @@ pub(crate) struct Change {
 }
 
 /// Runs a command. Returns the new tree, `None` if nothing changed, or the rejection.
-pub(crate) fn run(before: &Tree, term: u64, command: &Command) -> Result<Option<Change>, Refusal> {
-    if let Some(place) = command.guards.iter().position(|guard| !holds(before, term, guard)) {
-        return Err(Refusal::Guard(place));
+pub(crate) fn run(before: &Tree, term: u64, command: &Command) -> Result<Option<Change>, CommandRejection> {
+    if let Some(index) = command.guards.iter().position(|guard| !holds(before, term, guard)) {
+        return Err(CommandRejection::Guard(index));
     }
     let mut transaction = Transaction::on(before);
     for op in &command.ops {
@@ -33,7 +35,7 @@ fn holds(tree: &Tree, term: u64, guard: &Guard) -> bool {
             !first.is_some_and(|(key, _)| key.starts_with(&**prefix))
         }
         Guard::Flag(name, value) => tree.flags.get(name).map_or("", |value| value) == &**value,
-        Guard::Term(wanted) => *wanted == term,
+        Guard::Term(expected) => *expected == term,
     }
 }
 
@@ -61,7 +63,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn perform(&mut self, op: &Op) -> Result<(), Refusal> {
+    fn perform(&mut self, op: &Op) -> Result<(), CommandRejection> {
         match op {
             Op::Put { .. } => self.put(op),
             Op::Delete(key) => self.delete(key),
@@ -108,10 +110,10 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn claim(&mut self, name: &Key, owner: &Arc<str>) -> Result<(), Refusal> {
+    fn claim(&mut self, name: &Key, owner: &Arc<str>) -> Result<(), CommandRejection> {
         match self.tree.claims.get(name) {
             Some(holder) if holder == owner => {}
-            Some(holder) => return Err(Refusal::Claimed { name: name.clone(), holder: holder.clone() }),
+            Some(holder) => return Err(CommandRejection::Claimed { name: name.clone(), holder: holder.clone() }),
             None => {
                 self.tree.claims.insert(name.clone(), owner.clone());
                 self.changed = true;
@@ -128,9 +130,9 @@ impl<'a> Transaction<'a> {
     }
 
     /// Adds to a counter. A value above a lowered ceiling may still decrease.
-    fn count(&mut self, name: &Key, delta: i64, ceiling: Option<i64>) -> Result<(), Refusal> {
+    fn count(&mut self, name: &Key, delta: i64, ceiling: Option<i64>) -> Result<(), CommandRejection> {
         let value = self.tree.counters.get(name).copied().unwrap_or(0);
-        let refused = Refusal::Ceiling { name: name.clone(), value };
+        let refused = CommandRejection::Ceiling { name: name.clone(), value };
         let sum = value.checked_add(delta).ok_or(refused.clone())?;
         if sum < 0 || (delta > 0 && ceiling.is_some_and(|ceiling| sum > ceiling)) {
             return Err(refused);

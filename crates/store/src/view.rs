@@ -3,10 +3,12 @@
 //! The maps are persistent trees that share structure, so holding a view costs only what has changed since. A view has
 //! no history, but [`View::as_of`] can roll it back using a [`Window`].
 
-use std::{ops::Bound, sync::Arc};
+use std::ops::Bound;
+use std::sync::Arc;
 
 use equivalent::{Comparable, Equivalent};
-use imbl::{OrdMap, OrdSet, ordmap::DiffItem};
+use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 
 use crate::window::record_weight;
 use crate::{Command, Event, Incarnation, Key, Op, Record, Revision, Window};

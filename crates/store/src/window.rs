@@ -62,7 +62,7 @@ impl Window {
             if batch[0].revision > revision { std::cmp::Ordering::Greater } else { std::cmp::Ordering::Less }
         });
         // `skip` would take linear time.
-        self.batches.focus().narrow(start.unwrap_or_else(|place| place)..).into_iter()
+        self.batches.focus().narrow(start.unwrap_or_else(|index| index)..).into_iter()
     }
 
     /// Iterates over all transactions, oldest first.

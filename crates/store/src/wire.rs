@@ -71,7 +71,7 @@ pub(crate) enum Chunk {
     /// Oldest first.
     Requests(Vec<(RequestId, Outcome)>),
     /// Oldest first. Events with the same revision form one transaction.
-    Window(Vec<PastEvent>),
+    Window(Vec<WindowEvent>),
     End(Totals),
 }
 
@@ -97,16 +97,16 @@ pub(crate) struct Totals {
 
 /// An event of the window.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct PastEvent {
+pub(crate) struct WindowEvent {
     pub(crate) revision: Revision,
     pub(crate) key: Key,
-    pub(crate) old: Past,
-    pub(crate) new: Past,
+    pub(crate) old: RecordRef,
+    pub(crate) new: RecordRef,
 }
 
 /// The old or new record of a window event. Content that is elsewhere in the snapshot is not repeated.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Past {
+pub(crate) enum RecordRef {
     /// No record.
     Nothing,
     /// For the old record: the new record of the key's previous event. For the new record: the one in the state.

@@ -182,7 +182,7 @@ pub struct Host<W: Work> {
     /// The running keys, each with whether it was queued again meanwhile.
     running: BTreeMap<W::Key, bool>,
     timer: Option<SpawnHandle>,
-    seen: Observation,
+    status: Observation,
     started: Instant,
 }
 
@@ -196,7 +196,7 @@ impl<W: Work> Host<W> {
         let inbox = Inbox::<W::Key>::default();
         let actor_inbox = inbox.clone();
         let addr = Host::start_in_arbiter(arbiter, move |_| Self {
-            seen: Observation { name: rules.name, ..Observation::default() },
+            status: Observation { name: rules.name, ..Observation::default() },
             rules,
             factory: Box::new(factory),
             work: None,
@@ -271,7 +271,7 @@ impl<W: Work> Host<W> {
         let now = self.now();
         match result {
             Ok(next) => {
-                self.seen.runs += 1;
+                self.status.runs += 1;
                 self.queue.succeeded(&key);
                 if let Next::After(wait) = next {
                     self.queue.add(key, now + wait);
@@ -279,9 +279,9 @@ impl<W: Work> Host<W> {
             }
             Err(error) => {
                 let wait = self.queue.failed(key.clone(), now, rand::random());
-                self.seen.errors += 1;
+                self.status.errors += 1;
                 debug!(actor = self.rules.name, ?key, %error, "run failed; retrying in {wait:?}");
-                self.seen.last_error = Some(error.to_string());
+                self.status.last_error = Some(error.to_string());
             }
         }
     }
@@ -289,8 +289,8 @@ impl<W: Work> Host<W> {
     /// Drops the work, whose state is now unknown, so that it is rebuilt.
     fn panicked(&mut self, key: W::Key, why: &str) {
         self.work = None;
-        self.seen.rebuilt += 1;
-        self.seen.last_error = Some(why.to_owned());
+        self.status.rebuilt += 1;
+        self.status.last_error = Some(why.to_owned());
         warn!(actor = self.rules.name, ?key, why, "worker panicked or timed out; rebuilding it");
         let now = self.now();
         if self.queue.panicked(key.clone(), now, rand::random()) {
@@ -327,9 +327,9 @@ impl<W: Work> Handler<Observe> for Host<W> {
     type Result = MessageResult<Observe>;
 
     fn handle(&mut self, _: Observe, _: &mut Self::Context) -> Self::Result {
-        let aside = self.queue.aside().map(|key| format!("{key:?}")).collect();
+        let aside = self.queue.quarantined().map(|key| format!("{key:?}")).collect();
         let waiting = self.queue.len() + self.inbox.lock().len();
-        MessageResult(Observation { waiting, aside, ..self.seen.clone() })
+        MessageResult(Observation { waiting, aside, ..self.status.clone() })
     }
 }
 

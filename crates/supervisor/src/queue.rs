@@ -18,7 +18,7 @@ const BACKOFF_LONGEST: Duration = Duration::from_secs(30);
 const PANICS_ALLOWED: u32 = 3;
 
 /// The duration of a quarantine. The object may be fixed meanwhile, or an overloaded machine may recover.
-const ASIDE_FOR: Duration = Duration::from_secs(60);
+const QUARANTINE: Duration = Duration::from_secs(60);
 
 /// Keys and the times at which they are due.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct Queue<K> {
     failures: BTreeMap<K, u32>,
     panics: BTreeMap<K, u32>,
     /// Quarantined keys and when their quarantine ends.
-    aside: BTreeMap<K, Duration>,
+    quarantined: BTreeMap<K, Duration>,
 }
 
 impl<K> Default for Queue<K> {
@@ -44,7 +44,7 @@ impl<K> Default for Queue<K> {
             is_backlogs_turn: false,
             failures: BTreeMap::new(),
             panics: BTreeMap::new(),
-            aside: BTreeMap::new(),
+            quarantined: BTreeMap::new(),
         }
     }
 }
@@ -52,7 +52,7 @@ impl<K> Default for Queue<K> {
 impl<K: Ord + Clone> Queue<K> {
     /// Queues a key for time `at`, or keeps its earlier time. Returns false if the queue is full.
     pub fn add(&mut self, key: K, at: Duration) -> bool {
-        let at = self.aside.get(&key).map_or(at, |until| at.max(*until));
+        let at = self.quarantined.get(&key).map_or(at, |until| at.max(*until));
         match self.due.get(&key).copied() {
             Some(due) if due <= at => return true,
             Some(due) => drop(self.order.remove(&(due, key.clone()))),
@@ -91,7 +91,8 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Takes a backlog key. A quarantined one is skipped, because it is already queued for the end of its quarantine.
     fn take_backlog(&mut self, now: Duration) -> Option<K> {
-        std::iter::from_fn(|| self.backlog.pop_first()).find(|key| self.aside.get(key).is_none_or(|end| *end <= now))
+        std::iter::from_fn(|| self.backlog.pop_first())
+            .find(|key| self.quarantined.get(key).is_none_or(|end| *end <= now))
     }
 
     fn forget_due(&mut self, key: &K) {
@@ -109,7 +110,7 @@ impl<K: Ord + Clone> Queue<K> {
     pub fn succeeded(&mut self, key: &K) {
         self.failures.remove(key);
         self.panics.remove(key);
-        self.aside.remove(key);
+        self.quarantined.remove(key);
     }
 
     /// Requeues a failed key with exponential backoff and returns the delay. `jitter` is between 0 and 1.
@@ -129,7 +130,7 @@ impl<K: Ord + Clone> Queue<K> {
         *panics = panics.saturating_add(1);
         if *panics >= PANICS_ALLOWED {
             self.forget_due(&key);
-            self.aside.insert(key.clone(), now + ASIDE_FOR);
+            self.quarantined.insert(key.clone(), now + QUARANTINE);
             self.add(key, now);
             return true;
         }
@@ -148,8 +149,8 @@ impl<K: Ord + Clone> Queue<K> {
     }
 
     /// Returns the quarantined keys.
-    pub fn aside(&self) -> impl Iterator<Item = &K> {
-        self.aside.keys()
+    pub fn quarantined(&self) -> impl Iterator<Item = &K> {
+        self.quarantined.keys()
     }
 }
 
@@ -178,7 +179,7 @@ mod tests {
         assert!(queue.add("new", ms(1)) && queue.add("both", ms(2)) && queue.add("later", ms(99)));
         let taken: Vec<_> = std::iter::from_fn(|| queue.take(ms(5))).collect();
         assert_eq!(taken, ["new", "b1", "both", "b2", "b3", "b4", "later"]);
-        assert_eq!((queue.len(), queue.take(ASIDE_FOR)), (1, Some("aside")));
+        assert_eq!((queue.len(), queue.take(QUARANTINE)), (1, Some("aside")));
     }
 
     #[test]
@@ -195,19 +196,19 @@ mod tests {
         let mut queue = Queue::default();
         assert_eq!([false, false, true], [0, 1, 2].map(|at| queue.panicked("poison", ms(at), 0.5)));
         assert!(queue.add("poison", ms(0)) && queue.add("good", ms(0)));
-        assert_eq!((queue.take(ASIDE_FOR), queue.take(ASIDE_FOR)), (Some("good"), None));
-        assert_eq!(queue.aside().collect::<Vec<_>>(), [&"poison"]);
+        assert_eq!((queue.take(QUARANTINE), queue.take(QUARANTINE)), (Some("good"), None));
+        assert_eq!(queue.quarantined().collect::<Vec<_>>(), [&"poison"]);
     }
 
     #[test]
     fn quarantined_key_is_retried_until_it_succeeds() {
         let mut queue = Queue::default();
         (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("slow", ms(0), 0.5));
-        assert_eq!(queue.take(ASIDE_FOR), Some("slow"));
-        assert!(queue.panicked("slow", ASIDE_FOR, 0.5), "one try");
-        assert_eq!((queue.next_due(), queue.take(ASIDE_FOR * 2)), (Some(ASIDE_FOR * 2), Some("slow")));
+        assert_eq!(queue.take(QUARANTINE), Some("slow"));
+        assert!(queue.panicked("slow", QUARANTINE, 0.5), "one try");
+        assert_eq!((queue.next_due(), queue.take(QUARANTINE * 2)), (Some(QUARANTINE * 2), Some("slow")));
         queue.succeeded(&"slow");
-        assert_eq!((queue.aside().count(), queue.panicked("slow", ASIDE_FOR * 2, 0.5)), (0, false));
+        assert_eq!((queue.quarantined().count(), queue.panicked("slow", QUARANTINE * 2, 0.5)), (0, false));
     }
 
     #[test]

@@ -110,7 +110,7 @@ impl Image {
         let path = path.ok_or_else(|| io::Error::other("no busybox: install the package busybox-static"))?;
         let image = Self::new(reference).file("bin/busybox", &std::fs::read(path)?, 0o755)?;
         let image = image.file("etc/passwd", b"root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", 0o644)?;
-        let image = image.file("etc/group", b"root:x:0:\nnogroup:x:65534:\n", 0o644)?.folder("tmp", 0o1777)?;
+        let image = image.file("etc/group", b"root:x:0:\nnogroup:x:65534:\n", 0o644)?.dir("tmp", 0o1777)?;
         let image = PROGRAMS.iter().try_fold(image, |image, name| image.link(&format!("bin/{name}"), "busybox"))?;
         Ok(image.set("Env", json!(["PATH=/bin"])).set("Cmd", json!(["sh"])))
     }
@@ -141,7 +141,7 @@ impl Image {
     ///
     /// # Errors
     /// The same as [`Image::file`].
-    pub fn folder(mut self, path: &str, mode: u32) -> io::Result<Self> {
+    pub fn dir(mut self, path: &str, mode: u32) -> io::Result<Self> {
         let mut header = tar::Header::new_gnu();
         header.set_entry_type(tar::EntryType::Directory);
         header.set_mode(mode);
@@ -223,8 +223,8 @@ mod tests {
 
     #[test]
     fn archive_contains_all_indexed_blobs() {
-        let folder = tempfile::tempdir().expect("a directory");
-        let path = folder.path().join("image.tar");
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("image.tar");
         let image = Image::new("example.local/a:1").file("a", b"content", 0o755).expect("a file");
         image.set("Entrypoint", json!(["/a"])).write(&path).expect("written");
         let mut archive = tar::Archive::new(File::open(&path).expect("opened"));

@@ -1,7 +1,9 @@
 //! Measures the log's throughput on a real directory: `cargo run --release -p wal --example wal_bench -- [directory]`.
 //! It appends and syncs 512-byte records in batches. CPU time is this process's user and system time.
 
-use std::{path::PathBuf, sync::Arc, time::Instant};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
 
 use wal::{Config, FileDisk, Key, KeyId, KeyRing, Log, MemoryDisk, Record, system_salts};
 
@@ -62,8 +64,8 @@ impl wal::Disk for Sink {
     fn open(&self, name: &str) -> Result<Arc<dyn wal::OpenFile>, wal::DiskError> {
         self.0.open(name)
     }
-    fn set_aside(&self, bytes: u64) -> Result<u64, wal::DiskError> {
-        self.0.set_aside(bytes)
+    fn reserve(&self, bytes: u64) -> Result<u64, wal::DiskError> {
+        self.0.reserve(bytes)
     }
     fn sync(&self, _: &str) -> Result<(), wal::DiskError> {
         Ok(())

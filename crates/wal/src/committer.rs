@@ -3,7 +3,11 @@
 //! Changes accumulate while one sync runs, and the next sync covers them all. Simulations call [`Log::sync`] directly
 //! instead.
 
-use std::{collections::VecDeque, io, sync::Arc, thread::JoinHandle, time::Duration};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
@@ -100,9 +104,9 @@ impl Shared {
                 queue.stop
             };
             match self.log.sync() {
-                Ok(durable) => self.tell(|position| position <= durable, &Ok(())),
-                Err(SyncError::Full) if !stop => self.rest(),
-                Err(error) => self.tell(|_| true, &Err(error)),
+                Ok(durable) => self.notify(|position| position <= durable, &Ok(())),
+                Err(SyncError::Full) if !stop => self.back_off(),
+                Err(error) => self.notify(|_| true, &Err(error)),
             }
             if stop {
                 return;
@@ -111,16 +115,16 @@ impl Shared {
     }
 
     /// Runs the callbacks whose position matches, outside the lock.
-    fn tell(&self, meant: impl Fn(Position) -> bool, result: &Result<(), SyncError>) {
+    fn notify(&self, matches: impl Fn(Position) -> bool, result: &Result<(), SyncError>) {
         let waiting = std::mem::take(&mut self.queue.lock().waiting);
-        let (told, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(position, _)| meant(*position));
+        let (ready, left): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|(position, _)| matches(*position));
         self.queue.lock().waiting.extend(left);
-        for (_, callback) in told {
+        for (_, callback) in ready {
             callback(result.clone());
         }
     }
 
-    fn rest(&self) {
+    fn back_off(&self) {
         let mut queue = self.queue.lock();
         if !queue.stop {
             self.changed.wait_for(&mut queue, FULL_RETRY);

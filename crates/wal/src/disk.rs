@@ -4,7 +4,10 @@
 //! weakest POSIX semantics: a write may be lost or torn until that file's [`Disk::sync`], and a create, rename or
 //! removal until [`Disk::sync_directory`]. Names are plain file names, never paths.
 
-use std::{fmt::Debug, io, path::PathBuf, sync::Arc};
+use std::fmt::Debug;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A failed disk operation.
 #[derive(Debug, thiserror::Error)]
@@ -110,7 +113,7 @@ pub trait Disk: Debug + Send + Sync {
     ///
     /// # Errors
     /// Fails on an I/O error, but never with [`DiskError::Full`].
-    fn set_aside(&self, bytes: u64) -> Result<u64, DiskError>;
+    fn reserve(&self, bytes: u64) -> Result<u64, DiskError>;
 
     /// Makes the file's content durable. After a failure, the state of everything written since the last successful
     /// sync is unknown, even if a second call succeeds.

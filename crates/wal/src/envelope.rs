@@ -17,10 +17,8 @@
 //! and an invalid tag was encrypted with another key. The header's checksum does not cover the body, so a frame with a
 //! corrupted body still shows where the next one starts.
 
-use ring::{
-    aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey},
-    hkdf,
-};
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
+use ring::hkdf;
 
 use crate::keys::{Key, KeyId, Salt};
 
@@ -157,18 +155,18 @@ impl FileKey {
 
     /// Encrypts `payload` and appends the frame to `out`. `meta` provides the header fields and the frame's offset in
     /// the file.
-    pub(crate) fn seal(&self, place: Place, payload: &[u8], out: &mut Vec<u8>) {
+    pub(crate) fn seal(&self, meta: FrameMeta, payload: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.reserve(FRAME_OVERHEAD + payload.len());
         let length = u32::try_from(payload.len()).expect("callers stay within MAX_PAYLOAD");
-        let mut header = place.header(length);
+        let mut header = meta.header(length);
         out.extend_from_slice(&header);
         out.extend_from_slice(payload);
         let tag = self
             .key
             .seal_in_place_separate_tag(
-                nonce(place.sequence),
-                Aad::from(additional(place.offset, &header)),
+                nonce(meta.sequence),
+                Aad::from(associated_data(meta.offset, &header)),
                 &mut out[start + FRAME_HEADER..],
             )
             .expect("a payload within MAX_PAYLOAD is within the cipher's limit");
@@ -208,7 +206,7 @@ impl FileKey {
         }
         let payload = self
             .key
-            .open_in_place(nonce(frame.sequence), Aad::from(additional(offset, header)), body)
+            .open_in_place(nonce(frame.sequence), Aad::from(associated_data(offset, header)), body)
             .map_err(|_| FrameFault::Forged)?;
         Ok((frame, payload))
     }
@@ -216,7 +214,7 @@ impl FileKey {
 
 /// A frame's header fields and its offset in the file.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct FrameMeta {
     pub(crate) kind: u8,
     pub(crate) sequence: u64,
     pub(crate) index: u64,
@@ -224,7 +222,7 @@ pub(crate) struct Place {
     pub(crate) offset: u64,
 }
 
-impl Place {
+impl FrameMeta {
     fn header(&self, length: u32) -> [u8; FRAME_HEADER] {
         let mut header = [0; FRAME_HEADER];
         header[..4].copy_from_slice(&FRAME_MAGIC);
@@ -244,7 +242,7 @@ fn nonce(sequence: u64) -> Nonce {
 }
 
 /// Returns the associated data: the offset and the header without its checksums.
-fn additional(offset: u64, header: &[u8]) -> [u8; 48] {
+fn associated_data(offset: u64, header: &[u8]) -> [u8; 48] {
     let mut bytes = [0; 48];
     bytes[..8].copy_from_slice(&offset.to_le_bytes());
     bytes[8..20].copy_from_slice(&header[..12]);

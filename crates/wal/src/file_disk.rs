@@ -3,10 +3,12 @@
 //! The directory has mode 0700 and its files 0600. An advisory lock keeps out a second process. Files stay open between
 //! calls. Disk space is reserved with a dedicated file.
 
+use std::collections::HashMap;
 use std::fs::{DirBuilder, File, OpenOptions};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Component, Path, PathBuf};
-use std::{collections::HashMap, io, sync::Arc};
+use std::sync::Arc;
 
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg, posix_fallocate};
@@ -65,7 +67,7 @@ impl FileDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(nix::libc::O_NOFOLLOW);
         let file = Arc::new(options.open(path).map_err(|error| failure("open", name, error))?);
-        keep(&mut files, name, &file);
+        cache_file(&mut files, name, &file);
         Ok(file)
     }
 }
@@ -75,7 +77,7 @@ impl Disk for FileDisk {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create_new(true).mode(0o600);
         let file = options.open(self.path(name)?).map_err(|error| failure("create", name, error))?;
-        keep(&mut self.files.lock(), name, &Arc::new(file));
+        cache_file(&mut self.files.lock(), name, &Arc::new(file));
         Ok(())
     }
 
@@ -95,7 +97,7 @@ impl Disk for FileDisk {
         Ok(Arc::new(Opened { file: self.file(name)?, name: name.to_owned() }))
     }
 
-    fn set_aside(&self, bytes: u64) -> Result<u64, DiskError> {
+    fn reserve(&self, bytes: u64) -> Result<u64, DiskError> {
         let failed = |error| failure("reserve space in", names::RESERVE, error);
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW);
@@ -178,7 +180,7 @@ fn read(file: &File, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize
     Ok(read)
 }
 
-fn keep(files: &mut HashMap<String, Arc<File>>, name: &str, file: &Arc<File>) {
+fn cache_file(files: &mut HashMap<String, Arc<File>>, name: &str, file: &Arc<File>) {
     if files.len() >= OPEN_FILES {
         files.clear();
     }

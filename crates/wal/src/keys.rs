@@ -3,7 +3,8 @@
 //! The caller provides the keys; each node has its own disk key. This module neither generates nor stores them. `Debug`
 //! never prints a secret.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
+use std::fmt;
 
 use ring::rand::{SecureRandom, SystemRandom};
 

@@ -23,6 +23,7 @@
 //! that had not reached the disk, and corruption of that record. A disk that ignores syncs is detected if the mark or a
 //! later frame survives, but not if they are all lost together.
 
+mod durable_mark;
 mod handle;
 mod pending;
 mod read;
@@ -30,14 +31,13 @@ mod recover;
 mod reserve;
 mod state;
 mod wire;
-mod witness;
 
-pub use handle::{Log, SnapshotSpace};
-pub use recover::{CutTail, Recovery};
-
-use std::{fmt, sync::Arc};
+use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
+pub use handle::{Log, SnapshotSpace};
+pub use recover::{CutTail, Recovery};
 
 use crate::damage::Damage;
 use crate::disk::DiskError;

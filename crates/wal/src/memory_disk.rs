@@ -6,14 +6,15 @@
 //! new handle to what survived: synced content, any part of the unsynced content, and a prefix of the unsynced
 //! directory changes.
 
-mod platter;
+mod file_system;
 
-use std::{fmt, sync::Arc};
+use std::fmt;
+use std::sync::Arc;
 
+use file_system::{FileSystem, SplitMix};
 use parking_lot::Mutex;
 
 use crate::disk::{Disk, DiskError, OpenFile};
-use platter::{Chance, Platter};
 
 /// The faults to inject.
 #[derive(Clone, Default)]
@@ -53,12 +54,12 @@ pub struct MemoryDisk {
 #[derive(Debug)]
 struct Machine {
     boot: u64,
-    platter: Platter,
+    files: FileSystem,
     faults: Faults,
-    chance: Chance,
+    rng: SplitMix,
     changes: u64,
     /// Reserved bytes of the capacity.
-    aside: u64,
+    reserved: u64,
 }
 
 impl MemoryDisk {
@@ -67,11 +68,11 @@ impl MemoryDisk {
     pub fn new(seed: u64) -> Self {
         let machine = Machine {
             boot: 0,
-            platter: Platter::default(),
+            files: FileSystem::default(),
             faults: Faults::default(),
-            chance: Chance(seed),
+            rng: SplitMix(seed),
             changes: 0,
-            aside: 0,
+            reserved: 0,
         };
         Self { boot: 0, machine: Arc::new(Mutex::new(machine)) }
     }
@@ -105,11 +106,11 @@ impl MemoryDisk {
         let machine = self.machine.lock();
         let copy = Machine {
             boot: machine.boot,
-            platter: machine.platter.clone(),
+            files: machine.files.clone(),
             faults: machine.faults.clone(),
-            chance: machine.chance,
+            rng: machine.rng,
             changes: machine.changes,
-            aside: machine.aside,
+            reserved: machine.reserved,
         };
         Self { boot: machine.boot, machine: Arc::new(Mutex::new(copy)) }
     }
@@ -118,7 +119,7 @@ impl MemoryDisk {
     #[must_use]
     pub fn fork_with(&self, seed: u64) -> Self {
         let fork = self.fork();
-        fork.machine.lock().chance = Chance(seed);
+        fork.machine.lock().rng = SplitMix(seed);
         fork
     }
 
@@ -132,18 +133,18 @@ impl MemoryDisk {
     #[must_use]
     pub fn used(&self) -> u64 {
         let machine = self.machine.lock();
-        machine.platter.used() + machine.aside
+        machine.files.used() + machine.reserved
     }
 
     /// Returns a file's content as a reader sees it.
     #[must_use]
     pub fn content(&self, name: &str) -> Option<Vec<u8>> {
-        self.machine.lock().platter.content(name).cloned()
+        self.machine.lock().files.content(name).cloned()
     }
 
     /// Durably replaces a file's content, to simulate corruption, truncation or a foreign file.
     pub fn overwrite(&self, name: &str, content: Vec<u8>) {
-        self.machine.lock().platter.overwrite(name, content);
+        self.machine.lock().files.overwrite(name, content);
     }
 
     /// Durably flips one bit. Does nothing beyond the end of the file.
@@ -157,7 +158,7 @@ impl MemoryDisk {
     }
 
     /// Runs an operation if this handle is still valid.
-    fn look<T>(
+    fn access<T>(
         &self,
         what: &'static str,
         body: impl FnOnce(&mut Machine) -> Result<T, DiskError>,
@@ -179,13 +180,13 @@ impl MemoryDisk {
         what: &'static str,
         body: impl FnOnce(&mut Machine) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
-        self.look(what, |machine| {
+        self.access(what, |machine| {
             machine.changes += 1;
             if machine.faults.power_cut_after.is_none_or(|left| left > 0) {
                 machine.faults.power_cut_after = machine.faults.power_cut_after.map(|left| left - 1);
                 return body(machine);
             }
-            if machine.chance.below(2) == 0 {
+            if machine.rng.below(2) == 0 {
                 let _ = body(machine); // It takes effect, but the caller sees an error.
             }
             machine.cut();
@@ -197,47 +198,47 @@ impl MemoryDisk {
 impl Machine {
     fn cut(&mut self) {
         self.boot += 1;
-        self.platter.power_cut(&mut self.chance);
+        self.files.power_cut(&mut self.rng);
     }
 }
 
 impl Disk for MemoryDisk {
     fn create(&self, name: &str) -> Result<(), DiskError> {
-        self.change("create", |machine| machine.platter.create(name))
+        self.change("create", |machine| machine.files.create(name))
     }
 
     fn length(&self, name: &str) -> Result<u64, DiskError> {
-        self.look("length", |machine| {
-            machine.platter.content(name).map(|content| content.len() as u64).ok_or_else(|| missing(name))
+        self.access("length", |machine| {
+            machine.files.content(name).map(|content| content.len() as u64).ok_or_else(|| missing(name))
         })
     }
 
     fn write_at(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.change("write", |machine| {
-            let capacity = machine.faults.capacity.map(|capacity| capacity.saturating_sub(machine.aside));
-            machine.platter.write(name, offset, bytes, capacity)
+            let capacity = machine.faults.capacity.map(|capacity| capacity.saturating_sub(machine.reserved));
+            machine.files.write(name, offset, bytes, capacity)
         })
     }
 
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
-        self.look("read", |machine| {
-            let content = machine.platter.content(name).ok_or_else(|| missing(name))?;
+        self.access("read", |machine| {
+            let content = machine.files.content(name).ok_or_else(|| missing(name))?;
             Ok(copy(content, offset, buffer))
         })
     }
 
     fn open(&self, name: &str) -> Result<Arc<dyn OpenFile>, DiskError> {
-        let (inode, held) = self.look("open", |machine| machine.platter.open(name).ok_or_else(|| missing(name)))?;
+        let (inode, held) = self.access("open", |machine| machine.files.open(name).ok_or_else(|| missing(name)))?;
         Ok(Arc::new(Opened { disk: self.clone(), name: name.to_owned(), inode, _held: held }))
     }
 
-    fn set_aside(&self, bytes: u64) -> Result<u64, DiskError> {
-        self.look("set_aside", |machine| {
-            let room = machine.faults.capacity.map_or(u64::MAX, |all| all.saturating_sub(machine.platter.used()));
-            if bytes <= machine.aside.max(room) {
-                machine.aside = bytes;
+    fn reserve(&self, bytes: u64) -> Result<u64, DiskError> {
+        self.access("set_aside", |machine| {
+            let free = machine.faults.capacity.map_or(u64::MAX, |all| all.saturating_sub(machine.files.used()));
+            if bytes <= machine.reserved.max(free) {
+                machine.reserved = bytes;
             }
-            Ok(machine.aside)
+            Ok(machine.reserved)
         })
     }
 
@@ -248,26 +249,26 @@ impl Disk for MemoryDisk {
                 Err(DiskError::Io { operation: "sync", name, source })
             }
             (false, true) => Ok(()),
-            (false, false) => machine.platter.sync(name),
+            (false, false) => machine.files.sync(name),
         })
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        self.change("rename", |machine| machine.platter.rename(from, to))
+        self.change("rename", |machine| machine.files.rename(from, to))
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        self.change("remove", |machine| machine.platter.remove(name))
+        self.change("remove", |machine| machine.files.remove(name))
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        self.look("list", |machine| Ok(machine.platter.names()))
+        self.access("list", |machine| Ok(machine.files.names()))
     }
 
     fn sync_directory(&self) -> Result<(), DiskError> {
         self.change("sync_directory", |machine| {
             if !machine.faults.lie_about_sync {
-                machine.platter.sync_directory();
+                machine.files.sync_directory();
             }
             Ok(())
         })
@@ -285,20 +286,20 @@ struct Opened {
 }
 
 impl Opened {
-    fn look<T>(&self, what: &'static str, body: impl FnOnce(&[u8]) -> T) -> Result<T, DiskError> {
-        self.disk.look(what, |machine| {
-            machine.platter.inode(self.inode).map(|content| body(content)).ok_or_else(|| missing(&self.name))
+    fn access<T>(&self, what: &'static str, body: impl FnOnce(&[u8]) -> T) -> Result<T, DiskError> {
+        self.disk.access(what, |machine| {
+            machine.files.inode(self.inode).map(|content| body(content)).ok_or_else(|| missing(&self.name))
         })
     }
 }
 
 impl OpenFile for Opened {
     fn length(&self) -> Result<u64, DiskError> {
-        self.look("length", |content| content.len() as u64)
+        self.access("length", |content| content.len() as u64)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError> {
-        self.look("read", |content| copy(content, offset, buffer))
+        self.access("read", |content| copy(content, offset, buffer))
     }
 }
 

@@ -5,7 +5,7 @@ use crate::disk::{Disk, DiskError};
 /// The lock file that keeps out a second process.
 pub(crate) const LOCK: &str = "lock";
 /// The durable mark; see [`crate::log`].
-pub(crate) const WITNESS: &str = "log.mark";
+pub(crate) const DURABLE_MARK: &str = "log.mark";
 /// Reserved space for a full disk. The `.tmp` suffix makes older releases ignore it.
 pub(crate) const RESERVE: &str = "reserve.tmp";
 /// Suffix of a file that is being written. Leftovers are removed on open.
@@ -17,7 +17,7 @@ const FOREIGN: [&str; 1] = ["lost+found"];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Name {
     Lock,
-    Witness,
+    DurableMark,
     Segment(u64),
     Snapshot(u64),
     Temporary,
@@ -29,7 +29,7 @@ pub(crate) enum Name {
 pub(crate) fn classify(name: &str) -> Name {
     match name {
         LOCK => Name::Lock,
-        WITNESS => Name::Witness,
+        DURABLE_MARK => Name::DurableMark,
         _ if FOREIGN.contains(&name) => Name::Foreign,
         _ if name.ends_with(TEMPORARY) => Name::Temporary,
         _ => numbered(name, "log-", ".seg")
@@ -53,7 +53,7 @@ pub(crate) fn temporary(name: &str) -> String {
 }
 
 /// Removes a file if it exists.
-pub(crate) fn remove_if_there(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
+pub(crate) fn remove_if_exists(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
     match disk.remove(name) {
         Err(DiskError::NotFound { .. }) => Ok(()),
         other => other,
@@ -74,7 +74,7 @@ mod tests {
     fn classifies_every_name() {
         let cases = [
             ("lock", Name::Lock),
-            ("log.mark", Name::Witness),
+            ("log.mark", Name::DurableMark),
             ("log-00000000000000ff.seg", Name::Segment(255)),
             ("snapshot-0000000000000001.snap", Name::Snapshot(1)),
             ("snapshot-0000000000000001.snap.tmp", Name::Temporary),

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use crate::damage::{OpenError, damaged, open_header};
 use crate::disk::{Disk, DiskError, OpenFile};
-use crate::envelope::{FILE_HEADER, FRAME_OVERHEAD, FileHeader, FileKey, FileKind, FrameFault, Place, u64_at};
+use crate::envelope::{FILE_HEADER, FRAME_OVERHEAD, FileHeader, FileKey, FileKind, FrameFault, FrameMeta, u64_at};
 use crate::keys::{KeyRing, Salts};
 use crate::names::{self, Name};
 
@@ -72,7 +72,7 @@ impl Snapshots {
     pub fn open(disk: Arc<dyn Disk>, keys: KeyRing, salts: Salts) -> Result<Self, DiskError> {
         for name in disk.list()? {
             if name.starts_with("snapshot-") && names::classify(&name) == Name::Temporary {
-                names::remove_if_there(disk.as_ref(), &name)?;
+                names::remove_if_exists(disk.as_ref(), &name)?;
             }
         }
         let newest = finished(disk.as_ref())?.into_iter().max().unwrap_or(0);
@@ -104,7 +104,7 @@ impl Snapshots {
             frames: 0,
             total: 0,
             synced: 0,
-            gathered: Vec::new(),
+            buffer: Vec::new(),
             stage: Stage::Open,
         };
         writer.put(&header.encode())?;
@@ -143,7 +143,7 @@ pub struct SnapshotWriter {
     /// Durable bytes of the file.
     synced: u64,
     /// Buffered content of less than one chunk.
-    gathered: Vec<u8>,
+    buffer: Vec<u8>,
     stage: Stage,
 }
 
@@ -164,11 +164,11 @@ impl SnapshotWriter {
     /// Returns [`SnapshotError::Disk`], after which the writer must be dropped.
     pub fn write(&mut self, mut content: &[u8]) -> Result<(), SnapshotError> {
         while !content.is_empty() {
-            let (head, rest) = content.split_at(content.len().min(CHUNK - self.gathered.len()));
-            self.gathered.extend_from_slice(head);
+            let (head, rest) = content.split_at(content.len().min(CHUNK - self.buffer.len()));
+            self.buffer.extend_from_slice(head);
             self.total += head.len() as u64;
             content = rest;
-            if self.gathered.len() == CHUNK {
+            if self.buffer.len() == CHUNK {
                 self.flush()?;
             }
         }
@@ -182,7 +182,7 @@ impl SnapshotWriter {
     /// Returns [`SnapshotError::Disk`], after which the writer must be dropped.
     pub fn complete(&mut self) -> Result<(), SnapshotError> {
         if self.stage == Stage::Open {
-            if !self.gathered.is_empty() {
+            if !self.buffer.is_empty() {
                 self.flush()?;
             }
             self.seal(kind::END, &self.total.to_le_bytes())?;
@@ -202,23 +202,23 @@ impl SnapshotWriter {
         self.stage = Stage::Finished;
         self.disk.sync_directory()?;
         for older in finished(self.disk.as_ref())?.into_iter().filter(|number| *number < self.number) {
-            names::remove_if_there(self.disk.as_ref(), &names::snapshot(older))?;
+            names::remove_if_exists(self.disk.as_ref(), &names::snapshot(older))?;
         }
         Ok(self.total)
     }
 
     fn flush(&mut self) -> Result<(), SnapshotError> {
-        let mut gathered = std::mem::take(&mut self.gathered);
-        self.seal(kind::CHUNK, &gathered)?;
-        gathered.clear();
-        self.gathered = gathered;
+        let mut buffer = std::mem::take(&mut self.buffer);
+        self.seal(kind::CHUNK, &buffer)?;
+        buffer.clear();
+        self.buffer = buffer;
         Ok(())
     }
 
     fn seal(&mut self, kind: u8, payload: &[u8]) -> Result<(), SnapshotError> {
         let mut bytes = Vec::new();
-        let place = Place { kind, sequence: self.frames, index: self.total, synced: 0, offset: self.offset };
-        self.key.seal(place, payload, &mut bytes);
+        let frame_meta = FrameMeta { kind, sequence: self.frames, index: self.total, synced: 0, offset: self.offset };
+        self.key.seal(frame_meta, payload, &mut bytes);
         self.frames += 1;
         self.put(&bytes)
     }

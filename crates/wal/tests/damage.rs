@@ -2,8 +2,9 @@
 
 mod common;
 
-use common::{all, keys, last_segment, open, open_with, record, records, salts, small};
 use std::sync::Arc;
+
+use common::{all, keys, last_segment, open, open_with, record, records, salts, small};
 use wal::{Config, Disk, Faults, Key, KeyId, KeyRing, Log, MemoryDisk, OpenError, Record};
 
 /// Builds one segment with eight records, each synced separately.
@@ -87,13 +88,13 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
     assert!(content.len() > acknowledged && synced > 0);
     for at in 0..content.len() {
         for flip in [false, true] {
-            let fate = disk.fork();
+            let outcome = disk.fork();
             if flip {
-                fate.flip(&file2, at, (at % 8) as u8);
+                outcome.flip(&file2, at, (at % 8) as u8);
             } else {
-                fate.overwrite(&file2, content[..at].to_vec());
+                outcome.overwrite(&file2, content[..at].to_vec());
             }
-            match left(&fate) {
+            match left(&outcome) {
                 Ok(found) => assert!(at >= acknowledged && (9..12).contains(&found.len()), "at {at}, flip {flip}"),
                 Err(OpenError::Damaged(_)) => assert!(at < acknowledged, "at {at}, flip {flip}"),
                 Err(error) => panic!("at {at}: {error}"),
@@ -114,13 +115,13 @@ fn corrupted_closed_segment_names_file_offset_and_index() {
     assert!(names.len() > 3, "{names:?}");
     let size = disk.content(&names[1]).expect("there").len();
     for at in 0..size {
-        let fate = disk.fork();
-        fate.flip(&names[1], at, (at % 8) as u8);
-        assert!(is_damage(&left(&fate)), "flipped at {at}");
+        let outcome = disk.fork();
+        outcome.flip(&names[1], at, (at % 8) as u8);
+        assert!(is_damage(&left(&outcome)), "flipped at {at}");
     }
-    let fate = disk.fork();
-    fate.flip(&names[1], size - 20, 0);
-    let text = left(&fate).expect_err("refused").to_string();
+    let outcome = disk.fork();
+    outcome.flip(&names[1], size - 20, 0);
+    let text = left(&outcome).expect_err("refused").to_string();
     for part in [names[1].as_str(), "at byte", "log index"] {
         assert!(text.contains(part), "{part:?} in {text}");
     }
@@ -136,9 +137,9 @@ fn rejects_missing_segment() {
     }
     let names: Vec<_> = disk.list().expect("live").into_iter().filter(|n| n.ends_with(".seg")).collect();
     for name in &names {
-        let fate = disk.fork();
-        fate.remove(name).expect("there");
-        assert!(is_damage(&left(&fate)), "without {name}");
+        let outcome = disk.fork();
+        outcome.remove(name).expect("there");
+        assert!(is_damage(&left(&outcome)), "without {name}");
     }
     let empty = disk.fork();
     names.iter().for_each(|name| empty.remove(name).expect("there"));
@@ -157,13 +158,13 @@ fn mark_detects_disk_that_ignores_syncs() {
     let (mark, file) = (disk.content("log.mark").expect("there"), last_segment(&disk));
     let mut refused = 0;
     for seed in 0..40 {
-        let fate = disk.fork_with(seed);
-        fate.power_cut();
-        let fate = fate.restart();
-        fate.set_faults(Faults::default());
-        let marked = fate.content("log.mark").expect("there") == mark;
-        let whole = fate.content(&file) == disk.content(&file);
-        let result = left(&fate);
+        let outcome = disk.fork_with(seed);
+        outcome.power_cut();
+        let outcome = outcome.restart();
+        outcome.set_faults(Faults::default());
+        let marked = outcome.content("log.mark").expect("there") == mark;
+        let whole = outcome.content(&file) == disk.content(&file);
+        let result = left(&outcome);
         assert!(is_damage(&result) || whole || !marked, "seed {seed}: a known loss passes as {result:?}");
         assert!(!is_damage(&result) || !whole, "seed {seed}: refused though nothing is lost");
         refused += u32::from(is_damage(&result));

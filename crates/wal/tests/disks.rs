@@ -1,6 +1,7 @@
 //! One suite for both disk implementations, plus tests specific to a real directory.
 
 use std::os::unix::fs::PermissionsExt;
+
 use wal::{Disk, DiskError, FileDisk, MemoryDisk};
 
 fn check(disk: &dyn Disk) {
@@ -26,7 +27,7 @@ fn check(disk: &dyn Disk) {
     assert!(matches!(disk.open("b"), Err(DiskError::NotFound { .. })));
     assert!(matches!(disk.remove("b"), Err(DiskError::NotFound { .. })));
     assert!(matches!(disk.write_at("b", 0, b"x"), Err(DiskError::NotFound { .. })));
-    assert_eq!([disk.set_aside(9 << 20), disk.set_aside(1 << 20)].map(|held| held.expect("room")), [9 << 20, 1 << 20]);
+    assert_eq!([disk.reserve(9 << 20), disk.reserve(1 << 20)].map(|held| held.expect("room")), [9 << 20, 1 << 20]);
 }
 
 #[test]

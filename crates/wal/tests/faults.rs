@@ -2,10 +2,11 @@
 
 mod common;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use common::{all, open, record, records, salts};
 use proptest::prelude::*;
-use std::sync::Arc;
 use wal::{AppendError, Committer, Config, Disk, Faults, Log, MemoryDisk, Record, SyncError};
 
 #[derive(Clone, Debug)]

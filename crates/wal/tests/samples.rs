@@ -2,9 +2,10 @@
 
 mod common;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use common::{all, keys, open_with, records, salts};
-use std::sync::Arc;
 use wal::{Config, MemoryDisk, Snapshots};
 
 const SEGMENT: (&str, &[u8]) = ("log-0000000000000001.seg", include_bytes!("samples/v1.seg"));

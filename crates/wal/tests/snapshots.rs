@@ -2,8 +2,9 @@
 
 mod common;
 
-use common::{keys, salts};
 use std::sync::Arc;
+
+use common::{keys, salts};
 use wal::snapshot::CHUNK;
 use wal::{Disk, Faults, FileDisk, MemoryDisk, OpenError, SnapshotError, Snapshots};
 

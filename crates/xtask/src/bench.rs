@@ -4,25 +4,24 @@
 //! operation to rates when comparing runs, because rates drop when the machine is shared. The reference system is not
 //! run; its results are recorded in the benchmark list.
 
-use std::{path::PathBuf, process::Command};
+use std::path::PathBuf;
+use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{
-    build::build,
-    system,
-    test::PACKAGES,
-    workspace::{Features, Workspace},
-};
+use crate::build::build;
+use crate::system;
+use crate::test::PACKAGES;
+use crate::workspace::{Features, Workspace};
 
+mod concurrency;
 mod costs;
-mod crowds;
 mod death;
 mod fleet;
+mod idle;
 mod lab;
 mod node;
 mod pods;
-mod rest;
 mod row;
 mod rows;
 mod sample;
@@ -33,8 +32,8 @@ mod traffic;
 mod wireguard;
 
 use lab::{Lab, Programs};
-use row::Row;
-use rows::ROWS;
+use row::Benchmark;
+use rows::BENCHMARKS;
 
 /// The targets to build besides the binary under test: the load generator and the scheduler benchmark.
 const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--example", "load", "--example", "bench"];
@@ -101,28 +100,28 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         load: program("load")?,
         scheduler: program("bench")?,
         swarm: built.get("swarm").cloned(),
-        folder: workspace.root.join("target/bench"),
+        dir: workspace.root.join("target/bench"),
     };
     let mut lab = Lab::open(programs, options)?;
     if options.output == Output::Table {
         println!("profile {profile}; TLS, RBAC and fsync on; client on the same machine; ConfigMaps of 1 KiB\n");
-        row::print_head();
+        row::print_header();
     }
     let failed = measure(&chosen, &mut lab, options.output);
     lab.close()?;
     if failed.is_empty() { Ok(()) } else { bail!("{} benchmarks failed:\n{}", failed.len(), failed.join("\n")) }
 }
 
-fn chosen(only: &[String]) -> Result<Vec<&'static Row>> {
-    let names = || ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
-    if let Some(unknown) = only.iter().find(|name| !ROWS.iter().any(|row| row.name.starts_with(name.as_str()))) {
+fn chosen(only: &[String]) -> Result<Vec<&'static Benchmark>> {
+    let names = || BENCHMARKS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
+    if let Some(unknown) = only.iter().find(|name| !BENCHMARKS.iter().any(|row| row.name.starts_with(name.as_str()))) {
         bail!("--only {unknown}: no benchmark name starts with this; the benchmarks are {}", names());
     }
-    Ok(ROWS.iter().filter(|row| only.is_empty() || only.iter().any(|name| row.name.starts_with(name))).collect())
+    Ok(BENCHMARKS.iter().filter(|row| only.is_empty() || only.iter().any(|name| row.name.starts_with(name))).collect())
 }
 
 /// Runs the benchmarks and prints each result as it arrives. Returns the failures.
-fn measure(rows: &[&Row], lab: &mut Lab, output: Output) -> Vec<String> {
+fn measure(rows: &[&Benchmark], lab: &mut Lab, output: Output) -> Vec<String> {
     let mut failed = Vec::new();
     for row in rows {
         let load = load_average().unwrap_or_default();
@@ -148,12 +147,12 @@ fn load_average() -> Result<f64> {
 ///
 /// # Errors
 /// Fails with the command's standard error if it exits with an error.
-fn said(command: &mut Command) -> Result<String> {
-    let words = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
+fn output_of(command: &mut Command) -> Result<String> {
+    let args_text = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
     let program = command.get_program().display().to_string();
     let output = command.output().with_context(|| format!("cannot run {program}"))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{program} {words}: {}", errors.trim());
+    ensure!(output.status.success(), "{program} {args_text}: {}", errors.trim());
     Ok(String::from_utf8(output.stdout)?)
 }
 
@@ -168,7 +167,7 @@ mod tests {
             chosen(&only).expect("known names").iter().map(|row| row.name).collect()
         };
         assert_eq!(names("net-,list"), ["list", "net-pods", "net-wireguard", "net-veth", "net-lossy"]);
-        assert_eq!(chosen(&[]).expect("all").len(), ROWS.len());
+        assert_eq!(chosen(&[]).expect("all").len(), BENCHMARKS.len());
         let error = chosen(&["nothing".into()]).expect_err("no such benchmark").to_string();
         assert!(error.contains("nothing") && error.contains("create-1"), "{error}");
     }

@@ -10,9 +10,12 @@ mod facts;
 mod openapi;
 mod proto;
 
-use crate::workspace::Workspace;
+use std::fs;
+use std::path::Path;
+
 use anyhow::{Context, Result, bail};
-use std::{fs, path::Path};
+
+use crate::workspace::Workspace;
 
 /// The table's path, relative to the workspace root.
 const FACTS_PATH: &str = "crates/api/src/facts.txt";
@@ -57,13 +60,13 @@ fn write_if_changed(path: &Path, text: &str) -> Result<()> {
 }
 
 /// Describes the first line that differs, or returns `None` if the texts are equal.
-fn first_difference(existing: &str, wanted: &str) -> Option<String> {
-    if existing == wanted {
+fn first_difference(existing: &str, expected: &str) -> Option<String> {
+    if existing == expected {
         return None;
     }
-    let same = existing.lines().zip(wanted.lines()).take_while(|(left, right)| left == right).count();
+    let same = existing.lines().zip(expected.lines()).take_while(|(left, right)| left == right).count();
     let shown = |text: &str| text.lines().nth(same).unwrap_or("end of file").trim().to_owned();
-    Some(format!("line {}: `{}` should be `{}`", same + 1, shown(existing), shown(wanted)))
+    Some(format!("line {}: `{}` should be `{}`", same + 1, shown(existing), shown(expected)))
 }
 
 /// Returns the `.rs` files under `directory`, sorted.
@@ -86,13 +89,13 @@ fn rust_files(directory: &Path) -> Result<Vec<std::path::PathBuf>> {
 
 /// Returns the module path of a file's directory under `root`, such as `api::core::v1`.
 fn module_of(root: &Path, file: &Path) -> String {
-    let folder = file.strip_prefix(root).ok().and_then(Path::parent).unwrap_or(Path::new(""));
-    folder.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("::")
+    let dir = file.strip_prefix(root).ok().and_then(Path::parent).unwrap_or(Path::new(""));
+    dir.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("::")
 }
 
 /// Removes case and punctuation, so that `podIPs`, `pod_i_ps` and `PodIps` are equal. This matches the two crates'
 /// spellings of an upstream name.
-fn normal(name: &str) -> String {
+fn normalize(name: &str) -> String {
     name.chars().filter(char::is_ascii_alphanumeric).map(|letter| letter.to_ascii_lowercase()).collect()
 }
 
@@ -103,14 +106,17 @@ mod tests {
     #[test]
     fn normalized_names_match_across_crates() {
         for (left, right) in [("podIPs", "pod_i_ps"), ("hostIP", "host_ip"), ("APIService", "ApiService")] {
-            assert_eq!(normal(left), normal(right));
+            assert_eq!(normalize(left), normalize(right));
         }
     }
 
     #[test]
     fn reports_first_difference() {
         assert_eq!(first_difference("a\nb\n", "a\nb\n"), None);
-        let told = first_difference("a\nb\n", "a\nc\n").expect("they differ");
-        assert!(told.contains("line 2") && told.contains("`b`") && told.contains("`c`"), "{told}");
+        let difference = first_difference("a\nb\n", "a\nc\n").expect("they differ");
+        assert!(
+            difference.contains("line 2") && difference.contains("`b`") && difference.contains("`c`"),
+            "{difference}"
+        );
     }
 }

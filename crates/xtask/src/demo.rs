@@ -3,25 +3,23 @@
 //! Each step runs for real and is timed. The nodes are a `mesh dev` cluster and keep running for the user to explore.
 //! `--down` stops them and removes their data.
 
-use std::{path::PathBuf, time::Instant};
+use std::path::PathBuf;
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{
-    build,
-    kubectl::{self, KUBECTL},
-    system,
-    test::PACKAGES,
-    workspace::{Features, Workspace},
-};
+use crate::kubectl::{self, KUBECTL};
+use crate::test::PACKAGES;
+use crate::workspace::{Features, Workspace};
+use crate::{build, system};
 
 mod calls;
 mod images;
+mod progress;
 mod sandbox;
-mod ticks;
 
+use progress::Progress;
 use sandbox::Sandbox;
-use ticks::Ticks;
 
 /// The name of the client pod.
 const CALLER: &str = "caller";
@@ -37,56 +35,58 @@ pub(crate) fn run(down: bool) -> Result<()> {
     let workspace = Workspace::load(Features::Default)?;
     ensure!(system::is_root(), "nodes need network namespaces and containerd: run this as root");
     system::install(PACKAGES)?;
-    let tools = kubectl::folder(&workspace.root.join("target/tools"))?;
-    let kubectl = tools.map_or_else(|| PathBuf::from(KUBECTL.program), |folder| folder.join(KUBECTL.program));
-    let ticks = Ticks::start();
+    let tools = kubectl::dir(&workspace.root.join("target/tools"))?;
+    let kubectl = tools.map_or_else(|| PathBuf::from(KUBECTL.program), |dir| dir.join(KUBECTL.program));
+    let progress = Progress::start();
     let mut mesh = PathBuf::new();
-    ticks.loud("Build mesh (the first build takes several minutes)", || {
-        mesh = build::build(&workspace.root, "fast", &["-p", "mesh"])?.remove("mesh").context("cargo did not build mesh")?;
+    progress.verbose_step("Build mesh (the first build takes several minutes)", || {
+        mesh = build::build(&workspace.root, "fast", &["-p", "mesh"])?
+            .remove("mesh")
+            .context("cargo did not build mesh")?;
         Ok(String::new())
     })?;
-    let tour = Tour { sandbox: Sandbox::new(mesh, kubectl), root: workspace.root };
-    ticks.step("Remove any previous demo", || tour.sandbox.down())?;
+    let demo = Demo { sandbox: Sandbox::new(mesh, kubectl), root: workspace.root };
+    progress.step("Remove any previous demo", || demo.sandbox.down())?;
     if down {
         return Ok(());
     }
-    tour.walk(&ticks).context("the demo failed; run `cargo xtask demo --down` to clean up")?;
-    tour.farewell(&ticks);
+    demo.run_steps(&progress).context("the demo failed; run `cargo xtask demo --down` to clean up")?;
+    demo.print_next_steps(&progress);
     Ok(())
 }
 
-struct Tour {
+struct Demo {
     sandbox: Sandbox,
     root: PathBuf,
 }
 
-impl Tour {
-    fn walk(&self, ticks: &Ticks) -> Result<()> {
-        ticks.loud("Start three voter nodes", || self.sandbox.up())?;
-        ticks.step("Build the example image and import it on every node", || {
+impl Demo {
+    fn run_steps(&self, progress: &Progress) -> Result<()> {
+        progress.verbose_step("Start three voter nodes", || self.sandbox.up())?;
+        progress.step("Build the example image and import it on every node", || {
             images::import(&self.root, &self.sandbox)
         })?;
-        ticks.step("Apply examples/hello with kubectl", || self.apply())?;
-        ticks.step("Wait for three ready pods", || self.rolled_out())?;
+        progress.step("Apply examples/hello with kubectl", || self.apply())?;
+        progress.step("Wait for three ready pods", || self.rolled_out())?;
         let leader = self.sandbox.leader()?;
         let (caller, other) = self.sandbox.others(&leader)?;
-        ticks.step(&format!("Start a client pod on {caller}"), || self.start_caller(&caller))?;
-        ticks.step("Call the Service by cluster IP, DNS name and NodePort", || self.call_all())?;
-        ticks.step(&format!("Power off the leader, {leader}"), || self.sandbox.kill(&leader))?;
+        progress.step(&format!("Start a client pod on {caller}"), || self.start_caller(&caller))?;
+        progress.step("Call the Service by cluster IP, DNS name and NodePort", || self.call_all())?;
+        progress.step(&format!("Power off the leader, {leader}"), || self.sandbox.kill(&leader))?;
         let killed = Instant::now();
         self.sandbox.talk_to(&other)?;
-        ticks.step("Check that the Service still responds", || calls::settle(&self.sandbox, killed, 2))?;
-        ticks.step("Check that the API still accepts writes", || self.write(killed))?;
-        ticks.step(&format!("Restart {leader}"), || self.sandbox.start(&leader))?;
+        progress.step("Check that the Service still responds", || calls::settle(&self.sandbox, killed, 2))?;
+        progress.step("Check that the API still accepts writes", || self.write(killed))?;
+        progress.step(&format!("Restart {leader}"), || self.sandbox.start(&leader))?;
         let back = Instant::now();
-        ticks.step("Wait until three pods respond again", || calls::settle(&self.sandbox, back, 3))?;
-        ticks.step("Call the Service again by cluster IP, DNS name and NodePort", || self.call_all())
+        progress.step("Wait until three pods respond again", || calls::settle(&self.sandbox, back, 3))?;
+        progress.step("Call the Service again by cluster IP, DNS name and NodePort", || self.call_all())
     }
 
     fn apply(&self) -> Result<String> {
-        let folder = self.root.join("examples/hello");
-        let said = self.sandbox.kubectl(&["apply", "-f", &folder.to_string_lossy()])?;
-        Ok(format!("{} objects", said.lines().count()))
+        let dir = self.root.join("examples/hello");
+        let output = self.sandbox.kubectl(&["apply", "-f", &dir.to_string_lossy()])?;
+        Ok(format!("{} objects", output.lines().count()))
     }
 
     fn rolled_out(&self) -> Result<String> {
@@ -108,21 +108,21 @@ impl Tour {
     fn call_all(&self) -> Result<String> {
         let address =
             self.sandbox.kubectl(&["-n", "hello", "get", "service", "hello", "-o", "jsonpath={.spec.clusterIP}"])?;
-        let mut told = Vec::new();
+        let mut results = Vec::new();
         for (what, host) in
             [("address", address.as_str()), ("name", "hello"), ("FQDN", "hello.hello.svc.cluster.local")]
         {
             let calls = calls::from_pod(&self.sandbox, host)?;
             ensure!(calls.failed == 0, "{} of {} calls to {host} failed", calls.failed, calls::CALLS);
-            told.push(format!("{what} {}", calls.pods.len()));
+            results.push(format!("{what} {}", calls.pods.len()));
         }
         for node in self.sandbox.addresses()? {
-            let answer = calls::from_outside(&node)?;
-            if !answer.contains("hello from") {
-                bail!("port {} of {node} responded with {answer:?}", calls::NODE_PORT);
+            let response = calls::from_outside(&node)?;
+            if !response.contains("hello from") {
+                bail!("port {} of {node} responded with {response:?}", calls::NODE_PORT);
             }
         }
-        Ok(format!("pods reached by {}; NodePort works on every node", told.join(", ")))
+        Ok(format!("pods reached by {}; NodePort works on every node", results.join(", ")))
     }
 
     fn write(&self, killed: Instant) -> Result<String> {
@@ -130,8 +130,8 @@ impl Tour {
         Ok(format!("write succeeded {:.1} s after the power-off", killed.elapsed().as_secs_f32()))
     }
 
-    fn farewell(&self, ticks: &Ticks) {
-        println!("\nDone in {:.1} s. The three nodes are still running. Try:\n", ticks.seconds());
+    fn print_next_steps(&self, progress: &Progress) {
+        println!("\nDone in {:.1} s. The three nodes are still running. Try:\n", progress.seconds());
         println!("  export KUBECONFIG={}", self.sandbox.kubeconfig().display());
         println!("  {} get pods -A -o wide", self.sandbox.kubectl.display());
         println!("  {} dev status --name {}", self.sandbox.mesh.display(), sandbox::NAME);

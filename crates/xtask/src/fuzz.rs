@@ -4,22 +4,18 @@
 //! toolchain. Inputs that add coverage are kept in `target/fuzz/corpus/TARGET`, and failing inputs in
 //! `target/fuzz/broken`.
 
-use std::{
-    fs,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::{
-    system::{self, Need},
-    test::{self, cargo},
-    workspace::{Features, Workspace},
-};
+use crate::system::{self, RequiredTool};
+use crate::test::{self, cargo};
+use crate::workspace::{Features, Workspace};
 
 /// The packages needed to build libFuzzer.
-const PACKAGES: &[Need] = &[Need { program: "g++", package: "g++", reason: "builds libFuzzer" }];
+const PACKAGES: &[RequiredTool] = &[RequiredTool { program: "g++", package: "g++", reason: "builds libFuzzer" }];
 
 /// Enables the edge counters and comparison tracing that libFuzzer uses.
 const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
@@ -30,7 +26,7 @@ const FLAGS: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-leve
 const MEMORY_MAX: u32 = 1024;
 
 /// Timeout per input in seconds.
-const PATIENCE: u32 = 20;
+const INPUT_TIMEOUT: u32 = 20;
 
 /// Maximum input size in bytes.
 const INPUT_MAX: u32 = 1 << 16;
@@ -53,47 +49,52 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     system::install(test::PACKAGES)?;
     system::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
-    let place = workspace.root.join("target/fuzz");
-    let program = build(&workspace.root, &place)?;
+    let work_dir = workspace.root.join("target/fuzz");
+    let program = build(&workspace.root, &work_dir)?;
     let listed = Command::new(&program).env("FUZZ_LIST", "1").output().context("cannot list the fuzz targets")?;
     let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
     let known: Vec<&str> = listed.lines().collect();
     let named: Vec<&str> = options.targets.iter().map(String::as_str).collect();
-    if let Some(stranger) = named.iter().find(|name| !known.contains(name)) {
-        bail!("unknown target {stranger:?}; the targets are: {}", known.join(", "));
+    if let Some(unknown) = named.iter().find(|name| !known.contains(name)) {
+        bail!("unknown target {unknown:?}; the targets are: {}", known.join(", "));
     }
     let mut broken = Vec::new();
     for name in if named.is_empty() { &known } else { &named } {
-        if !feed(&program, &place, name, options.seconds)? {
+        if !fuzz_target(&program, &work_dir, name, options.seconds)? {
             broken.push(*name);
         }
     }
-    ensure!(broken.is_empty(), "failed targets: {}; the inputs are in {}", broken.join(", "), place.join("broken").display());
+    ensure!(
+        broken.is_empty(),
+        "failed targets: {}; the inputs are in {}",
+        broken.join(", "),
+        work_dir.join("broken").display()
+    );
     Ok(())
 }
 
 /// Builds the fuzzer. An explicit target keeps the instrumentation out of build scripts.
-fn build(root: &Path, place: &Path) -> Result<PathBuf> {
+fn build(root: &Path, work_dir: &Path) -> Result<PathBuf> {
     let own = root.join("tests/fuzz/fuzz");
     // Use the same dependency versions as the workspace.
     fs::copy(root.join("Cargo.lock"), own.join("Cargo.lock")).context("cannot copy Cargo.lock")?;
     let target = format!("{}-unknown-linux-gnu", std::env::consts::ARCH);
     let mut command = cargo(&["build", "--release", "--target", &target, "--target-dir"]);
-    system::run(command.arg(place).env("RUSTFLAGS", FLAGS).current_dir(&own))?;
-    Ok(place.join(target).join("release/guided"))
+    system::run(command.arg(work_dir).env("RUSTFLAGS", FLAGS).current_dir(&own))?;
+    Ok(work_dir.join(target).join("release/guided"))
 }
 
 /// Fuzzes one target. Returns whether no input caused a failure.
-fn feed(program: &Path, place: &Path, name: &str, seconds: u32) -> Result<bool> {
-    let folder = |kind: &str| place.join(kind).join(name.replace(' ', "-"));
-    let (corpus, broken) = (folder("corpus"), folder("broken"));
+fn fuzz_target(program: &Path, work_dir: &Path, name: &str, seconds: u32) -> Result<bool> {
+    let dir = |kind: &str| work_dir.join(kind).join(name.replace(' ', "-"));
+    let (corpus, broken) = (dir("corpus"), dir("broken"));
     fs::create_dir_all(&corpus)?;
     fs::create_dir_all(&broken)?;
     println!("== {name}, {seconds} s");
     let mut command = Command::new(program);
     command.env("FUZZ_TARGET", name).env("FUZZ_CORPUS", &corpus).arg(&corpus);
     command.arg(format!("-artifact_prefix={}/", broken.display())).arg(format!("-max_total_time={seconds}"));
-    command.arg(format!("-rss_limit_mb={MEMORY_MAX}")).arg(format!("-timeout={PATIENCE}"));
+    command.arg(format!("-rss_limit_mb={MEMORY_MAX}")).arg(format!("-timeout={INPUT_TIMEOUT}"));
     command.args([format!("-max_len={INPUT_MAX}"), "-print_final_stats=1".to_owned(), "-verbosity=0".to_owned()]);
     Ok(command.status().context("cannot run the fuzzer")?.success())
 }

@@ -6,11 +6,11 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::system::{self, Need};
+use crate::system::{self, RequiredTool};
 
 /// The kubectl package. It is only unpacked, so that it never replaces the machine's own.
-pub(crate) const KUBECTL: Need =
-    Need { program: "kubectl", package: "kubectl", reason: "talks to the cluster, as users do" };
+pub(crate) const KUBECTL: RequiredTool =
+    RequiredTool { program: "kubectl", package: "kubectl", reason: "talks to the cluster, as users do" };
 
 /// The oldest supported minor version, as the README states.
 const OLDEST: u32 = 27;
@@ -26,7 +26,7 @@ const KEYS: &str = "/usr/share/keyrings/debian-archive-keyring.gpg";
 ///
 /// # Errors
 /// Fails with instructions if no suitable kubectl can be obtained.
-pub(crate) fn folder(tools: &Path) -> Result<Option<PathBuf>> {
+pub(crate) fn dir(tools: &Path) -> Result<Option<PathBuf>> {
     let is_new = |program: &Path| minor(program).is_ok_and(|minor| minor >= OLDEST);
     if is_new(Path::new(KUBECTL.program)) {
         return Ok(None);
@@ -47,8 +47,8 @@ pub(crate) fn folder(tools: &Path) -> Result<Option<PathBuf>> {
 /// Returns apt options that select only that release, with package lists separate from the machine's.
 fn of_release(state: &Path) -> Result<Vec<String>> {
     let state = std::path::absolute(state)?;
-    for folder in ["lists/partial", "cache/archives/partial"] {
-        fs::create_dir_all(state.join(folder)).with_context(|| format!("cannot create {}", state.display()))?;
+    for dir in ["lists/partial", "cache/archives/partial"] {
+        fs::create_dir_all(state.join(dir)).with_context(|| format!("cannot create {}", state.display()))?;
     }
     let known = output(Command::new("apt-get").args(["indextargets", "--format", "$(REPO_URI)"]))?;
     let archive = known.lines().find(|uri| uri.trim_end_matches('/').ends_with("/debian"));
@@ -67,9 +67,9 @@ fn of_release(state: &Path) -> Result<Vec<String>> {
 
 /// Returns a kubectl's minor version, such as 27 for Kubernetes 1.27.
 fn minor(program: &Path) -> Result<u32> {
-    let said = output(Command::new(program).args(["version", "--client", "-o", "json"]))?;
-    let said: serde_json::Value = serde_json::from_str(&said)?;
-    let minor = said["clientVersion"]["minor"].as_str().context("kubectl did not report a minor version")?;
+    let version = output(Command::new(program).args(["version", "--client", "-o", "json"]))?;
+    let version: serde_json::Value = serde_json::from_str(&version)?;
+    let minor = version["clientVersion"]["minor"].as_str().context("kubectl did not report a minor version")?;
     minor.trim_end_matches('+').parse().with_context(|| format!("{minor:?} is not a minor version"))
 }
 

@@ -17,9 +17,10 @@ mod tidy;
 mod verify;
 mod workspace;
 
+use std::process::ExitCode;
+
 use anyhow::Result;
 use clap::Parser;
-use std::process::ExitCode;
 use workspace::{Features, Workspace};
 
 #[derive(Debug, Parser)]

@@ -36,7 +36,11 @@ pub(crate) fn run(options: Options) -> Result<()> {
     };
     // Use the commit time, so that packages are reproducible.
     let newest = Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(&root).output()?;
-    ensure!(newest.status.success(), "cannot read the last commit from git: {}", String::from_utf8_lossy(&newest.stderr));
+    ensure!(
+        newest.status.success(),
+        "cannot read the last commit from git: {}",
+        String::from_utf8_lossy(&newest.stderr)
+    );
     let mut packager = cargo(&["run", "--quiet", "--locked", "--profile", "fast", "-p", "packager", "--"]);
     packager.env("SOURCE_DATE_EPOCH", String::from_utf8(newest.stdout)?.trim()).current_dir(&root);
     if let Some(target) = target {

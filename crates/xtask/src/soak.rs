@@ -3,15 +3,14 @@
 //! This builds and runs `examples/soak` of `tests/cluster` with the binary under test. It fails if anything was lost or
 //! incorrect, or if no write was acknowledged for 30 s while a quorum was connected.
 
-use anyhow::{Context, Result};
 use std::process::Command;
 
-use crate::{
-    build::build,
-    system,
-    test::PACKAGES,
-    workspace::{Features, Workspace},
-};
+use anyhow::{Context, Result};
+
+use crate::build::build;
+use crate::system;
+use crate::test::PACKAGES;
+use crate::workspace::{Features, Workspace};
 
 /// Options of `cargo xtask soak`.
 #[derive(Debug, clap::Args)]

@@ -2,17 +2,16 @@
 //!
 //! As root on Debian, missing packages are installed with `apt-get`. Otherwise the user is shown the command to run.
 
+use std::env;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
 use anyhow::{Context, Result, bail, ensure};
-use std::{
-    env,
-    ffi::OsStr,
-    path::{Path, PathBuf},
-    process::Command,
-};
 
 /// A required tool and the Debian package that provides it.
 #[derive(Debug)]
-pub(crate) struct Need {
+pub(crate) struct RequiredTool {
     /// The binary to find on the `PATH`.
     pub(crate) program: &'static str,
     /// The Debian package.
@@ -25,15 +24,15 @@ pub(crate) struct Need {
 ///
 /// # Errors
 /// Fails with the command to run if apt is unavailable or this is not root.
-pub(crate) fn install(needs: &[Need]) -> Result<()> {
-    let missing: Vec<&Need> = needs.iter().filter(|need| find(need.program).is_none()).collect();
+pub(crate) fn install(tools: &[RequiredTool]) -> Result<()> {
+    let missing: Vec<&RequiredTool> = tools.iter().filter(|tool| find(tool.program).is_none()).collect();
     if missing.is_empty() {
         return Ok(());
     }
-    for need in &missing {
-        println!("missing: {} ({}), from the package {}", need.program, need.reason, need.package);
+    for tool in &missing {
+        println!("missing: {} ({}), from the package {}", tool.program, tool.reason, tool.package);
     }
-    let packages: Vec<&str> = missing.iter().map(|need| need.package).collect();
+    let packages: Vec<&str> = missing.iter().map(|tool| tool.package).collect();
     let line = format!("sudo apt-get install --no-install-recommends -y {}", packages.join(" "));
     if find("apt-get").is_none() || !is_root() {
         bail!("system packages are missing; install them and run this again:\n  {line}");
@@ -49,21 +48,21 @@ pub(crate) fn install(needs: &[Need]) -> Result<()> {
 ///
 /// # Errors
 /// Fails if apt is missing or cannot find the package.
-pub(crate) fn unpack(need: &Need, folder: &Path, apt: &[String]) -> Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+pub(crate) fn unpack(tool: &RequiredTool, dir: &Path, apt: &[String]) -> Result<()> {
+    std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let update: Vec<&str> = apt.iter().map(String::as_str).chain(["update", "-qq"]).collect();
     apt_get(&update)?;
     let mut download = Command::new("apt-get");
-    download.args(apt).args(["download", "-qq", need.package]).current_dir(folder);
+    download.args(apt).args(["download", "-qq", tool.package]).current_dir(dir);
     run(&mut download)?;
-    let archive = archive(folder, need.package)?;
-    run(Command::new("dpkg-deb").arg("-x").arg(&archive).arg(folder))?;
-    ensure!(folder.join("usr/bin").join(need.program).is_file(), "{} has no {}", need.package, need.program);
+    let archive = archive(dir, tool.package)?;
+    run(Command::new("dpkg-deb").arg("-x").arg(&archive).arg(dir))?;
+    ensure!(dir.join("usr/bin").join(tool.program).is_file(), "{} has no {}", tool.package, tool.program);
     Ok(())
 }
 
-fn archive(folder: &Path, package: &str) -> Result<PathBuf> {
-    let entries = std::fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path()));
+fn archive(dir: &Path, package: &str) -> Result<PathBuf> {
+    let entries = std::fs::read_dir(dir)?.filter_map(|entry| Some(entry.ok()?.path()));
     let is_archive = |path: &PathBuf| {
         let name = path.file_name().map(OsStr::to_string_lossy).unwrap_or_default();
         name.starts_with(&format!("{package}_")) && name.ends_with(".deb")
@@ -75,7 +74,7 @@ fn archive(folder: &Path, package: &str) -> Result<PathBuf> {
 
 /// Finds a binary on the `PATH`.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
-    env::split_paths(&env::var_os("PATH")?).map(|folder| folder.join(program)).find(|path| path.is_file())
+    env::split_paths(&env::var_os("PATH")?).map(|dir| dir.join(program)).find(|path| path.is_file())
 }
 
 /// Runs a command with its output visible to the user.
@@ -83,8 +82,8 @@ pub(crate) fn find(program: &str) -> Option<PathBuf> {
 /// # Errors
 /// Fails with the command line if it cannot start or exits with an error.
 pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let words = std::iter::once(command.get_program()).chain(command.get_args());
-    let line = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
+    let parts = std::iter::once(command.get_program()).chain(command.get_args());
+    let line = parts.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
     let status = command.status().with_context(|| format!("cannot run `{line}`"))?;
     ensure!(status.success(), "`{line}` failed ({status})");
     Ok(())

@@ -1,42 +1,44 @@
 //! `cargo xtask test`: installs the required tools and runs all tests, or those that match a filter.
 
-use crate::{
-    kubectl, prerequisites,
-    system::{self, Need},
-    workspace::{Features, Workspace},
-};
+use std::env;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
 use anyhow::{Context, Result};
-use std::{
-    env,
-    path::{Path, PathBuf},
-    process::Command,
-};
+
+use crate::system::{self, RequiredTool};
+use crate::workspace::{Features, Workspace};
+use crate::{kubectl, prerequisites};
 
 /// Tools that the demo and the tests need. Installed if missing.
-pub(crate) const PACKAGES: &[Need] = &[
-    Need { program: "cc", package: "gcc", reason: "builds ring and links" },
-    Need { program: "protoc", package: "protobuf-compiler", reason: "builds containerd's client" },
-    Need { program: "containerd", package: "containerd", reason: "runs containers" },
-    Need { program: "runc", package: "runc", reason: "runs containers" },
-    Need { program: "nft", package: "nftables", reason: "forwards Service traffic to pods" },
-    Need { program: "ip", package: "iproute2", reason: "connects the nodes on one machine" },
-    Need { program: "busybox", package: "busybox-static", reason: "is in the image that tests run" },
+pub(crate) const PACKAGES: &[RequiredTool] = &[
+    RequiredTool { program: "cc", package: "gcc", reason: "builds ring and links" },
+    RequiredTool { program: "protoc", package: "protobuf-compiler", reason: "builds containerd's client" },
+    RequiredTool { program: "containerd", package: "containerd", reason: "runs containers" },
+    RequiredTool { program: "runc", package: "runc", reason: "runs containers" },
+    RequiredTool { program: "nft", package: "nftables", reason: "forwards Service traffic to pods" },
+    RequiredTool { program: "ip", package: "iproute2", reason: "connects the nodes on one machine" },
+    RequiredTool { program: "busybox", package: "busybox-static", reason: "is in the image that tests run" },
 ];
 
 /// Tools that only the tests need.
-const TEST_PACKAGES: &[Need] = &[
-    Need { program: "dockerd", package: "docker.io", reason: "runs nodes as containers" },
-    Need { program: "iptables", package: "iptables", reason: "sets up dockerd's container network" },
-    Need { program: "docker-compose", package: "docker-compose", reason: "reads docker-compose.yml" },
-    Need { program: "rpmbuild", package: "rpm", reason: "installs the RPM package" },
-    Need { program: "debootstrap", package: "debootstrap", reason: "builds the base image without a registry" },
-    Need { program: "python3", package: "python3", reason: "runs the Python client" },
-    Need { program: "pip3", package: "python3-pip", reason: "fetches the Python client" },
-    Need { program: "chromium", package: "chromium", reason: "opens the dashboard" },
-    Need { program: "jq", package: "jq", reason: "reads what `mesh logs` prints, as the manual shows" },
-    Need { program: "curl", package: "curl", reason: "calls an example from outside of its cluster" },
-    Need { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
-    Need { program: "docker-registry", package: "docker-registry", reason: "serves the images that tests pull" },
+const TEST_PACKAGES: &[RequiredTool] = &[
+    RequiredTool { program: "dockerd", package: "docker.io", reason: "runs nodes as containers" },
+    RequiredTool { program: "iptables", package: "iptables", reason: "sets up dockerd's container network" },
+    RequiredTool { program: "docker-compose", package: "docker-compose", reason: "reads docker-compose.yml" },
+    RequiredTool { program: "rpmbuild", package: "rpm", reason: "installs the RPM package" },
+    RequiredTool { program: "debootstrap", package: "debootstrap", reason: "builds the base image without a registry" },
+    RequiredTool { program: "python3", package: "python3", reason: "runs the Python client" },
+    RequiredTool { program: "pip3", package: "python3-pip", reason: "fetches the Python client" },
+    RequiredTool { program: "chromium", package: "chromium", reason: "opens the dashboard" },
+    RequiredTool { program: "jq", package: "jq", reason: "reads what `mesh logs` prints, as the manual shows" },
+    RequiredTool { program: "curl", package: "curl", reason: "calls an example from outside of its cluster" },
+    RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
+    RequiredTool {
+        program: "docker-registry",
+        package: "docker-registry",
+        reason: "serves the images that tests pull",
+    },
 ];
 
 /// The Python client version for the tests. Version 36 returns logs as the text of a Python literal
@@ -51,7 +53,7 @@ pub(crate) fn run(filters: &[String]) -> Result<()> {
     system::install(PACKAGES)?;
     system::install(TEST_PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
-    let tools = kubectl::folder(&workspace.root.join("target/tools"))?;
+    let tools = kubectl::dir(&workspace.root.join("target/tools"))?;
     python_client(&workspace.root.join("target/tools/python"))?;
     let skipped = prerequisites::check(&workspace.root)?;
     // Tests with real nodes share one build of the binary. Build it together with the tests. Built alone it would have
@@ -91,18 +93,19 @@ fn threads() -> usize {
 }
 
 /// Installs the Python client into its own directory if it is missing, without changing the machine's Python.
-fn python_client(folder: &Path) -> Result<()> {
-    if folder.join("kubernetes").is_dir() {
+fn python_client(dir: &Path) -> Result<()> {
+    if dir.join("kubernetes").is_dir() {
         return Ok(());
     }
-    println!("missing: {PYTHON_CLIENT} (used by the client tests), downloading it into {}", folder.display());
+    println!("missing: {PYTHON_CLIENT} (used by the client tests), downloading it into {}", dir.display());
     // Install into a temporary directory and rename it, so that the result is atomic.
-    let begun = folder.with_extension("begun");
+    let partial = dir.with_extension("begun");
     let mut command = Command::new("python3");
     command.args(["-m", "pip", "install", "--quiet", "--no-compile", "--disable-pip-version-check", "--target"]);
-    command.arg(&begun).arg(PYTHON_CLIENT);
-    system::run(&mut command).with_context(|| format!("cannot download {PYTHON_CLIENT} from the Python package index"))?;
-    std::fs::rename(&begun, folder).with_context(|| format!("cannot move {} to {}", begun.display(), folder.display()))
+    command.arg(&partial).arg(PYTHON_CLIENT);
+    system::run(&mut command)
+        .with_context(|| format!("cannot download {PYTHON_CLIENT} from the Python package index"))?;
+    std::fs::rename(&partial, dir).with_context(|| format!("cannot move {} to {}", partial.display(), dir.display()))
 }
 
 /// Builds a command for the cargo that runs this binary.

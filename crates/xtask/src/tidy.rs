@@ -9,25 +9,26 @@ mod layers;
 mod paths;
 mod sources;
 
-use crate::workspace::Workspace;
 use anyhow::{Result, bail};
 use sources::Source;
+
+use crate::workspace::Workspace;
 
 /// The crates that contain only pure logic.
 const PURE: &[&str] = &[
     "api",
-    "api-types",
+    "api-openapi",
     "store",
     "auth",
     "membership",
     "scheduler",
     "controllers",
     "container-types",
-    "kubelet",
+    "kubelet-core",
     "network-policy",
-    "promql",
-    "routing",
-    "state-metrics",
+    "monitoring-promql",
+    "ingress-routes",
+    "monitoring-state-metrics",
 ];
 
 /// One rule.
@@ -39,7 +40,7 @@ struct Rule {
     /// How to fix a violation.
     remedy: &'static str,
     /// Whether a violation is an error instead of a warning.
-    refuse: bool,
+    is_error: bool,
     /// Returns the violations.
     find: fn(&Workspace, &[Source]) -> Vec<String>,
 }
@@ -50,18 +51,18 @@ struct Rule {
 /// Fails if a rule that is an error is violated.
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let sources = sources::read(&workspace.root)?;
-    let mut refused = 0;
+    let mut errors = 0;
     for rule in layers::RULES.iter().chain(sources::RULES).chain(paths::RULES).chain(cycles::RULES) {
         let found = (rule.find)(workspace, &sources);
         if found.is_empty() {
             continue;
         }
-        let weight = if rule.refuse { "error" } else { "warning" };
-        eprintln!("tidy: {} ({weight}): {}. {}.", rule.name, rule.reason, rule.remedy);
-        found.iter().for_each(|place| eprintln!("  {place}"));
-        refused += if rule.refuse { found.len() } else { 0 };
+        let severity = if rule.is_error { "error" } else { "warning" };
+        eprintln!("tidy: {} ({severity}): {}. {}.", rule.name, rule.reason, rule.remedy);
+        found.iter().for_each(|violation| eprintln!("  {violation}"));
+        errors += if rule.is_error { found.len() } else { 0 };
     }
-    match refused {
+    match errors {
         0 => Ok(()),
         count => bail!("{count} rule violations"),
     }

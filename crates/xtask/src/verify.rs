@@ -1,14 +1,14 @@
 //! `cargo xtask verify`, the read-only checks that CI runs, and `cargo xtask fix`, which applies automatic fixes.
 
-use crate::{
-    codegen, prerequisites,
-    system::{find, run},
-    test::cargo,
-    tidy,
-    workspace::{Features, Workspace},
-};
+use std::path::PathBuf;
+use std::time::Instant;
+
 use anyhow::{Result, bail};
-use std::{path::PathBuf, time::Instant};
+
+use crate::system::{find, run};
+use crate::test::cargo;
+use crate::workspace::{Features, Workspace};
+use crate::{codegen, prerequisites, tidy};
 
 /// A named check or fix.
 struct Step {

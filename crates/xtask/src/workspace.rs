@@ -1,8 +1,11 @@
 //! Parses `cargo metadata` for this workspace.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::process::Command;
+
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
-use std::{collections::BTreeMap, path::PathBuf, process::Command};
 
 /// The workspace, its packages and how they depend on each other, as resolved in `Cargo.lock`.
 #[derive(Debug)]

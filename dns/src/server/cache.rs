@@ -8,13 +8,13 @@ use hickory_proto::op::{Message, ResponseCode};
 use hickory_proto::rr::{RData, Record};
 
 /// Maximum entries. When the cache is full, expired entries are evicted, or all of them if none has expired.
-const ENTRIES: usize = 4096;
+const MAX_ENTRIES: usize = 4096;
 
 /// Maximum records in a cached response, which bounds the cache's memory.
-const RECORDS: usize = 64;
+const MAX_RECORDS: usize = 64;
 
 /// Maximum cache time in seconds. Matches the CoreDNS default on Kubernetes.
-const SECONDS: u32 = 30;
+const MAX_TTL: u32 = 30;
 
 /// Identifies a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -29,10 +29,10 @@ pub(super) struct Key {
 
 /// A bounded cache of responses.
 #[derive(Debug, Default)]
-pub(super) struct Cache(HashMap<Key, Kept>);
+pub(super) struct Cache(HashMap<Key, CacheEntry>);
 
 #[derive(Debug)]
-struct Kept {
+struct CacheEntry {
     since: Instant,
     until: Instant,
     message: Arc<Message>,
@@ -41,16 +41,16 @@ struct Kept {
 impl Cache {
     /// Returns an unexpired response, with its TTLs reduced by its age.
     pub(super) fn get(&mut self, key: &Key, now: Instant) -> Option<Arc<Message>> {
-        let kept = self.0.get(key)?;
-        if kept.until <= now {
+        let entry = self.0.get(key)?;
+        if entry.until <= now {
             self.0.remove(key);
             return None;
         }
-        let age = u32::try_from(now.duration_since(kept.since).as_secs()).unwrap_or(u32::MAX);
+        let age = u32::try_from(now.duration_since(entry.since).as_secs()).unwrap_or(u32::MAX);
         if age == 0 {
-            return Some(kept.message.clone());
+            return Some(entry.message.clone());
         }
-        let mut message = Message::clone(&kept.message);
+        let mut message = Message::clone(&entry.message);
         for record in message.answers.iter_mut().chain(&mut message.authorities).chain(&mut message.additionals) {
             record.ttl = record.ttl.saturating_sub(age);
         }
@@ -60,14 +60,14 @@ impl Cache {
     /// Caches a response for its TTL, up to the maximum.
     pub(super) fn put(&mut self, key: Key, message: &Arc<Message>, now: Instant) {
         let Some(seconds) = lifetime(message).filter(|seconds| *seconds > 0) else { return };
-        if self.0.len() >= ENTRIES {
-            self.0.retain(|_, kept| kept.until > now);
+        if self.0.len() >= MAX_ENTRIES {
+            self.0.retain(|_, entry| entry.until > now);
         }
-        if self.0.len() >= ENTRIES {
+        if self.0.len() >= MAX_ENTRIES {
             self.0.clear();
         }
-        let until = now + Duration::from_secs(seconds.min(SECONDS).into());
-        self.0.insert(key, Kept { since: now, until, message: message.clone() });
+        let until = now + Duration::from_secs(seconds.min(MAX_TTL).into());
+        self.0.insert(key, CacheEntry { since: now, until, message: message.clone() });
     }
 
     pub(super) fn clear(&mut self) {
@@ -78,7 +78,7 @@ impl Cache {
 /// Returns a response's TTL in seconds, or `None` if it has none or is too large to cache.
 fn lifetime(message: &Message) -> Option<u32> {
     let all = || message.all_sections();
-    if all().count() > RECORDS || message.metadata.truncation {
+    if all().count() > MAX_RECORDS || message.metadata.truncation {
         return None;
     }
     match message.metadata.response_code {
@@ -97,9 +97,10 @@ fn negative(record: &Record) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::net::Ipv4Addr;
+
     use hickory_proto::op::OpCode;
     use hickory_proto::rr::rdata::A;
-    use std::net::Ipv4Addr;
 
     use super::*;
     use crate::server::message::name;
@@ -132,7 +133,7 @@ mod tests {
     #[test]
     fn size_is_bounded() {
         let (mut cache, start) = (Cache::default(), Instant::now());
-        (0..ENTRIES * 2).for_each(|index| cache.put(key(&index.to_string()), &message(20), start));
-        assert!(cache.0.len() <= ENTRIES);
+        (0..MAX_ENTRIES * 2).for_each(|index| cache.put(key(&index.to_string()), &message(20), start));
+        assert!(cache.0.len() <= MAX_ENTRIES);
     }
 }

@@ -28,10 +28,10 @@ use crate::metrics::Metrics;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If a server has not responded after this long, the next one is also queried.
-const IMPATIENCE: Duration = Duration::from_millis(250);
+const HEDGE_DELAY: Duration = Duration::from_millis(250);
 
 /// A server that was slower than another is queried last for this long.
-const LAST_FOR: Duration = Duration::from_secs(30);
+const SLOW_PENALTY: Duration = Duration::from_secs(30);
 
 /// Overall timeout. Clients have given up by then.
 const DEADLINE: Duration = Duration::from_secs(6);
@@ -64,7 +64,7 @@ pub(super) struct Forwarder {
 struct Flight<'a> {
     forwarder: &'a Forwarder,
     key: Key,
-    news: watch::Sender<Option<Outcome>>,
+    result: watch::Sender<Option<Outcome>>,
 }
 
 impl Drop for Flight<'_> {
@@ -97,14 +97,14 @@ impl Forwarder {
     ///
     /// # Errors
     /// Fails if no server responds.
-    pub(super) async fn ask(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
+    pub(super) async fn resolve(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
         let key =
             Key { name: labels(&query.name).join("."), kind: query.query_type.into(), flags: (dnssec, unchecked) };
         if let Some(answer) = self.cache.lock().get(&key, Instant::now()) {
             self.metrics.cached.inc();
             return Ok(answer);
         }
-        match self.board(&key) {
+        match self.start_flight(&key) {
             Ok(flight) => {
                 let fetched = timeout(DEADLINE, self.fetch(query, dnssec, unchecked)).await;
                 let outcome = fetched.unwrap_or(Err(Unanswered));
@@ -112,7 +112,7 @@ impl Forwarder {
                     Ok(answer) => self.cache.lock().put(key, answer, Instant::now()),
                     Err(Unanswered) => _ = self.metrics.failed.inc(),
                 }
-                flight.news.send_replace(Some(outcome.clone()));
+                flight.result.send_replace(Some(outcome.clone()));
                 outcome
             }
             Err(mut others) => match others.wait_for(Option::is_some).await {
@@ -123,44 +123,44 @@ impl Forwarder {
     }
 
     /// Starts a flight, or returns a receiver for the one that is in progress.
-    fn board(&self, key: &Key) -> Result<Flight<'_>, watch::Receiver<Option<Outcome>>> {
+    fn start_flight(&self, key: &Key) -> Result<Flight<'_>, watch::Receiver<Option<Outcome>>> {
         let mut flights = self.flights.lock();
         if let Some(flight) = flights.get(key) {
             return Err(flight.clone());
         }
-        let (news, follow) = watch::channel(None);
+        let (result, follow) = watch::channel(None);
         flights.insert(key.clone(), follow);
-        Ok(Flight { forwarder: self, key: key.clone(), news })
+        Ok(Flight { forwarder: self, key: key.clone(), result })
     }
 
     async fn fetch(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
         self.metrics.forwarded.inc();
         let servers = self.in_order();
         let mut left = std::iter::repeat_n(&servers, ROUNDS).flatten().copied().peekable();
-        let (mut asked, mut waiting, mut last) = (FuturesUnordered::new(), Vec::new(), None);
+        let (mut pending, mut waiting, mut last) = (FuturesUnordered::new(), Vec::new(), None);
         loop {
             if let Some(server) = left.next() {
                 let query = &query;
                 waiting.push(server);
-                asked.push(async move { (server, exchange(server, query, dnssec, unchecked).await) });
+                pending.push(async move { (server, exchange(server, query, dnssec, unchecked).await) });
             }
             tokio::select! {
-                Some((server, answer)) = asked.next() => {
+                Some((server, answer)) = pending.next() => {
                     waiting.retain(|one| *one != server);
                     match answer {
                         Ok(answer) if is_usable(&answer) => {
-                            self.outran(&waiting);
+                            self.mark_slow(&waiting);
                             return Ok(Arc::new(answer));
                         }
                         // Another server may have a usable response.
                         Ok(answer) => last = Some(answer),
                         Err(error) => {
-                            self.outran(&[server]);
+                            self.mark_slow(&[server]);
                             debug!(%error, %server, name = %query.name, "upstream query failed");
                         }
                     }
                 }
-                () = sleep(IMPATIENCE), if left.peek().is_some() => {}
+                () = sleep(HEDGE_DELAY), if left.peek().is_some() => {}
                 else => return last.map(Arc::new).ok_or(Unanswered),
             }
         }
@@ -169,11 +169,11 @@ impl Forwarder {
     /// Returns the servers, with recently slow ones last.
     fn in_order(&self) -> Vec<SocketAddr> {
         let (mut servers, slow) = (self.upstream.read().servers.clone(), self.slow.lock());
-        servers.sort_by_key(|server| slow.get(server).is_some_and(|since| since.elapsed() < LAST_FOR));
+        servers.sort_by_key(|server| slow.get(server).is_some_and(|since| since.elapsed() < SLOW_PENALTY));
         servers
     }
 
-    fn outran(&self, servers: &[SocketAddr]) {
+    fn mark_slow(&self, servers: &[SocketAddr]) {
         self.slow.lock().extend(servers.iter().map(|server| (*server, Instant::now())));
     }
 }
@@ -201,7 +201,7 @@ async fn exchange(server: SocketAddr, query: &Query, dnssec: bool, unchecked: bo
 }
 
 /// Uses a new socket for each query, so that a spoofer must also guess the source port.
-async fn over_udp(server: SocketAddr, packet: &[u8], asked: &Message) -> io::Result<Message> {
+async fn over_udp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Message> {
     let any: SocketAddr = match server {
         SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, 0).into(),
         SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, 0).into(),
@@ -212,27 +212,27 @@ async fn over_udp(server: SocketAddr, packet: &[u8], asked: &Message) -> io::Res
     let mut buffer = [0; UDP_MAX as usize];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        if let Some(answer) = read(&buffer[..length], asked) {
+        if let Some(answer) = read(&buffer[..length], request) {
             return Ok(answer);
         }
     }
 }
 
-async fn over_tcp(server: SocketAddr, packet: &[u8], asked: &Message) -> io::Result<Message> {
+async fn over_tcp(server: SocketAddr, packet: &[u8], request: &Message) -> io::Result<Message> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(packet.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), packet].concat()).await?;
     let length = stream.read_u16().await?;
     let mut buffer = vec![0; length.into()];
     stream.read_exact(&mut buffer).await?;
-    read(&buffer, asked).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
+    read(&buffer, request).ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))
 }
 
 /// Parses a packet if it is the response to `request`.
-fn read(packet: &[u8], asked: &Message) -> Option<Message> {
+fn read(packet: &[u8], request: &Message) -> Option<Message> {
     let answer = Message::from_vec(packet).ok()?;
     let fits = answer.metadata.message_type == MessageType::Response
-        && answer.metadata.id == asked.metadata.id
-        && answer.queries == asked.queries;
+        && answer.metadata.id == request.metadata.id
+        && answer.queries == request.queries;
     fits.then_some(answer)
 }

@@ -1,9 +1,10 @@
 //! Parses queries and encodes responses.
 
+use std::net::IpAddr;
+
 use hickory_proto::op::{Edns, Message, MessageType, Metadata, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{DNSClass, Name, RData, Record as WireRecord, RecordType};
-use std::net::IpAddr;
 
 use crate::zone::{Data, Kind, Record, TTL};
 
@@ -26,19 +27,19 @@ pub(super) struct Question {
 
 /// The outcome for an invalid packet.
 #[derive(Debug)]
-pub(super) enum Refused {
+pub(super) enum InvalidQuery {
     /// Drop it without a response.
-    Dropped,
+    Drop,
     /// Send this error response.
-    Answer(Vec<u8>),
+    Respond(Vec<u8>),
 }
 
 impl Question {
     /// Parses a client's packet.
-    pub(super) fn read(packet: &[u8]) -> Result<Self, Refused> {
+    pub(super) fn read(packet: &[u8]) -> Result<Self, InvalidQuery> {
         let message = match Message::from_vec(packet) {
             Ok(message) if message.metadata.message_type == MessageType::Query => message,
-            Ok(_) => return Err(Refused::Dropped),
+            Ok(_) => return Err(InvalidQuery::Drop),
             Err(_) => return Err(malformed(packet)),
         };
         let Message { metadata, mut queries, edns, .. } = message;
@@ -46,14 +47,14 @@ impl Question {
         let Some(query) = queries.pop().filter(|_| count == 1) else { return Err(malformed(packet)) };
         let question = Self { metadata, query, edns };
         let version = question.edns.as_ref().map_or(0, Edns::version);
-        let refusal = match question.metadata.op_code {
+        let error_code = match question.metadata.op_code {
             OpCode::Query if version > 0 => ResponseCode::BADVERS,
             OpCode::Query if question.query.query_class != DNSClass::IN => ResponseCode::Refused,
             OpCode::Query if is_meta(question.query.query_type) => ResponseCode::NotImp,
             OpCode::Query => return Ok(question),
             _ => ResponseCode::NotImp,
         };
-        Err(Refused::Answer(question.encode(question.reply(refusal), UDP_PLAIN)))
+        Err(InvalidQuery::Respond(question.encode(question.reply(error_code), UDP_PLAIN)))
     }
 
     pub(super) fn query(&self) -> &Query {
@@ -97,10 +98,10 @@ impl Question {
         message.metadata.recursion_available = true;
         message.metadata.response_code = code;
         message.add_query(self.query.clone());
-        if let Some(asked) = &self.edns {
+        if let Some(request_edns) = &self.edns {
             let mut edns = Edns::new();
             edns.set_max_payload(UDP_MAX);
-            edns.set_dnssec_ok(asked.flags().dnssec_ok);
+            edns.set_dnssec_ok(request_edns.flags().dnssec_ok);
             edns.set_rcode_high(code.high());
             message.set_edns(edns);
         }
@@ -157,21 +158,21 @@ pub(super) fn labels(name: &Name) -> Vec<String> {
     name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect()
 }
 
-fn soa(zone: Option<&str>, asked: &Name, serial: u32) -> Option<RData> {
-    let origin = zone.map_or_else(|| Some(asked.clone()), name)?;
+fn soa(zone: Option<&str>, query_name: &Name, serial: u32) -> Option<RData> {
+    let origin = zone.map_or_else(|| Some(query_name.clone()), name)?;
     let below = |labels: &str| name(labels)?.append_domain(&origin).ok();
     Some(RData::SOA(SOA::new(below("ns.dns")?, below("hostmaster")?, serial, 7200, 1800, 86_400, TTL)))
 }
 
 /// Returns a FORMERR response to an unparsable packet if its header is readable.
-fn malformed(packet: &[u8]) -> Refused {
+fn malformed(packet: &[u8]) -> InvalidQuery {
     // The header has twelve bytes, and the third has the QR flag.
     let (Some(id), Some(flags)) = (packet.first_chunk::<2>(), packet.get(2).filter(|_| packet.len() >= 12)) else {
-        return Refused::Dropped;
+        return InvalidQuery::Drop;
     };
     if flags & 0x80 != 0 {
-        return Refused::Dropped;
+        return InvalidQuery::Drop;
     }
     let message = Message::error_msg(u16::from_be_bytes(*id), OpCode::Query, ResponseCode::FormErr);
-    message.to_vec().map_or(Refused::Dropped, Refused::Answer)
+    message.to_vec().map_or(InvalidQuery::Drop, InvalidQuery::Respond)
 }

@@ -8,18 +8,18 @@ use super::message::{Question, labels, name};
 use crate::zone::{Answer, Data, Kind, Record, Zone};
 
 /// Maximum CNAMEs followed within the zone. More indicate a loop.
-const ALIASES: usize = 8;
+const MAX_CNAMES: usize = 8;
 
 /// The result of a zone lookup.
-pub(super) enum Begun {
+pub(super) enum Resolution {
     /// The complete response.
     Done(Message),
     /// The query must be forwarded.
-    Ask(Open),
+    Forward(PendingQuery),
 }
 
 /// A partial response that needs an upstream lookup.
-pub(super) struct Open {
+pub(super) struct PendingQuery {
     /// The query to forward.
     query: Query,
     /// The CNAME records that precede the upstream answers.
@@ -27,35 +27,39 @@ pub(super) struct Open {
 }
 
 /// Resolves as much as possible from the zone.
-pub(super) fn begin(zone: &Zone, question: &Question) -> Begun {
-    let mut asked = labels(&question.query().name);
+pub(super) fn resolve_locally(zone: &Zone, question: &Question) -> Resolution {
+    let mut current = labels(&question.query().name);
     let mut aliases: Vec<Record> = Vec::new();
-    for _ in 0..ALIASES {
-        let borrowed: Vec<&str> = asked.iter().map(String::as_str).collect();
+    for _ in 0..MAX_CNAMES {
+        let borrowed: Vec<&str> = current.iter().map(String::as_str).collect();
         let answer = zone.answer(&borrowed, question.kind());
-        let own = (!aliases.is_empty()).then(|| asked.join("."));
+        let own = (!aliases.is_empty()).then(|| current.join("."));
         match answer {
-            Answer::Foreign => return ask(question, aliases, own),
+            Answer::Foreign => return forward(question, aliases, own),
             Answer::Alias(target) => {
                 aliases.push(Record { name: own, data: Data::Cname(target.clone()) });
                 if question.kind() == Kind::Cname {
-                    return Begun::Done(reply(zone, question, ResponseCode::NoError, aliases, Vec::new()));
+                    return Resolution::Done(reply(zone, question, ResponseCode::NoError, aliases, Vec::new()));
                 }
-                asked = target.split('.').map(str::to_owned).collect();
+                current = target.split('.').map(str::to_owned).collect();
             }
             Answer::Found { records, additional } => {
                 let named = records.into_iter().map(|record| Record { name: own.clone(), ..record });
                 let records = aliases.into_iter().chain(named).collect();
-                return Begun::Done(reply(zone, question, ResponseCode::NoError, records, additional));
+                return Resolution::Done(reply(zone, question, ResponseCode::NoError, records, additional));
             }
-            Answer::NoData => return Begun::Done(reply(zone, question, ResponseCode::NoError, aliases, Vec::new())),
-            Answer::NoName => return Begun::Done(reply(zone, question, ResponseCode::NXDomain, aliases, Vec::new())),
+            Answer::NoData => {
+                return Resolution::Done(reply(zone, question, ResponseCode::NoError, aliases, Vec::new()));
+            }
+            Answer::NoName => {
+                return Resolution::Done(reply(zone, question, ResponseCode::NXDomain, aliases, Vec::new()));
+            }
         }
     }
-    Begun::Done(question.reply(ResponseCode::ServFail))
+    Resolution::Done(question.reply(ResponseCode::ServFail))
 }
 
-fn ask(question: &Question, aliases: Vec<Record>, own: Option<String>) -> Begun {
+fn forward(question: &Question, aliases: Vec<Record>, own: Option<String>) -> Resolution {
     let target = match own {
         None => Some(question.query().name.clone()),
         Some(own) => name(&own),
@@ -64,9 +68,9 @@ fn ask(question: &Question, aliases: Vec<Record>, own: Option<String>) -> Begun 
         Some(target) => {
             let query = Query::query(target, question.query().query_type);
             let aliases = aliases.into_iter().filter_map(|record| question.record(record)).collect();
-            Begun::Ask(Open { query, aliases })
+            Resolution::Forward(PendingQuery { query, aliases })
         }
-        None => Begun::Done(question.reply(ResponseCode::ServFail)),
+        None => Resolution::Done(question.reply(ResponseCode::ServFail)),
     }
 }
 
@@ -83,14 +87,14 @@ fn reply(
     if records.iter().all(|record| matches!(record.data, Data::Cname(_))) && question.kind() != Kind::Cname {
         message.authorities.extend(question.record(zone.authority()));
     }
-    spread(&mut records, &mut message);
+    rotate_addresses(&mut records, &mut message);
     message.answers.extend(records.into_iter().filter_map(|record| question.record(record)));
     message.additionals.extend(additional.into_iter().filter_map(|record| question.record(record)));
     message
 }
 
 /// Rotates the addresses, to balance clients that always use the first.
-fn spread(records: &mut [Record], message: &mut Message) {
+fn rotate_addresses(records: &mut [Record], message: &mut Message) {
     let Some(first) = records.iter().position(|record| matches!(record.data, Data::Address(_))) else { return };
     let addresses = &mut records[first..];
     if addresses.len() > 1 {
@@ -100,12 +104,12 @@ fn spread(records: &mut [Record], message: &mut Message) {
 }
 
 /// Completes the response from upstream.
-pub(super) async fn finish(shared: &Shared, question: &Question, open: Open) -> Message {
-    let answer = shared.forwarder.ask(open.query, question.wants_dnssec(), question.is_unchecked()).await;
+pub(super) async fn resolve_upstream(shared: &Shared, question: &Question, pending: PendingQuery) -> Message {
+    let answer = shared.forwarder.resolve(pending.query, question.wants_dnssec(), question.is_unchecked()).await;
     let Ok(answer) = answer else { return question.reply(ResponseCode::ServFail) };
     let mut message = question.reply(answer.metadata.response_code);
-    message.metadata.authentic_data = answer.metadata.authentic_data && open.aliases.is_empty();
-    message.answers = open.aliases;
+    message.metadata.authentic_data = answer.metadata.authentic_data && pending.aliases.is_empty();
+    message.answers = pending.aliases;
     message.answers.extend(answer.answers.iter().cloned());
     message.authorities = answer.authorities.clone();
     message.additionals = answer.additionals.clone();

@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::Shared;
-use super::message::{Question, Refused, TCP_MAX};
-use super::resolve::{self, Begun};
+use super::message::{InvalidQuery, Question, TCP_MAX};
+use super::resolve::{self, Resolution};
 
 /// Maximum connections per address. Others wait in the listen backlog.
 const CONNECTIONS: usize = 256;
@@ -22,27 +22,27 @@ const CONNECTIONS: usize = 256;
 const IDLE: Duration = Duration::from_secs(10);
 
 /// Maximum query size in bytes.
-const QUESTION_MAX: usize = 4096;
+const MAX_QUERY_SIZE: usize = 4096;
 
 /// Delay after `accept` fails, for example when out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Serves a listener until the future is dropped.
 pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = tokio::task::JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(permit) = permits.clone().acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, _)) => {
                 shared.metrics.connections.inc();
                 let shared = shared.clone();
                 connections.spawn(async move {
-                    if let Err(error) = converse(&shared, stream).await {
+                    if let Err(error) = serve_connection(&shared, stream).await {
                         debug!(%error, "DNS connection failed");
                     }
-                    drop(place);
+                    drop(permit);
                 });
             }
             Err(error) => {
@@ -53,7 +53,7 @@ pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-async fn converse(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
+async fn serve_connection(shared: &Shared, mut stream: TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     while let Some(packet) = timeout(IDLE, read(&mut stream)).await?? {
         let Some(answer) = answer(shared, &packet).await else { return Ok(()) };
@@ -70,7 +70,7 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
         Err(error) => return Err(error),
     };
-    if length > QUESTION_MAX {
+    if length > MAX_QUERY_SIZE {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the query exceeds 4096 bytes"));
     }
     let mut packet = vec![0; length];
@@ -82,19 +82,19 @@ async fn answer(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
     shared.metrics.requests.inc();
     let question = match Question::read(packet) {
         Ok(question) => question,
-        Err(Refused::Answer(bytes)) => return Some(bytes),
-        Err(Refused::Dropped) => {
+        Err(InvalidQuery::Respond(bytes)) => return Some(bytes),
+        Err(InvalidQuery::Drop) => {
             shared.metrics.dropped.inc();
             return None;
         }
     };
-    let message = match shared.zone.with(|zone| resolve::begin(zone, &question)) {
-        Begun::Done(message) => {
+    let message = match shared.zone.with(|zone| resolve::resolve_locally(zone, &question)) {
+        Resolution::Done(message) => {
             shared.metrics.local.inc();
             message
         }
-        Begun::Ask(open) => match shared.forwards.clone().try_acquire_owned() {
-            Ok(_place) => resolve::finish(shared, &question, open).await,
+        Resolution::Forward(pending) => match shared.forwards.clone().try_acquire_owned() {
+            Ok(_permit) => resolve::resolve_upstream(shared, &question, pending).await,
             Err(_) => question.reply(ResponseCode::ServFail),
         },
     };

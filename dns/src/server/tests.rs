@@ -14,7 +14,7 @@ use super::{Server, ServerConfig, Upstream};
 use crate::zone::{Change, Object};
 
 /// Longer than any of the server's timeouts.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 async fn server(domain: &str, upstream: &[SocketAddr]) -> Server {
     let listen = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, 0))];
@@ -58,12 +58,12 @@ async fn over_udp(server: SocketAddr, packet: &[u8]) -> Vec<u8> {
     socket.connect(server).await.expect("an address");
     socket.send(packet).await.expect("sent");
     let mut buffer = vec![0; 65_535];
-    let received = tokio::time::timeout(PATIENCE, socket.recv(&mut buffer)).await.expect("in time");
+    let received = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("in time");
     buffer.truncate(received.expect("an answer"));
     buffer
 }
 
-async fn ask(server: &Server, message: &Message) -> Message {
+async fn send_query(server: &Server, message: &Message) -> Message {
     let answer = over_udp(server.addresses()[0], &message.to_vec().expect("encodes")).await;
     let answer = Message::from_vec(&answer).expect("decodes");
     assert_eq!(answer.metadata.id, message.metadata.id);
@@ -71,14 +71,14 @@ async fn ask(server: &Server, message: &Message) -> Message {
     answer
 }
 
-fn told(answer: &Message) -> (ResponseCode, Vec<String>) {
+fn summarize(answer: &Message) -> (ResponseCode, Vec<String>) {
     let record = |record: &hickory_proto::rr::Record| format!("{} {}", record.name, record.data);
     (answer.metadata.response_code, answer.answers.iter().map(record).collect())
 }
 
 async fn check(server: &Server, host: &str, kind: RecordType, code: ResponseCode, expect: &[&str]) {
-    let answer = ask(server, &question(host, kind)).await;
-    let (found, records) = told(&answer);
+    let answer = send_query(server, &question(host, kind)).await;
+    let (found, records) = summarize(&answer);
     assert_eq!((found, records.iter().map(String::as_str).collect::<Vec<_>>()), (code, expect.to_vec()), "{host}");
 }
 
@@ -149,7 +149,7 @@ async fn negative_answer_includes_soa() {
     for (host, kind) in
         [("nope.shop.svc.cluster.local", RecordType::A), ("web.shop.svc.cluster.local", RecordType::AAAA)]
     {
-        let answer = ask(&cluster, &question(host, kind)).await;
+        let answer = send_query(&cluster, &question(host, kind)).await;
         let [authority] = &answer.authorities[..] else { panic!("one authority for {host}") };
         assert_eq!(
             (authority.record_type(), authority.ttl, authority.name.to_string()),
@@ -163,12 +163,12 @@ async fn negative_answer_includes_soa() {
 async fn large_response_is_truncated_and_served_over_tcp() {
     let (cluster, _internet) = servers().await;
     let mut message = question("many.shop.svc.cluster.local", RecordType::A);
-    let cut = ask(&cluster, &message).await;
+    let cut = send_query(&cluster, &message).await;
     assert!(cut.metadata.truncation && cut.answers.is_empty());
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     message.set_edns(edns);
-    assert!(ask(&cluster, &message).await.metadata.truncation, "responses are never fragmented");
+    assert!(send_query(&cluster, &message).await.metadata.truncation, "responses are never fragmented");
     let packet = message.to_vec().expect("encodes");
     let mut stream = TcpStream::connect(cluster.addresses()[0]).await.expect("connected");
     for _ in 0..2 {
@@ -198,7 +198,7 @@ async fn rejects_or_drops_invalid_packets() {
     ];
     for (message, code) in cases {
         // Compare numerically, because two response codes share a number.
-        assert_eq!(u16::from(ask(&cluster, &message).await.metadata.response_code), u16::from(code));
+        assert_eq!(u16::from(send_query(&cluster, &message).await.metadata.response_code), u16::from(code));
     }
     let broken = over_udp(cluster.addresses()[0], &[7, 7, 1, 0, 0, 9, 0, 0, 0, 0, 0, 0, 1]).await;
     assert_eq!((&broken[..2], broken[3] & 15), (&[7, 7][..], 1), "FORMERR");
@@ -220,22 +220,22 @@ async fn caches_responses_and_merges_identical_queries() {
     let (cluster, internet) = servers().await;
     let asked = question("www.shop.svc.example.com", RecordType::A);
     for _ in 0..3 {
-        ask(&cluster, &asked).await;
+        send_query(&cluster, &asked).await;
     }
     assert_eq!((cluster.metrics().forwarded.get(), cluster.metrics().cached.get()), (1, 2));
     let fresh = question("none.shop.svc.example.com", RecordType::A);
-    futures::future::join_all((0..20).map(|_| ask(&cluster, &fresh))).await;
+    futures::future::join_all((0..20).map(|_| send_query(&cluster, &fresh))).await;
     assert_eq!(internet.metrics().requests.get(), 2);
 }
 
 #[tokio::test]
 async fn stopped_server_frees_its_address() {
-    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
-    let first = server("cluster.local", &[silent.local_addr().expect("bound")]).await;
+    let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
+    let first = server("cluster.local", &[unresponsive.local_addr().expect("bound")]).await;
     let client = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     let packet = question("slow.example", RecordType::A).to_vec().expect("encodes");
     client.send_to(&packet, first.addresses()[0]).await.expect("sent");
-    silent.recv(&mut [0; 512]).await.expect("forwarded");
+    unresponsive.recv(&mut [0; 512]).await.expect("forwarded");
     let listen = first.addresses().to_vec();
     first.stop().await;
     let config = ServerConfig { listen, domain: "cluster.local".into(), upstream: Upstream::default() };
@@ -247,27 +247,28 @@ async fn forwarding_loop_ends_with_servfail() {
     let first = server("one.example", &[]).await;
     let second = server("two.example", first.addresses()).await;
     first.set_upstream(&Upstream { servers: second.addresses().to_vec() });
-    let answer = ask(&first, &question("somewhere.else", RecordType::A)).await;
+    let answer = send_query(&first, &question("somewhere.else", RecordType::A)).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail);
     assert!(first.metrics().requests.get() < 20, "{}", first.metrics().requests.get());
     first.set_upstream(&Upstream { servers: first.addresses().to_vec() });
-    let answer = ask(&first, &question("another.else", RecordType::A)).await;
+    let answer = send_query(&first, &question("another.else", RecordType::A)).await;
     assert_eq!(answer.metadata.response_code, ResponseCode::ServFail, "the server never queries itself");
 }
 
 #[tokio::test]
 async fn unresponsive_upstream_costs_one_short_delay() {
-    let silent = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
+    let unresponsive = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a socket");
     let (_, internet) = servers().await;
     service(&internet, "api", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.81"] }));
-    let own = server("cluster.local", &[silent.local_addr().expect("a local address"), internet.addresses()[0]]).await;
+    let own =
+        server("cluster.local", &[unresponsive.local_addr().expect("a local address"), internet.addresses()[0]]).await;
     let started = std::time::Instant::now();
     let expect = "www.shop.svc.example.com. 192.0.2.80";
     check(&own, "www.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
     assert!(started.elapsed() < Duration::from_secs(2), "shorter than the per-server timeout");
     let mut packet = [0; 512];
-    assert!(silent.try_recv(&mut packet).is_ok(), "it was queried first");
+    assert!(unresponsive.try_recv(&mut packet).is_ok(), "it was queried first");
     let expect = "api.shop.svc.example.com. 192.0.2.81";
     check(&own, "api.shop.svc.example.com.", RecordType::A, ResponseCode::NoError, &[expect]).await;
-    assert!(silent.try_recv(&mut packet).is_err(), "it is now queried last");
+    assert!(unresponsive.try_recv(&mut packet).is_err(), "it is now queried last");
 }

@@ -9,8 +9,8 @@ use tokio::net::UdpSocket;
 use tracing::debug;
 
 use super::Shared;
-use super::message::{Question, Refused};
-use super::resolve::{self, Begun};
+use super::message::{InvalidQuery, Question};
+use super::resolve::{self, Resolution};
 
 /// Receive buffer size, larger than any query.
 const PACKET_MAX: usize = 4096;
@@ -23,7 +23,7 @@ pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     let mut buffer = vec![0; PACKET_MAX];
     loop {
         match socket.recv_from(&mut buffer).await {
-            Ok((length, client)) => take(&shared, &socket, &buffer[..length], client),
+            Ok((length, client)) => handle(&shared, &socket, &buffer[..length], client),
             Err(error) => {
                 debug!(%error, "cannot receive a DNS packet");
                 tokio::time::sleep(PAUSE).await;
@@ -32,24 +32,24 @@ pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
     }
 }
 
-fn take(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: SocketAddr) {
+fn handle(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: SocketAddr) {
     shared.metrics.requests.inc();
     let question = match Question::read(packet) {
         Ok(question) => question,
-        Err(Refused::Answer(bytes)) => return send(shared, socket, &bytes, client),
-        Err(Refused::Dropped) => {
+        Err(InvalidQuery::Respond(bytes)) => return send(shared, socket, &bytes, client),
+        Err(InvalidQuery::Drop) => {
             shared.metrics.dropped.inc();
             return;
         }
     };
     let limit = question.udp_limit();
-    match shared.zone.with(|zone| resolve::begin(zone, &question)) {
-        Begun::Done(message) => {
+    match shared.zone.with(|zone| resolve::resolve_locally(zone, &question)) {
+        Resolution::Done(message) => {
             shared.metrics.local.inc();
             send(shared, socket, &question.encode(message, limit), client);
         }
-        Begun::Ask(open) => {
-            let Ok(place) = shared.forwards.clone().try_acquire_owned() else {
+        Resolution::Forward(pending) => {
+            let Ok(permit) = shared.forwards.clone().try_acquire_owned() else {
                 shared.metrics.dropped.inc();
                 let full = question.reply(ResponseCode::ServFail);
                 return send(shared, socket, &question.encode(full, limit), client);
@@ -57,11 +57,11 @@ fn take(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: So
             // Hold the socket weakly, so that a stopped server releases its address immediately.
             let (shared, socket) = (shared.clone(), Arc::downgrade(socket));
             tokio::spawn(async move {
-                let message = resolve::finish(&shared, &question, open).await;
+                let message = resolve::resolve_upstream(&shared, &question, pending).await;
                 if let Some(socket) = socket.upgrade() {
                     send(&shared, &socket, &question.encode(message, limit), client);
                 }
-                drop(place);
+                drop(permit);
             });
         }
     }

@@ -20,9 +20,9 @@ impl Upstream {
     #[must_use]
     pub fn from_resolv_conf(text: &str, own: &[IpAddr]) -> Self {
         let address = |line: &str| {
-            let mut words = line.split_ascii_whitespace();
-            (words.next()? == "nameserver").then_some(())?;
-            words.next()?.parse::<IpAddr>().ok()
+            let mut fields = line.split_ascii_whitespace();
+            (fields.next()? == "nameserver").then_some(())?;
+            fields.next()?.parse::<IpAddr>().ok()
         };
         let servers = text.lines().filter_map(address).filter(|ip| !own.contains(ip));
         Self { servers: servers.take(SERVERS_MAX).map(|ip| SocketAddr::new(ip, PORT)).collect() }

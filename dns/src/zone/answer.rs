@@ -114,7 +114,7 @@ impl Zone {
             return self.pointer(labels, kind);
         }
         let Some(split) = labels.len().checked_sub(self.domain.len()) else { return Answer::Foreign };
-        if self.domain.iter().zip(&labels[split..]).any(|(ours, asked)| ours != asked) {
+        if self.domain.iter().zip(&labels[split..]).any(|(ours, label)| ours != label) {
             return Answer::Foreign;
         }
         self.within(&labels[..split], kind)

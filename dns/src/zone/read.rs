@@ -2,11 +2,9 @@
 
 use std::net::IpAddr;
 
-use api::kinds::{
-    endpoint_slice::SERVICE_NAME,
-    read::{items, text},
-    service::fields,
-};
+use api::kinds::endpoint_slice::SERVICE_NAME;
+use api::kinds::read::{items, text};
+use api::kinds::service::fields;
 use api::meta;
 use serde_json::Value;
 

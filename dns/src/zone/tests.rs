@@ -53,7 +53,7 @@ fn slice(zone: &mut Zone, name: &str, object: Option<Value>) {
     apply(zone, Object::EndpointSlice, name, object);
 }
 
-fn tell(record: &Record) -> String {
+fn render(record: &Record) -> String {
     let data = match &record.data {
         Data::Address(ip) => ip.to_string(),
         Data::Srv { port, target, weight } => format!("{weight} {port} {target}"),
@@ -66,20 +66,20 @@ fn tell(record: &Record) -> String {
     }
 }
 
-fn ask(zone: &Zone, name: &str, kind: Kind) -> String {
+fn lookup(zone: &Zone, name: &str, kind: Kind) -> String {
     let labels: Vec<&str> = name.split('.').filter(|label| !label.is_empty()).collect();
     match zone.answer(&labels, kind) {
         Answer::Found { records, additional } => {
-            let mut told: Vec<String> = records.iter().map(tell).collect();
-            told.extend(additional.iter().map(|record| format!("+{}", tell(record))));
-            told.join(", ")
+            let mut rendered: Vec<String> = records.iter().map(render).collect();
+            rendered.extend(additional.iter().map(|record| format!("+{}", render(record))));
+            rendered.join(", ")
         }
         other => format!("{other:?}"),
     }
 }
 
 fn check(name: &str, kind: Kind, expect: &str) {
-    assert_eq!(ask(&zone(), name, kind), expect, "{name} {kind:?}");
+    assert_eq!(lookup(&zone(), name, kind), expect, "{name} {kind:?}");
 }
 
 #[test]
@@ -151,22 +151,22 @@ fn reverse_lookup_returns_names() {
 fn changes_apply_in_any_order_and_clean_up() {
     let mut zone = zone();
     slice(&mut zone, "db-2", Some(db(&json!([{ "addresses": ["10.1.0.9"] }]))));
-    assert_eq!(ask(&zone, "db.shop.svc.cluster.local", Kind::A), "10.1.0.1, 10.1.0.2, 10.1.0.9");
+    assert_eq!(lookup(&zone, "db.shop.svc.cluster.local", Kind::A), "10.1.0.1, 10.1.0.2, 10.1.0.9");
     let mut moved = db(&json!([{ "addresses": ["10.1.0.9"] }]));
     moved["metadata"]["labels"]["kubernetes.io/service-name"] = json!("idle");
     slice(&mut zone, "db-2", Some(moved));
-    assert_eq!(ask(&zone, "db.shop.svc.cluster.local", Kind::A), "10.1.0.1, 10.1.0.2");
-    assert_eq!(ask(&zone, "idle.shop.svc.cluster.local", Kind::A), "10.1.0.9");
+    assert_eq!(lookup(&zone, "db.shop.svc.cluster.local", Kind::A), "10.1.0.1, 10.1.0.2");
+    assert_eq!(lookup(&zone, "idle.shop.svc.cluster.local", Kind::A), "10.1.0.9");
     service(&mut zone, "db", None);
-    assert_eq!(ask(&zone, "db.shop.svc.cluster.local", Kind::A), "NoName");
-    assert_eq!(ask(&zone, "1.0.1.10.in-addr.arpa", Kind::Ptr), "Foreign");
+    assert_eq!(lookup(&zone, "db.shop.svc.cluster.local", Kind::A), "NoName");
+    assert_eq!(lookup(&zone, "1.0.1.10.in-addr.arpa", Kind::Ptr), "Foreign");
     for name in ["web", "idle", "ext"] {
         service(&mut zone, name, None);
     }
     slice(&mut zone, "db-1", None);
     slice(&mut zone, "db-2", None);
     assert_eq!((zone.services(), zone.reverse.len(), zone.owners.len()), (0, 0, 0));
-    assert_eq!(ask(&zone, "shop.svc.cluster.local", Kind::A), "NoName");
+    assert_eq!(lookup(&zone, "shop.svc.cluster.local", Kind::A), "NoName");
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn endpoints_have_names_under_any_service() {
     let endpoints = json!([{ "addresses": ["10.1.0.9"], "hostname": "first" }, { "addresses": ["10.1.0.8"] }]);
     let labels = json!({ "kubernetes.io/service-name": "web" });
     slice(&mut zone, "web-1", Some(json!({ "metadata": { "labels": labels }, "endpoints": endpoints })));
-    assert_eq!(ask(&zone, "first.web.shop.svc.cluster.local", Kind::A), "10.1.0.9");
-    assert_eq!(ask(&zone, "10-1-0-8.web.shop.svc.cluster.local", Kind::A), "10.1.0.8");
-    assert_eq!(ask(&zone, "web.shop.svc.cluster.local", Kind::A), "10.43.0.7");
+    assert_eq!(lookup(&zone, "first.web.shop.svc.cluster.local", Kind::A), "10.1.0.9");
+    assert_eq!(lookup(&zone, "10-1-0-8.web.shop.svc.cluster.local", Kind::A), "10.1.0.8");
+    assert_eq!(lookup(&zone, "web.shop.svc.cluster.local", Kind::A), "10.43.0.7");
 }

@@ -6,14 +6,13 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
 
-use std::env;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{env, thread};
 
 use nix::sys::signal::{SigSet, Signal};
 
@@ -24,7 +23,7 @@ const HEAD_LIMIT: u64 = 16 << 10;
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum concurrent requests. Further connections wait in the kernel's accept queue.
-const AT_ONCE: usize = 256;
+const MAX_CONCURRENT: usize = 256;
 
 /// How long requests in flight may take after the drain period.
 const FINISH_LIMIT: Duration = Duration::from_secs(10);
@@ -41,13 +40,13 @@ struct App {
     /// The deployed version, which distinguishes rollouts.
     version: String,
     draining: AtomicBool,
-    under_way: AtomicUsize,
+    in_flight: AtomicUsize,
 }
 
 fn main() -> ExitCode {
     // Block the signals before starting any thread, so that only `wait_for_shutdown` receives them.
-    let ends = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
-    if let Err(error) = ends.thread_block() {
+    let signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]);
+    if let Err(error) = signals.thread_block() {
         return fail(&format!("cannot block signals: {error}"));
     }
     let port = variable("PORT", "8080");
@@ -61,32 +60,32 @@ fn main() -> ExitCode {
         node: variable("NODE_NAME", "?"),
         version: variable("VERSION", "1"),
         draining: AtomicBool::new(false),
-        under_way: AtomicUsize::new(0),
+        in_flight: AtomicUsize::new(0),
     });
     println!("hello version {} listens on port {port} in {} on {}", app.version, app.pod, app.node);
     let serving = app.clone();
     thread::spawn(move || serve(&serving, &listener));
-    wait_for_end(&app, &ends)
+    wait_for_shutdown(&app, &signals)
 }
 
 fn variable(name: &str, otherwise: &str) -> String {
     env::var(name).ok().filter(|value| !value.is_empty()).unwrap_or_else(|| otherwise.to_owned())
 }
 
-fn fail(words: &str) -> ExitCode {
-    eprintln!("error: {words}");
+fn fail(message: &str) -> ExitCode {
+    eprintln!("error: {message}");
     ExitCode::FAILURE
 }
 
 /// Waits for a termination signal, then drains.
-fn wait_for_end(app: &App, ends: &SigSet) -> ExitCode {
-    let signal = ends.wait();
+fn wait_for_shutdown(app: &App, signals: &SigSet) -> ExitCode {
+    let signal = signals.wait();
     app.draining.store(true, Ordering::SeqCst);
     let seconds = variable("DRAIN_SECONDS", "").parse().unwrap_or(DRAIN_SECONDS);
     println!("{signal:?}: draining for {seconds} s");
     thread::sleep(Duration::from_secs(seconds));
     let deadline = Instant::now() + FINISH_LIMIT;
-    while app.under_way.load(Ordering::SeqCst) > 0 && Instant::now() < deadline {
+    while app.in_flight.load(Ordering::SeqCst) > 0 && Instant::now() < deadline {
         thread::sleep(Duration::from_millis(10));
     }
     println!("drained");
@@ -95,21 +94,21 @@ fn wait_for_end(app: &App, ends: &SigSet) -> ExitCode {
 
 fn serve(app: &Arc<App>, listener: &TcpListener) {
     for client in listener.incoming().flatten() {
-        while app.under_way.load(Ordering::SeqCst) >= AT_ONCE {
+        while app.in_flight.load(Ordering::SeqCst) >= MAX_CONCURRENT {
             thread::sleep(Duration::from_millis(1));
         }
-        app.under_way.fetch_add(1, Ordering::SeqCst);
+        app.in_flight.fetch_add(1, Ordering::SeqCst);
         let serving = app.clone();
         thread::spawn(move || {
             // A disconnected client does not affect the others.
-            let _ = serving.answer(client);
-            serving.under_way.fetch_sub(1, Ordering::SeqCst);
+            let _ = serving.handle(client);
+            serving.in_flight.fetch_sub(1, Ordering::SeqCst);
         });
     }
 }
 
 impl App {
-    fn answer(&self, mut client: TcpStream) -> std::io::Result<()> {
+    fn handle(&self, mut client: TcpStream) -> std::io::Result<()> {
         client.set_read_timeout(Some(CLIENT_TIMEOUT))?;
         client.set_write_timeout(Some(CLIENT_TIMEOUT))?;
         let path = path(&client)?;
@@ -156,7 +155,7 @@ mod tests {
             node: "n".into(),
             version: "2".into(),
             draining: AtomicBool::new(false),
-            under_way: AtomicUsize::new(0),
+            in_flight: AtomicUsize::new(0),
         };
         let status = |path| app.page(path).0;
         assert_eq!(app.page("/").1, "hello from p on n, version 2\n");

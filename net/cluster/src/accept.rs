@@ -1,27 +1,26 @@
 //! Accepts connections: completes handshakes, authorizes each connection and stream against the peer and caller tables,
 //! and dispatches them to handlers.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use quinn::{Connection, Incoming, RecvStream, SendStream, VarInt};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, watch},
-    task::JoinSet,
-    time::timeout,
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
-use crate::{
-    Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, Serve,
-    admit::{self, Admission},
-    callers::{allowed, opens},
-    hints::{Hints, Source},
-    limit::PerKey,
-    pulse::{Openers, stands_for},
-    tls::{self, Credentials},
-    transport::{CONNECTION_WINDOW, STREAMS, STREAMS_FIRST},
-};
+use crate::admit::{self, Admission};
+use crate::callers::{allowed, may_connect};
+use crate::heartbeat::{Openers, implied_protocol};
+use crate::hints::{Hints, Source};
+use crate::limit::PerKeyLimit;
+use crate::tls::{self, Credentials};
+use crate::transport::{CONNECTION_WINDOW, INITIAL_STREAMS, STREAMS};
+use crate::{Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, Serve};
 
 /// Maximum concurrent handshakes. Each costs tens of KiB and a signature. Large enough for 200 nodes that reconnect at
 /// once.
@@ -34,10 +33,10 @@ const HANDSHAKES_UNVALIDATED: usize = 128;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum concurrent join connections. Allows 200 machines to join at the same time.
-const STRANGERS: usize = 256;
+const JOIN_CONNECTIONS: usize = 256;
 
 /// A join connection is closed if its exchange takes longer than this.
-const STRANGER_TIMEOUT: Duration = Duration::from_secs(30);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum connections per member: one per protocol, plus dead ones that have not been detected yet.
 const CONNECTIONS_PER_MEMBER: usize = 32;
@@ -72,11 +71,11 @@ pub(crate) struct Acceptor {
     handlers: ArcSwap<HashMap<Protocol, Arc<dyn Serve>>>,
     admission: ArcSwapOption<admit::Gate>,
     handshakes: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
-    members: Arc<PerKey>,
-    pulses: Arc<Openers>,
+    join_permits: Arc<Semaphore>,
+    members: Arc<PerKeyLimit>,
+    heartbeats: Arc<Openers>,
     /// The latest caller that has a node certificate from the cluster's CA but is not in the local peer table.
-    pub(crate) certified_strangers: watch::Sender<Option<KeyFingerprint>>,
+    pub(crate) certified_non_members: watch::Sender<Option<KeyFingerprint>>,
 }
 
 impl Acceptor {
@@ -88,10 +87,10 @@ impl Acceptor {
             handlers: ArcSwap::default(),
             admission: ArcSwapOption::empty(),
             handshakes: Arc::new(Semaphore::new(HANDSHAKES)),
-            strangers: Arc::new(Semaphore::new(STRANGERS)),
-            members: PerKey::new(CONNECTIONS_PER_MEMBER),
-            pulses: Arc::default(),
-            certified_strangers: watch::Sender::default(),
+            join_permits: Arc::new(Semaphore::new(JOIN_CONNECTIONS)),
+            members: PerKeyLimit::new(CONNECTIONS_PER_MEMBER),
+            heartbeats: Arc::default(),
+            certified_non_members: watch::Sender::default(),
         }
     }
 
@@ -108,15 +107,17 @@ impl Acceptor {
     }
 
     /// Dispatches a heartbeat to the handler of its connection's protocol, if the caller may use that protocol.
-    pub(crate) fn pulse(&self, datagram: &[u8]) {
-        let Some(heard) = self.pulses.open(datagram) else { return };
-        let caller = self.table.load().caller(&heard.from);
+    pub(crate) fn on_heartbeat(&self, datagram: &[u8]) {
+        let Some(heartbeat) = self.heartbeats.open(datagram) else { return };
+        let caller = self.table.load().caller(&heartbeat.from);
         if let Caller::Member(node, _) = caller
-            && opens(heard.protocol, caller)
+            && may_connect(heartbeat.protocol, caller)
         {
             let handlers = self.handlers.load();
-            let hearers = [Some(heard.protocol), stands_for(heard.protocol)].into_iter().flatten();
-            hearers.filter_map(|protocol| handlers.get(&protocol)).for_each(|handler| handler.pulse(node, heard.word));
+            let protocols = [Some(heartbeat.protocol), implied_protocol(heartbeat.protocol)].into_iter().flatten();
+            protocols
+                .filter_map(|protocol| handlers.get(&protocol))
+                .for_each(|handler| handler.on_heartbeat(node, heartbeat.payload));
         }
     }
 
@@ -129,7 +130,7 @@ impl Acceptor {
                     Some(incoming) => self.receive(incoming, &mut connections),
                     None => return,
                 },
-                Some(ended) = connections.join_next() => report_panic(ended),
+                Some(result) = connections.join_next() => report_panic(result),
             }
         }
     }
@@ -160,44 +161,44 @@ impl Acceptor {
             Err(_) => return debug!(%address, "handshake timed out"),
         };
         drop(permit);
-        let protocol = tls::agreed_protocol(connection.handshake_data());
-        let key = tls::proven_key(connection.peer_identity());
+        let protocol = tls::negotiated_protocol(connection.handshake_data());
+        let key = tls::peer_key(connection.peer_identity());
         let (Some(protocol), Some(key)) = (protocol, key) else {
             return connection.close(code::REFUSED, b"no protocol or no key");
         };
         match protocol {
-            Protocol::Join => self.stranger(connection, key).await,
-            _ => self.member(connection, protocol, key).await,
+            Protocol::Join => self.serve_join(connection, key).await,
+            _ => self.serve_member(connection, protocol, key).await,
         }
     }
 
     /// Serves one join request, from a member or a non-member.
-    async fn stranger(self: Arc<Self>, connection: Connection, key: KeyFingerprint) {
-        let Ok(_permit) = self.strangers.clone().try_acquire_owned() else {
+    async fn serve_join(self: Arc<Self>, connection: Connection, key: KeyFingerprint) {
+        let Ok(_permit) = self.join_permits.clone().try_acquire_owned() else {
             return connection.close(code::BUSY, b"too many join at once");
         };
         let Some(gate) = self.admission.load_full() else {
             return connection.close(code::NOT_SERVED, b"this node admits nobody yet");
         };
         let address = connection.remote_address();
-        let answered = timeout(STRANGER_TIMEOUT, async {
+        let served = timeout(JOIN_TIMEOUT, async {
             let Ok((writer, mut reader)) = connection.accept_bi().await else { return };
             let method = read_method(&mut reader).await;
             if method.is_some_and(|method| allowed(Protocol::Join, method, Caller::Anonymous)) {
-                gate.answer(Channel::new(reader, writer), key, address).await;
+                gate.handle(Channel::new(reader, writer), key, address).await;
             }
             connection.closed().await;
         });
-        if answered.await.is_err() {
+        if served.await.is_err() {
             connection.close(code::TIMEOUT, b"no question within the time for it");
         }
     }
 
-    async fn member(self: Arc<Self>, connection: Connection, protocol: Protocol, key: KeyFingerprint) {
+    async fn serve_member(self: Arc<Self>, connection: Connection, protocol: Protocol, key: KeyFingerprint) {
         let Some(_use) = self.members.take(key) else {
             return connection.close(code::BUSY, b"too many connections of this node");
         };
-        let _pulses = protocol.has_pulses().then(|| self.pulses.add(&connection, protocol, key));
+        let _heartbeats = protocol.has_heartbeats().then(|| self.heartbeats.add(&connection, protocol, key));
         let mut changes = self.table.changes();
         let mut exchanges = JoinSet::new();
         let mut granted = 0;
@@ -206,10 +207,10 @@ impl Acceptor {
             if self.table.load().is_removed_key(&key) {
                 return connection.close(code::REMOVED, b"removed from the cluster");
             }
-            if !opens(protocol, caller) {
+            if !may_connect(protocol, caller) {
                 debug!(address = %connection.remote_address(), ?protocol, ?caller, %key, "caller rejected");
-                if caller == Caller::Anonymous && self.credentials.certify(connection.peer_identity()) {
-                    self.certified_strangers.send_replace(Some(key));
+                if caller == Caller::Anonymous && self.credentials.shares_ca_with(connection.peer_identity()) {
+                    self.certified_non_members.send_replace(Some(key));
                 }
                 return connection.close(code::REFUSED, b"not a member in a role for this");
             }
@@ -221,10 +222,10 @@ impl Acceptor {
             }
             // Raise the stream limit to twice the current use before it is exhausted.
             let in_use = u32::try_from(exchanges.len()).unwrap_or(STREAMS);
-            let wanted = in_use.saturating_mul(2).next_power_of_two().clamp(STREAMS_FIRST, STREAMS);
-            if granted < wanted {
-                connection.set_max_concurrent_bi_streams(VarInt::from_u32(wanted));
-                granted = wanted;
+            let stream_limit = in_use.saturating_mul(2).next_power_of_two().clamp(INITIAL_STREAMS, STREAMS);
+            if granted < stream_limit {
+                connection.set_max_concurrent_bi_streams(VarInt::from_u32(stream_limit));
+                granted = stream_limit;
             }
             tokio::select! {
                 // The table's sender lives as long as `self`.
@@ -239,12 +240,12 @@ impl Acceptor {
                         break;
                     }
                 },
-                Some(ended) = exchanges.join_next() => report_panic(ended),
+                Some(result) = exchanges.join_next() => report_panic(result),
             }
         }
         let _ = timeout(EXCHANGE_GRACE, async {
-            while let Some(ended) = exchanges.join_next().await {
-                report_panic(ended);
+            while let Some(result) = exchanges.join_next().await {
+                report_panic(result);
             }
         })
         .await;
@@ -283,8 +284,8 @@ async fn read_method(reader: &mut RecvStream) -> Option<Method> {
     }
 }
 
-fn report_panic(ended: Result<(), tokio::task::JoinError>) {
-    if let Err(reason) = ended
+fn report_panic(result: Result<(), tokio::task::JoinError>) {
+    if let Err(reason) = result
         && reason.is_panic()
     {
         error!(%reason, "request handler panicked");

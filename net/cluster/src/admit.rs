@@ -1,22 +1,23 @@
 //! The server side of joining: enforces limits, checks proof of possession and passes the request to [`Admission`].
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
 use tracing::{info, warn};
 
-use crate::{
-    Channel, KeyFingerprint, PeerTable,
-    ca::csr_fingerprint,
-    wire::{self, JoinAnswer, JoinRefusal, JoinRequest, WIRE},
-};
+use crate::ca::csr_fingerprint;
+use crate::wire::{self, JoinRejection, JoinRequest, JoinResponse, WIRE};
+use crate::{Channel, KeyFingerprint, PeerTable};
 
 /// Maximum concurrent join decisions. Each makes a few writes to the store. Other requests queue.
 const JOINS: usize = 32;
 
 /// How long a request may queue before the joining node is told to retry.
-const TURN_TIMEOUT: Duration = Duration::from_secs(3);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A decision takes a few writes, which never complete without a quorum.
 const DECISION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,23 +46,23 @@ pub trait Admission: Send + Sync + 'static {
         request: JoinRequest,
         key: KeyFingerprint,
         from: SocketAddr,
-    ) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>>;
+    ) -> BoxFuture<'_, Result<JoinResponse, JoinRejection>>;
 }
 
 /// Limits the number of concurrent calls to [`Admission`].
 pub(crate) struct Gate {
     admission: Arc<dyn Admission>,
     table: Arc<PeerTable>,
-    turns: Semaphore,
+    permits: Semaphore,
 }
 
 impl Gate {
     pub(crate) fn new(admission: Arc<dyn Admission>, table: Arc<PeerTable>) -> Self {
-        Self { admission, table, turns: Semaphore::new(JOINS) }
+        Self { admission, table, permits: Semaphore::new(JOINS) }
     }
 
     /// Reads one request and sends the response.
-    pub(crate) async fn answer(&self, mut channel: Channel, key: KeyFingerprint, from: SocketAddr) {
+    pub(crate) async fn handle(&self, mut channel: Channel, key: KeyFingerprint, from: SocketAddr) {
         let frame = match channel.receive_within(wire::REQUEST_LIMIT).await {
             Ok(Some(frame)) => frame,
             Ok(None) => return,
@@ -78,25 +79,27 @@ impl Gate {
         let _ = channel.finish().await;
     }
 
-    async fn decide(&self, frame: &[u8], key: KeyFingerprint, from: SocketAddr) -> Result<JoinAnswer, JoinRefusal> {
+    async fn decide(&self, frame: &[u8], key: KeyFingerprint, from: SocketAddr) -> Result<JoinResponse, JoinRejection> {
         let request = wire::decode_request(frame).map_err(|_| {
-            JoinRefusal::Invalid("the join request is malformed; check whether the joining node runs another version of mesh".into())
+            JoinRejection::Invalid(
+                "the join request is malformed; check whether the joining node runs another version of mesh".into(),
+            )
         })?;
         check(&request, key)?;
         if self.table.load().is_removed(request.node, &key) {
-            return Err(JoinRefusal::Removed(request.node));
+            return Err(JoinRejection::Removed(request.node));
         }
-        let busy = |_| JoinRefusal::Busy { retry_after_ms: RETRY_AFTER_MS };
-        let _turn = timeout(TURN_TIMEOUT, self.turns.acquire()).await.map_err(busy)?;
+        let busy = |_| JoinRejection::Busy { retry_after_ms: RETRY_AFTER_MS };
+        let _permit = timeout(QUEUE_TIMEOUT, self.permits.acquire()).await.map_err(busy)?;
         timeout(DECISION_TIMEOUT, self.admission.admit(request, key, from)).await.map_err(busy)?
     }
 }
 
 /// Runs the checks that do not depend on cluster state.
-pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), JoinRefusal> {
-    let invalid = |text: String| Err(JoinRefusal::Invalid(text));
+pub(crate) fn check(request: &JoinRequest, key: KeyFingerprint) -> Result<(), JoinRejection> {
+    let invalid = |text: String| Err(JoinRejection::Invalid(text));
     if WIRE.agree(request.wire).is_none() {
-        return Err(JoinRefusal::Version { ours: WIRE, theirs: request.wire });
+        return Err(JoinRejection::Version { ours: WIRE, theirs: request.wire });
     }
     if csr_fingerprint(&request.csr) != Some(key) {
         return invalid("the certificate request does not match the key used in the handshake".into());

@@ -6,11 +6,10 @@
 //! See RFC 5280, SPIFFE IDs, and <https://kubernetes.io/docs/setup/best-practices/certificates/> for the Kubernetes PKI
 //! and node users.
 
-use std::{
-    fmt,
-    time::{Duration, SystemTime},
-};
+use std::fmt;
+use std::time::{Duration, SystemTime};
 
+pub use profile::{Profile, San};
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SerialNumber,
@@ -19,12 +18,8 @@ use ring::rand::{SecureRandom, SystemRandom};
 use rustls_pki_types::{CertificateDer, CertificateSigningRequestDer};
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    codec,
-    key::{self, KeyError, KeyFingerprint, KeyPairP256, parse_certificate},
-};
-
-pub use profile::{Profile, San};
+use crate::codec;
+use crate::key::{self, KeyError, KeyFingerprint, KeyPairP256, parse_certificate};
 
 mod profile;
 mod subject;
@@ -121,12 +116,12 @@ impl Ca {
     pub fn create(kind: CaKind, cluster: &str, now: SystemTime) -> Result<Self, CaError> {
         let key = KeyPairP256::generate()?.into_inner();
         let mut params = CertificateParams::default();
-        params.distinguished_name.push(DnType::CommonName, format!("mesh-{}-ca", kind.word()));
+        params.distinguished_name.push(DnType::CommonName, format!("mesh-{}-ca", kind.as_str()));
         params.distinguished_name.push(DnType::OrganizationName, cluster);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        date(&mut params, now, CA_VALIDITY)?;
+        set_validity_and_serial(&mut params, now, CA_VALIDITY)?;
         let certificate = params.self_signed(&key)?.der().clone();
         Self::assemble(kind, certificate, key)
     }
@@ -230,7 +225,7 @@ impl Ca {
             return Err(CaError::WrongAuthority(self.kind));
         }
         let mut params = profile.params()?;
-        date(&mut params, now, validity)?;
+        set_validity_and_serial(&mut params, now, validity)?;
         let signed = params.signed_by(key, &self.issuer)?.der().to_vec();
         match profile {
             Profile::Client { user, groups } if groups.len() > 1 => {
@@ -242,7 +237,7 @@ impl Ca {
 }
 
 impl CaKind {
-    fn word(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::Node => "node",
             Self::Api => "api",
@@ -252,7 +247,7 @@ impl CaKind {
 }
 
 /// Sets the validity period and a random serial number (positive and at most 20 bytes, RFC 5280 §4.1.2.2).
-fn date(params: &mut CertificateParams, now: SystemTime, validity: Duration) -> Result<(), CaError> {
+fn set_validity_and_serial(params: &mut CertificateParams, now: SystemTime, validity: Duration) -> Result<(), CaError> {
     let mut serial = [0; 16];
     SystemRandom::new().fill(&mut serial).map_err(|_| KeyError::from(rcgen::Error::RingUnspecified))?;
     serial[0] = serial[0] & 0x7f | 0x40;
@@ -275,7 +270,7 @@ pub fn csr(key: &KeyPairP256) -> Result<Vec<u8>, KeyError> {
 pub(crate) fn self_signed(key: &KeyPairP256, now: SystemTime) -> Result<Vec<u8>, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "mesh joiner");
-    date(&mut params, now, BACKDATE)?;
+    set_validity_and_serial(&mut params, now, BACKDATE)?;
     Ok(params.self_signed(key.inner())?.der().to_vec())
 }
 
@@ -287,7 +282,8 @@ pub(crate) fn is_signed_by(certificate: &[u8], authority: &[u8]) -> bool {
 
 /// Returns the hash of the public key in a DER CSR, or `None` if the CSR is malformed.
 pub fn csr_fingerprint(csr: &[u8]) -> Option<KeyFingerprint> {
-    use x509_parser::{certification_request::X509CertificationRequest, prelude::FromDer};
+    use x509_parser::certification_request::X509CertificationRequest;
+    use x509_parser::prelude::FromDer;
     match X509CertificationRequest::from_der(csr) {
         Ok(([], csr)) => Some(key::of_spki(csr.certification_request_info.subject_pki.raw)),
         _ => None,

@@ -10,9 +10,9 @@ use crate::{Caller, Method, Protocol, Role};
 
 /// A class of callers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Who {
+enum CallerClass {
     /// Members and non-members.
-    Anybody,
+    Anyone,
     /// Every member.
     Members,
     /// Members that store the Raft log: voters and standbys.
@@ -21,50 +21,52 @@ enum Who {
 }
 
 /// Allows a class of callers to call a range of methods.
-struct Row {
+struct Rule {
     protocol: Protocol,
     methods: RangeInclusive<u16>,
-    who: Who,
+    callers: CallerClass,
 }
 
-const fn row(protocol: Protocol, methods: RangeInclusive<u16>, who: Who) -> Row {
-    Row { protocol, methods, who }
+const fn rule(protocol: Protocol, methods: RangeInclusive<u16>, callers: CallerClass) -> Rule {
+    Rule { protocol, methods, callers }
 }
 
 /// Calls that match no rule are denied.
-const TABLE: &[Row] = &[
+const TABLE: &[Rule] = &[
     // Joining. A member that repeats the request is told that it has already joined.
-    row(Protocol::Join, 0..=0, Who::Anybody),
+    rule(Protocol::Join, 0..=0, CallerClass::Anyone),
     // Append, vote, snapshot, leadership transfer.
-    row(Protocol::Raft, 0x000..=0x0ff, Who::LogHolders),
+    rule(Protocol::Raft, 0x000..=0x0ff, CallerClass::LogHolders),
     // Calls about the caller's own node: its membership feed, its status, leaving.
-    row(Protocol::Rpc, 0x000..=0x0ff, Who::Members),
+    rule(Protocol::Rpc, 0x000..=0x0ff, CallerClass::Members),
     // Proposals and read indexes, forwarded by API servers.
-    row(Protocol::Rpc, 0x100..=0x1ff, Who::Voters),
+    rule(Protocol::Rpc, 0x100..=0x1ff, CallerClass::Voters),
     // Logs, exec and port forwarding for the callee's pods, already authorized by an API server. Also removal of
     // released volumes.
-    row(Protocol::Rpc, 0x200..=0x2ff, Who::Voters),
-    row(Protocol::Gossip, 0..=0, Who::Members),
+    rule(Protocol::Rpc, 0x200..=0x2ff, CallerClass::Voters),
+    rule(Protocol::Gossip, 0..=0, CallerClass::Members),
     // An opaque byte stream. The user authenticates to the API server inside it.
-    row(Protocol::Pipe, 0..=0, Who::Members),
+    rule(Protocol::Pipe, 0..=0, CallerClass::Members),
     // Packets from the sender's own pod CIDRs. This protocol has no streams and therefore no methods.
-    row(Protocol::Pods, 0..=0, Who::Members),
+    rule(Protocol::Pods, 0..=0, CallerClass::Members),
 ];
 
 /// Returns whether `caller` may call `method`.
 pub fn allowed(protocol: Protocol, method: Method, caller: Caller) -> bool {
-    TABLE.iter().any(|row| row.protocol == protocol && row.methods.contains(&method.0) && row.who.includes(caller))
+    TABLE
+        .iter()
+        .any(|rule| rule.protocol == protocol && rule.methods.contains(&method.0) && rule.callers.includes(caller))
 }
 
 /// Returns whether `caller` may call any method of `protocol`. If not, its connection is closed.
-pub fn opens(protocol: Protocol, caller: Caller) -> bool {
-    TABLE.iter().any(|row| row.protocol == protocol && row.who.includes(caller))
+pub fn may_connect(protocol: Protocol, caller: Caller) -> bool {
+    TABLE.iter().any(|rule| rule.protocol == protocol && rule.callers.includes(caller))
 }
 
-impl Who {
+impl CallerClass {
     fn includes(self, caller: Caller) -> bool {
         match (self, caller) {
-            (Self::Anybody, _) | (Self::Members, Caller::Member(..)) => true,
+            (Self::Anyone, _) | (Self::Members, Caller::Member(..)) => true,
             (Self::LogHolders, Caller::Member(_, role)) => matches!(role, Role::Voter | Role::Standby),
             (Self::Voters, Caller::Member(_, role)) => role == Role::Voter,
             (_, Caller::Anonymous) => false,
@@ -115,8 +117,8 @@ mod tests {
             (Protocol::Pipe, false),
             (Protocol::Pods, false),
         ] {
-            assert_eq!(opens(protocol, Caller::Anonymous), expect, "{protocol:?}");
+            assert_eq!(may_connect(protocol, Caller::Anonymous), expect, "{protocol:?}");
         }
-        assert!(!opens(Protocol::Raft, Caller::Member(NodeId(1), Role::Worker)));
+        assert!(!may_connect(Protocol::Raft, Caller::Member(NodeId(1), Role::Worker)));
     }
 }

@@ -2,7 +2,8 @@
 //!
 //! A frame is a little-endian `u32` length followed by that many bytes. A unary call is one frame in each direction.
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -36,7 +37,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Returns whether heartbeat datagrams are sent alongside this protocol's connections.
-    pub(crate) fn has_pulses(self) -> bool {
+    pub(crate) fn has_heartbeats(self) -> bool {
         matches!(self, Self::Raft | Self::Rpc | Self::Gossip)
     }
 }
@@ -234,7 +235,7 @@ pub trait Dial: Send + Sync + 'static {
 
     /// Sends an unreliable, unacknowledged heartbeat to a member. Returns whether a connection of this protocol exists
     /// to send it alongside.
-    fn pulse(&self, _to: NodeId, _protocol: Protocol, _word: u64) -> bool {
+    fn send_heartbeat(&self, _to: NodeId, _protocol: Protocol, _payload: u64) -> bool {
         false
     }
 }
@@ -245,5 +246,5 @@ pub trait Serve: Send + Sync + 'static {
     fn serve(self: Arc<Self>, caller: Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()>;
 
     /// Handles a member's heartbeat. Each is delivered at most once and never after a newer one. Must not block.
-    fn pulse(&self, _from: NodeId, _word: u64) {}
+    fn on_heartbeat(&self, _from: NodeId, _payload: u64) {}
 }

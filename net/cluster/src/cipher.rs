@@ -32,9 +32,9 @@ pub enum Kind {
     /// A path MTU probe, filled with zeros.
     Probe = 6,
     /// Acknowledges a probe with its size in 2 bytes.
-    Heard = 7,
+    ProbeAck = 7,
     /// A member's heartbeat: 8 bytes on the control port, empty on the overlay port.
-    Pulse = 8,
+    Heartbeat = 8,
 }
 
 /// The datagram header: kind (1 byte), key ID (3) and counter (8), big-endian.
@@ -61,8 +61,8 @@ impl Header {
             4 => Kind::Packet,
             5 => Kind::Partial,
             6 => Kind::Probe,
-            7 => Kind::Heard,
-            8 => Kind::Pulse,
+            7 => Kind::ProbeAck,
+            8 => Kind::Heartbeat,
             _ => return None,
         };
         let [_, a, b, c, counter @ ..] = *header;

@@ -1,6 +1,7 @@
 //! Bincode encoding with limits: decoding bounds the input size and rejects trailing bytes.
 
-use serde::{Serialize, de::DeserializeOwned};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 /// The input cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -2,31 +2,25 @@
 //!
 //! On an idle machine, a packet should wake one thread once. [`Task`] and [`Timer`] each avoid one extra wake-up.
 
-use std::{
-    future::Future,
-    io,
-    ops::Range,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU8, Ordering},
-    },
-    task::{Context, Poll, Wake, Waker},
-    time::{Duration, Instant},
-};
+use std::future::Future;
+use std::io;
+use std::ops::Range;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use futures::task::AtomicWaker;
 use quinn::{AsyncTimer, AsyncUdpSocket, Runtime, TokioRuntime};
-use tokio::{
-    runtime::Handle,
-    time::{Sleep, sleep_until},
-};
+use tokio::runtime::Handle;
+use tokio::time::{Sleep, sleep_until};
 
 /// A timer postponed by more than this belongs to a connection that is going idle.
-const FAR: Duration = Duration::from_millis(500);
+const FAR_POSTPONEMENT: Duration = Duration::from_millis(500);
 
 /// Timers this far ahead are keep-alives. They are aligned to the process's one-second tick, when it wakes anyway.
-const KEEPS_ALIVE: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(3);
+const KEEP_ALIVE_RANGE: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(3);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// States of a [`TaskWaker`].
@@ -40,8 +34,8 @@ pub(crate) struct Driver(pub(crate) Handle);
 
 impl Runtime for Driver {
     fn new_timer(&self, at: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        let _there = self.0.enter();
-        Box::pin(Timer(Box::pin(sleep_until(end(at)))))
+        let _guard = self.0.enter();
+        Box::pin(Timer(Box::pin(sleep_until(aligned_deadline(at)))))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -49,7 +43,7 @@ impl Runtime for Driver {
     }
 
     fn wrap_udp_socket(&self, socket: std::net::UdpSocket) -> io::Result<Arc<dyn AsyncUdpSocket>> {
-        let _there = self.0.enter();
+        let _guard = self.0.enter();
         TokioRuntime.wrap_udp_socket(socket)
     }
 }
@@ -60,18 +54,18 @@ impl Runtime for Driver {
 /// that yields.
 struct Task {
     future: Pin<Box<dyn Future<Output = ()> + Send>>,
-    alarm: Arc<Alarm>,
+    wake_state: Arc<TaskWaker>,
     waker: Waker,
 }
 
 /// Wakes a waiting task, or sets a flag if the task is running.
 #[derive(Default)]
-struct Alarm {
+struct TaskWaker {
     state: AtomicU8,
     task: AtomicWaker,
 }
 
-impl Wake for Alarm {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -85,8 +79,8 @@ impl Wake for Alarm {
 
 impl Task {
     fn new(future: Pin<Box<dyn Future<Output = ()> + Send>>) -> Self {
-        let alarm = Arc::<Alarm>::default();
-        Self { future, waker: alarm.clone().into(), alarm }
+        let wake_state = Arc::<TaskWaker>::default();
+        Self { future, waker: wake_state.clone().into(), wake_state }
     }
 }
 
@@ -94,13 +88,13 @@ impl Future for Task {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let Self { future, alarm, waker } = self.get_mut();
-        alarm.task.register(context.waker());
+        let Self { future, wake_state, waker } = self.get_mut();
+        wake_state.task.register(context.waker());
         for _ in 0..2 {
             // Use a swap so that the waker's earlier writes are visible.
-            alarm.state.swap(RUNNING, Ordering::AcqRel);
+            wake_state.state.swap(RUNNING, Ordering::AcqRel);
             let polled = future.as_mut().poll(&mut Context::from_waker(waker));
-            if polled.is_ready() || alarm.state.swap(WAITING, Ordering::AcqRel) == RUNNING {
+            if polled.is_ready() || wake_state.state.swap(WAITING, Ordering::AcqRel) == RUNNING {
                 return polled;
             }
         }
@@ -115,15 +109,15 @@ impl Future for Task {
 struct Timer(Pin<Box<Sleep>>);
 
 /// Returns the effective deadline, with keep-alive timers aligned to the second.
-fn end(at: Instant) -> tokio::time::Instant {
-    let keeps_alive = KEEPS_ALIVE.contains(&at.saturating_duration_since(Instant::now()));
-    if keeps_alive { clock::on_grid(at.into(), SECOND) } else { at.into() }
+fn aligned_deadline(at: Instant) -> tokio::time::Instant {
+    let is_keep_alive = KEEP_ALIVE_RANGE.contains(&at.saturating_duration_since(Instant::now()));
+    if is_keep_alive { clock::on_grid(at.into(), SECOND) } else { at.into() }
 }
 
 impl AsyncTimer for Timer {
     fn reset(mut self: Pin<&mut Self>, at: Instant) {
-        let at = end(at);
-        match at > self.0.deadline() + FAR {
+        let at = aligned_deadline(at);
+        match at > self.0.deadline() + FAR_POSTPONEMENT {
             true => self.0.set(sleep_until(at)),
             false => self.0.as_mut().reset(at),
         }
@@ -136,7 +130,8 @@ impl AsyncTimer for Timer {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::poll_fn, sync::atomic::AtomicUsize};
+    use std::future::poll_fn;
+    use std::sync::atomic::AtomicUsize;
 
     use super::*;
 

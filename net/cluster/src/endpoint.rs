@@ -1,35 +1,32 @@
 //! The control endpoint: one UDP socket on which this node dials and serves other members.
 
-use std::{
-    io,
-    net::{IpAddr, SocketAddr},
-    sync::Arc,
-    time::Duration,
-};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use quinn::VarInt;
-use tokio::{
-    runtime::Handle,
-    sync::{broadcast, watch},
-    task::JoinHandle,
-    time::timeout,
-};
+use tokio::runtime::Handle;
+use tokio::sync::{broadcast, watch};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
+use crate::accept::Acceptor;
+use crate::admit::Admission;
+use crate::driver::Driver;
+use crate::hints::discovery::Announcement;
+use crate::hints::{Hints, Source};
+use crate::pool::{Pool, Traffic};
+use crate::socket::demux::DemuxSocket;
+use crate::socket::udp::Udp;
+use crate::socket::{Adapter, Datagrams};
+pub use crate::tls::TlsError;
+use crate::tls::{self, Credentials};
+pub use crate::transport::{BindError, bind};
 use crate::{
-    Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve,
-    accept::Acceptor,
-    admit::Admission,
-    driver::Driver,
-    hints::{Hints, Source, discovery::Announcement},
-    pool::{Pool, Traffic},
-    socket::{Adapter, Datagrams, sifted::Sifted, udp::Udp},
-    tls::{self, Credentials},
-    transport,
-};
-pub use crate::{
-    tls::TlsError,
-    transport::{BindError, bind},
+    Channel, Dial, DialError, Identity, KeyFingerprint, Method, NodeId, PeerTable, Protocol, Serve, transport,
 };
 
 /// How long to wait for peers to receive the close. After that, they rely on their idle timeout.
@@ -108,7 +105,7 @@ impl Endpoint {
     /// [`EndpointError`].
     pub fn start(config: EndpointConfig, socket: std::net::UdpSocket) -> Result<Self, EndpointError> {
         // The kernel's limit is enough for small clusters.
-        let _ = transport::enlarge(&socket, SOCKET_BUFFER);
+        let _ = transport::set_buffer_size(&socket, SOCKET_BUFFER);
         Self::start_on(config, Arc::new(Udp::new(socket).map_err(EndpointError::Socket)?))
     }
 
@@ -127,15 +124,15 @@ impl Endpoint {
         let hints = Hints::new(config.peers.clone());
         let acceptor = Arc::new(Acceptor::new(config.peers.clone(), hints.clone(), credentials.clone()));
         let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
-        let (pulses, announced) = (acceptor.clone(), announcements.clone());
+        let (heartbeats, announced) = (acceptor.clone(), announcements.clone());
         let on_datagram = move |datagram: &[u8], source: SocketAddr| match Announcement::parse(datagram) {
             Some(announcement) => drop(announced.send((announcement, source.ip()))),
-            None => pulses.pulse(datagram),
+            None => heartbeats.on_heartbeat(datagram),
         };
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint_config(&config.identity),
             Some(server),
-            Sifted::new(socket.clone(), on_datagram),
+            DemuxSocket::new(socket.clone(), on_datagram),
             Arc::new(Driver(Handle::current())),
         )
         .map_err(EndpointError::Socket)?;
@@ -188,20 +185,20 @@ impl Endpoint {
     }
 
     /// Watches for the member that reports this node's removal from the cluster. Removal is permanent.
-    pub fn dismissed(&self) -> watch::Receiver<Option<NodeId>> {
-        self.shared.pool.dismissed()
+    pub fn removed_by(&self) -> watch::Receiver<Option<NodeId>> {
+        self.shared.pool.removed_by()
     }
 
     /// Trusts `successor`, which took over this node's vote, to report this node's removal. A leaving node may never
     /// learn that its successor became a voter.
-    pub fn believe(&self, heir: NodeId) {
-        self.shared.pool.believe(heir);
+    pub fn trust_successor(&self, successor: NodeId) {
+        self.shared.pool.trust_successor(successor);
     }
 
     /// Watches the latest caller that has a node certificate from the cluster's CA but is not in the peer table. It was
     /// either removed or is not yet known here.
-    pub fn certified_strangers(&self) -> watch::Receiver<Option<KeyFingerprint>> {
-        self.shared.acceptor.certified_strangers.subscribe()
+    pub fn certified_non_members(&self) -> watch::Receiver<Option<KeyFingerprint>> {
+        self.shared.acceptor.certified_non_members.subscribe()
     }
 
     /// Addresses that are dialed in addition to the members' recorded ones.
@@ -240,8 +237,8 @@ impl Dial for Endpoint {
         self.shared.pool.open(to, protocol, method).boxed()
     }
 
-    fn pulse(&self, to: NodeId, protocol: Protocol, word: u64) -> bool {
-        self.shared.pool.pulse(to, protocol, word)
+    fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
+        self.shared.pool.send_heartbeat(to, protocol, payload)
     }
 }
 

@@ -16,7 +16,7 @@ pub fn join_reply(bytes: &[u8]) -> bool {
 
 /// Returns whether a peer's certificate can be parsed.
 pub fn certificate(der: &[u8]) -> bool {
-    key::of_certificate(der).is_some() && key::end_of_certificate(der).is_some()
+    key::of_certificate(der).is_some() && key::certificate_expiry(der).is_some()
 }
 
 /// A datagram from the local subnet. Returns whether it is a valid announcement of a made-up member.

@@ -9,26 +9,21 @@
 //! Each message covers all participants, and every pair eventually exchanges messages, so the cost is quadratic. In
 //! large clusters only voters gossip, and other nodes report liveness separately.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    pin::pin,
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use chitchat::{ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, NodeState, ProtocolVersion};
-use tokio::{
-    sync::{mpsc, watch},
-    task::JoinHandle,
-    time::sleep,
-};
+use inbound::Inbound;
+pub use inbound::LastContact;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 use tracing::{error, warn};
+use transport::{MemberTransport, address_of, node_at};
 
 use crate::{Dial, NodeId, Peer, PeerTable, Peers, Protocol, Role, Serve};
-
-pub use inbound::Heard;
-use inbound::Inbound;
-use transport::{Messages, address_of, node_at};
 
 mod inbound;
 mod outbound;
@@ -38,7 +33,7 @@ mod transport;
 const INBOX: usize = 256;
 
 /// Number of gossip intervals without an update after which a node that sends no heartbeat datagrams is dead.
-const SILENCE_INTERVALS: f64 = 4.0;
+const DEAD_AFTER_INTERVALS: f64 = 4.0;
 
 /// Heartbeat samples per node. The window is small so that a burst of heartbeats cannot make the detector too
 /// sensitive. With a prior of two intervals that weighs as much as five samples, the timeout never falls below
@@ -50,10 +45,10 @@ const FORGET_AFTER: Duration = Duration::from_secs(120);
 
 /// Interval between heartbeat datagrams. At the same interval, the node contacts members that appear dead, in case
 /// gossip missed them.
-const PULSE_PERIOD: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Number of apparently dead members contacted at a time.
-const CALLS: usize = 3;
+const PROBE_BATCH: usize = 3;
 
 /// Delay before gossip restarts after a failure.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
@@ -123,8 +118,8 @@ impl Gossip {
     }
 
     /// Returns the times of the last direct contact from each member.
-    pub fn heard(&self) -> Arc<Heard> {
-        self.inbound.heard.clone()
+    pub fn last_contact(&self) -> Arc<LastContact> {
+        self.inbound.contacts.clone()
     }
 
     /// Watches the set of live members, which always includes this node. Any member can forge this information.
@@ -148,7 +143,7 @@ impl Runner {
     /// exceeds 64 KiB.
     async fn run(mut self) {
         loop {
-            self.wait_for_part().await;
+            self.wait_until_participating().await;
             match self.spawn().await {
                 Ok(handle) => self.follow(&handle).await,
                 Err(error) => error!(%error, "cannot start gossip, retrying in {RESTART_PAUSE:?}"),
@@ -164,13 +159,13 @@ impl Runner {
     }
 
     /// Whether this node gossips.
-    fn takes_part(&self) -> bool {
+    fn participates(&self) -> bool {
         self.peers.load().get(self.config.id).is_none_or(|own| self.gossips(own.role))
     }
 
-    async fn wait_for_part(&self) {
+    async fn wait_until_participating(&self) {
         let (mut changes, mut voters_only) = (self.peers.changes(), self.config.voters_only.clone());
-        while !self.takes_part() {
+        while !self.participates() {
             self.publish(&BTreeMap::new());
             // The table's sender lives as long as `self`.
             tokio::select! {
@@ -183,16 +178,17 @@ impl Runner {
     async fn spawn(&self) -> anyhow::Result<Running> {
         let (sender, inbox) = mpsc::channel(INBOX);
         self.inbound.connect(sender);
-        let (heard, live) = (self.inbound.heard.clone(), self.live.subscribe());
-        let is_near = Arc::new(move |node| heard.pulses(node) && live.borrow().contains(&node));
-        let messages = Messages::new(self.dial.clone(), self.config.id, self.config.interval, is_near, inbox);
+        let (contacts, live) = (self.inbound.contacts.clone(), self.live.subscribe());
+        let has_heartbeats = Arc::new(move |node| contacts.heartbeats(node) && live.borrow().contains(&node));
+        let messages =
+            MemberTransport::new(self.dial.clone(), self.config.id, self.config.interval, has_heartbeats, inbox);
         chitchat::spawn_chitchat(chitchat_config(&self.config), Vec::new(), &messages).await.map(Running)
     }
 
     /// Publishes liveness until chitchat exits or this node stops participating.
     async fn follow(&self, handle: &Running) {
         let handle = &handle.0;
-        let mut seen = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
+        let mut states = handle.with_chitchat(|chitchat| chitchat.live_nodes_watcher()).await;
         let (mut changes, mut voters_only) = (self.peers.changes(), self.config.voters_only.clone());
         let ended = handle.termination_watcher();
         tokio::pin!(ended);
@@ -202,17 +198,17 @@ impl Runner {
         let fault = self.fault.clone();
         #[cfg(not(test))]
         let fault = NoFault;
-        while self.takes_part() {
-            self.publish(&seen.borrow_and_update());
+        while self.participates() {
+            self.publish(&states.borrow_and_update());
             tokio::select! {
                 reason = &mut ended => return warn!(?reason, "gossip failed, restarting"),
-                Ok(()) = seen.changed() => {}
-                Ok(()) = changes.changed() => self.call(handle, &mut turn),
+                Ok(()) = states.changed() => {}
+                Ok(()) = changes.changed() => self.probe_dead_members(handle, &mut turn),
                 Ok(()) = voters_only.changed() => {}
                 () = &mut calls => {
-                    calls.set(clock::tick(PULSE_PERIOD));
-                    self.pulse(handle);
-                    self.call(handle, &mut turn);
+                    calls.set(clock::tick(HEARTBEAT_INTERVAL));
+                    self.send_heartbeats(handle);
+                    self.probe_dead_members(handle, &mut turn);
                 }
                 () = fault.notified() => handle.abort(),
             }
@@ -221,49 +217,50 @@ impl Runner {
 
     /// Returns whether this node exchanges heartbeats with a member of role `other`. Voters need everyone's liveness
     /// for their decisions, and everyone needs the voters'.
-    fn pulses(&self, peers: &Peers, other: Role) -> bool {
+    fn exchanges_heartbeats(&self, peers: &Peers, other: Role) -> bool {
         other == Role::Voter || peers.get(self.config.id).is_some_and(|own| own.role == Role::Voter)
     }
 
     /// Sends heartbeats. If a peer has no connection to send them alongside, starts a gossip exchange to open one.
-    fn pulse(&self, handle: &ChitchatHandle) {
+    fn send_heartbeats(&self, handle: &ChitchatHandle) {
         let peers = self.peers.load();
         for id in self.live.borrow().iter().filter(|id| **id != self.config.id) {
-            let is_due = peers.get(*id).is_some_and(|peer| self.pulses(&peers, peer.role));
-            if is_due && !self.dial.pulse(*id, Protocol::Gossip, 0) {
+            let is_due = peers.get(*id).is_some_and(|peer| self.exchanges_heartbeats(&peers, peer.role));
+            if is_due && !self.dial.send_heartbeat(*id, Protocol::Gossip, 0) {
                 let _ = handle.gossip(address_of(*id));
             }
         }
     }
 
     /// Returns whether a member's direct heartbeats have stopped, which overrides gossip.
-    fn is_silent(&self, peers: &Peers, peer: &Peer) -> bool {
-        self.pulses(peers, peer.role) && self.inbound.heard.has_fallen_silent(peer.id)
+    fn is_unresponsive(&self, peers: &Peers, peer: &Peer) -> bool {
+        self.exchanges_heartbeats(peers, peer.role) && self.inbound.contacts.heartbeats_stopped(peer.id)
     }
 
     /// Publishes the live set. Accepts only members whose gossip address matches their ID.
-    fn publish(&self, seen: &BTreeMap<ChitchatId, NodeState>) {
+    fn publish(&self, states: &BTreeMap<ChitchatId, NodeState>) {
         let peers = self.peers.load();
-        let told = |id: &ChitchatId| node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id);
-        let is_believed = |node: &NodeId| peers.get(*node).is_some_and(|peer| !self.is_silent(&peers, peer));
+        let node_of =
+            |id: &ChitchatId| node_at(id.gossip_advertise_addr).filter(|node| node.to_string() == *id.node_id);
+        let is_accepted = |node: &NodeId| peers.get(*node).is_some_and(|peer| !self.is_unresponsive(&peers, peer));
         // Gossip with nodes that send heartbeats is so infrequent that chitchat may consider them dead.
-        let stays = |node: &NodeId| self.takes_part() && self.inbound.heard.pulses(*node);
+        let stays = |node: &NodeId| self.participates() && self.inbound.contacts.heartbeats(*node);
         let staying: Vec<_> = self.live.borrow().iter().copied().filter(stays).collect();
-        let others = seen.keys().filter_map(told).chain(staying).filter(is_believed);
+        let others = states.keys().filter_map(node_of).chain(staying).filter(is_accepted);
         let live: BTreeSet<_> = others.chain([self.config.id]).collect();
         self.live.send_if_modified(|old| std::mem::replace(old, live) != *old);
     }
 
     /// Contacts a few members that appear dead, in round-robin order.
-    fn call(&self, handle: &ChitchatHandle, turn: &mut usize) {
+    fn probe_dead_members(&self, handle: &ChitchatHandle, turn: &mut usize) {
         let live = self.live.borrow().clone();
         let peers = self.peers.load();
         let gossiping = peers.iter().filter(|peer| self.gossips(peer.role)).map(|peer| peer.id);
-        let silent: Vec<_> = gossiping.filter(|id| !live.contains(id)).collect();
-        for place in 0..silent.len().min(CALLS) {
-            let _ = handle.gossip(address_of(silent[(*turn + place) % silent.len()]));
+        let dead: Vec<_> = gossiping.filter(|id| !live.contains(id)).collect();
+        for index in 0..dead.len().min(PROBE_BATCH) {
+            let _ = handle.gossip(address_of(dead[(*turn + index) % dead.len()]));
         }
-        *turn = turn.wrapping_add(CALLS);
+        *turn = turn.wrapping_add(PROBE_BATCH);
     }
 }
 
@@ -296,7 +293,7 @@ fn chitchat_config(config: &GossipConfig) -> ChitchatConfig {
         listen_addr: address,
         seed_nodes: Vec::new(),
         failure_detector_config: FailureDetectorConfig {
-            phi_threshold: SILENCE_INTERVALS,
+            phi_threshold: DEAD_AFTER_INTERVALS,
             sampling_window_size: WINDOW,
             max_interval: FORGET_AFTER,
             initial_interval: config.interval * 2,

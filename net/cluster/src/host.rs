@@ -1,22 +1,20 @@
 //! This machine's own IP addresses, and notifications when they change.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket},
-    os::fd::AsRawFd,
-};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::os::fd::AsRawFd;
 
 use ipnet::IpNet;
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
-use nix::{
-    errno::Errno,
-    ifaddrs::{InterfaceAddress, getifaddrs},
-    net::if_::{InterfaceFlags, if_nametoindex},
-    sys::socket::{MsgFlags, SockaddrStorage, recv},
-};
-use tokio::io::{Interest, unix::AsyncFd};
+use netlink_sys::protocols::NETLINK_ROUTE;
+use netlink_sys::{Socket, SocketAddr};
+use nix::errno::Errno;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
+use nix::net::if_::{InterfaceFlags, if_nametoindex};
+use nix::sys::socket::{MsgFlags, SockaddrStorage, recv};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
-use crate::socket::udp::awaited;
+use crate::socket::udp::register_fd;
 
 /// `RTMGRP_IPV4_IFADDR`, `RTMGRP_IPV4_ROUTE`, `RTMGRP_IPV6_IFADDR` and `RTMGRP_IPV6_ROUTE` of rtnetlink(7).
 const GROUPS: u32 = 0x10 | 0x40 | 0x100 | 0x400;
@@ -73,7 +71,7 @@ impl AddressMonitor {
     pub fn open() -> io::Result<Self> {
         let mut socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind(&SocketAddr::new(0, GROUPS))?;
-        awaited(socket, Interest::READABLE).map(Self)
+        register_fd(socket, Interest::READABLE).map(Self)
     }
 
     /// Waits until an address or a route has changed since the last call. Cancel safe.

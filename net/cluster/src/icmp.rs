@@ -8,9 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::sockopt::ReceiveTimeout;
 use nix::sys::socket::{
-    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, connect, recv, send, setsockopt,
-    socket, sockopt::ReceiveTimeout,
+    AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, SockaddrStorage, connect, recv, send, setsockopt, socket,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
 
@@ -18,7 +18,7 @@ use nix::sys::time::{TimeVal, TimeValLike};
 const PAYLOAD: usize = 56;
 
 /// Receive buffer size in bytes. Fits an IPv4 header with options, the ICMP header and the payload.
-const ANSWER_LIMIT: usize = 256;
+const REPLY_LIMIT: usize = 256;
 
 /// The ICMP types of echo request and echo reply.
 const TYPES: fn(bool) -> (u8, u8) = |ipv4| if ipv4 { (8, 0) } else { (128, 129) };
@@ -35,19 +35,19 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
     let socket = socket(family, SockType::Raw, SockFlag::SOCK_CLOEXEC, protocol)?;
     // Connecting makes the kernel deliver only packets from that address.
     connect(socket.as_raw_fd(), &SockaddrStorage::from(SocketAddr::new(to, 0)))?;
-    let question = question(to.is_ipv4(), rand::random(), rand::random());
-    let asked = Instant::now();
-    send(socket.as_raw_fd(), &question, MsgFlags::empty())?;
+    let request = request(to.is_ipv4(), rand::random(), rand::random());
+    let sent_at = Instant::now();
+    send(socket.as_raw_fd(), &request, MsgFlags::empty())?;
     loop {
-        let left = limit.saturating_sub(asked.elapsed());
+        let left = limit.saturating_sub(sent_at.elapsed());
         let micros = i64::try_from(left.as_micros()).unwrap_or(i64::MAX);
         if micros == 0 {
             return Err(io::ErrorKind::TimedOut.into());
         }
         setsockopt(&socket, ReceiveTimeout, &TimeVal::microseconds(micros))?;
-        let mut packet = [0; ANSWER_LIMIT];
+        let mut packet = [0; REPLY_LIMIT];
         match recv(socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
-            Ok(length) if answers(to.is_ipv4(), &packet[..length], &question) => return Ok(asked.elapsed()),
+            Ok(length) if is_reply(to.is_ipv4(), &packet[..length], &request) => return Ok(sent_at.elapsed()),
             // A reply to another request, a timeout or a signal. Check the deadline again.
             Ok(_) | Err(nix::Error::EAGAIN | nix::Error::EINTR) => {}
             Err(error) => return Err(error.into()),
@@ -56,23 +56,23 @@ pub fn echo(to: IpAddr, limit: Duration) -> io::Result<Duration> {
 }
 
 /// Builds an echo request: type, code, checksum, identifier, sequence number, payload.
-fn question(ipv4: bool, identifier: [u8; 4], payload: [u8; PAYLOAD]) -> Vec<u8> {
-    let mut question = vec![TYPES(ipv4).0, 0, 0, 0];
-    question.extend(identifier);
-    question.extend(payload);
+fn request(ipv4: bool, identifier: [u8; 4], payload: [u8; PAYLOAD]) -> Vec<u8> {
+    let mut request = vec![TYPES(ipv4).0, 0, 0, 0];
+    request.extend(identifier);
+    request.extend(payload);
     if ipv4 {
         // The ICMPv6 checksum also covers the addresses, and the kernel computes it.
-        let sum = checksum(&question).to_be_bytes();
-        question[2..4].copy_from_slice(&sum);
+        let sum = checksum(&request).to_be_bytes();
+        request[2..4].copy_from_slice(&sum);
     }
-    question
+    request
 }
 
 /// Returns whether `packet` is the reply to `request`. A raw IPv4 socket includes the IP header.
-fn answers(ipv4: bool, packet: &[u8], question: &[u8]) -> bool {
+fn is_reply(ipv4: bool, packet: &[u8], request: &[u8]) -> bool {
     let header = if ipv4 { packet.first().map_or(0, |first| usize::from(first & 0xf) * 4) } else { 0 };
-    let Some(answer) = packet.get(header..) else { return false };
-    answer.first() == Some(&TYPES(ipv4).1) && answer.get(4..) == question.get(4..)
+    let Some(reply) = packet.get(header..) else { return false };
+    reply.first() == Some(&TYPES(ipv4).1) && reply.get(4..) == request.get(4..)
 }
 
 /// Computes the Internet checksum (RFC 1071).
@@ -91,19 +91,19 @@ mod tests {
 
     #[test]
     fn request_has_valid_checksum_and_matches_only_its_reply() {
-        let question = question(true, [1, 2, 3, 4], [7; PAYLOAD]);
-        assert_eq!((checksum(&question), question[0]), (0, 8));
+        let request = request(true, [1, 2, 3, 4], [7; PAYLOAD]);
+        assert_eq!((checksum(&request), request[0]), (0, 8));
         let packet = |kind: u8, change: usize| {
-            let mut packet = [&[0x45; 20], question.as_slice()].concat();
+            let mut packet = [&[0x45; 20], request.as_slice()].concat();
             packet[20] = kind;
             packet[change] ^= 1;
             packet
         };
-        assert!(answers(true, &packet(0, 22), &question), "the checksum differs");
-        assert!(!answers(true, &packet(8, 22), &question), "a request is not a reply");
-        assert!(!answers(true, &packet(0, 27), &question), "another sequence number");
-        assert!(!answers(true, &packet(0, 60), &question), "another payload");
-        assert!(!answers(true, &[0x4f; 8], &question) && !answers(true, &[], &question), "truncated");
+        assert!(is_reply(true, &packet(0, 22), &request), "the checksum differs");
+        assert!(!is_reply(true, &packet(8, 22), &request), "a request is not a reply");
+        assert!(!is_reply(true, &packet(0, 27), &request), "another sequence number");
+        assert!(!is_reply(true, &packet(0, 60), &request), "another payload");
+        assert!(!is_reply(true, &[0x4f; 8], &request) && !is_reply(true, &[], &request), "truncated");
     }
 
     #[test]

@@ -4,19 +4,15 @@
 //! the ID, a checksum over ID and key, and the key as PKCS#8 PEM. The key comes from the operating system's random
 //! number generator.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Read, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
-    path::{Path, PathBuf},
-};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
 
 use rand::Rng;
 
-use crate::{
-    NodeId,
-    key::{KeyError, KeyFingerprint, KeyPairP256, sha256},
-};
+use crate::NodeId;
+use crate::key::{KeyError, KeyFingerprint, KeyPairP256, sha256};
 
 /// Name of the file within the data directory.
 pub const IDENTITY_FILE: &str = "node.identity";
@@ -158,11 +154,11 @@ impl Identity {
         builder(dir).map_err(io_error("create", dir))?;
         let identity = Self::ephemeral(rng).map_err(|source| IdentityError::Key { path: path.clone(), source })?;
         // Write a temporary file and hard-link it into place. This is atomic and never overwrites an existing identity.
-        let aside = dir.join(format!(".{IDENTITY_FILE}.{}", identity.id));
-        let written = write_durably(&aside, format(&identity).as_bytes())
-            .and_then(|()| fs::hard_link(&aside, &path))
+        let temp_path = dir.join(format!(".{IDENTITY_FILE}.{}", identity.id));
+        let written = write_durably(&temp_path, format(&identity).as_bytes())
+            .and_then(|()| fs::hard_link(&temp_path, &path))
             .and_then(|()| File::open(dir)?.sync_all());
-        let _ = fs::remove_file(&aside);
+        let _ = fs::remove_file(&temp_path);
         written.map_err(io_error("write", &path))?;
         Ok(identity)
     }
@@ -215,7 +211,8 @@ fn parse_body(rest: &[u8]) -> Result<Identity, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use rand::{SeedableRng, rngs::StdRng};
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
 
     use super::*;
 
@@ -252,9 +249,9 @@ mod tests {
         let (_dir, data, identity) = made();
         let path = data.join(IDENTITY_FILE);
         let text = fs::read(&path).unwrap();
-        for place in 0..text.len() {
+        for index in 0..text.len() {
             let mut damaged = text.clone();
-            damaged[place] ^= 2;
+            damaged[index] ^= 2;
             match parse(&damaged, path.clone()) {
                 Err(error) => assert!(error.to_string().contains(IDENTITY_FILE)),
                 // The PEM framing may be parsed leniently, but the content must be unchanged.
@@ -262,11 +259,11 @@ mod tests {
                     assert_eq!(
                         (read.id(), read.fingerprint()),
                         (identity.id(), identity.fingerprint()),
-                        "byte {place}"
+                        "byte {index}"
                     );
                 }
             }
-            assert!(parse(&text[..place.min(text.len() - 2)], path.clone()).is_err(), "truncated at {place}");
+            assert!(parse(&text[..index.min(text.len() - 2)], path.clone()).is_err(), "truncated at {index}");
         }
     }
 

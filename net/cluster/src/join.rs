@@ -1,30 +1,26 @@
 //! The client side of joining. Verifies that the cluster matches the token's CA hash before it sends the token's
 //! secret.
 
-use std::{
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError},
-    time::{Duration, SystemTime},
-};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::{
-    Channel, ChannelError, Identity, Method, Protocol, Token,
-    ca::{self, CaError, is_signed_by},
-    key::{self, KeyError},
-    pool::{client_config, connect_any},
-    tls::{Credentials, Expect, TlsError},
-    token::CaHash,
-    wire::{self, JoinAnswer, JoinRefusal, JoinRequest},
-};
+use crate::ca::{self, CaError, is_signed_by};
+use crate::key::{self, KeyError};
+use crate::pool::{client_config, connect_any};
+use crate::tls::{Credentials, Expect, TlsError};
+use crate::token::CaHash;
+use crate::wire::{self, JoinRejection, JoinRequest, JoinResponse};
+use crate::{Channel, ChannelError, Identity, Method, Protocol, Token};
 
 /// The one method of [`Protocol::Join`].
 const JOIN: Method = Method(0);
 
 /// Response timeout. The server decides within half of this time.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum jitter, which spreads the retries of nodes that were rejected together.
 const JITTER_MS: u64 = 1000;
@@ -62,16 +58,16 @@ pub enum JoinError {
     },
     /// The cluster rejected the request.
     #[error(transparent)]
-    Refused(JoinRefusal),
+    Refused(JoinRejection),
     /// The connection failed before the response arrived.
     #[error("the connection failed before the response arrived: run the same command again")]
     Broken(#[from] ChannelError),
     /// The connection closed without a response.
     #[error("the member did not respond: it may not accept joins yet; run the same command again")]
-    NoAnswer,
+    NoResponse,
     /// The response is inconsistent or does not match the token.
     #[error("the cluster's response cannot be trusted: {0}")]
-    BadAnswer(&'static str),
+    BadResponse(&'static str),
     /// The self-signed certificate could not be created.
     #[error("cannot create a certificate for this node's key")]
     Certificate(#[from] CaError),
@@ -99,24 +95,24 @@ pub async fn join(
     addresses: &[SocketAddr],
     mut request: JoinRequest,
     now: SystemTime,
-    patience: Duration,
-) -> Result<JoinAnswer, JoinError> {
+    time_limit: Duration,
+) -> Result<JoinResponse, JoinError> {
     request.token = token.id;
     request.secret = token.secret.clone();
     request.node = identity.id();
     request.csr = ca::csr(identity.key())?;
     let credentials = Credentials::new(vec![ca::self_signed(identity.key(), now)?], identity.key())?;
-    let (deadline, mut is_told) = (Instant::now() + patience, false);
-    let (mut addresses, mut is_led) = (addresses.to_vec(), false);
+    let (deadline, mut has_warned) = (Instant::now() + time_limit, false);
+    let (mut addresses, mut was_redirected) = (addresses.to_vec(), false);
     loop {
-        let asked = ask(&credentials, token, &addresses, request.clone()).await;
-        let error = match asked.and_then(|reply| reply.map_err(JoinError::Refused)) {
-            Ok(answer) => return checked(identity, token, answer),
+        let attempt = send_request(&credentials, token, &addresses, request.clone()).await;
+        let error = match attempt.and_then(|reply| reply.map_err(JoinError::Refused)) {
+            Ok(response) => return verify_response(identity, token, response),
             Err(error) => error,
         };
         if let Some(voters) = error.voters() {
             addresses = voters;
-            if !std::mem::replace(&mut is_led, true) {
+            if !std::mem::replace(&mut was_redirected, true) {
                 continue;
             }
         }
@@ -125,8 +121,8 @@ pub async fn join(
         if Instant::now() + wait >= deadline {
             return Err(error);
         }
-        if !std::mem::replace(&mut is_told, true) {
-            tracing::warn!(%error, "cannot join yet, retrying for up to {} s", patience.as_secs());
+        if !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(%error, "cannot join yet, retrying for up to {} s", time_limit.as_secs());
         }
         sleep(wait).await;
     }
@@ -140,22 +136,22 @@ impl JoinError {
     /// Returns the retry delay, or `None` if the error is permanent.
     fn retry_after(&self) -> Option<Duration> {
         match self {
-            Self::Refused(JoinRefusal::Busy { retry_after_ms }) => {
+            Self::Refused(JoinRejection::Busy { retry_after_ms }) => {
                 Some(Duration::from_millis(u64::from(*retry_after_ms)).min(RETRY_AFTER_LIMIT))
             }
-            Self::Unreachable { .. } | Self::Broken(_) | Self::NoAnswer => Some(RETRY_PAUSE),
+            Self::Unreachable { .. } | Self::Broken(_) | Self::NoResponse => Some(RETRY_PAUSE),
             // The set of voters is changing.
             _ => self.voters().map(|_| RETRY_PAUSE),
         }
     }
 }
 
-async fn ask(
+async fn send_request(
     credentials: &Arc<Credentials>,
     token: &Token,
     addresses: &[SocketAddr],
     request: JoinRequest,
-) -> Result<Result<JoinAnswer, JoinRefusal>, JoinError> {
+) -> Result<Result<JoinResponse, JoinRejection>, JoinError> {
     let found = Arc::new(Mutex::new(None));
     let expect = Expect::Authority(token.ca, found.clone());
     let config = client_config(credentials.clone(), Protocol::Join, expect)?;
@@ -169,18 +165,19 @@ async fn ask(
             _ => JoinError::Unreachable { addresses, reason },
         }
     })?;
-    let asked = timeout(ANSWER_TIMEOUT, async {
+    let attempt = timeout(RESPONSE_TIMEOUT, async {
         let (mut writer, reader) = connection.open_bi().await.map_err(std::io::Error::from).map_err(broken)?;
         writer.write_all(&JOIN.0.to_le_bytes()).await.map_err(std::io::Error::from).map_err(broken)?;
         let mut channel = Channel::new(reader, writer);
         channel.send(&wire::encode_request(request)).await?;
         channel.finish().await?;
-        channel.receive_within(wire::REPLY_LIMIT).await?.ok_or(JoinError::NoAnswer)
+        channel.receive_within(wire::REPLY_LIMIT).await?.ok_or(JoinError::NoResponse)
     });
-    let frame = asked.await.map_err(|_| JoinError::NoAnswer)??;
+    let frame = attempt.await.map_err(|_| JoinError::NoResponse)??;
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
     endpoint.wait_idle().await;
-    wire::decode_reply(&frame).map_err(|_| JoinError::BadAnswer("it is malformed; check whether the cluster runs another version of mesh"))
+    wire::decode_reply(&frame)
+        .map_err(|_| JoinError::BadResponse("it is malformed; check whether the cluster runs another version of mesh"))
 }
 
 fn broken(error: std::io::Error) -> JoinError {
@@ -198,18 +195,18 @@ fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint>
 }
 
 /// Verifies that the response certifies our key under the CA that the token pins.
-fn checked(identity: &Identity, token: &Token, answer: JoinAnswer) -> Result<JoinAnswer, JoinError> {
-    let authority = key::of_certificate(&answer.authority).map(|key| CaHash::of(&key));
+fn verify_response(identity: &Identity, token: &Token, response: JoinResponse) -> Result<JoinResponse, JoinError> {
+    let authority = key::of_certificate(&response.authority).map(|key| CaHash::of(&key));
     if authority != Some(token.ca) {
-        return Err(JoinError::BadAnswer("its CA does not match the token"));
+        return Err(JoinError::BadResponse("its CA does not match the token"));
     }
-    if key::of_certificate(&answer.certificate) != Some(identity.fingerprint()) {
-        return Err(JoinError::BadAnswer("its certificate is for another key"));
+    if key::of_certificate(&response.certificate) != Some(identity.fingerprint()) {
+        return Err(JoinError::BadResponse("its certificate is for another key"));
     }
-    if !is_signed_by(&answer.certificate, &answer.authority) {
-        return Err(JoinError::BadAnswer("its certificate is not signed by its CA"));
+    if !is_signed_by(&response.certificate, &response.authority) {
+        return Err(JoinError::BadResponse("its certificate is not signed by its CA"));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@
 
 use std::fmt;
 
+pub use membership::KeyFingerprint;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData};
 use ring::digest;
 use rustls_pki_types::PrivatePkcs8KeyDer;
-use x509_parser::{parse_x509_certificate, prelude::X509Certificate};
-
-pub use membership::KeyFingerprint;
+use x509_parser::parse_x509_certificate;
+use x509_parser::prelude::X509Certificate;
 
 /// Returns the fingerprint of a DER SubjectPublicKeyInfo.
 pub fn of_spki(spki: &[u8]) -> KeyFingerprint {
@@ -23,7 +23,7 @@ pub fn of_certificate(der: &[u8]) -> Option<KeyFingerprint> {
 }
 
 /// Returns a DER certificate's expiry time in Unix seconds, or `None` if the certificate is malformed.
-pub fn end_of_certificate(der: &[u8]) -> Option<i64> {
+pub fn certificate_expiry(der: &[u8]) -> Option<i64> {
     Some(parse_certificate(der)?.validity().not_after.timestamp())
 }
 
@@ -43,7 +43,7 @@ pub fn sha256(parts: &[&[u8]]) -> [u8; 32] {
 }
 
 /// Compares in constant time.
-pub(crate) fn same_bytes(a: &[u8; 32], b: &[u8; 32]) -> bool {
+pub(crate) fn constant_time_eq(a: &[u8; 32], b: &[u8; 32]) -> bool {
     std::hint::black_box(a.iter().zip(b).fold(0, |difference, (a, b)| difference | (a ^ b))) == 0
 }
 

@@ -17,6 +17,7 @@ pub mod endpoint;
 #[doc(hidden)]
 pub mod fuzz;
 pub mod gossip;
+mod heartbeat;
 pub mod hints;
 pub mod host;
 pub mod icmp;
@@ -28,7 +29,6 @@ mod limit;
 pub mod peers;
 pub mod pipe;
 pub mod pool;
-mod pulse;
 pub mod seal;
 pub mod socket;
 #[cfg(test)]
@@ -47,7 +47,7 @@ pub use id::{Caller, NodeId, NodeIdError, Role};
 pub use identity::{Identity, IdentityError};
 pub use join::{JoinError, join};
 pub use key::{KeyError, KeyFingerprint, KeyPairP256};
-pub use peers::{Peer, PeerTable, Peers, Refused, Removed};
+pub use peers::{Peer, PeerTable, Peers, RejectedPeer, Removed};
 pub use pipe::{AcceptStream, PipeListener, PipeServer, PipeStream};
 pub use pool::Traffic;
 pub use token::{Token, TokenError, TokenHash, TokenId, TokenSecret};

@@ -1,6 +1,7 @@
 //! A concurrency limit per key, so that one member cannot exhaust a shared resource.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -8,38 +9,38 @@ use crate::KeyFingerprint;
 
 /// Counts the permits in use per key. Keys without permits have no entry.
 #[derive(Debug)]
-pub(crate) struct PerKey {
+pub(crate) struct PerKeyLimit {
     limit: usize,
     used: Mutex<HashMap<KeyFingerprint, usize>>,
 }
 
 /// A permit that is released on drop.
 #[derive(Debug)]
-pub(crate) struct Use {
-    of: Arc<PerKey>,
+pub(crate) struct Permit {
+    limiter: Arc<PerKeyLimit>,
     key: KeyFingerprint,
 }
 
-impl PerKey {
+impl PerKeyLimit {
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { limit, used: Mutex::default() })
     }
 
     /// Acquires a permit, or returns `None` if the key is at its limit.
-    pub(crate) fn take(self: &Arc<Self>, key: KeyFingerprint) -> Option<Use> {
+    pub(crate) fn take(self: &Arc<Self>, key: KeyFingerprint) -> Option<Permit> {
         let mut used = self.used.lock();
         let count = used.entry(key).or_default();
         if *count >= self.limit {
             return None;
         }
         *count += 1;
-        Some(Use { of: self.clone(), key })
+        Some(Permit { limiter: self.clone(), key })
     }
 }
 
-impl Drop for Use {
+impl Drop for Permit {
     fn drop(&mut self) {
-        let mut used = self.of.used.lock();
+        let mut used = self.limiter.used.lock();
         if let Some(count) = used.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
@@ -55,7 +56,7 @@ mod tests {
 
     #[test]
     fn limits_each_key_and_releases_on_drop() {
-        let limit = PerKey::new(2);
+        let limit = PerKeyLimit::new(2);
         let [a, b] = [1, 2].map(|byte| KeyFingerprint([byte; 32]));
         let first = limit.take(a).unwrap();
         let _second = limit.take(a).unwrap();

@@ -4,14 +4,13 @@
 //! Readers take lock-free snapshots. Removed IDs and keys are rejected permanently, regardless of later updates. The
 //! key of an ID never changes, so a machine with a new key is a new node.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::SocketAddr,
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use imbl::{HashMap, OrdMap, ordmap::DiffItem};
+use imbl::ordmap::DiffItem;
+use imbl::{HashMap, OrdMap};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -43,7 +42,7 @@ pub struct Removed {
 
 /// An entry that the table rejected. The rest of the update still applies.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RejectedPeer {
     /// The ID or key belongs to a removed member.
     #[error("node {0} is rejected: it was removed from the cluster")]
     Removed(NodeId),
@@ -120,7 +119,7 @@ impl Peers {
     }
 
     /// Returns the snapshot after a full update.
-    fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<Refused>) {
+    fn next(&self, members: Vec<Peer>, removed: &[Removed]) -> (Self, Vec<RejectedPeer>) {
         let next = Self {
             removed_ids: self.removed_ids.iter().copied().chain(removed.iter().map(|gone| gone.id)).collect(),
             removed_keys: self.removed_keys.iter().copied().chain(removed.iter().map(|gone| gone.key)).collect(),
@@ -129,25 +128,25 @@ impl Peers {
         next.with(members, self)
     }
 
-    fn with(mut self, members: Vec<Peer>, before: &Self) -> (Self, Vec<Refused>) {
+    fn with(mut self, members: Vec<Peer>, before: &Self) -> (Self, Vec<RejectedPeer>) {
         let refused = members.into_iter().filter_map(|peer| self.admit(peer, before).err()).collect();
         (self, refused)
     }
 
-    fn admit(&mut self, peer: Peer, before: &Self) -> Result<(), Refused> {
+    fn admit(&mut self, peer: Peer, before: &Self) -> Result<(), RejectedPeer> {
         if self.is_removed(peer.id, &peer.key) {
-            return Err(Refused::Removed(peer.id));
+            return Err(RejectedPeer::Removed(peer.id));
         }
         if let Some(holder) = self.by_key.get(&peer.key)
             && *holder != peer.id
         {
-            return Err(Refused::KeyTaken(peer.id, *holder));
+            return Err(RejectedPeer::KeyTaken(peer.id, *holder));
         }
         let known = self.get(peer.id).or_else(|| before.get(peer.id)).cloned();
         match known.filter(|known| known.key != peer.key) {
             // Keep the old entry, so that a conflicting update cannot erase the binding.
             Some(known) => {
-                let changed = Refused::KeyChanged(peer.id);
+                let changed = RejectedPeer::KeyChanged(peer.id);
                 self.insert(known);
                 Err(changed)
             }
@@ -196,17 +195,17 @@ impl PeerTable {
     /// one task may update the table.
     ///
     /// Returns the rejected entries. An ID whose key differs keeps its old entry.
-    pub fn replace(&self, members: Vec<Peer>, removed: &[Removed]) -> Vec<Refused> {
+    pub fn replace(&self, members: Vec<Peer>, removed: &[Removed]) -> Vec<RejectedPeer> {
         self.put(self.peers.load().next(members, removed))
     }
 
     /// Like [`PeerTable::replace`], but only adds or updates the given members.
-    pub fn amend(&self, changed: Vec<Peer>) -> Vec<Refused> {
+    pub fn amend(&self, changed: Vec<Peer>) -> Vec<RejectedPeer> {
         let before = self.load();
         self.put(Peers::clone(&before).with(changed, &before))
     }
 
-    fn put(&self, (next, refused): (Peers, Vec<Refused>)) -> Vec<Refused> {
+    fn put(&self, (next, refused): (Peers, Vec<RejectedPeer>)) -> Vec<RejectedPeer> {
         self.peers.store(Arc::new(next));
         self.changes.send_modify(|count| *count += 1);
         refused
@@ -237,7 +236,7 @@ mod tests {
     }
 
     /// Applies the updates in order, then checks the last one's rejections and the remaining members.
-    fn check(updates: Vec<(Vec<Peer>, Vec<Removed>)>, refused: &[Refused], left: &[u64]) {
+    fn check(updates: Vec<(Vec<Peer>, Vec<Removed>)>, refused: &[RejectedPeer], left: &[u64]) {
         let table = PeerTable::new();
         let mut last = Vec::new();
         for (members, removed) in updates {
@@ -260,7 +259,10 @@ mod tests {
         let voter = Peer { role: Role::Voter, ..peer(1, 1) };
         let refused = table.amend(vec![voter.clone(), peer(2, 9), peer(3, 3), peer(4, 1), peer(5, 5)]);
         let [one, two, three, four] = [1, 2, 3, 4].map(NodeId);
-        assert_eq!(refused, [Refused::KeyChanged(two), Refused::Removed(three), Refused::KeyTaken(four, one)]);
+        assert_eq!(
+            refused,
+            [RejectedPeer::KeyChanged(two), RejectedPeer::Removed(three), RejectedPeer::KeyTaken(four, one)]
+        );
         assert_eq!(
             table.load().iter().map(|peer| Peer::clone(peer)).collect::<Vec<_>>(),
             [voter, peer(2, 2), peer(5, 5)]
@@ -280,17 +282,21 @@ mod tests {
 
     #[test]
     fn removed_members_never_return() {
-        let gone = Refused::Removed(NodeId(1));
+        let gone = RejectedPeer::Removed(NodeId(1));
         check(vec![(vec![], vec![removed(1, 1)]), (vec![peer(1, 1)], vec![])], std::slice::from_ref(&gone), &[]);
         check(vec![(vec![], vec![removed(1, 1)]), (vec![peer(1, 9)], vec![])], &[gone], &[]);
-        let key = Refused::Removed(NodeId(9));
+        let key = RejectedPeer::Removed(NodeId(9));
         check(vec![(vec![], vec![removed(1, 1)]), (vec![peer(9, 1)], vec![])], &[key], &[]);
     }
 
     #[test]
     fn id_and_key_binding_is_permanent() {
-        check(vec![(vec![peer(1, 1)], vec![]), (vec![peer(1, 2)], vec![])], &[Refused::KeyChanged(NodeId(1))], &[1]);
-        check(vec![(vec![peer(1, 1), peer(2, 1)], vec![])], &[Refused::KeyTaken(NodeId(2), NodeId(1))], &[1]);
+        check(
+            vec![(vec![peer(1, 1)], vec![]), (vec![peer(1, 2)], vec![])],
+            &[RejectedPeer::KeyChanged(NodeId(1))],
+            &[1],
+        );
+        check(vec![(vec![peer(1, 1), peer(2, 1)], vec![])], &[RejectedPeer::KeyTaken(NodeId(2), NodeId(1))], &[1]);
     }
 
     #[test]

@@ -3,26 +3,23 @@
 //! TLS terminates at the voter, so the forwarding node sees no tokens and cannot impersonate a user. The voter
 //! acknowledges a new stream with one byte before any data flows. Failover to another voter happens only before that.
 
-use std::{
-    collections::BTreeSet,
-    fmt, io,
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::collections::BTreeSet;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::{fmt, io};
 
-use futures::{FutureExt, future::BoxFuture};
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Join, ReadBuf, copy_bidirectional_with_sizes, join},
-    net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
-    task::JoinSet,
-    time::{sleep, timeout},
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use tokio::io::{
+    AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Join, ReadBuf, copy_bidirectional_with_sizes, join,
 };
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Serve};

@@ -1,28 +1,25 @@
 //! The pool of connections to members, one per member and protocol. Concurrent callers share one dial, and a broken
 //! connection is redialed.
 
-use std::{collections::HashMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
-use futures::{
-    FutureExt, StreamExt,
-    future::{BoxFuture, Shared},
-    stream::FuturesUnordered,
-};
+use futures::future::{BoxFuture, Shared};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use quinn::{AsyncUdpSocket, Connection, VarInt, udp::Transmit};
-use tokio::{
-    sync::watch,
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use quinn::udp::Transmit;
+use quinn::{AsyncUdpSocket, Connection, VarInt};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::{
-    Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role,
-    accept::code,
-    hints::{Hints, canonical},
-    pulse::{Sealer, Spared},
-    tls::{self, Credentials, Expect},
-    transport,
-};
+use crate::accept::code;
+use crate::heartbeat::{Sealer, Suppression};
+use crate::hints::{Hints, canonical};
+use crate::tls::{self, Credentials, Expect};
+use crate::{Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role, transport};
 
 /// Delay before the next address is tried in parallel (the connection attempt delay of RFC 8305).
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(150);
@@ -46,7 +43,7 @@ type Dialing = Shared<BoxFuture<'static, Result<Dialed, DialError>>>;
 struct Dialed {
     connection: Connection,
     /// Encrypts the heartbeats sent alongside the connection.
-    pulses: Option<Arc<Sealer>>,
+    heartbeats: Option<Arc<Sealer>>,
 }
 
 /// The outgoing connections of an endpoint.
@@ -61,12 +58,12 @@ pub(crate) struct Pool {
     /// At most one entry per member and protocol; entries of former members are swept.
     slots: Mutex<HashMap<(NodeId, Protocol), Dialing>>,
     /// The member that reported this node's removal.
-    dismissed: Arc<watch::Sender<Option<NodeId>>>,
+    removed_by: Arc<watch::Sender<Option<NodeId>>>,
     /// The member that took over this node's vote.
-    heir: Arc<Mutex<Option<NodeId>>>,
+    successor: Arc<Mutex<Option<NodeId>>>,
     /// Bytes sent and received on closed connections.
-    ended: Arc<Mutex<Traffic>>,
-    spared: Spared,
+    closed_traffic: Arc<Mutex<Traffic>>,
+    suppression: Suppression,
 }
 
 /// Bytes on the wire by protocol.
@@ -80,15 +77,27 @@ impl Pool {
         hints: Arc<Hints>,
         credentials: Arc<Credentials>,
     ) -> Self {
-        let (verified, slots, dismissed, heir, ended, spared) = Default::default();
-        Self { endpoint, socket, table, hints, credentials, verified, slots, dismissed, heir, ended, spared }
+        let (verified, slots, removed_by, successor, closed_traffic, suppression) = Default::default();
+        Self {
+            endpoint,
+            socket,
+            table,
+            hints,
+            credentials,
+            verified,
+            slots,
+            removed_by,
+            successor,
+            closed_traffic,
+            suppression,
+        }
     }
 
     /// Returns the bytes sent and received on connections that this node opened. Each connection is thus counted at one
     /// end only.
     pub(crate) fn traffic(&self) -> Traffic {
-        let mut traffic = self.ended.lock().clone();
-        for ((_, protocol), slot) in self.slots.lock().iter().filter(|(_, slot)| is_useful(slot)) {
+        let mut traffic = self.closed_traffic.lock().clone();
+        for ((_, protocol), slot) in self.slots.lock().iter().filter(|(_, slot)| is_usable(slot)) {
             if let Some(Ok(dialed)) = slot.peek() {
                 *traffic.entry(*protocol).or_default() += bytes(&dialed.connection);
             }
@@ -112,15 +121,15 @@ impl Pool {
     }
 
     /// Sends a heartbeat alongside an open connection. Returns whether there is one.
-    pub(crate) fn pulse(&self, to: NodeId, protocol: Protocol, word: u64) -> bool {
-        let slot = self.slots.lock().get(&(to, protocol)).filter(|slot| is_useful(slot)).cloned();
-        let Some(Ok(Dialed { connection, pulses: Some(pulses) })) = slot.as_ref().and_then(Shared::peek) else {
+    pub(crate) fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
+        let slot = self.slots.lock().get(&(to, protocol)).filter(|slot| is_usable(slot)).cloned();
+        let Some(Ok(Dialed { connection, heartbeats: Some(heartbeats) })) = slot.as_ref().and_then(Shared::peek) else {
             return false;
         };
-        if !self.spared.is_due(to, protocol, std::time::Instant::now()) {
+        if !self.suppression.is_due(to, protocol, std::time::Instant::now()) {
             return true;
         }
-        let contents = &pulses.seal(word);
+        let contents = &heartbeats.seal(payload);
         let (destination, src_ip) = (connection.remote_address(), connection.local_ip());
         let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
         let _ = self.socket.try_send(&transmit); // A failed send is like any lost datagram.
@@ -128,13 +137,13 @@ impl Pool {
     }
 
     /// Watches for the member that reports this node's removal.
-    pub(crate) fn dismissed(&self) -> watch::Receiver<Option<NodeId>> {
-        self.dismissed.subscribe()
+    pub(crate) fn removed_by(&self) -> watch::Receiver<Option<NodeId>> {
+        self.removed_by.subscribe()
     }
 
     /// Treats this member as a voter, even if the peer table never says so.
-    pub(crate) fn believe(&self, heir: NodeId) {
-        *self.heir.lock() = Some(heir);
+    pub(crate) fn trust_successor(&self, successor: NodeId) {
+        *self.successor.lock() = Some(successor);
     }
 
     /// Closes the connections to former members.
@@ -187,7 +196,7 @@ impl Pool {
         let peer = self.table.load().get(to).cloned().ok_or(DialError::Unknown(to))?;
         let dialing = {
             let mut slots = self.slots.lock();
-            match slots.get(&(to, protocol)).filter(|slot| is_useful(slot)) {
+            match slots.get(&(to, protocol)).filter(|slot| is_usable(slot)) {
                 Some(slot) => slot.clone(),
                 None => {
                     let dialing = self.dial(peer, protocol);
@@ -212,8 +221,8 @@ impl Pool {
         let expect = Expect::Key(peer.key);
         let config = client_config(self.credentials.clone(), protocol, expect);
         let endpoint = self.endpoint.clone();
-        let (table, heir, dismissed) = (self.table.clone(), self.heir.clone(), self.dismissed.clone());
-        let (ended, hints) = (self.ended.clone(), self.hints.clone());
+        let (table, successor, removed_by) = (self.table.clone(), self.successor.clone(), self.removed_by.clone());
+        let (closed_traffic, hints) = (self.closed_traffic.clone(), self.hints.clone());
         let dialing = async move {
             let unreachable = |reason| DialError::Unreachable { node: peer.id, reason };
             let config = config.map_err(|error| unreachable(error.to_string()))?;
@@ -221,15 +230,15 @@ impl Pool {
             let (closed, id) = (connection.clone(), peer.id);
             tokio::spawn(async move {
                 let end = closed.closed().await;
-                *ended.lock().entry(protocol).or_default() += bytes(&closed);
+                *closed_traffic.lock().entry(protocol).or_default() += bytes(&closed);
                 let role = table.load().get(id).map_or(peer.role, |peer| peer.role);
                 // Trust only voters, so that a compromised worker cannot stop other nodes.
-                if is_dismissal(&end) && (role == Role::Voter || *heir.lock() == Some(id)) {
-                    dismissed.send_replace(Some(id));
+                if is_removal(&end) && (role == Role::Voter || *successor.lock() == Some(id)) {
+                    removed_by.send_replace(Some(id));
                 }
             });
-            let pulses = protocol.has_pulses().then(|| Sealer::of(&connection)).flatten().map(Arc::new);
-            Ok(Dialed { connection, pulses })
+            let heartbeats = protocol.has_heartbeats().then(|| Sealer::of(&connection)).flatten().map(Arc::new);
+            Ok(Dialed { connection, heartbeats })
         };
         let dialing = dialing.boxed().shared();
         tokio::spawn(dialing.clone());
@@ -244,12 +253,12 @@ fn bytes(connection: &Connection) -> u64 {
 }
 
 /// Returns whether the peer closed the connection because this node was removed.
-fn is_dismissal(end: &quinn::ConnectionError) -> bool {
+fn is_removal(end: &quinn::ConnectionError) -> bool {
     matches!(end, quinn::ConnectionError::ApplicationClosed(close) if close.error_code == code::REMOVED)
 }
 
 /// Returns whether a slot is still dialing or holds an open connection.
-fn is_useful(slot: &Dialing) -> bool {
+fn is_usable(slot: &Dialing) -> bool {
     match slot.peek() {
         None => true,
         Some(Ok(dialed)) => dialed.connection.close_reason().is_none(),
@@ -318,10 +327,10 @@ pub async fn connect_any(
     config: &quinn::ClientConfig,
     addresses: &[SocketAddr],
 ) -> Result<Connection, String> {
-    let attempt = |(place, address): (usize, &SocketAddr)| {
+    let attempt = |(index, address): (usize, &SocketAddr)| {
         let address = *address;
         async move {
-            sleep(NEXT_ADDRESS_AFTER * place as u32).await;
+            sleep(NEXT_ADDRESS_AFTER * index as u32).await;
             connect(endpoint, config, address).await.map_err(|reason| format!("{address}: {reason}"))
         }
     };

@@ -123,7 +123,8 @@ impl SealKey {
 
 #[cfg(test)]
 mod tests {
-    use rand::{SeedableRng, rngs::StdRng};
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
 
     use super::*;
 
@@ -154,11 +155,11 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         let key = SealKey::random(&mut rng);
         let sealed = key.seal("x", b"secret", &mut rng);
-        for place in 0..sealed.len() {
+        for index in 0..sealed.len() {
             let mut changed = sealed.clone();
-            changed[place] ^= 1;
-            assert!(key.open("x", &changed).is_err(), "byte {place}");
-            assert!(key.open("x", &sealed[..place]).is_err(), "truncated at {place}");
+            changed[index] ^= 1;
+            assert!(key.open("x", &changed).is_err(), "byte {index}");
+            assert!(key.open("x", &sealed[..index]).is_err(), "truncated at {index}");
         }
     }
 

@@ -1,18 +1,14 @@
 //! An abstract datagram transport, which lets the real endpoint run on a simulated network.
 
-use std::{
-    fmt::Debug,
-    io::{self, IoSliceMut},
-    net::SocketAddr,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll},
-};
+use std::fmt::Debug;
+use std::io::{self, IoSliceMut};
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 
-use quinn::{
-    AsyncUdpSocket, UdpPoller,
-    udp::{RecvMeta, Transmit},
-};
+use quinn::udp::{RecvMeta, Transmit};
+use quinn::{AsyncUdpSocket, UdpPoller};
 
 /// An unreliable datagram transport.
 pub trait Datagrams: Send + Sync + Debug + 'static {
@@ -75,7 +71,7 @@ impl AsyncUdpSocket for Adapter {
     }
 }
 
-pub(crate) mod sifted;
+pub(crate) mod demux;
 #[cfg(test)]
 mod tests;
 pub mod udp;

@@ -1,26 +1,25 @@
 //! Test nodes on loopback, with real sockets, real QUIC and one CA.
 
-use std::{
-    net::SocketAddr,
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::time::timeout;
 
+use crate::ca::{Ca, CaKind, Profile};
 use crate::{
     Caller, Channel, ChannelError, Dial, Endpoint, EndpointConfig, Identity, Method, NodeId, Peer, PeerTable, Protocol,
     Removed, Role, Serve, bind,
-    ca::{Ca, CaKind, Profile},
 };
 
 /// A generous timeout, for a loaded machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Awaits `event` with a generous timeout.
-pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
-    timeout(PATIENCE, event).await.expect("timed out")
+pub(crate) async fn with_timeout<T>(event: impl Future<Output = T>) -> T {
+    timeout(TIMEOUT, event).await.expect("timed out")
 }
 
 pub(crate) fn authority() -> Ca {

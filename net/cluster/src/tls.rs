@@ -4,31 +4,27 @@
 //! A client expects one pinned key, or a pinned CA when joining. A server completes the handshake with any key and then
 //! authorizes it against the peer table. Session resumption is disabled, so every connection is authenticated.
 
-use std::{
-    any::Any,
-    sync::{Arc, Mutex},
-};
+use std::any::Any;
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use quinn::crypto::rustls::{HandshakeData, QuicClientConfig, QuicServerConfig};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
+use rustls::version::TLS13;
 use rustls::{
     CertificateError, CipherSuite, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
     SignatureScheme,
-    client::{
-        ResolvesClientCert, Resumption,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    },
-    crypto::{CryptoProvider, ring, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
-    server::{
-        ClientHello, NoServerSessionStorage, ResolvesServerCert,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
-    sign::CertifiedKey,
-    version::TLS13,
 };
 
-use crate::{KeyFingerprint, KeyPairP256, Protocol, ca::is_signed_by, key, token::CaHash};
+use crate::ca::is_signed_by;
+use crate::token::CaHash;
+use crate::{KeyFingerprint, KeyPairP256, Protocol, key};
 
 /// Sent as the SNI because TLS needs one. No certificate is checked against it.
 pub(crate) const SERVER_NAME: &str = "node.mesh.internal";
@@ -247,14 +243,14 @@ pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<Qui
 }
 
 /// Returns the protocol negotiated in a completed handshake.
-pub(crate) fn agreed_protocol(handshake: Option<Box<dyn Any>>) -> Option<Protocol> {
+pub(crate) fn negotiated_protocol(handshake: Option<Box<dyn Any>>) -> Option<Protocol> {
     let agreed = handshake?.downcast::<HandshakeData>().ok()?.protocol?;
     ALPN.iter().find(|(_, alpn)| *alpn == agreed).map(|(protocol, _)| *protocol)
 }
 
 impl Credentials {
     /// Returns whether this node's CA also signed the peer's certificate.
-    pub(crate) fn certify(&self, identity: Option<Box<dyn Any>>) -> bool {
+    pub(crate) fn shares_ca_with(&self, identity: Option<Box<dyn Any>>) -> bool {
         let chain = identity.and_then(|identity| identity.downcast::<Vec<CertificateDer<'static>>>().ok());
         let (own, leaf) = (self.0.load(), chain.as_ref().and_then(|chain| chain.first()));
         own.cert.get(1).zip(leaf).is_some_and(|(authority, leaf)| is_signed_by(leaf, authority))
@@ -262,7 +258,7 @@ impl Credentials {
 }
 
 /// Returns the peer's authenticated key after a completed handshake.
-pub fn proven_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
+pub fn peer_key(identity: Option<Box<dyn Any>>) -> Option<KeyFingerprint> {
     let chain = identity?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
     key::of_certificate(chain.first()?)
 }

@@ -3,15 +3,14 @@
 //! The hash pins the node CA before the secret is sent. Only a hash of the secret is stored. The token's permissions
 //! and expiry are stored with that hash.
 
-use std::{fmt, str::FromStr};
+use std::fmt;
+use std::str::FromStr;
 
 use rand::CryptoRng;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    base32,
-    key::{KeyFingerprint, same_bytes, sha256},
-};
+use crate::base32;
+use crate::key::{KeyFingerprint, constant_time_eq, sha256};
 
 /// The first part of every token. A new format gets a new number.
 const PREFIX: &str = "mesh1";
@@ -96,7 +95,7 @@ impl fmt::Display for TokenHash {
 impl TokenHash {
     /// Returns whether `secret` matches this hash. Runs in constant time.
     pub fn matches(&self, id: TokenId, secret: &TokenSecret) -> bool {
-        same_bytes(&self.0, &secret.hash(id).0)
+        constant_time_eq(&self.0, &secret.hash(id).0)
     }
 }
 
@@ -181,7 +180,8 @@ impl fmt::Debug for TokenId {
 
 #[cfg(test)]
 mod tests {
-    use rand::{SeedableRng, rngs::StdRng};
+    use rand::SeedableRng;
+    use rand::rngs::StdRng;
 
     use super::*;
 

@@ -1,12 +1,16 @@
 //! QUIC settings for the control endpoint: timers, windows and sockets.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
 use quinn::{AckFrequencyConfig, TransportConfig, VarInt};
 use ring::hmac;
 
-use crate::{Identity, key::sha256};
+use crate::Identity;
+use crate::key::sha256;
 
 /// A connection is closed after this long without a packet. The shorter of the two ends' values applies.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
@@ -20,14 +24,14 @@ const KEEP_ALIVE: Duration = Duration::from_millis(2200);
 const INITIAL_RTT: Duration = Duration::from_millis(100);
 
 /// Stream limit before a peer is authorized. A joining node needs one.
-const STREAMS_UNJUDGED: u32 = 1;
+const STREAMS_UNAUTHORIZED: u32 = 1;
 
 /// Maximum streams per member connection. Far more than Raft and one node's forwarded API connections need.
 pub(crate) const STREAMS: u32 = 2048;
 
 /// A member's initial stream limit, which grows with use. Quinn allocates memory for each granted stream (250 KiB at
 /// the maximum), and each pair of members has several connections.
-pub(crate) const STREAMS_FIRST: u32 = 64;
+pub(crate) const INITIAL_STREAMS: u32 = 64;
 
 /// Receive window per stream. A 16 MiB frame streams through it while it is read.
 const STREAM_WINDOW: u32 = 2 << 20;
@@ -36,7 +40,7 @@ const STREAM_WINDOW: u32 = 2 << 20;
 pub(crate) const CONNECTION_WINDOW: u32 = 32 << 20;
 
 /// Receive window before a peer is authorized: twice the maximum join request.
-const CONNECTION_WINDOW_UNJUDGED: u32 = 64 << 10;
+const CONNECTION_WINDOW_UNAUTHORIZED: u32 = 64 << 10;
 
 /// Connection ID length in bytes. QUIC requires at least 8 for random IDs (RFC 9000 §5.1).
 const ID_LENGTH: usize = 8;
@@ -49,7 +53,7 @@ pub(crate) fn dialing() -> Arc<TransportConfig> {
 
 /// Settings for the accepting side until it has authorized the peer.
 pub(crate) fn accepting() -> Arc<TransportConfig> {
-    config(STREAMS_UNJUDGED, CONNECTION_WINDOW_UNJUDGED, None)
+    config(STREAMS_UNAUTHORIZED, CONNECTION_WINDOW_UNAUTHORIZED, None)
 }
 
 fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<TransportConfig> {
@@ -101,7 +105,7 @@ impl quinn::ConnectionIdGenerator for RandomIds {
 }
 
 /// Sets a socket's send and receive buffer sizes, as far as the kernel allows.
-pub fn enlarge(socket: &std::net::UdpSocket, bytes: usize) -> nix::Result<()> {
+pub fn set_buffer_size(socket: &std::net::UdpSocket, bytes: usize) -> nix::Result<()> {
     let forced = setsockopt(socket, sockopt::RcvBufForce, &bytes)
         .and_then(|()| setsockopt(socket, sockopt::SndBufForce, &bytes));
     forced.or_else(|_| {

@@ -4,16 +4,16 @@
 //! version from garbage. The connection's ALPN gives the version of this exchange, and [`WireRange`] that of all other
 //! messages.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    KeyFingerprint, NodeId,
-    codec::{self, Malformed},
-    peers::{Peer, Removed},
-    token::{Token, TokenId, TokenSecret},
-};
+use crate::codec::{self, Malformed};
+use crate::peers::{Peer, Removed};
+use crate::token::{Token, TokenId, TokenSecret};
+use crate::{KeyFingerprint, NodeId};
 
 /// The wire versions that this binary supports: its own and the previous one.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };
@@ -109,7 +109,7 @@ impl JoinRequest {
 
 /// The response to an accepted join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct JoinAnswer {
+pub struct JoinResponse {
     /// The negotiated wire version.
     pub wire: u16,
     /// Whether the node was already a member, in which case nothing changed.
@@ -134,7 +134,7 @@ pub struct JoinAnswer {
 
 /// Why a join request was rejected. The messages are shown to the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum JoinRefusal {
+pub enum JoinRejection {
     /// The token does not exist or was revoked.
     #[error("token {0} is unknown or was revoked: run `mesh token create` on a member for a new one")]
     UnknownToken(TokenId),
@@ -196,19 +196,19 @@ pub enum JoinRefusal {
 
 /// The prefix of a non-voter's rejection, which is followed by the voters' addresses. **Never change it.** Current
 /// clients parse it to follow the redirect, and those of the first release print it.
-const ELSEWHERE: &str = "this node is no voter; join through one of ";
+const REDIRECT_PREFIX: &str = "this node is no voter; join through one of ";
 
-impl JoinRefusal {
+impl JoinRejection {
     /// Creates a rejection that redirects to the voters.
-    pub fn elsewhere(voters: &[SocketAddr]) -> Self {
+    pub fn redirect(voters: &[SocketAddr]) -> Self {
         let voters: Vec<_> = voters.iter().map(SocketAddr::to_string).collect();
-        Self::Invalid(format!("{ELSEWHERE}{}", voters.join(", ")))
+        Self::Invalid(format!("{REDIRECT_PREFIX}{}", voters.join(", ")))
     }
 
     /// Returns the voters' addresses if this is a redirect.
     pub(crate) fn voters(&self) -> Option<Vec<SocketAddr>> {
-        let Self::Invalid(words) = self else { return None };
-        words.strip_prefix(ELSEWHERE)?.split(", ").map(|address| address.parse().ok()).collect()
+        let Self::Invalid(message) = self else { return None };
+        message.strip_prefix(REDIRECT_PREFIX)?.split(", ").map(|address| address.parse().ok()).collect()
     }
 }
 
@@ -221,7 +221,7 @@ enum RequestWire {
 /// The versioned response frame.
 #[derive(Serialize, Deserialize)]
 enum ReplyWire {
-    V1(Result<JoinAnswer, JoinRefusal>),
+    V1(Result<JoinResponse, JoinRejection>),
 }
 
 pub(crate) fn encode_request(request: JoinRequest) -> Vec<u8> {
@@ -233,11 +233,11 @@ pub(crate) fn decode_request(bytes: &[u8]) -> Result<JoinRequest, Malformed> {
     Ok(request)
 }
 
-pub(crate) fn encode_reply(reply: Result<JoinAnswer, JoinRefusal>) -> Vec<u8> {
+pub(crate) fn encode_reply(reply: Result<JoinResponse, JoinRejection>) -> Vec<u8> {
     codec::encode(&ReplyWire::V1(reply))
 }
 
-pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<JoinAnswer, JoinRefusal>, Malformed> {
+pub(crate) fn decode_reply(bytes: &[u8]) -> Result<Result<JoinResponse, JoinRejection>, Malformed> {
     let ReplyWire::V1(reply) = codec::decode::<_, REPLY_LIMIT>(bytes)?;
     Ok(reply)
 }

@@ -3,20 +3,22 @@
 //! Usage: `overlay DIRECTORY NUMBER PEER MTU`. Each node listens on `192.0.2.NUMBER:7444` and finds its peer's identity
 //! in the directory. The pod's namespace is `DIRECTORY/NUMBER/netns/pod`.
 
-use std::{net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
 use net_cluster::Identity;
-use net_pod::{
-    Overlay, OverlayConfig, OverlayPeer, PathState, PodNetwork, PodNetworkConfig, overlay::Carriage,
-    pod::overlay_address,
-};
+use net_pod::overlay::TransportMode;
+use net_pod::pod::overlay_address;
+use net_pod::{Overlay, OverlayConfig, OverlayPeer, PathState, PodNetwork, PodNetworkConfig};
 use tokio::sync::watch;
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let [directory, number, peer, mtu] = &words[..] else { return Err("overlay DIRECTORY NUMBER PEER MTU".into()) };
+    let args: Vec<String> = std::env::args().skip(1).collect();
+    let [directory, number, peer, mtu] = &args[..] else { return Err("overlay DIRECTORY NUMBER PEER MTU".into()) };
     let (directory, mtu) = (Path::new(directory), mtu.parse()?);
     let ranges = vec![range(number)?];
     let state_dir = directory.join(number);
@@ -42,7 +44,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         ranges,
         addresses,
         mtu,
-        carriage: Carriage::default(),
+        mode: TransportMode::default(),
     };
     let (_peers, following) = watch::channel(vec![peer]);
     let mut overlay = Overlay::start(config, following)?;

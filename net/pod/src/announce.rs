@@ -8,13 +8,13 @@
 //!
 //! Subnets that are on no link are not supported. They would need a routing protocol (BGP) in place of [`Responder`].
 
-mod choose;
+mod election;
 mod frames;
 mod link;
 mod responder;
 #[cfg(test)]
 mod tests;
 
-pub use choose::{Duty, Rival, Wanted, duties};
+pub use election::{Assignment, Candidate, ServiceAddress, assignments};
 pub use link::Link;
-pub use responder::{Duties, Responder};
+pub use responder::{Assignments, Responder};

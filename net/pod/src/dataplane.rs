@@ -5,13 +5,13 @@
 //! plane's persisted state and peer reachability. The data plane process itself is in the `actors` crate.
 
 pub mod handover;
-pub mod kept;
-pub mod reach;
+pub mod persisted;
+pub mod reachability;
 pub mod socket;
 pub mod wire;
 
-pub use handover::{Handover, HandoverListener, Note};
-pub use kept::{Kept, KeptFile};
-pub use reach::Reach;
+pub use handover::{Handover, HandoverListener, HandoverMessage};
+pub use persisted::{PersistedState, PersistedStateFile};
+pub use reachability::PeerReachability;
 pub use socket::{DataplaneListener, Link, LinkError, connect};
-pub use wire::{NodeFacts, ObjectKind, Order, PeerFacts, Report, Status};
+pub use wire::{DataplaneCommand, DataplaneNode, DataplanePeer, ObjectKind, Report, Status};

@@ -14,5 +14,5 @@ pub fn note(bytes: &[u8]) -> bool {
 
 /// Encodes a handover message for the seed corpus.
 pub fn note_of(voters: Vec<std::net::SocketAddr>) -> Vec<u8> {
-    dataplane::handover::bytes(dataplane::handover::Note::Voters(voters))
+    dataplane::handover::bytes(dataplane::handover::HandoverMessage::Voters(voters))
 }

@@ -3,6 +3,7 @@
 //! [`dataplane`] is the protocol between a node's control process and its data plane, which runs all of this but [`pod`].
 
 pub mod announce;
+pub mod cleanup;
 pub mod dataplane;
 #[doc(hidden)]
 pub mod fuzz;
@@ -11,7 +12,6 @@ mod netns;
 pub mod overlay;
 pub mod pod;
 pub mod policies;
-pub mod remains;
 pub mod services;
 #[cfg(test)]
 mod testing;

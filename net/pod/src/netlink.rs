@@ -5,19 +5,19 @@
 
 mod message;
 
-use std::{io, net::IpAddr};
+use std::io;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 pub(crate) use message::{Route, Target, Veth};
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
-use netlink_packet_route::{
-    RouteNetlinkMessage as Message,
-    address::AddressAttribute,
-    link::{LinkAttribute, LinkMessage},
-};
-use netlink_sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
+use netlink_packet_route::RouteNetlinkMessage as Message;
+use netlink_packet_route::address::AddressAttribute;
+use netlink_packet_route::link::{LinkAttribute, LinkMessage};
+use netlink_sys::protocols::NETLINK_ROUTE;
+use netlink_sys::{Socket, SocketAddr};
 
 /// Maximum datagrams read per request. A dump has a few dozen messages in each.
 const MAX_DATAGRAMS: usize = 65_536;
@@ -45,10 +45,10 @@ impl Netlink {
 
     /// Returns the index of the named link, if it exists.
     pub(crate) fn link(&mut self, name: &str) -> io::Result<Option<u32>> {
-        let mut question = LinkMessage::default();
-        question.attributes.push(LinkAttribute::IfName(name.into()));
-        match self.ask(Message::GetLink(question), 0) {
-            Ok(answers) => Ok(answers.into_iter().find_map(|answer| match answer {
+        let mut request = LinkMessage::default();
+        request.attributes.push(LinkAttribute::IfName(name.into()));
+        match self.call(Message::GetLink(request), 0) {
+            Ok(responses) => Ok(responses.into_iter().find_map(|response| match response {
                 Message::NewLink(link) => Some(link.header.index),
                 _ => None,
             })),
@@ -59,34 +59,34 @@ impl Netlink {
 
     /// Creates a veth pair.
     pub(crate) fn add_veth(&mut self, veth: &Veth<'_>) -> io::Result<()> {
-        self.ask(Message::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL).map(drop)
+        self.call(Message::NewLink(veth.message()), NLM_F_CREATE | NLM_F_EXCL).map(drop)
     }
 
     /// Brings a link up and optionally sets its MTU.
     pub(crate) fn set_up(&mut self, link: u32, mtu: Option<u32>) -> io::Result<()> {
-        self.ask(Message::SetLink(message::up(link, mtu)), 0).map(drop)
+        self.call(Message::SetLink(message::up(link, mtu)), 0).map(drop)
     }
 
     /// Sets the maximum number of segments in a link's GSO packets.
-    pub(crate) fn set_segments(&mut self, link: u32, most: u32) -> io::Result<()> {
-        self.ask(Message::SetLink(message::segments(link, most)), 0).map(drop)
+    pub(crate) fn set_gso_max_segments(&mut self, link: u32, max_segments: u32) -> io::Result<()> {
+        self.call(Message::SetLink(message::segments(link, max_segments)), 0).map(drop)
     }
 
     /// Deletes a link and its veth peer. Succeeds if the link does not exist.
     pub(crate) fn delete_link(&mut self, link: u32) -> io::Result<()> {
-        let mut question = LinkMessage::default();
-        question.header.index = link;
-        absent_is_fine(self.ask(Message::DelLink(question), 0).map(drop))
+        let mut request = LinkMessage::default();
+        request.header.index = link;
+        ignore_not_found(self.call(Message::DelLink(request), 0).map(drop))
     }
 
     /// Adds a host address to a link, without a subnet route.
     pub(crate) fn add_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
-        self.ask(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+        self.call(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
     /// Removes an address from a link. Succeeds if the link does not have it.
     pub(crate) fn delete_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
-        match absent_is_fine(self.ask(Message::DelAddress(message::address(link, address)), 0).map(drop)) {
+        match ignore_not_found(self.call(Message::DelAddress(message::address(link, address)), 0).map(drop)) {
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
             outcome => outcome,
         }
@@ -94,8 +94,8 @@ impl Netlink {
 
     /// Returns a link's global-scope addresses.
     pub(crate) fn addresses(&mut self, link: u32) -> io::Result<Vec<IpAddr>> {
-        let answers = self.ask(Message::GetAddress(message::any_address()), NLM_F_DUMP)?;
-        let of_link = answers.into_iter().filter_map(|answer| match answer {
+        let responses = self.call(Message::GetAddress(message::any_address()), NLM_F_DUMP)?;
+        let of_link = responses.into_iter().filter_map(|response| match response {
             Message::NewAddress(found) if message::is_global(&found, link) => Some(found.attributes),
             _ => None,
         });
@@ -110,42 +110,42 @@ impl Netlink {
 
     /// Adds a route to the main table, replacing one with the same destination.
     pub(crate) fn set_route(&mut self, route: &Route) -> io::Result<()> {
-        self.ask(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+        self.call(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
     /// Deletes a route from the main table. Succeeds if it does not exist.
     pub(crate) fn delete_route(&mut self, to: IpNet) -> io::Result<()> {
-        absent_is_fine(self.ask(Message::DelRoute(message::route_to(to)), 0).map(drop))
+        ignore_not_found(self.call(Message::DelRoute(message::route_to(to)), 0).map(drop))
     }
 
     /// Adds a permanent neighbour entry, so that the address needs no resolution.
     pub(crate) fn set_neighbour(&mut self, link: u32, address: IpAddr, mac: Mac) -> io::Result<()> {
         let neighbour = message::neighbour(link, address, mac);
-        self.ask(Message::NewNeighbour(neighbour), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+        self.call(Message::NewNeighbour(neighbour), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
     /// Sends a request and returns all its responses.
-    fn ask(&mut self, question: Message, flags: u16) -> io::Result<Vec<Message>> {
+    fn call(&mut self, request: Message, flags: u16) -> io::Result<Vec<Message>> {
         self.sequence = self.sequence.wrapping_add(1);
-        let mut packet = NetlinkMessage::from(question);
+        let mut packet = NetlinkMessage::from(request);
         packet.header.flags = NLM_F_REQUEST | NLM_F_ACK | flags;
         packet.header.sequence_number = self.sequence;
         packet.finalize();
         let mut bytes = vec![0; packet.buffer_len()];
         packet.serialize(&mut bytes);
         self.socket.send(&bytes, 0)?;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for _ in 0..MAX_DATAGRAMS {
             let (datagram, _) = self.socket.recv_from_full()?;
-            if self.read(&datagram, &mut answers)? {
-                return Ok(answers);
+            if self.read(&datagram, &mut responses)? {
+                return Ok(responses);
             }
         }
         Err(io::Error::other("the netlink response is too long"))
     }
 
     /// Parses one datagram of the current response. Returns whether it was the last.
-    fn read(&self, mut datagram: &[u8], answers: &mut Vec<Message>) -> io::Result<bool> {
+    fn read(&self, mut datagram: &[u8], responses: &mut Vec<Message>) -> io::Result<bool> {
         while !datagram.is_empty() {
             let packet = NetlinkMessage::<Message>::deserialize(datagram).map_err(io::Error::other)?;
             let length = (packet.header.length as usize).next_multiple_of(4).clamp(1, datagram.len());
@@ -154,7 +154,7 @@ impl Netlink {
                 continue;
             }
             match packet.payload {
-                NetlinkPayload::InnerMessage(answer) => answers.push(answer),
+                NetlinkPayload::InnerMessage(response) => responses.push(response),
                 NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
                 NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(true),
                 _ => {}
@@ -165,7 +165,7 @@ impl Netlink {
 }
 
 /// Treats `ENODEV` and `ESRCH` (no such link or route) as success.
-fn absent_is_fine(outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_not_found(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if is_no_device(&error) || error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => Ok(()),
         outcome => outcome,

@@ -3,22 +3,15 @@
 //! Namespaces are entered on dedicated threads. A thread that has entered another namespace is never returned to a
 //! pool.
 
-use std::{
-    fs::{self, File, OpenOptions},
-    io,
-    os::{
-        fd::{AsFd, BorrowedFd},
-        unix::fs::{DirBuilderExt, OpenOptionsExt},
-    },
-    path::{Path, PathBuf},
-    thread,
-};
+use std::fs::{self, File, OpenOptions};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::{io, thread};
 
-use nix::{
-    mount::{MntFlags, MsFlags, mount, umount2},
-    sched::{CloneFlags, setns, unshare},
-    sys::statfs::{NSFS_MAGIC, statfs},
-};
+use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use nix::sched::{CloneFlags, setns, unshare};
+use nix::sys::statfs::{NSFS_MAGIC, statfs};
 
 /// The calling thread's network namespace.
 const OWN: &str = "/proc/thread-self/ns/net";
@@ -53,10 +46,10 @@ impl Namespace {
 }
 
 /// Moves the calling thread into `existing` or a new namespace, mounts that namespace at `path` and returns it.
-pub(crate) fn create(path: &Path, made: Option<&Path>) -> io::Result<Namespace> {
+pub(crate) fn create(path: &Path, existing: Option<&Path>) -> io::Result<Namespace> {
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)?;
-    match made {
-        Some(made) => Namespace(File::open(made)?).enter()?,
+    match existing {
+        Some(existing) => Namespace(File::open(existing)?).enter()?,
         None => unshare(CloneFlags::CLONE_NEWNET)?,
     }
     mount(Some(OWN), path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
@@ -73,7 +66,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Runs `job` on a dedicated thread, which may enter other namespaces.
-pub(crate) fn apart<T: Send>(job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+pub(crate) fn run_on_new_thread<T: Send>(job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("netns".into()).spawn_scoped(scope, job)?;
         thread.join().unwrap_or_else(|_| Err(io::Error::other("the thread panicked")))
@@ -112,8 +105,8 @@ fn is_mount_point(path: &Path) -> io::Result<bool> {
         b' ' | b'\t' | b'\n' | b'\\' => format!("\\{byte:03o}").into_bytes(),
         byte => vec![*byte],
     };
-    let wanted: Vec<u8> = path.as_os_str().as_encoded_bytes().iter().flat_map(escape).collect();
+    let escaped: Vec<u8> = path.as_os_str().as_encoded_bytes().iter().flat_map(escape).collect();
     let mounts = fs::read("/proc/thread-self/mountinfo")?;
     let mut points = mounts.split(|byte| *byte == b'\n').filter_map(|line| line.split(|byte| *byte == b' ').nth(4));
-    Ok(points.any(|point| point == wanted))
+    Ok(points.any(|point| point == escaped))
 }

@@ -8,22 +8,23 @@
 //! The overlay has its own endpoint and threads, so that heavy pod traffic cannot delay heartbeats. Services and
 //! network policies are implemented elsewhere.
 
-mod arrivals;
 mod connect;
 mod device;
 mod engine;
 pub(crate) mod fuzz;
-mod join;
-mod lane;
+mod gro;
 mod liveness;
 mod offload;
 mod outbox;
 mod packet;
+mod packet_thread;
+mod path_mtu;
 mod peers;
 mod port;
 mod probe;
 #[cfg(test)]
 mod properties;
+mod receive;
 mod routes;
 mod sealed;
 mod segment;
@@ -35,31 +36,23 @@ mod too_big;
 mod transport;
 mod tunnel;
 mod uplink;
-mod width;
 mod window;
 
-use std::{
-    collections::BTreeMap,
-    io,
-    net::{IpAddr, SocketAddr},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-        mpsc,
-    },
-    thread,
-};
-
-use ipnet::IpNet;
-use tokio::sync::{oneshot, watch};
-use tracing::error;
-
-use engine::Engine;
-use lane::Lane;
-use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, tls::TlsError};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, mpsc};
+use std::{io, thread};
 
 pub use device::OVERLAY_LINK;
-pub(crate) use outbox::packets_at_once;
+use engine::Engine;
+use ipnet::IpNet;
+use net_cluster::tls::TlsError;
+use net_cluster::{BindError, Identity, KeyFingerprint, NodeId};
+pub(crate) use outbox::packets_per_batch;
+use packet_thread::PacketThread;
+use tokio::sync::{oneshot, watch};
+use tracing::error;
 
 /// The minimum IPv6 link MTU (RFC 8200 §5), which also applies to pods.
 const MTU_MIN: u16 = 1280;
@@ -78,12 +71,12 @@ pub struct OverlayConfig {
     /// The pod MTU in bytes. At least 1280.
     pub mtu: u16,
     /// The transport mode.
-    pub carriage: Carriage,
+    pub mode: TransportMode,
 }
 
 /// How packets are sent to peers that support all modes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Carriage {
+pub enum TransportMode {
     /// Encrypted datagrams, batched with GSO and GRO. Falls back automatically if offload does not work.
     #[default]
     Joined,
@@ -266,30 +259,31 @@ fn run(
     stopped: oneshot::Receiver<()>,
 ) {
     // The caller is waiting for this result.
-    let tell = |outcome| drop(started.send(outcome));
+    let report = |outcome| drop(started.send(outcome));
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return tell(Err(OverlayError::Thread(error))),
+        Err(error) => return report(Err(OverlayError::Thread(error))),
     };
     runtime.block_on(async {
         let engine = match Engine::open(config, packets_per_key) {
             Ok(engine) => engine,
-            Err(error) => return tell(Err(error)),
+            Err(error) => return report(Err(error)),
         };
         let (failing, mut failed) = tokio::sync::mpsc::channel(1);
         let outward = |queue| {
             let engine = engine.clone();
-            Lane::start("overlay-out", &failing, move || engine.uplink(queue))
+            PacketThread::start("overlay-out", &failing, move || engine.uplink(queue))
         };
         let inward = engine.clone();
-        let lanes = (0..engine.device.queues()).map(outward).collect::<io::Result<Vec<_>>>();
-        let lanes = lanes.and_then(|out| Ok((out, Lane::start("overlay-in", &failing, || inward.arrivals())?)));
-        let (out, into) = match lanes {
-            Ok(lanes) => lanes,
-            Err(error) => return tell(Err(OverlayError::Thread(error))),
+        let threads = (0..engine.device.queues()).map(outward).collect::<io::Result<Vec<_>>>();
+        let threads =
+            threads.and_then(|out| Ok((out, PacketThread::start("overlay-in", &failing, || inward.receive_loop())?)));
+        let (out, into) = match threads {
+            Ok(threads) => threads,
+            Err(error) => return report(Err(OverlayError::Thread(error))),
         };
-        tell(Ok((engine.directory.paths.subscribe(), engine.counters.clone())));
-        let for_good = tokio::select! {
+        report(Ok((engine.directory.paths.subscribe(), engine.counters.clone())));
+        let permanent = tokio::select! {
             error = engine.clone().run(peers) => {
                 error!(%error, "the overlay stopped");
                 false
@@ -300,9 +294,9 @@ fn run(
             }
             stopped = stopped => stopped.is_ok(),
         };
-        out.into_iter().for_each(Lane::end);
+        out.into_iter().for_each(PacketThread::join);
         // The receive thread keeps running to read the peers' responses.
-        engine.close(for_good).await;
-        into.end();
+        engine.close(permanent).await;
+        into.join();
     });
 }

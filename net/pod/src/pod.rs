@@ -7,36 +7,31 @@
 mod addresses;
 mod ipam;
 mod link;
-mod size;
+mod mtu;
 #[cfg(test)]
 mod tests;
 
-use std::{
-    collections::BTreeMap,
-    fs,
-    hash::{DefaultHasher, Hash, Hasher},
-    io,
-    net::IpAddr,
-    path::{Path, PathBuf},
-    sync::Arc,
-    thread,
-};
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::{fs, io, thread};
 
+pub use addresses::overlay_address;
+pub use ipam::FILE as ADDRESSES;
+use ipam::Ipam;
 use ipnet::IpNet;
+pub(crate) use link::enable_ipv6;
+pub use link::{Congestion, HOST_LINK_PREFIX, enable_route_localnet, is_family_supported};
+pub use mtu::pod_mtu;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::netns::{self, Namespace};
-use ipam::Ipam;
-
-pub use addresses::overlay_address;
-pub use ipam::FILE as ADDRESSES;
-pub(crate) use link::let_speak_ipv6;
-pub use link::{Congestion, HOST_LINK_PREFIX, admit_loopback, is_spoken};
-pub use size::packet_size;
 
 /// Maximum concurrent attach and detach operations. The kernel serializes most of the work.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT: usize = 16;
 
 /// Maximum UID length in bytes. The UID is used as a file name. Upstream UIDs have 36.
 const MAX_UID: usize = 128;
@@ -115,7 +110,7 @@ struct Shared {
     changes: watch::Sender<u64>,
     /// Serializes the operations on each pod and bounds the total concurrency. A pod's lock is chosen by the hash of
     /// its UID.
-    turns: [Arc<tokio::sync::Mutex<()>>; AT_ONCE],
+    locks: [Arc<tokio::sync::Mutex<()>>; MAX_CONCURRENT],
 }
 
 impl PodNetwork {
@@ -133,10 +128,10 @@ impl PodNetwork {
         let mut ipam = Ipam::load(&config.state_dir, &config.ranges);
         let found = found(&directory, &node).map_err(PodNetworkError::io("list the attached pods"))?;
         ipam.set_pods(found);
-        let turns = std::array::from_fn(|_| Arc::default());
+        let locks = std::array::from_fn(|_| Arc::default());
         let changes = watch::Sender::default();
         let (congestion, ipam) = (Mutex::default(), Mutex::new(ipam));
-        Ok(Self(Arc::new(Shared { congestion, mtu: config.mtu, directory, node, ipam, changes, turns })))
+        Ok(Self(Arc::new(Shared { congestion, mtu: config.mtu, directory, node, ipam, changes, locks })))
     }
 
     /// Sets the TCP congestion control for pods that are attached from now on.
@@ -162,7 +157,7 @@ impl PodNetwork {
     /// It is safe to retry after a [`PodNetworkError`].
     pub async fn attach_in(&self, uid: &str, namespace: Option<&Path>) -> Result<Attachment, PodNetworkError> {
         let namespace = namespace.map(Path::to_owned);
-        self.in_turn(uid, move |shared, uid| shared.attach(uid, namespace.as_deref())).await
+        self.run_locked(uid, move |shared, uid| shared.attach(uid, namespace.as_deref())).await
     }
 
     /// Detaches a pod and frees its addresses, which are reused as late as possible. Succeeds if the pod is not
@@ -171,7 +166,7 @@ impl PodNetwork {
     /// # Errors
     /// It is safe to retry after a [`PodNetworkError`].
     pub async fn detach(&self, uid: &str) -> Result<(), PodNetworkError> {
-        self.in_turn(uid, Shared::detach).await
+        self.run_locked(uid, Shared::detach).await
     }
 
     /// Returns all attached pods by UID, including those attached by earlier processes.
@@ -190,7 +185,7 @@ impl PodNetwork {
     /// # Errors
     /// It is safe to retry after a [`PodNetworkError::Io`].
     pub async fn add_ranges(&self, ranges: Vec<IpNet>) -> Result<(), PodNetworkError> {
-        self.in_turn("", move |shared, _| shared.add_ranges(&ranges)).await
+        self.run_locked("", move |shared, _| shared.add_ranges(&ranges)).await
     }
 
     /// Detaches all pods and restores the node's namespace, for a node that leaves permanently.
@@ -201,30 +196,30 @@ impl PodNetwork {
         for (uid, _) in self.attached() {
             self.detach(&uid).await?;
         }
-        self.in_turn("", |shared, _| shared.dismantle()).await
+        self.run_locked("", |shared, _| shared.dismantle()).await
     }
 
     /// Runs `job` on a dedicated thread under the pod's lock. The job completes even if the caller is cancelled.
-    async fn in_turn<T: Send + 'static>(
+    async fn run_locked<T: Send + 'static>(
         &self,
         uid: &str,
         job: impl FnOnce(&Shared, &str) -> Result<T, PodNetworkError> + Send + 'static,
     ) -> Result<T, PodNetworkError> {
         let mut hasher = DefaultHasher::new();
         uid.hash(&mut hasher);
-        let turn = self.0.turns[hasher.finish() as usize % AT_ONCE].clone().lock_owned().await;
+        let guard = self.0.locks[hasher.finish() as usize % MAX_CONCURRENT].clone().lock_owned().await;
         let (shared, uid) = (self.0.clone(), uid.to_owned());
-        let (answer, answered) = oneshot::channel();
+        let (result_sender, result_receiver) = oneshot::channel();
         let run = move || {
-            let _ = answer.send(job(&shared, &uid));
-            drop(turn);
+            let _ = result_sender.send(job(&shared, &uid));
+            drop(guard);
         };
         thread::Builder::new()
             .name("pod-network".into())
             .spawn(run)
             .map_err(PodNetworkError::io("start a thread for a pod's network"))?;
         let panicked = || PodNetworkError::io("change a pod's network")(io::Error::other("the thread panicked"));
-        answered.await.map_err(|_| panicked())?
+        result_receiver.await.map_err(|_| panicked())?
     }
 }
 

@@ -10,9 +10,9 @@
 
 mod batch;
 mod chain;
-mod claims;
 mod enforcer;
 mod objects;
+mod ref_counts;
 mod skeleton;
 mod table;
 #[cfg(test)]
@@ -20,5 +20,5 @@ mod tests;
 
 pub use batch::Batch;
 pub use enforcer::Enforcer;
-pub use objects::{Action, Allowed, Member, Peer, PodRules, Ports, Ruled, Rulings};
+pub use objects::{Action, ConnectionMatch, Member, Peer, PodRules, Ports, TierRule, TierRules};
 pub use table::Table;

@@ -8,6 +8,6 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Awaits an event, and panics after [`TIMEOUT`].
-pub(crate) async fn soon<T>(event: impl Future<Output = T>) -> T {
+pub(crate) async fn with_timeout<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(TIMEOUT, event).await.expect("timed out")
 }

@@ -19,7 +19,7 @@ const GAP_LIMIT: Duration = Duration::from_secs(60);
 const SLOW: &str = r#"{"diskDelayMillis": 500}"#;
 
 /// The node with the slow disk.
-const LIMPING: usize = 1;
+const SLOW_NODE: usize = 1;
 
 fn main() -> ExitCode {
     match run() {
@@ -35,16 +35,16 @@ fn run() -> Result<()> {
     let minutes: u64 =
         std::env::args().nth(1).and_then(|word| word.parse().ok()).context("expected a number of minutes")?;
     let mut cluster = Cluster::start(3)?;
-    limp(&mut cluster)?;
-    let workload = cluster.work(Load { pause: Duration::from_millis(50), ..Load::default() })?;
+    slow_down_disk(&mut cluster)?;
+    let workload = cluster.start_workload(Load { pause: Duration::from_millis(50), ..Load::default() })?;
     let (began, mut times) = (Instant::now(), 0);
     while began.elapsed() < Duration::from_secs(minutes * 60) {
         // Alternate between a follower and the leader, but never stop the slow node, so that it stays in the quorum.
         let leader = cluster.leader()?;
-        let away = if leader != LIMPING && times % 2 == 0 {
+        let away = if leader != SLOW_NODE && times % 2 == 0 {
             leader
         } else {
-            (0..3).find(|id| ![leader, LIMPING].contains(id)).context("no other node")?
+            (0..3).find(|id| ![leader, SLOW_NODE].contains(id)).context("no other node")?
         };
         cluster.nodes[away].kill9()?;
         let since = Instant::now();
@@ -65,10 +65,10 @@ fn run() -> Result<()> {
 }
 
 /// Restarts a node with slow disk syncs.
-fn limp(cluster: &mut Cluster) -> Result<()> {
+fn slow_down_disk(cluster: &mut Cluster) -> Result<()> {
     let hooks = cluster.root().join("hooks");
     std::fs::write(&hooks, SLOW)?;
-    let node = &mut cluster.nodes[LIMPING];
+    let node = &mut cluster.nodes[SLOW_NODE];
     node.stop()?;
     node.launch(Launch::Up, &format!("--chaos-hooks {}", hooks.display()))?;
     node.ready()?;

@@ -32,7 +32,7 @@ fn main() -> Result<()> {
     let filled = Instant::now();
     fill(&cluster, megabytes)?;
     println!("{megabytes} MB written in {:.1?}", filled.elapsed());
-    let workload = cluster.work(Load { writers, pause: Duration::ZERO, ..Load::default() })?;
+    let workload = cluster.start_workload(Load { writers, pause: Duration::ZERO, ..Load::default() })?;
     let since = Instant::now();
     cluster.restart(AWAY)?;
     let name = cluster.nodes[AWAY].name.clone();
@@ -59,8 +59,8 @@ fn fill(cluster: &Cluster, megabytes: usize) -> Result<()> {
         let data = format!("{number:010}").repeat(OBJECT / 10);
         let object = json!({ "metadata": { "name": format!("fill-{number}") }, "data": { "all": data } });
         let path = "/api/v1/namespaces/default/configmaps";
-        let answer = connection.ask("POST", path, "application/json", object.to_string().as_bytes())?;
-        ensure!(answer.code == 201, "{} {}", answer.code, answer.json());
+        let response = connection.request("POST", path, "application/json", object.to_string().as_bytes())?;
+        ensure!(response.code == 201, "{} {}", response.code, response.json());
     }
     Ok(())
 }

@@ -24,7 +24,7 @@ impl Access {
     /// Fails if a field is missing or is not valid PEM.
     pub fn new(kubeconfig: &str) -> Result<Self> {
         let mut roots = RootCertStore::empty();
-        roots.add(authority(kubeconfig)?)?;
+        roots.add(ca_certificate(kubeconfig)?)?;
         let chain = CertificateDer::pem_slice_iter(&decoded(kubeconfig, "client-certificate-data: ")?)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|error| anyhow!("the client certificate is not valid PEM: {error:?}"))?;
@@ -47,7 +47,7 @@ impl Access {
 }
 
 /// Returns the CA certificate in a kubeconfig.
-pub(crate) fn authority(kubeconfig: &str) -> Result<CertificateDer<'static>> {
+pub(crate) fn ca_certificate(kubeconfig: &str) -> Result<CertificateDer<'static>> {
     let pem = decoded(kubeconfig, "certificate-authority-data: ")?;
     CertificateDer::from_pem_slice(&pem).map_err(|error| anyhow!("the CA is not valid PEM: {error:?}"))
 }
@@ -57,7 +57,7 @@ fn decoded(kubeconfig: &str, name: &str) -> Result<Vec<u8>> {
 }
 
 fn field<'a>(kubeconfig: &'a str, name: &str) -> Result<&'a str> {
-    let words =
+    let rest =
         kubeconfig.lines().find_map(|line| line.trim().strip_prefix("- ").unwrap_or(line.trim()).strip_prefix(name));
-    words.map(|word| word.trim().trim_matches('"')).with_context(|| format!("no {name:?} in the kubeconfig"))
+    rest.map(|value| value.trim().trim_matches('"')).with_context(|| format!("no {name:?} in the kubeconfig"))
 }

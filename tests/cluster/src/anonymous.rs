@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
-use crate::access::authority;
+use crate::access::ca_certificate;
 use crate::http::{Reply, exchange};
 
 /// The timeout for each read and write.
@@ -19,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(30);
 /// Fails if the connection fails, the server's certificate is not from the cluster's CA, or the response is not HTTP.
 pub fn anonymous(kubeconfig: &str, to: SocketAddr, method: &str, path: &str, body: &[u8]) -> Result<Reply> {
     let mut roots = RootCertStore::empty();
-    roots.add(authority(kubeconfig)?)?;
+    roots.add(ca_certificate(kubeconfig)?)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.with_root_certificates(roots).with_no_client_auth();

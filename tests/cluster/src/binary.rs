@@ -67,10 +67,10 @@ fn beside(name: &str) -> Result<PathBuf> {
 ///
 /// # Errors
 /// Fails if the binary contains no build ID or the copy cannot be written.
-pub fn of_another_build(copy: &Path) -> Result<()> {
+pub fn copy_with_other_build_id(copy: &Path) -> Result<()> {
     let mut bytes = std::fs::read(mesh())?;
     let version = concat!(env!("CARGO_PKG_VERSION"), "-").as_bytes();
-    let named: Vec<usize> = (0..bytes.len()).filter(|at| names_build(&bytes[*at..], version)).collect();
+    let named: Vec<usize> = (0..bytes.len()).filter(|at| starts_with_build_id(&bytes[*at..], version)).collect();
     ensure!(!named.is_empty(), "{} contains no data plane build ID", mesh().display());
     named.into_iter().for_each(|at| bytes[at + version.len()..][..BUILD_DIGITS].rotate_left(1));
     std::fs::write(copy, bytes)?;
@@ -79,7 +79,7 @@ pub fn of_another_build(copy: &Path) -> Result<()> {
 }
 
 /// Returns whether the bytes start with a build ID: the version and a hash.
-fn names_build(bytes: &[u8], version: &[u8]) -> bool {
+fn starts_with_build_id(bytes: &[u8], version: &[u8]) -> bool {
     let hash = bytes.strip_prefix(version).and_then(|rest| rest.get(..BUILD_DIGITS));
     hash.is_some_and(|hash| hash.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')))
 }

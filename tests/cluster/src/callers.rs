@@ -27,7 +27,7 @@ pub struct Call {
 
 impl Call {
     /// Returns whether the call got a response in time.
-    pub fn answered(&self) -> bool {
+    pub fn succeeded(&self) -> bool {
         self.exit == 0
     }
 }
@@ -59,7 +59,7 @@ impl Callers {
         );
         let callers = Self { nodes: nodes.to_vec(), script };
         nodes.iter().try_for_each(|node| callers.create(kubectl, node))?;
-        callers.are_answered(kubectl, nodes)?;
+        callers.wait_for_success(kubectl, nodes)?;
         Ok(callers)
     }
 
@@ -72,11 +72,11 @@ impl Callers {
         kubectl.prints("create -f -", &pod.to_string(), &["created"]).map(drop)
     }
 
-    fn are_answered(&self, kubectl: &Kubectl, nodes: &[String]) -> Result<()> {
+    fn wait_for_success(&self, kubectl: &Kubectl, nodes: &[String]) -> Result<()> {
         eventually("every caller gets a response", START_LIMIT, || {
             let calls = self.calls(kubectl, nodes)?;
-            let silent: Vec<_> = calls.iter().filter(|(_, calls)| !calls.iter().any(Call::answered)).collect();
-            ensure!(silent.is_empty(), "no response: {silent:?}");
+            let failing: Vec<_> = calls.iter().filter(|(_, calls)| !calls.iter().any(Call::succeeded)).collect();
+            ensure!(failing.is_empty(), "no response: {failing:?}");
             Ok(())
         })
     }
@@ -85,10 +85,10 @@ impl Callers {
     ///
     /// # Errors
     /// See [`Callers::start`].
-    pub fn put_back(&self, kubectl: &Kubectl, node: &str) -> Result<()> {
+    pub fn recreate(&self, kubectl: &Kubectl, node: &str) -> Result<()> {
         kubectl.prints(&format!("delete pod caller-{node} --force --grace-period=0"), "", &[])?;
         self.create(kubectl, node)?;
-        self.are_answered(kubectl, &[node.to_owned()])
+        self.wait_for_success(kubectl, &[node.to_owned()])
     }
 
     /// Waits until each node's caller has had many consecutive successes after `since`. Returns, by node, the seconds
@@ -106,13 +106,13 @@ impl Callers {
         let seen = eventually("calls succeed", limit, || {
             let calls = self.calls(kubectl, nodes)?;
             for (node, calls) in &calls {
-                let steady = calls.iter().rev().take_while(|call| call.answered() && call.at > since).count();
+                let steady = calls.iter().rev().take_while(|call| call.succeeded() && call.at > since).count();
                 ensure!(steady >= STEADY, "{node}: {steady} consecutive successes");
             }
             Ok(calls)
         })?;
         let last =
-            |calls: Vec<Call>| calls.iter().rev().find(|call| !call.answered()).map_or(0.0, |call| call.at - since);
+            |calls: Vec<Call>| calls.iter().rev().find(|call| !call.succeeded()).map_or(0.0, |call| call.at - since);
         Ok(seen.into_iter().map(|(node, calls)| (node, last(calls).max(0.0))).collect())
     }
 
@@ -123,8 +123,8 @@ impl Callers {
     pub fn calls(&self, kubectl: &Kubectl, nodes: &[String]) -> Result<BTreeMap<String, Vec<Call>>> {
         let mut all = BTreeMap::new();
         for node in self.nodes.iter().filter(|node| nodes.contains(node)) {
-            let said = kubectl.prints(&format!("logs caller-{node}"), "", &[])?;
-            all.insert(node.clone(), said.lines().filter_map(call).collect());
+            let log = kubectl.prints(&format!("logs caller-{node}"), "", &[])?;
+            all.insert(node.clone(), log.lines().filter_map(call).collect());
         }
         Ok(all)
     }

@@ -27,28 +27,28 @@ pub struct Client {
 pub fn clients() -> &'static [Client] {
     static CLIENTS: OnceLock<Vec<Client>> = OnceLock::new();
     CLIENTS.get_or_init(|| {
-        let mut all = search(&folders());
+        let mut all = search(&dirs());
         let newest = all.pop_last().expect("a kubectl is on the PATH or in target/tools; run `cargo xtask test`");
-        let ends = all.pop_first().into_iter().chain([newest]);
-        ends.map(|(minor, path)| Client { minor, path }).collect()
+        let oldest_and_newest = all.pop_first().into_iter().chain([newest]);
+        oldest_and_newest.map(|(minor, path)| Client { minor, path }).collect()
     })
 }
 
 /// Returns the directories to search: `PATH`, the targets of kubectl symlinks in it, and where `cargo xtask test`
 /// unpacks one.
-fn folders() -> Vec<PathBuf> {
-    let mut folders: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
-    let real = |folder: &PathBuf| Some(folder.join("kubectl").canonicalize().ok()?.parent()?.to_owned());
-    let linked: Vec<_> = folders.iter().filter_map(real).collect();
-    folders.extend(linked);
-    folders.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/usr/bin"));
-    folders
+fn dirs() -> Vec<PathBuf> {
+    let mut dirs: Vec<_> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
+    let real = |dir: &PathBuf| Some(dir.join("kubectl").canonicalize().ok()?.parent()?.to_owned());
+    let linked: Vec<_> = dirs.iter().filter_map(real).collect();
+    dirs.extend(linked);
+    dirs.push(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/usr/bin"));
+    dirs
 }
 
 /// Finds binaries by minor version. `kubectl.1.NN` is identified by name, and plain `kubectl` by its version output.
-fn search(folders: &[PathBuf]) -> BTreeMap<u32, PathBuf> {
+fn search(dirs: &[PathBuf]) -> BTreeMap<u32, PathBuf> {
     let mut found = BTreeMap::new();
-    for entry in folders.iter().filter_map(|folder| std::fs::read_dir(folder).ok()).flatten().flatten() {
+    for entry in dirs.iter().filter_map(|dir| std::fs::read_dir(dir).ok()).flatten().flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         let minor = match name.strip_prefix("kubectl.1.") {
             Some(minor) => minor.parse().ok(),
@@ -63,8 +63,8 @@ fn search(folders: &[PathBuf]) -> BTreeMap<u32, PathBuf> {
 }
 
 fn version(path: &Path) -> Result<u32> {
-    let said = Program::new(path, "version --client -o json").run()?.prints(&[])?;
-    let said: serde_json::Value = serde_json::from_str(&said)?;
-    let minor = said["clientVersion"]["minor"].as_str().context("no minor version")?;
+    let output = Program::new(path, "version --client -o json").run()?.prints(&[])?;
+    let output: serde_json::Value = serde_json::from_str(&output)?;
+    let minor = output["clientVersion"]["minor"].as_str().context("no minor version")?;
     Ok(minor.trim_end_matches('+').parse()?)
 }

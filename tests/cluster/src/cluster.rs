@@ -20,7 +20,7 @@ pub struct Cluster {
     /// The nodes, starting with the one that created the cluster.
     pub nodes: Vec<Node>,
     /// The join command that the first node printed.
-    pub line: String,
+    pub join_command: String,
     root: TempDir,
 }
 
@@ -46,17 +46,17 @@ impl Cluster {
     /// # Errors
     /// See [`Cluster::start`].
     pub fn start_with(root: TempDir, size: usize, more: &str) -> Result<Self> {
-        let mut founder = Node::new(root.path(), "n1")?;
-        founder.launch(Launch::Up, more)?;
-        let line = founder.says("mesh join")?.trim().to_owned();
-        let mut cluster = Self { nodes: vec![founder], line, root };
+        let mut first = Node::new(root.path(), "n1")?;
+        first.launch(Launch::Up, more)?;
+        let line = first.wait_for_line("mesh join")?.trim().to_owned();
+        let mut cluster = Self { nodes: vec![first], join_command: line, root };
         for number in 2..=size {
             let mut node = Node::new(cluster.root(), &format!("n{number}"))?;
-            node.launch(Launch::Join(&cluster.line), more)?;
+            node.launch(Launch::Join(&cluster.join_command), more)?;
             cluster.nodes.push(node);
         }
         for node in &cluster.nodes[1..] {
-            node.says("joined")?;
+            node.wait_for_line("joined")?;
         }
         cluster.settle()?;
         cluster.write_kubeconfigs()?;
@@ -74,7 +74,7 @@ impl Cluster {
     /// Fails if it does not become ready.
     pub fn grow(&mut self) -> Result<()> {
         let mut node = Node::new(self.root(), &format!("n{}", self.nodes.len() + 1))?;
-        node.start(Launch::Join(&self.line))?;
+        node.start(Launch::Join(&self.join_command))?;
         node.ready()?;
         self.nodes.push(node);
         self.write_kubeconfigs()
@@ -96,7 +96,7 @@ impl Cluster {
     /// # Errors
     /// Fails on timeout.
     pub fn settle(&self) -> Result<()> {
-        for node in self.nodes.iter().filter(|node| node.runs()) {
+        for node in self.nodes.iter().filter(|node| node.is_running()) {
             let members = node.ready()?["members"].as_array().map_or(0, Vec::len);
             let want = if members < 3 { 1 } else { 3 };
             eventually(&format!("{want} voters according to {}", node.name), QUORUM_LIMIT, || {
@@ -115,11 +115,14 @@ impl Cluster {
     /// # Errors
     /// Fails if no leader is elected in time.
     pub fn leader(&self) -> Result<usize> {
-        let asked = self.nodes.iter().find(|node| node.runs()).context("no node is running")?;
+        let source = self.nodes.iter().find(|node| node.is_running()).context("no node is running")?;
         eventually("a leader", QUORUM_LIMIT, || {
-            let status = asked.status()?;
+            let status = source.status()?;
             let name = status["leader"].as_str().context("there is no leader")?;
-            self.nodes.iter().position(|node| node.runs() && node.name == name).context("the leader is not running")
+            self.nodes
+                .iter()
+                .position(|node| node.is_running() && node.name == name)
+                .context("the leader is not running")
         })
     }
 

@@ -22,19 +22,19 @@ const CONNECT_LIMIT: Duration = Duration::from_millis(800);
 
 /// An HTTP response.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     /// The status code.
     pub code: u16,
     /// The headers, with lower-case names.
-    pub head: Vec<(String, String)>,
+    pub headers: Vec<(String, String)>,
     /// The body. Empty for a stream.
     pub body: Vec<u8>,
 }
 
-impl Answer {
+impl HttpResponse {
     /// Returns a header's value.
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.head.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
+        self.headers.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str())
     }
 
     /// Parses the body as JSON, or returns null.
@@ -70,39 +70,39 @@ impl Connection {
     ///
     /// # Errors
     /// Fails if the connection closes or stalls. The request's outcome is then unknown.
-    pub fn ask(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<Answer> {
+    pub fn request(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<HttpResponse> {
         self.send(method, path, media, body)?;
-        let mut answer = self.read_head()?;
-        let length = answer.header("content-length").map(str::parse::<usize>).transpose()?;
+        let mut response = self.read_head()?;
+        let length = response.header("content-length").map(str::parse::<usize>).transpose()?;
         match length {
             Some(length) => {
                 ensure!(length <= BODY_LIMIT, "the body is too large: {length} bytes");
-                answer.body.resize(length, 0);
-                self.stream.read_exact(&mut answer.body)?;
+                response.body.resize(length, 0);
+                self.stream.read_exact(&mut response.body)?;
             }
-            None if answer.header("transfer-encoding") == Some("chunked") => {
+            None if response.header("transfer-encoding") == Some("chunked") => {
                 while let Some(chunk) = self.chunk()? {
-                    answer.body.extend(chunk);
-                    ensure!(answer.body.len() <= BODY_LIMIT, "the body exceeds {BODY_LIMIT} bytes");
+                    response.body.extend(chunk);
+                    ensure!(response.body.len() <= BODY_LIMIT, "the body exceeds {BODY_LIMIT} bytes");
                 }
             }
             None => bail!("the response has no known length"),
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Starts a stream to be read with [`Connection::line`]. An error response is returned with its body.
     ///
     /// # Errors
     /// See [`Connection::request`].
-    pub fn follow(&mut self, path: &str) -> Result<Answer> {
+    pub fn follow(&mut self, path: &str) -> Result<HttpResponse> {
         self.send("GET", path, "application/json", b"")?;
-        let mut answer = self.read_head()?;
-        if answer.code != 200 {
-            let length = answer.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
-            self.stream.by_ref().take(length).read_to_end(&mut answer.body)?;
+        let mut response = self.read_head()?;
+        if response.code != 200 {
+            let length = response.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(0);
+            self.stream.by_ref().take(length).read_to_end(&mut response.body)?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Returns the stream's next line, or `None` at its end.
@@ -136,7 +136,7 @@ impl Connection {
         Ok(stream.flush()?)
     }
 
-    fn read_head(&mut self) -> Result<Answer> {
+    fn read_head(&mut self) -> Result<HttpResponse> {
         let first = self.head_line()?;
         let code = first.split(' ').nth(1).and_then(|code| code.parse().ok());
         let code = code.with_context(|| format!("no status line: {first:?}"))?;
@@ -147,7 +147,7 @@ impl Connection {
             ensure!(bytes <= HEAD_LIMIT, "the headers exceed {HEAD_LIMIT} bytes");
             match line.split_once(':') {
                 Some((name, value)) => head.push((name.to_ascii_lowercase(), value.trim().to_owned())),
-                None => return Ok(Answer { code, head, body: Vec::new() }),
+                None => return Ok(HttpResponse { code, headers: head, body: Vec::new() }),
             }
         }
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use tempfile::TempDir;
 
-use crate::{Ended, Program, eventually, mesh};
+use crate::{Program, ProgramOutput, eventually, mesh};
 
 /// The base image of both Dockerfile stages.
 const BASE: &str = "debian:bookworm-slim";
@@ -56,8 +56,8 @@ impl Compose {
     /// Fails if the command fails.
     pub fn run(&self, arguments: &str) -> Result<String> {
         let program = self.program("docker-compose", "--project-name").arg(&self.project).arg("--file");
-        let words = arguments.split(' ').fold(program.arg(workspace().join("docker-compose.yml")), Program::arg);
-        words.limit(BUILD_LIMIT).run()?.prints(&[])
+        let command = arguments.split(' ').fold(program.arg(workspace().join("docker-compose.yml")), Program::arg);
+        command.limit(BUILD_LIMIT).run()?.prints(&[])
     }
 
     /// Returns a `mesh chaos <arguments>` command for a project on this daemon.
@@ -70,7 +70,7 @@ impl Compose {
     ///
     /// # Errors
     /// Fails on timeout.
-    pub fn within(&self, node: &str, arguments: &str) -> Result<Ended> {
+    pub fn exec(&self, node: &str, arguments: &str) -> Result<ProgramOutput> {
         self.docker(&format!("exec {} {arguments}", self.container(node))).run()
     }
 
@@ -90,21 +90,21 @@ impl Compose {
     }
 
     fn import_base(&self) -> Result<()> {
-        let (folder, tar) = (self.root.path().join("base"), self.root.path().join("base.tar"));
-        let made = Program::new(Path::new("debootstrap"), "--variant=minbase bookworm").arg(&folder);
+        let (dir, tar) = (self.root.path().join("base"), self.root.path().join("base.tar"));
+        let made = Program::new(Path::new("debootstrap"), "--variant=minbase bookworm").arg(&dir);
         // As in Debian's official image, dpkg skips fsync. An interrupted image is simply rebuilt.
         made.env("DPKG_FORCE", "unsafe-io").limit(BUILD_LIMIT).run()?.prints(&[])?;
-        fs::write(folder.join("etc/dpkg/dpkg.cfg.d/image"), "force-unsafe-io\n")?;
-        let packed = Program::new(Path::new("tar"), "-c -C").arg(&folder).arg("-f").arg(&tar).arg(".");
+        fs::write(dir.join("etc/dpkg/dpkg.cfg.d/image"), "force-unsafe-io\n")?;
+        let packed = Program::new(Path::new("tar"), "-c -C").arg(&dir).arg("-f").arg(&tar).arg(".");
         packed.limit(BUILD_LIMIT).run()?.prints(&[])?;
         self.docker("import").arg(&tar).arg(BASE).run()?.prints(&["sha256:"])?;
-        Ok(fs::remove_dir_all(&folder)?)
+        Ok(fs::remove_dir_all(&dir)?)
     }
 
     fn build(&self) -> Result<()> {
-        let (source, place) = (mesh(), workspace().join("target/image/mesh"));
-        fs::create_dir_all(place.parent().context("the path has a parent")?)?;
-        Program::new(Path::new("strip"), "-o").arg(&place).arg(source).run()?.prints(&[])?;
+        let (source, destination) = (mesh(), workspace().join("target/image/mesh"));
+        fs::create_dir_all(destination.parent().context("the path has a parent")?)?;
+        Program::new(Path::new("strip"), "-o").arg(&destination).arg(source).run()?.prints(&[])?;
         let build = self.docker(&format!("build --tag mesh --build-arg BUILDER={BASE}")).arg(workspace());
         build.run()?.prints(&[]).map(drop)
     }
@@ -138,6 +138,6 @@ fn socket(root: &Path) -> PathBuf {
 }
 
 fn workspace() -> &'static Path {
-    const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    Path::new(FOLDER)
+    const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+    Path::new(DIR)
 }

@@ -37,9 +37,9 @@ impl Sandbox {
     ///
     /// # Errors
     /// Fails if the node is not running or knows no leader.
-    pub fn leader(&self, asked: &str) -> Result<String> {
-        let said = self.on(asked, "status -o json").run()?.prints(&[])?;
-        let status: serde_json::Value = serde_json::from_str(&said)?;
+    pub fn leader(&self, node: &str) -> Result<String> {
+        let output = self.on(node, "status -o json").run()?.prints(&[])?;
+        let status: serde_json::Value = serde_json::from_str(&output)?;
         Ok(status["leader"].as_str().context("there is no leader")?.to_owned())
     }
 
@@ -115,7 +115,7 @@ impl Sandbox {
     ///
     /// # Errors
     /// Fails if nft fails.
-    pub fn mend(&self) -> Result<()> {
+    pub fn heal(&self) -> Result<()> {
         self.names().iter().try_for_each(|node| self.nft(node, "table inet fault {}\ndelete table inet fault\n"))
     }
 
@@ -144,9 +144,9 @@ impl Sandbox {
         for entry in fs::read_dir("/proc")?.flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };
             let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-            let runs = words.get(1).is_some_and(|word| matches!(word.as_ref(), "up" | "join"));
-            if runs && words.iter().any(|word| *word == dir) {
+            let args: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
+            let runs = args.get(1).is_some_and(|arg| matches!(arg.as_ref(), "up" | "join"));
+            if runs && args.iter().any(|arg| *arg == dir) {
                 found.push(Pid::from_raw(pid));
             }
         }

@@ -43,12 +43,12 @@ pub(crate) fn exchange(
     stream.write_all(head.as_bytes())?;
     // The server may reject an oversized body before it has read all of it.
     let _ = stream.write_all(body);
-    let mut answer = Vec::new();
-    let read = stream.read_to_end(&mut answer);
-    if answer.is_empty() {
+    let mut response = Vec::new();
+    let read = stream.read_to_end(&mut response);
+    if response.is_empty() {
         read?;
     }
-    let text = String::from_utf8_lossy(&answer).into_owned();
+    let text = String::from_utf8_lossy(&response).into_owned();
     let code = text.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no status line")?;
     Ok(Reply { code, text })
 }

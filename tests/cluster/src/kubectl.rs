@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::Client;
-use crate::program::{Ended, Program};
+use crate::program::{Program, ProgramOutput};
 
 /// The number of output lines buffered for a long-running kubectl.
 const LINES: usize = 1024;
@@ -57,14 +57,14 @@ impl Kubectl {
     /// # Errors
     /// Fails if the symlink cannot be created.
     pub fn shell(&self, line: &str) -> Result<Program> {
-        let folder = self.home.join("bin");
-        std::fs::create_dir_all(&folder)?;
-        match std::os::unix::fs::symlink(&self.program, folder.join("kubectl")) {
+        let dir = self.home.join("bin");
+        std::fs::create_dir_all(&dir)?;
+        match std::os::unix::fs::symlink(&self.program, dir.join("kubectl")) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => return Err(error.into()),
             _ => {}
         }
         let old = std::env::var_os("PATH").unwrap_or_default();
-        let path = std::env::join_paths(std::iter::once(folder).chain(std::env::split_paths(&old)))?;
+        let path = std::env::join_paths(std::iter::once(dir).chain(std::env::split_paths(&old)))?;
         Ok(self.with_settings(Program::new(Path::new("/bin/sh"), "-c").arg(line)).env("PATH", path))
     }
 
@@ -80,7 +80,7 @@ impl Kubectl {
     ///
     /// # Errors
     /// Fails on timeout.
-    pub fn run(&self, arguments: &str, input: &str) -> Result<Ended> {
+    pub fn run(&self, arguments: &str, input: &str) -> Result<ProgramOutput> {
         self.program(arguments).input(input).run()
     }
 
@@ -96,15 +96,15 @@ impl Kubectl {
     ///
     /// # Errors
     /// Fails otherwise.
-    pub fn refuses(&self, arguments: &str, input: &str, parts: &[&str]) -> Result<String> {
-        self.run(arguments, input)?.refuses(parts)
+    pub fn fails_with(&self, arguments: &str, input: &str, parts: &[&str]) -> Result<String> {
+        self.run(arguments, input)?.fails_with(parts)
     }
 
     /// Starts a long-running kubectl, such as `get -w` or `proxy`.
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub fn follow(&self, arguments: &str) -> Result<Following> {
+    pub fn follow(&self, arguments: &str) -> Result<BackgroundKubectl> {
         let mut child = self.program(arguments).spawn()?;
         let (sender, lines) = sync_channel(LINES);
         let stdout = child.stdout.take().context("stdout is not piped")?;
@@ -115,23 +115,23 @@ impl Kubectl {
                 }
             }
         });
-        Ok(Following { child, lines })
+        Ok(BackgroundKubectl { child, lines })
     }
 }
 
 /// A long-running kubectl. It is killed on drop.
 #[derive(Debug)]
-pub struct Following {
+pub struct BackgroundKubectl {
     child: Child,
     lines: Receiver<String>,
 }
 
-impl Following {
+impl BackgroundKubectl {
     /// Waits for a line that contains `part`.
     ///
     /// # Errors
     /// Fails, listing the other lines, on timeout or if kubectl exits first.
-    pub fn says(&self, part: &str) -> Result<String> {
+    pub fn wait_for_line(&self, part: &str) -> Result<String> {
         let deadline = Instant::now() + LINE_LIMIT;
         let mut others = Vec::new();
         loop {
@@ -144,7 +144,7 @@ impl Following {
     }
 }
 
-impl Drop for Following {
+impl Drop for BackgroundKubectl {
     fn drop(&mut self) {
         // It may have exited already.
         let _ = self.child.kill();

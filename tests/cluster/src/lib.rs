@@ -19,6 +19,7 @@ mod http;
 mod kubectl;
 mod machine;
 mod mount;
+mod no_retry;
 mod node;
 mod ports;
 mod program;
@@ -28,35 +29,34 @@ mod row;
 mod sandbox;
 mod session;
 mod steps;
-mod strict;
 mod wait;
 mod workload;
 
 pub use access::Access;
 pub use anonymous::anonymous;
-pub use binary::{device_driver, hello, mesh, of_another_build, packager, volume_driver};
+pub use binary::{copy_with_other_build_id, device_driver, hello, mesh, packager, volume_driver};
 pub use callers::{Call, Callers, pod_on, uptime};
 pub use clients::{Client, clients};
 pub use cluster::{Cluster, named};
-pub use connection::{Answer, Connection};
+pub use connection::{Connection, HttpResponse};
 pub use docker::Compose;
 pub use fault::Direction;
 pub use http::{Reply, request};
-pub use kubectl::{Following, Kubectl};
+pub use kubectl::{BackgroundKubectl, Kubectl};
 pub use machine::Machine;
 pub use mount::SmallDisk;
+pub use no_retry::NoRetryClients;
 pub use node::{Launch, Node};
 pub use ports::{Ports, reserve};
-pub use program::{Ended, Program};
+pub use program::{Program, ProgramOutput};
 pub use readme::{Command, commands};
 pub use registry::Registry;
-pub use row::{Row, becomes, refuses, row, since, with};
+pub use row::{KubectlCase, becomes, fails, row, since, with};
 pub use sandbox::{BUSYBOX, Sandbox};
 pub use session::Session;
 pub use steps::Steps;
-pub use strict::Strict;
 pub use wait::eventually;
 pub use workload::{
-    Action, Api, Dice, Ending, Event, History, Load, Operation, Record, Report, Token, Told, Workload, judge,
-    percentile,
+    Action, Api, Event, History, Load, Operation, Outcome, Record, Report, SeededRng, Token, WatchLog, Workload,
+    find_violations, percentile,
 };

@@ -51,9 +51,9 @@ impl Machine {
         let boot = boot.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
         let machine = Self { name, root, boot };
         eventually("systemd is up", BOOT_LIMIT, || {
-            let said = machine.run("systemctl is-system-running")?.run()?;
+            let output = machine.run("systemctl is-system-running")?.run()?;
             let log = std::fs::read_to_string(machine.root.path().join("boot.log"))?;
-            ensure!(["running", "degraded"].contains(&said.stdout.trim()), "{said}\n{log}");
+            ensure!(["running", "degraded"].contains(&output.stdout.trim()), "{output}\n{log}");
             Ok(())
         })?;
         Ok(machine)
@@ -72,10 +72,10 @@ impl Machine {
     /// # Errors
     /// Fails if the copy fails.
     pub fn copy(&self, file: &Path) -> Result<String> {
-        let place = format!("/root/{}", file.file_name().context("a file has a name")?.to_string_lossy());
-        let there = PathBuf::from(format!("/proc/{}/root{place}", self.first()?));
+        let destination = format!("/root/{}", file.file_name().context("a file has a name")?.to_string_lossy());
+        let there = PathBuf::from(format!("/proc/{}/root{destination}", self.init_pid()?));
         std::fs::copy(file, &there).with_context(|| there.display().to_string())?;
-        Ok(place)
+        Ok(destination)
     }
 
     /// Runs `apt-get ARGUMENTS`, using the host's network to reach Debian's packages.
@@ -104,13 +104,13 @@ impl Machine {
 
     fn enter(&self, network: &str, line: &str) -> Result<Program> {
         let program = Program::new(Path::new("nsenter"), &format!("--mount --uts --ipc --pid {network} --cgroup"));
-        let program = program.arg("--target").arg(self.first()?).arg("/usr/bin/env").arg("-i");
+        let program = program.arg("--target").arg(self.init_pid()?).arg("/usr/bin/env").arg("-i");
         let path = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         Ok(program.arg(path).arg("HOME=/root").arg("sh").arg("-c").arg(line))
     }
 
     /// Returns the host PID of the machine's init process.
-    fn first(&self) -> Result<String> {
+    fn init_pid(&self) -> Result<String> {
         let id = self.boot.id();
         let children = std::fs::read_to_string(format!("/proc/{id}/task/{id}/children"))?;
         Ok(children.split_whitespace().next().context("the machine has not booted yet")?.to_owned())
@@ -120,9 +120,9 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking()
-            && let Ok(said) = self.run("journalctl --no-pager -n 80").and_then(Program::run)
+            && let Ok(output) = self.run("journalctl --no-pager -n 80").and_then(Program::run)
         {
-            println!("--- journal of {}\n{}", self.name, said.stdout);
+            println!("--- journal of {}\n{}", self.name, output.stdout);
         }
         // Killing init kills all other processes, which removes the mounts and the network link.
         if let Err(error) = self.boot.kill().and_then(|()| self.boot.wait()) {
@@ -149,10 +149,10 @@ fn clear(name: &str) {
 
 /// Returns a base system built by `debootstrap`.
 fn base() -> Result<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/debian");
-    let (base, unfinished) = (folder.join("bookworm"), folder.join(format!("unfinished-{}", std::process::id())));
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/debian");
+    let (base, unfinished) = (dir.join("bookworm"), dir.join(format!("unfinished-{}", std::process::id())));
     if !base.is_dir() {
-        std::fs::create_dir_all(&folder)?;
+        std::fs::create_dir_all(&dir)?;
         let made = Program::new(Path::new("debootstrap"), "--variant=minbase").arg(PACKAGES).arg("bookworm");
         let made = made.arg(&unfinished).env("DPKG_FORCE", "unsafe-io").limit(BASE_LIMIT).run();
         made.context("debootstrap is needed: apt-get install -y debootstrap")?.prints(&[])?;

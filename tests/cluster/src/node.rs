@@ -101,7 +101,7 @@ impl Node {
             Launch::Up => "Node ",
             Launch::Join(_) => "joined",
         };
-        self.says(part)
+        self.wait_for_line(part)
     }
 
     fn arguments(&self, launch: Launch<'_>, more: &str) -> Vec<String> {
@@ -126,7 +126,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails on timeout or if the process exits first.
-    pub fn says(&self, part: &str) -> Result<String> {
+    pub fn wait_for_line(&self, part: &str) -> Result<String> {
         let process = self.process.as_ref().with_context(|| format!("{} is not running", self.name))?;
         let lines = process.lines.lock().expect("the lock is not poisoned");
         let deadline = Instant::now() + START_LIMIT;
@@ -150,8 +150,8 @@ impl Node {
     /// # Errors
     /// Fails if it is not ready within a minute.
     pub fn ready(&self) -> Result<Value> {
-        let said = self.command("status --wait 60 -o json").limit(START_LIMIT * 2).run()?.prints(&[])?;
-        Ok(serde_json::from_str(&said)?)
+        let output = self.command("status --wait 60 -o json").limit(START_LIMIT * 2).run()?.prints(&[])?;
+        Ok(serde_json::from_str(&output)?)
     }
 
     /// Returns the current `mesh status -o json`.
@@ -163,7 +163,7 @@ impl Node {
     }
 
     /// Returns whether the test has started the process and not stopped it.
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.process.is_some()
     }
 
@@ -216,7 +216,7 @@ impl Node {
     /// Fails if it does not exit successfully in time.
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::SIGTERM)?;
-        let status = self.ended()?;
+        let status = self.wait_for_exit()?;
         ensure!(status.success(), "{} stopped with {status}: {}", self.name, self.log());
         Ok(())
     }
@@ -225,11 +225,11 @@ impl Node {
     ///
     /// # Errors
     /// Fails on timeout.
-    pub fn ended(&mut self) -> Result<ExitStatus> {
+    pub fn wait_for_exit(&mut self) -> Result<ExitStatus> {
         let process = self.process.as_mut().with_context(|| format!("{} is not running", self.name))?;
         let child = &mut process.child;
-        let look = || child.try_wait()?.context("still running");
-        let status = eventually("the node exits", STOP_LIMIT, look)?;
+        let poll = || child.try_wait()?.context("still running");
+        let status = eventually("the node exits", STOP_LIMIT, poll)?;
         self.process = None;
         Ok(status)
     }

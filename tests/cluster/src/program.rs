@@ -26,7 +26,7 @@ pub struct Program {
 
 /// The exit code and output of a finished command.
 #[derive(Debug)]
-pub struct Ended {
+pub struct ProgramOutput {
     line: String,
     /// The exit code, or `None` if a signal killed it.
     pub code: Option<i32>,
@@ -40,7 +40,7 @@ impl Program {
     /// Creates a command. `arguments` is split at whitespace outside single quotes.
     pub fn new(path: &Path, arguments: &str) -> Self {
         let mut command = Command::new(path);
-        command.args(words(arguments));
+        command.args(split_args(arguments));
         without_settings(&mut command);
         Self { command, input: Vec::new(), limit: LIMIT }
     }
@@ -87,7 +87,7 @@ impl Program {
     ///
     /// # Errors
     /// Fails if it does not start or times out. On timeout it is killed.
-    pub fn run(mut self) -> Result<Ended> {
+    pub fn run(mut self) -> Result<ProgramOutput> {
         let line = self.line();
         self.command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = self.command.spawn().with_context(|| format!("cannot run `{line}`"))?;
@@ -100,18 +100,18 @@ impl Program {
         let Ok(stdout) = stdout.recv_timeout(self.limit) else {
             child.kill()?;
             child.wait()?;
-            let said = stderr.recv_timeout(LIMIT).unwrap_or_default();
-            bail!("`{line}` ran longer than {:?}; stderr: {}", self.limit, shown(&said));
+            let errors = stderr.recv_timeout(LIMIT).unwrap_or_default();
+            bail!("`{line}` ran longer than {:?}; stderr: {}", self.limit, shown(&errors));
         };
         let stderr = stderr.recv_timeout(self.limit).with_context(|| format!("`{line}` kept its error output open"))?;
         let code = child.wait()?.code();
-        Ok(Ended { line, code, stdout, stderr })
+        Ok(ProgramOutput { line, code, stdout, stderr })
     }
 
     fn line(&self) -> String {
         let program = Path::new(self.command.get_program()).file_name().unwrap_or_default();
-        let words = std::iter::once(program).chain(self.command.get_args());
-        words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
+        let args = std::iter::once(program).chain(self.command.get_args());
+        args.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -130,7 +130,7 @@ fn drain(pipe: Option<impl Read + Send + 'static>) -> Receiver<String> {
     receiver
 }
 
-impl Ended {
+impl ProgramOutput {
     /// Expects success and returns stdout, which must contain all `parts` and no `!part`.
     ///
     /// # Errors
@@ -146,7 +146,7 @@ impl Ended {
     ///
     /// # Errors
     /// Fails otherwise, showing the command and its output.
-    pub fn refuses(self, parts: &[&str]) -> Result<String> {
+    pub fn fails_with(self, parts: &[&str]) -> Result<String> {
         ensure!(self.code.is_some_and(|code| code != 0), "should have failed: {self}");
         let missing = missing(&self.stderr, parts);
         ensure!(missing.is_empty(), "stderr should contain {missing:?}: {self}");
@@ -154,7 +154,7 @@ impl Ended {
     }
 }
 
-impl fmt::Display for Ended {
+impl fmt::Display for ProgramOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { line, code, stdout, stderr } = self;
         write!(f, "`{}` exited with {code:?}", shown(line))?;
@@ -188,8 +188,8 @@ fn shown(text: &str) -> String {
 }
 
 /// Splits at whitespace outside single quotes.
-fn words(line: &str) -> Vec<String> {
-    let mut words = Vec::new();
+fn split_args(line: &str) -> Vec<String> {
+    let mut args = Vec::new();
     let (mut word, mut quoted) = (None::<String>, false);
     for letter in line.chars() {
         match letter {
@@ -197,12 +197,12 @@ fn words(line: &str) -> Vec<String> {
                 quoted = !quoted;
                 word.get_or_insert_default();
             }
-            _ if letter.is_whitespace() && !quoted => words.extend(word.take()),
+            _ if letter.is_whitespace() && !quoted => args.extend(word.take()),
             _ => word.get_or_insert_default().push(letter),
         }
     }
-    words.extend(word);
-    words
+    args.extend(word);
+    args
 }
 
 #[cfg(test)]
@@ -211,15 +211,15 @@ mod tests {
 
     #[test]
     fn splits_at_whitespace_outside_quotes() {
-        assert_eq!(words("get  cm a --x='b c' ''"), ["get", "cm", "a", "--x=b c", ""]);
+        assert_eq!(split_args("get  cm a --x='b c' ''"), ["get", "cm", "a", "--x=b c", ""]);
     }
 
     #[test]
     fn captures_and_checks_output() {
         let run = |script: &str| Program::new(Path::new("sh"), "-c").arg(script).input("in").run().unwrap();
         assert_eq!(run("cat").prints(&["in", "!out"]).unwrap(), "in");
-        run("echo bad >&2; exit 3").refuses(&["bad"]).unwrap();
-        assert!(run("exit 3").prints(&[]).is_err() && run("true").refuses(&[]).is_err());
+        run("echo bad >&2; exit 3").fails_with(&["bad"]).unwrap();
+        assert!(run("exit 3").prints(&[]).is_err() && run("true").fails_with(&[]).is_err());
     }
 
     #[test]

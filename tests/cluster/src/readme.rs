@@ -12,19 +12,19 @@ use anyhow::{Result, ensure};
 use crate::{Kubectl, eventually};
 
 /// How long the cluster may take to reach the documented state on a busy machine.
-const BECOMES: Duration = Duration::from_secs(90);
+const CONVERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Substrings that mark a read-only command, which is retried until its output matches.
-const LOOKS: &[&str] = &[" get ", " describe ", " logs ", " exec ", "curl "];
+const READ_ONLY: &[&str] = &[" get ", " describe ", " logs ", " exec ", "curl "];
 
 /// The prefixes of the output of a command that is expected to fail.
-const COMPLAINTS: &[&str] = &["Error from server", "error: "];
+const ERROR_PREFIXES: &[&str] = &["Error from server", "error: "];
 
 /// The whole output of a command that fails with a negative answer.
 const NO: &str = "no";
 
 /// The last line of a command that failed inside a pod.
-const FAILED_THERE: &str = "command terminated with exit code";
+const FAILED_IN_POD: &str = "command terminated with exit code";
 
 /// The wildcard.
 const ANY: &str = "...";
@@ -59,34 +59,34 @@ impl Command {
     ///
     /// # Errors
     /// Fails if the output does not match.
-    pub fn run(&self, kubectl: &Kubectl, folder: &Path) -> Result<()> {
-        if LOOKS.iter().any(|look| self.line.contains(look)) {
-            return eventually("the output matches the README", BECOMES, || self.once(kubectl, folder));
+    pub fn run(&self, kubectl: &Kubectl, dir: &Path) -> Result<()> {
+        if READ_ONLY.iter().any(|marker| self.line.contains(marker)) {
+            return eventually("the output matches the README", CONVERGE_LIMIT, || self.once(kubectl, dir));
         }
-        self.once(kubectl, folder)
+        self.once(kubectl, dir)
     }
 
     /// Checks output against the documented output, if there is any.
     ///
     /// # Errors
     /// Fails if it does not match.
-    pub fn fits(&self, said: &str) -> Result<()> {
-        let said: Vec<&str> = said.lines().collect();
+    pub fn fits(&self, actual: &str) -> Result<()> {
+        let actual: Vec<&str> = actual.lines().collect();
         let shown: Vec<&str> = self.output.iter().map(String::as_str).collect();
-        ensure!(shown.is_empty() || lines_fit(&shown, &said), "`{}` should print {shown:#?}: {said:#?}", self.line);
+        ensure!(shown.is_empty() || lines_fit(&shown, &actual), "`{}` should print {shown:#?}: {actual:#?}", self.line);
         Ok(())
     }
 
     fn fails(&self) -> bool {
         let first = self.output.first().map_or("", String::as_str);
         let last = self.output.last().map_or("", String::as_str);
-        first == NO || COMPLAINTS.iter().any(|words| first.starts_with(words)) || last.starts_with(FAILED_THERE)
+        first == NO || ERROR_PREFIXES.iter().any(|prefix| first.starts_with(prefix)) || last.starts_with(FAILED_IN_POD)
     }
 
-    fn once(&self, kubectl: &Kubectl, folder: &Path) -> Result<()> {
+    fn once(&self, kubectl: &Kubectl, dir: &Path) -> Result<()> {
         // Merge stdout and stderr, as a terminal does.
-        let line = format!("cd {} && {{ {} 2>&1; }}", folder.display(), self.line);
-        let ended = kubectl.shell(&line)?.limit(BECOMES * 2).run()?;
+        let line = format!("cd {} && {{ {} 2>&1; }}", dir.display(), self.line);
+        let ended = kubectl.shell(&line)?.limit(CONVERGE_LIMIT * 2).run()?;
         let fails = self.fails();
         ensure!(
             fails == (ended.code != Some(0)),
@@ -98,20 +98,20 @@ impl Command {
     }
 }
 
-fn lines_fit(shown: &[&str], said: &[&str]) -> bool {
-    match (shown, said) {
+fn lines_fit(shown: &[&str], actual: &[&str]) -> bool {
+    match (shown, actual) {
         ([], []) => true,
-        ([ANY, shown @ ..], _) => (0..=said.len()).any(|skipped| lines_fit(shown, &said[skipped..])),
-        ([first, shown @ ..], [line, said @ ..]) => fits(first, line) && lines_fit(shown, said),
+        ([ANY, shown @ ..], _) => (0..=actual.len()).any(|skipped| lines_fit(shown, &actual[skipped..])),
+        ([first, shown @ ..], [line, actual @ ..]) => fits(first, line) && lines_fit(shown, actual),
         _ => false,
     }
 }
 
-fn fits(shown: &str, said: &str) -> bool {
-    let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (shown, said) = (words(shown), words(said));
+fn fits(shown: &str, actual: &str) -> bool {
+    let normalize = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let (shown, actual) = (normalize(shown), normalize(actual));
     let mut parts = shown.split(ANY);
-    let Some(mut rest) = parts.next().and_then(|start| said.strip_prefix(start)) else { return false };
+    let Some(mut rest) = parts.next().and_then(|start| actual.strip_prefix(start)) else { return false };
     let parts: Vec<&str> = parts.collect();
     let Some((end, middle)) = parts.split_last() else { return rest.is_empty() };
     for part in middle {
@@ -134,9 +134,9 @@ mod tests {
 
     #[test]
     fn ellipsis_matches_any_text() {
-        let check = |shown: &str, said: &str, expect: bool| {
-            let (shown, said): (Vec<_>, Vec<_>) = (shown.lines().collect(), said.lines().collect());
-            assert_eq!(lines_fit(&shown, &said), expect, "{shown:?} {said:?}");
+        let check = |shown: &str, actual: &str, expect: bool| {
+            let (shown, actual): (Vec<_>, Vec<_>) = (shown.lines().collect(), actual.lines().collect());
+            assert_eq!(lines_fit(&shown, &actual), expect, "{shown:?} {actual:?}");
         };
         check("a b", "a    b ", true);
         check("web-...  1/1  ...", "web-1 1/1 Running 3s", true);

@@ -10,9 +10,9 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use testkit::image::Image;
+use tokens::TokenServer;
 
 use crate::Program;
-use tokens::Tokens;
 
 /// The registry's user, password and password hash.
 const USER: &str = "mesh";
@@ -26,10 +26,10 @@ const ADDRESS_WITH_TOKENS: &str = "127.0.0.1:5002";
 /// A running registry. It is stopped on drop.
 #[derive(Debug)]
 pub struct Registry {
-    folder: PathBuf,
+    dir: PathBuf,
     address: &'static str,
     process: Child,
-    tokens: Option<Tokens>,
+    tokens: Option<TokenServer>,
 }
 
 impl Registry {
@@ -37,33 +37,33 @@ impl Registry {
     ///
     /// # Errors
     /// Fails if it cannot be spawned.
-    pub fn start(folder: &Path, namespace: &str) -> Result<Self> {
-        let folder = folder.join("registry");
-        fs::create_dir_all(&folder)?;
-        fs::write(folder.join("users"), format!("{USER}:{PASSWORD_HASH}\n"))?;
-        let guard = format!("{{htpasswd: {{realm: test, path: {}/users}}}}", folder.display());
-        let process = serve(&folder, namespace, ADDRESS, &guard)?;
-        Ok(Self { folder, address: ADDRESS, process, tokens: None })
+    pub fn start(dir: &Path, namespace: &str) -> Result<Self> {
+        let dir = dir.join("registry");
+        fs::create_dir_all(&dir)?;
+        fs::write(dir.join("users"), format!("{USER}:{PASSWORD_HASH}\n"))?;
+        let auth = format!("{{htpasswd: {{realm: test, path: {}/users}}}}", dir.display());
+        let process = serve(&dir, namespace, ADDRESS, &auth)?;
+        Ok(Self { dir, address: ADDRESS, process, tokens: None })
     }
 
     /// Starts a registry that redirects clients to a token server, which checks the password.
     ///
     /// # Errors
     /// See [`Registry::start`].
-    pub fn start_with_tokens(folder: &Path, namespace: &str) -> Result<Self> {
-        let folder = folder.join("registry-with-tokens");
-        fs::create_dir_all(&folder)?;
-        let tokens = Tokens::start(namespace, USER, PASSWORD)?;
-        let bundle = folder.join("tokens.pem");
+    pub fn start_with_tokens(dir: &Path, namespace: &str) -> Result<Self> {
+        let dir = dir.join("registry-with-tokens");
+        fs::create_dir_all(&dir)?;
+        let tokens = TokenServer::start(namespace, USER, PASSWORD)?;
+        let bundle = dir.join("tokens.pem");
         fs::write(&bundle, tokens.certificate())?;
-        let guard = Tokens::settings(&bundle.display().to_string());
-        let process = serve(&folder, namespace, ADDRESS_WITH_TOKENS, &guard)?;
-        Ok(Self { folder, address: ADDRESS_WITH_TOKENS, process, tokens: Some(tokens) })
+        let auth = TokenServer::settings(&bundle.display().to_string());
+        let process = serve(&dir, namespace, ADDRESS_WITH_TOKENS, &auth)?;
+        Ok(Self { dir, address: ADDRESS_WITH_TOKENS, process, tokens: Some(tokens) })
     }
 
     /// Returns the scopes that the token server has issued tokens for.
-    pub fn tokens_given(&self) -> Vec<String> {
-        self.tokens.as_ref().map(Tokens::given).unwrap_or_default()
+    pub fn issued_scopes(&self) -> Vec<String> {
+        self.tokens.as_ref().map(TokenServer::issued).unwrap_or_default()
     }
 
     /// Returns the server, user and password for `kubectl create secret docker-registry`.
@@ -76,14 +76,14 @@ impl Registry {
     /// # Errors
     /// Fails if the registry's directory cannot be written.
     pub fn put(&self, repository: &str, tag: &str, image: Image) -> Result<()> {
-        let layout = self.folder.join("layout");
+        let layout = self.dir.join("layout");
         fs::create_dir_all(&layout)?;
-        let archive = self.folder.join("image.tar");
+        let archive = self.dir.join("image.tar");
         image.write(&archive)?;
         Program::new(Path::new("tar"), "-xf").arg(&archive).arg("-C").arg(&layout).run()?.prints(&[])?;
         let index: Value = serde_json::from_slice(&fs::read(layout.join("index.json"))?)?;
         let manifest = index["manifests"][0]["digest"].as_str().context("a manifest")?.replace("sha256:", "");
-        let (root, whose) = (self.folder.join("data/docker/registry/v2"), format!("repositories/{repository}"));
+        let (root, whose) = (self.dir.join("data/docker/registry/v2"), format!("repositories/{repository}"));
         for blob in fs::read_dir(layout.join("blobs/sha256"))? {
             let blob = blob?;
             let digest = blob.file_name().to_string_lossy().into_owned();
@@ -110,16 +110,16 @@ impl Drop for Registry {
 }
 
 /// Starts the registry. `auth` is the `auth` section of its configuration.
-fn serve(folder: &Path, namespace: &str, address: &str, guard: &str) -> Result<Child> {
-    let at = folder.display();
+fn serve(dir: &Path, namespace: &str, address: &str, auth: &str) -> Result<Child> {
+    let at = dir.display();
     let config = format!(
         "version: 0.1\nlog: {{level: error}}\nstorage: {{filesystem: {{rootdirectory: {at}/data}}}}\n\
-         http: {{addr: {address}}}\nauth: {guard}\n"
+         http: {{addr: {address}}}\nauth: {auth}\n"
     );
-    fs::write(folder.join("config.yml"), config)?;
+    fs::write(dir.join("config.yml"), config)?;
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{namespace}")).args(["docker-registry", "serve"]);
-    let process = command.arg(folder.join("config.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let process = command.arg(dir.join("config.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     process.context("docker-registry does not start")
 }
 

@@ -7,51 +7,51 @@ use anyhow::{Context, Result};
 use crate::{Kubectl, eventually};
 
 /// How long a retried case may take on a busy machine.
-const BECOMES: Duration = Duration::from_secs(60);
+const CONVERGE_LIMIT: Duration = Duration::from_secs(60);
 
 /// One test case. `NS` in its strings is replaced with the run's namespace.
 #[derive(Clone, Copy, Debug)]
-pub struct Row {
+pub struct KubectlCase {
     arguments: &'static str,
     input: &'static str,
     parts: &'static [&'static str],
     since: u32,
-    how: How,
+    expectation: Expectation,
 }
 
 #[derive(Clone, Copy, Debug)]
-enum How {
+enum Expectation {
     Prints,
     Becomes,
-    Refuses,
+    Fails,
 }
 
 /// A command that must print these parts.
-pub const fn row(arguments: &'static str, parts: &'static [&'static str]) -> Row {
-    Row { arguments, input: "", parts, since: 0, how: How::Prints }
+pub const fn row(arguments: &'static str, parts: &'static [&'static str]) -> KubectlCase {
+    KubectlCase { arguments, input: "", parts, since: 0, expectation: Expectation::Prints }
 }
 
 /// A command that is skipped for clients before this minor version, which use APIs that Kubernetes no longer serves.
-pub const fn since(minor: u32, arguments: &'static str, parts: &'static [&'static str]) -> Row {
-    Row { since: minor, ..row(arguments, parts) }
+pub const fn since(minor: u32, arguments: &'static str, parts: &'static [&'static str]) -> KubectlCase {
+    KubectlCase { since: minor, ..row(arguments, parts) }
 }
 
 /// A command with standard input.
-pub const fn with(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> Row {
-    Row { input, ..row(arguments, parts) }
+pub const fn with(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> KubectlCase {
+    KubectlCase { input, ..row(arguments, parts) }
 }
 
 /// A command that is retried until it prints these parts.
-pub const fn becomes(arguments: &'static str, parts: &'static [&'static str]) -> Row {
-    Row { how: How::Becomes, ..row(arguments, parts) }
+pub const fn becomes(arguments: &'static str, parts: &'static [&'static str]) -> KubectlCase {
+    KubectlCase { expectation: Expectation::Becomes, ..row(arguments, parts) }
 }
 
 /// A command that must fail with these parts in its error.
-pub const fn refuses(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> Row {
-    Row { input, how: How::Refuses, ..row(arguments, parts) }
+pub const fn fails(arguments: &'static str, input: &'static str, parts: &'static [&'static str]) -> KubectlCase {
+    KubectlCase { input, expectation: Expectation::Fails, ..row(arguments, parts) }
 }
 
-impl Row {
+impl KubectlCase {
     /// Runs the case in a namespace, unless the client is too old.
     ///
     /// # Errors
@@ -64,10 +64,12 @@ impl Row {
         let (arguments, input) = (fill(self.arguments), fill(self.input));
         let parts: Vec<_> = self.parts.iter().map(|part| fill(part)).collect();
         let parts: Vec<_> = parts.iter().map(String::as_str).collect();
-        let done = match self.how {
-            How::Prints => kubectl.prints(&arguments, &input, &parts),
-            How::Refuses => kubectl.refuses(&arguments, &input, &parts),
-            How::Becomes => eventually("the expected output", BECOMES, || kubectl.prints(&arguments, &input, &parts)),
+        let done = match self.expectation {
+            Expectation::Prints => kubectl.prints(&arguments, &input, &parts),
+            Expectation::Fails => kubectl.fails_with(&arguments, &input, &parts),
+            Expectation::Becomes => {
+                eventually("the expected output", CONVERGE_LIMIT, || kubectl.prints(&arguments, &input, &parts))
+            }
         };
         done.map(drop).with_context(|| self.arguments)
     }

@@ -17,7 +17,7 @@ const END: &str = "@@ended";
 const LINES: usize = 4096;
 
 /// Sets up a network namespace with only `lo`, so that the ports in the manual are free.
-const ALONE: &str = "ip link set lo up && exec sh";
+const ISOLATED: &str = "ip link set lo up && exec sh";
 
 /// A running shell. Dropping it kills the shell and, if it is isolated, everything it started.
 #[derive(Debug)]
@@ -32,11 +32,11 @@ impl Session {
     ///
     /// # Errors
     /// Fails if it does not start.
-    pub fn start(folder: &Path, path: &Path, alone: bool, variables: &[(&str, String)]) -> Result<Self> {
-        let mut command = match alone {
+    pub fn start(dir: &Path, path: &Path, isolated: bool, variables: &[(&str, String)]) -> Result<Self> {
+        let mut command = match isolated {
             true => {
                 let mut command = Command::new("unshare");
-                command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", ALONE]);
+                command.args(["--net", "--pid", "--fork", "--kill-child", "--mount-proc", "sh", "-c", ISOLATED]);
                 command
             }
             false => Command::new("sh"),
@@ -44,7 +44,7 @@ impl Session {
         without_settings(&mut command);
         let old = std::env::var_os("PATH").unwrap_or_default();
         let path = std::env::join_paths(std::iter::once(path.to_owned()).chain(std::env::split_paths(&old)))?;
-        command.env("PATH", path).env("HOME", folder).env_remove("KUBECONFIG").current_dir(folder);
+        command.env("PATH", path).env("HOME", dir).env_remove("KUBECONFIG").current_dir(dir);
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         let mut shell = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("cannot run a shell")?;
         let (input, output) = (shell.stdin.take().context("an input")?, shell.stdout.take().context("an output")?);
@@ -61,16 +61,16 @@ impl Session {
     /// Fails if it prints nothing for `limit` or exits the shell.
     pub fn run(&mut self, line: &str, limit: Duration) -> Result<(i32, String)> {
         writeln!(self.input, "{{ {line}\n}} 2>&1 < /dev/null; echo; echo {END} $?")?;
-        let mut said = String::new();
+        let mut printed = String::new();
         loop {
             let Ok(next) = self.output.recv_timeout(limit) else {
-                bail!("`{line}` printed nothing for {limit:?} or exited the shell; output: {said}");
+                bail!("`{line}` printed nothing for {limit:?} or exited the shell; output: {printed}");
             };
             if let Some(code) = next.strip_prefix(END) {
-                return Ok((code.trim().parse()?, said.trim().to_owned()));
+                return Ok((code.trim().parse()?, printed.trim().to_owned()));
             }
-            said += &next;
-            said.push('\n');
+            printed += &next;
+            printed.push('\n');
         }
     }
 }

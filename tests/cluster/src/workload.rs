@@ -4,10 +4,10 @@
 //! few hundred thousand. Pods and Services are not exercised; tests call those themselves.
 
 mod api;
-mod dice;
+mod checker;
 mod history;
-mod judge;
 mod report;
+mod rng;
 mod stalls;
 mod start;
 mod watcher;
@@ -21,17 +21,16 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-
 pub use api::Api;
-pub use dice::Dice;
-pub use history::{Action, Ending, History, Operation, Token};
-pub use judge::{Record, judge};
+pub use checker::{Record, find_violations};
+pub use history::{Action, History, Operation, Outcome, Token};
 pub use report::{Report, percentile};
-pub use watcher::{Event, Told};
+pub use rng::SeededRng;
+pub use watcher::{Event, WatchLog};
+use writer::Writer;
 
 use crate::access::Access;
 use crate::eventually;
-use writer::Writer;
 
 /// The workload's namespace.
 const NAMESPACE: &str = "workload";
@@ -76,7 +75,7 @@ pub struct Workload {
     stop: Arc<AtomicBool>,
     end: Arc<AtomicU64>,
     clients: Vec<JoinHandle<()>>,
-    watchers: Vec<JoinHandle<Told>>,
+    watchers: Vec<JoinHandle<WatchLog>>,
 }
 
 impl Workload {
@@ -110,16 +109,16 @@ impl Workload {
     }
 
     fn writer(&self, number: usize, seed: u64) -> Writer {
-        let unlike = u64::try_from(number).unwrap_or(u64::MAX) + 1;
-        Writer::new(self.api(number), self.history.clone(), unlike, seed)
+        let client_id = u64::try_from(number).unwrap_or(u64::MAX) + 1;
+        Writer::new(self.api(number), self.history.clone(), client_id, seed)
     }
 
     fn make_namespace(&self) -> Result<()> {
         let body = format!(r#"{{"apiVersion":"v1","kind":"Namespace","metadata":{{"name":"{NAMESPACE}"}}}}"#);
         let mut api = self.api(0);
         eventually("the workload's namespace", END_LIMIT, || {
-            let answer = api.ask("POST", "/api/v1/namespaces", "application/json", &body)?;
-            ensure!(matches!(answer.code, 201 | 409), "{}", String::from_utf8_lossy(&answer.body));
+            let response = api.request("POST", "/api/v1/namespaces", "application/json", &body)?;
+            ensure!(matches!(response.code, 201 | 409), "{}", String::from_utf8_lossy(&response.body));
             Ok(())
         })
     }
@@ -144,7 +143,7 @@ impl Workload {
         eventually("an acknowledged write", limit, || {
             let operations = self.history.lock();
             let later = operations.iter().rev().take_while(|one| one.called >= from).filter(|one| one.writes());
-            let first = later.filter_map(Operation::answered).min().context("none yet")?;
+            let first = later.filter_map(Operation::acknowledged_at).min().context("none yet")?;
             Ok(Duration::from_nanos(first - from))
         })
     }
@@ -154,7 +153,7 @@ impl Workload {
         let from = self.history.moment(since);
         let operations = self.history.lock();
         let later = operations.iter().rev().take_while(|one| one.called >= from);
-        later.filter(|one| one.writes() && one.answered().is_some()).count()
+        later.filter(|one| one.writes() && one.acknowledged_at().is_some()).count()
     }
 
     /// Stops the clients, lets the watchers catch up, lists the final state on every node, and checks the results.
@@ -163,7 +162,12 @@ impl Workload {
     /// Fails with all violations, or if the cluster is unavailable.
     pub fn finish(self) -> Result<Report> {
         let report = self.report()?;
-        ensure!(report.wrong.is_empty(), "{} violations:\n- {}", report.wrong.len(), report.wrong.join("\n- "));
+        ensure!(
+            report.violations.is_empty(),
+            "{} violations:\n- {}",
+            report.violations.len(),
+            report.violations.join("\n- ")
+        );
         Ok(report)
     }
 
@@ -197,7 +201,7 @@ impl Workload {
                 continue;
             }
             let mut api = Api::new(self.access.clone(), Arc::new([*node]), 0);
-            finals.push(eventually(&format!("a list from {node}"), END_LIMIT, || shown(&mut api))?);
+            finals.push(eventually(&format!("a list from {node}"), END_LIMIT, || list_objects(&mut api))?);
         }
         ensure!(!finals.is_empty(), "no node accepts connections");
         Ok(finals)
@@ -220,17 +224,17 @@ fn work(mut writer: Writer, stop: &AtomicBool, turn: fn(&mut Writer), pause: Dur
 }
 
 /// Returns the revision and token of each workload object.
-fn shown(api: &mut Api) -> Result<BTreeMap<String, (u64, Token)>> {
-    let answer = api.ask("GET", COLLECTION, "application/json", "")?;
-    let list = answer.json();
-    ensure!(answer.code == 200, "{list}");
-    let mut shown = BTreeMap::new();
+fn list_objects(api: &mut Api) -> Result<BTreeMap<String, (u64, Token)>> {
+    let response = api.request("GET", COLLECTION, "application/json", "")?;
+    let list = response.json();
+    ensure!(response.code == 200, "{list}");
+    let mut list_objects = BTreeMap::new();
     for item in list["items"].as_array().context("a list has items")? {
         let name = item["metadata"]["name"].as_str().context("a name")?;
         let revision = item["metadata"]["resourceVersion"].as_str().context("a revision")?.parse()?;
         if writer::token(item) != 0 {
-            shown.insert(name.to_owned(), (revision, writer::token(item)));
+            list_objects.insert(name.to_owned(), (revision, writer::token(item)));
         }
     }
-    Ok(shown)
+    Ok(list_objects)
 }

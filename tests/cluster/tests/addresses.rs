@@ -119,9 +119,11 @@ fn cluster_follows_address_changes() {
         let reject =
             "table inet fault { chain api { type filter hook input priority raw; tcp dport 6443 reject; }\n}\n";
         nft(&sandbox, "node-2", reject)?;
-        eventually("the problem is reported", LIMIT, || sandbox.on("node-1", "status").run()?.prints(&["failing: node-2"]))?;
-        sandbox.on("node-1", "check").run()?.refuses(&["checks failed: ", "api"])?;
-        sandbox.mend()?;
+        eventually("the problem is reported", LIMIT, || {
+            sandbox.on("node-1", "status").run()?.prints(&["failing: node-2"])
+        })?;
+        sandbox.on("node-1", "check").run()?.fails_with(&["checks failed: ", "api"])?;
+        sandbox.heal()?;
         all_serve(&sandbox)
     });
     steps.step("a node that other voters reach, but that cannot use the API, is not Ready", || {

@@ -2,7 +2,7 @@
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale-walkthrough/>.
 
 use anyhow::Result;
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, refuses, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, fails, row, with};
 
 /// A Deployment whose pods spin while `/tmp/busy` exists, and its CPU autoscaler.
 const WEB: &str = "
@@ -44,14 +44,14 @@ spec:
   versionPriority: 100
 ";
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     row("create namespace NS", &["created"]),
     with("apply -n NS -f -", WEB, &["deployment.apps/web created", "horizontalpodautoscaler.autoscaling/web created"]),
     row("rollout status -n NS deployment/web --timeout=120s", &["successfully rolled out"]),
     row("autoscale deployment web -n NS --name=other --max=2 --cpu-percent=50 --dry-run=server", &["autoscaled"]),
 ];
 
-const FIGURES: &[Row] = &[
+const METRICS: &[KubectlCase] = &[
     becomes("top nodes", &["node-1", "node-2", "%", "Mi"]),
     becomes("top pods -A --containers --sort-by=cpu", &["web", "m ", "Mi"]),
     row("top pods -n NS -l app=web", &["web-"]),
@@ -61,15 +61,15 @@ const FIGURES: &[Row] = &[
     ),
     row("get --raw /apis/metrics.k8s.io/v1beta1/namespaces/NS/pods?labelSelector=app%3Dnone", &["\"items\":[]"]),
     row("api-resources --api-group=metrics.k8s.io", &["NodeMetrics", "PodMetrics"]),
-    refuses("get --raw /apis/metrics.k8s.io/v1beta1/nodes/none", "", &["\"none\" not found"]),
-    refuses("top pods -n NS --as=jane", "", &["cannot list resource \"pods\" in API group \"metrics.k8s.io\""]),
+    fails("get --raw /apis/metrics.k8s.io/v1beta1/nodes/none", "", &["\"none\" not found"]),
+    fails("top pods -n NS --as=jane", "", &["cannot list resource \"pods\" in API group \"metrics.k8s.io\""]),
     row("create rolebinding jane -n NS --clusterrole=view --user=jane", &["created"]),
     row("top pods -n NS --as=jane", &["web-"]),
 ];
 
-const OTHERS: &[Row] = &[
+const OTHERS: &[KubectlCase] = &[
     with("apply -f -", OTHER, &["created"]),
-    refuses("get --raw /apis/metrics.k8s.io/v1beta1/nodes", "", &["\"none\" not found"]),
+    fails("get --raw /apis/metrics.k8s.io/v1beta1/nodes", "", &["\"none\" not found"]),
     row("delete apiservice v1beta1.metrics.k8s.io", &["deleted"]),
     becomes("top nodes", &["node-1"]),
 ];
@@ -80,9 +80,9 @@ fn grows(kubectl: &Kubectl) -> Result<()> {
     kubectl.prints(&format!("exec -n a {} -- touch /tmp/busy", pod.trim()), "", &[])?;
     becomes("get -n NS deployment web", &["3/3"]).run(kubectl, "a")?;
     kubectl.prints(&format!("exec -n a {} -- rm /tmp/busy", pod.trim()), "", &[])?;
-    let told =
+    let expected =
         &["SuccessfulRescale", "cpu resource utilization (percentage of request) above target", "ValidMetricFound"];
-    becomes("describe -n NS hpa web", told).run(kubectl, "a")?;
+    becomes("describe -n NS hpa web", expected).run(kubectl, "a")?;
     row("get -n NS hpa web", &["Deployment/web", "cpu: ", "%/20%"]).run(kubectl, "a")
 }
 
@@ -91,12 +91,14 @@ fn deployment_scales_up_under_load() {
     let sandbox = Sandbox::start("autoscaling", 2).unwrap();
     // This node is not a voter, so it forwards requests to another.
     let kubectl = sandbox.newest("node-2");
-    let all = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
+    let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
     let mut steps = Steps::new();
     steps.step("start", || all(START));
-    steps.step("figures", || all(FIGURES));
+    steps.step("figures", || all(METRICS));
     steps.step("the Deployment scales up under load", || grows(&kubectl));
-    steps.step("the Deployment scales down afterwards", || becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a"));
+    steps.step("the Deployment scales down afterwards", || {
+        becomes("get -n NS deployment web", &["1/1"]).run(&kubectl, "a")
+    });
     steps.step("a registered APIService overrides the built-in metrics", || all(OTHERS));
     steps.end();
 }

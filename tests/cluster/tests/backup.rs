@@ -57,17 +57,16 @@ fn restores_backup_taken_under_load() {
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
     steps.step("a backup is taken while clients write", || {
-        let workload = sandbox.work(Load::default())?;
+        let workload = sandbox.start_workload(Load::default())?;
         span = write_during(workload.api(0), || backup(&sandbox, VOTER, &file, "").prints(&[]).map(drop))?;
         before = revision(&kubectl)?;
         Ok(())
     });
     steps.step("the backup is private to its owner, is not overwritten without --force, and needs a voter", || {
-        kept_safe(&sandbox, &file)
+        file_is_protected(&sandbox, &file)
     });
-    steps.step("damaged, truncated and foreign files are rejected, and no node is created", || {
-        damaged(&sandbox, &file)
-    });
+    steps
+        .step("damaged, truncated and foreign files are rejected, and no node is created", || damaged(&sandbox, &file));
     steps.step("all disks are lost", || {
         for node in sandbox.names() {
             sandbox.dev(&format!("kill {node}"))?;
@@ -80,7 +79,7 @@ fn restores_backup_taken_under_load() {
         let restored = restore(&sandbox, &file, &data)?;
         ensure!(restored.stderr.contains("Its former members (node-"), "{restored}");
         restored.prints(&["node node-1 is now the only member of its cluster", "mesh token create"])?;
-        restore(&sandbox, &file, &data)?.refuses(&["is not empty", "--data-dir"])?;
+        restore(&sandbox, &file, &data)?.fails_with(&["is not empty", "--data-dir"])?;
         Ok(())
     });
     steps.step("the restored node starts, and another joins it", || {
@@ -90,14 +89,14 @@ fn restores_backup_taken_under_load() {
     });
     steps.step("the old kubeconfig still works, and all writes from before the backup exist", || {
         row("get secret kept -o jsonpath={.data.password}", &["c3dvcmRmaXNo"]).run(&kubectl, "")?;
-        one_moment(&written(&kubectl)?, span)
+        is_point_in_time(&written(&kubectl)?, span)
     });
     steps.step("revisions jump, so old watchers must relist", || {
         let after = revision(&kubectl)?;
         ensure!(after > before.max(JUMP), "revision {after} follows {before}");
         let path = format!("get --raw '{COLLECTION}?watch=1&timeoutSeconds=5&resourceVersion={before}'");
-        let said = kubectl.run(&path, "")?.to_string();
-        ensure!(said.contains("too old resource version"), "the watch was not terminated: {said}");
+        let output = kubectl.run(&path, "")?.to_string();
+        ensure!(output.contains("too old resource version"), "the watch was not terminated: {output}");
         Ok(())
     });
     steps.step("the Deployment runs again", || {
@@ -112,25 +111,25 @@ fn restores_backup_taken_under_load() {
     steps.end();
 }
 
-fn kept_safe(sandbox: &Sandbox, file: &Path) -> Result<()> {
+fn file_is_protected(sandbox: &Sandbox, file: &Path) -> Result<()> {
     let mode = file.metadata()?.permissions().mode() & 0o777;
     ensure!(mode == 0o600, "its mode is {mode:o}");
-    backup(sandbox, VOTER, file, "").refuses(&["cluster.backup exists", "--force"])?;
+    backup(sandbox, VOTER, file, "").fails_with(&["cluster.backup exists", "--force"])?;
     let again = sandbox.root().join("again.backup");
     std::fs::write(&again, "old")?;
-    let said = backup(sandbox, VOTER, &again, "--force");
-    ensure!(said.code == Some(0) && said.stderr.contains("Protect it like a root password"), "{said}");
+    let output = backup(sandbox, VOTER, &again, "--force");
+    ensure!(output.code == Some(0) && output.stderr.contains("Protect it like a root password"), "{output}");
     let elsewhere = backup(sandbox, OTHER, &sandbox.root().join("none"), "");
-    elsewhere.refuses(&["node-2 is not a voter", "run this on node-1"]).map(drop)
+    elsewhere.fails_with(&["node-2 is not a voter", "run this on node-1"]).map(drop)
 }
 
-fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::Ended {
+fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::ProgramOutput {
     let program = sandbox.on(node, &format!("backup {more}")).arg("--output").arg(file);
     program.run().expect("mesh can be run")
 }
 
 /// Runs `mesh restore` with the flags that `mesh dev` would start the node with.
-fn restore(sandbox: &Sandbox, file: &Path, data: &Path) -> Result<cluster::Ended> {
+fn restore(sandbox: &Sandbox, file: &Path, data: &Path) -> Result<cluster::ProgramOutput> {
     let address = sandbox.address(VOTER)?;
     let program = Program::new(mesh(), &format!("restore --name {VOTER} --advertise {address}"));
     program.arg("--data-dir").arg(data).arg(file).run()
@@ -150,7 +149,7 @@ fn damaged(sandbox: &Sandbox, file: &Path) -> Result<()> {
     for (name, bytes, part) in rows {
         let (path, data): (PathBuf, PathBuf) = (sandbox.root().join(name), sandbox.root().join("nothing"));
         std::fs::write(&path, bytes)?;
-        restore(sandbox, &path, &data)?.refuses(&[name, "cannot be restored", part])?;
+        restore(sandbox, &path, &data)?.fails_with(&[name, "cannot be restored", part])?;
         ensure!(!data.exists(), "{name}: the data directory was created");
     }
     Ok(())
@@ -171,8 +170,8 @@ fn write_during(mut api: Api, during: impl FnOnce() -> Result<()>) -> Result<(us
             while !stop.load(Ordering::SeqCst) {
                 let name = name(made.load(Ordering::SeqCst));
                 let body = format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"{name}"}}}}"#);
-                let answer = api.ask("POST", COLLECTION, "application/json", &body)?;
-                ensure!(answer.code == 201, "{} {}", answer.code, answer.json());
+                let response = api.request("POST", COLLECTION, "application/json", &body)?;
+                ensure!(response.code == 201, "{} {}", response.code, response.json());
                 made.fetch_add(1, Ordering::SeqCst);
             }
             Ok(())
@@ -204,7 +203,7 @@ fn written(kubectl: &Kubectl) -> Result<Vec<String>> {
 }
 
 /// Checks that the objects form a point-in-time snapshot: their count is within the bounds and there are no gaps.
-fn one_moment(written: &[String], (at_least, at_most): (usize, usize)) -> Result<()> {
+fn is_point_in_time(written: &[String], (at_least, at_most): (usize, usize)) -> Result<()> {
     let count = written.len();
     ensure!((at_least..=at_most).contains(&count), "found {count} objects, expected {at_least} to {at_most}");
     let gapless = (0..count).all(|number| written.contains(&name(number)));

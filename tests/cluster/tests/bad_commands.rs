@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Ended, Launch, Node, Program, Steps, eventually, mesh};
+use cluster::{Cluster, Launch, Node, Program, ProgramOutput, Steps, eventually, mesh};
 
 /// Command lines that need no cluster, and the expected parts of their errors.
 const LINES: &[(&str, &[&str])] = &[
@@ -64,7 +64,7 @@ fn bad_command_line_names_value_and_fix() {
             let fill = |text: &str| text.replace("DIR", &dir).replace("TOKEN", FOREIGN);
             let parts: Vec<_> = parts.iter().map(|part| fill(part)).collect();
             let parts: Vec<_> = parts.iter().map(String::as_str).collect();
-            Program::new(mesh(), &fill(line)).limit(Duration::from_secs(20)).run()?.refuses(&parts)?;
+            Program::new(mesh(), &fill(line)).limit(Duration::from_secs(20)).run()?.fails_with(&parts)?;
             ensure!(!root.path().join("a").exists(), "the data directory was created");
             Ok(())
         });
@@ -80,19 +80,19 @@ fn failed_start_explains_and_changes_nothing() {
     steps.step("a UDP port in use", || {
         let node = Node::new(root.path(), "udp")?;
         let _taken = UdpSocket::bind(node.ports.control)?;
-        starts_not(&node, Launch::Up, &[&node.ports.control.to_string(), "in use", "--listen"])
+        fails_to_start(&node, Launch::Up, &[&node.ports.control.to_string(), "in use", "--listen"])
     });
     steps.step("a TCP port in use", || {
         let node = Node::new(root.path(), "tcp")?;
         let _taken = TcpListener::bind(node.ports.api)?;
-        starts_not(&node, Launch::Up, &[&node.ports.api.to_string(), "in use", "--api-listen"])
+        fails_to_start(&node, Launch::Up, &[&node.ports.api.to_string(), "in use", "--api-listen"])
     });
     steps.step("a data directory in use", || in_use(&cluster));
     steps.step("invalid join tokens", || tokens(&cluster, root.path()));
     steps.step("a name that is taken", || {
         let node = Node::new(root.path(), "n1")?;
         let parts = ["\"n1\"", "--name", "--replace"];
-        node.program(Launch::Join(&cluster.line), "").run()?.refuses(&parts)?;
+        node.program(Launch::Join(&cluster.join_command), "").run()?.fails_with(&parts)?;
         members(&cluster, 1)
     });
     steps.step("the data directory of another cluster", || {
@@ -101,7 +101,7 @@ fn failed_start_explains_and_changes_nothing() {
         let id = node.status()?["id"].clone();
         node.stop()?;
         let parts = ["holds a node of cluster", "mesh leave", "--data-dir"];
-        refused(node.program(Launch::Join(&cluster.line), "").run()?, &parts)?;
+        expect_failure(node.program(Launch::Join(&cluster.join_command), "").run()?, &parts)?;
         node.start(Launch::Up)?;
         ensure!(node.ready()?["id"] == id, "the node lost its own cluster");
         members(&cluster, 1)
@@ -116,23 +116,23 @@ fn join_to_unreachable_address_names_it() {
     let nobody = Node::new(root.path(), "nobody").unwrap().ports.control.to_string();
     let line = format!("mesh join {nobody} --token {FOREIGN}");
     let ended = node.program(Launch::Join(&line), "").limit(Duration::from_secs(90)).run().unwrap();
-    refused(ended, &["no member responds", &nobody, "its UDP port is open"]).unwrap();
+    expect_failure(ended, &["no member responds", &nobody, "its UDP port is open"]).unwrap();
 }
 
-fn refused(ended: Ended, parts: &[&str]) -> Result<()> {
-    ended.refuses(parts).map(drop)
+fn expect_failure(ended: ProgramOutput, parts: &[&str]) -> Result<()> {
+    ended.fails_with(parts).map(drop)
 }
 
 /// Checks that the node fails to start and does not become a member.
-fn starts_not(node: &Node, launch: Launch<'_>, parts: &[&str]) -> Result<()> {
-    refused(node.program(launch, "").run()?, parts)?;
+fn fails_to_start(node: &Node, launch: Launch<'_>, parts: &[&str]) -> Result<()> {
+    expect_failure(node.program(launch, "").run()?, parts)?;
     ensure!(!node.dir.join("member.json").exists(), "the node became a member");
     Ok(())
 }
 
 fn in_use(cluster: &Cluster) -> Result<()> {
     let twin = Node::new(cluster.root(), "n1")?;
-    refused(twin.program(Launch::Up, "").run()?, &["in use", &cluster.nodes[0].dir.display().to_string()])?;
+    expect_failure(twin.program(Launch::Up, "").run()?, &["in use", &cluster.nodes[0].dir.display().to_string()])?;
     cluster.nodes[0].status().map(drop)
 }
 
@@ -143,35 +143,35 @@ fn members(cluster: &Cluster, expect: usize) -> Result<()> {
 }
 
 fn tokens(cluster: &Cluster, root: &Path) -> Result<()> {
-    let founder = &cluster.nodes[0];
+    let first = &cluster.nodes[0];
     let make = |arguments: &str| -> Result<String> {
-        let line = founder.command(&format!("token create {arguments}")).run()?.prints(&["mesh join", "mesh1."])?;
+        let line = first.command(&format!("token create {arguments}")).run()?.prints(&["mesh join", "mesh1."])?;
         Ok(line.trim().to_owned())
     };
-    let refuses = |line: &str, parts: &[&str]| starts_not(&Node::new(root, "stranger")?, Launch::Join(line), parts);
+    let rejects = |line: &str, parts: &[&str]| fails_to_start(&Node::new(root, "stranger")?, Launch::Join(line), parts);
     let wrong_secret = {
-        let (head, secret) = cluster.line.rsplit_once('.').context("no secret")?;
+        let (head, secret) = cluster.join_command.rsplit_once('.').context("no secret")?;
         let other = make("")?;
         let (_, other) = other.rsplit_once('.').context("no secret")?;
         ensure!(other != secret, "two tokens share a secret");
         format!("{head}.{other}")
     };
-    refuses(&wrong_secret, &["token", "wrong secret", "mesh token create"])?;
-    let foreign = format!("mesh join {} --token {FOREIGN}", founder.ports.control);
-    refuses(&foreign, &["does not match the token", "CA key hash", "mesh token create"])?;
-    let cut = &cluster.line[..cluster.line.len() - 3];
-    refuses(cut, &["token has an invalid", "paste it again"])?;
+    rejects(&wrong_secret, &["token", "wrong secret", "mesh token create"])?;
+    let foreign = format!("mesh join {} --token {FOREIGN}", first.ports.control);
+    rejects(&foreign, &["does not match the token", "CA key hash", "mesh token create"])?;
+    let cut = &cluster.join_command[..cluster.join_command.len() - 3];
+    rejects(cut, &["token has an invalid", "paste it again"])?;
     let brief = make("--ttl 1s")?;
     eventually("the token expires", Duration::from_secs(10), || {
-        founder.command("token list").run()?.prints(&["expired"])
+        first.command("token list").run()?.prints(&["expired"])
     })?;
-    refuses(&brief, &["has expired", "mesh token create"])?;
+    rejects(&brief, &["has expired", "mesh token create"])?;
     let revoked = make("")?;
     let id = revoked.split('.').rev().nth(1).context("no id")?.to_owned();
-    founder.command("token list").run()?.prints(&[&id])?;
-    founder.command(&format!("token revoke {id}")).run()?.prints(&["revoked"])?;
-    founder.command("token list").run()?.prints(&[&format!("!{id}")])?;
-    founder.command(&format!("token revoke {id}")).run()?.refuses(&[&id, "mesh token list"])?;
-    refuses(&revoked, &[&id, "unknown or was revoked", "mesh token create"])?;
+    first.command("token list").run()?.prints(&[&id])?;
+    first.command(&format!("token revoke {id}")).run()?.prints(&["revoked"])?;
+    first.command("token list").run()?.prints(&[&format!("!{id}")])?;
+    first.command(&format!("token revoke {id}")).run()?.fails_with(&[&id, "mesh token list"])?;
+    rejects(&revoked, &[&id, "unknown or was revoked", "mesh token create"])?;
     members(cluster, 1)
 }

@@ -127,12 +127,12 @@ fn bad_request_names_value_and_changes_nothing() {
         let kubectl = cluster.kubectl(client, 0);
         for (name, object, parts) in OBJECTS {
             steps.step(&format!("kubectl 1.{}: {name}", client.minor), || {
-                kubectl.refuses("create -n bad --validate=strict -f -", object, parts).map(drop)
+                kubectl.fails_with("create -n bad --validate=strict -f -", object, parts).map(drop)
             });
         }
     }
     for (line, parts) in COMMANDS {
-        steps.step(&format!("kubectl {line}"), || admin.refuses(line, "", parts).map(drop));
+        steps.step(&format!("kubectl {line}"), || admin.fails_with(line, "", parts).map(drop));
     }
     steps.step("an update of a stale object", || conflict(&admin));
     steps.step("requests that kubectl does not send", || raw(&admin));
@@ -159,7 +159,7 @@ fn conflict(kubectl: &Kubectl) -> Result<()> {
     let old = kubectl.prints("get configmap moving -n bad -o json", "", &["resourceVersion"])?;
     kubectl.prints("label configmap moving -n bad a=b", "", &["labeled"])?;
     let newer = "the object has been modified; please apply your changes to the latest version and try again";
-    kubectl.refuses("replace -n bad -f -", &old, &["(Conflict)", "\"moving\"", newer])?;
+    kubectl.fails_with("replace -n bad -f -", &old, &["(Conflict)", "\"moving\"", newer])?;
     kubectl.prints("delete configmap moving -n bad", "", &["deleted"])?;
     Ok(())
 }
@@ -170,8 +170,8 @@ type Raw<'a> = (&'a str, &'a str, &'a str, &'a str, u16, &'a [&'a str]);
 /// Sends raw requests through `kubectl proxy`, which adds the credentials.
 fn raw(kubectl: &Kubectl) -> Result<()> {
     let proxy = kubectl.follow("proxy --port=0")?;
-    let says = proxy.says("Starting to serve on")?;
-    let to: SocketAddr = says.rsplit(' ').next().context("no address")?.parse()?;
+    let banner = proxy.wait_for_line("Starting to serve on")?;
+    let to: SocketAddr = banner.rsplit(' ').next().context("no address")?.parse()?;
     let path = "/api/v1/namespaces/bad/configmaps";
     let named = |rest: &str| format!(r#"{{"apiVersion":"v1","kind":"ConfigMap","metadata":{{"name":"a"}}{rest}}}"#);
     let large = named(&format!(r#","data":{{"k":"{}"}}"#, "x".repeat(4 << 20)));

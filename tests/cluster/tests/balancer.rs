@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Program, Row, Sandbox, Steps, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Program, Sandbox, Steps, eventually, row, with};
 
 const WEB: &str = include_str!("balancer/web.yaml");
 
@@ -18,15 +18,15 @@ const WEB: &str = include_str!("balancer/web.yaml");
 const CALL_LIMIT: Duration = Duration::from_millis(200);
 
 /// How long an address may take to work on a busy machine.
-const THERE: Duration = Duration::from_secs(30);
+const READY_LIMIT: Duration = Duration::from_secs(30);
 
 /// How long an address may be unreachable: 2 s for failure detection plus slack for a busy machine.
-const MOVED: Duration = Duration::from_secs(8);
+const FAILOVER_LIMIT: Duration = Duration::from_secs(8);
 
 /// How many times the announcing node is killed.
 const DEATHS: usize = 3;
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     row("create namespace a", &["created"]),
     with("apply -n a -f -", WEB, &["service/first created", "service/second created"]),
     row("rollout status -n a daemonset/web --timeout=120s", &["successfully rolled out"]),
@@ -37,24 +37,24 @@ fn call(address: IpAddr) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::new(address, 80), CALL_LIMIT)?;
     stream.set_read_timeout(Some(CALL_LIMIT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    ensure!(answer.contains("web-on-"), "{answer:?}");
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    ensure!(response.contains("web-on-"), "{response:?}");
+    Ok(response)
 }
 
 /// Waits for a Service's addresses and returns them.
 fn addresses(kubectl: &Kubectl, service: &str) -> Result<Vec<IpAddr>> {
     let path = "jsonpath={.status.loadBalancer.ingress[*].ip}";
-    eventually("the Service has an address", THERE, || {
-        let said = kubectl.prints(&format!("get -n a service {service} -o {path}"), "", &["."])?;
-        said.split_whitespace().map(|ip| ip.parse().context("an address")).collect()
+    eventually("the Service has an address", READY_LIMIT, || {
+        let output = kubectl.prints(&format!("get -n a service {service} -o {path}"), "", &["."])?;
+        output.split_whitespace().map(|ip| ip.parse().context("an address")).collect()
     })
 }
 
 /// Retries a command until it prints these parts.
 fn becomes(kubectl: &Kubectl, arguments: &str, parts: &[&str]) -> Result<()> {
-    eventually(arguments, THERE, || kubectl.prints(arguments, "", parts)).map(drop)
+    eventually(arguments, READY_LIMIT, || kubectl.prints(arguments, "", parts)).map(drop)
 }
 
 fn ip(arguments: &str) -> Result<String> {
@@ -71,17 +71,20 @@ fn holder(sandbox: &Sandbox, address: IpAddr) -> Result<String> {
 }
 
 /// Kills the announcing node and measures the outage.
-fn death(sandbox: &Sandbox, address: IpAddr) -> Result<()> {
+fn kill_holder(sandbox: &Sandbox, address: IpAddr) -> Result<()> {
     let node = holder(sandbox, address)?;
     sandbox.dev(&format!("kill {node}"))?;
     let killed = Instant::now();
-    eventually("another node responds", THERE, || call(address))?;
-    let away = killed.elapsed();
+    eventually("another node responds", READY_LIMIT, || call(address))?;
+    let outage = killed.elapsed();
     let next = holder(sandbox, address)?;
-    println!("    {address} moved from {node} to {next} within {:.2} s", away.as_secs_f32());
-    ensure!(next != node && away < MOVED, "after {away:?}, {next} announces the address instead of {node}");
+    println!("    {address} moved from {node} to {next} within {:.2} s", outage.as_secs_f32());
+    ensure!(
+        next != node && outage < FAILOVER_LIMIT,
+        "after {outage:?}, {next} announces the address instead of {node}"
+    );
     sandbox.dev(&format!("start {node}"))?;
-    eventually("the address moves back", THERE, || {
+    eventually("the address moves back", READY_LIMIT, || {
         call(address)?;
         ensure!(holder(sandbox, address)? == node, "not yet");
         Ok(())
@@ -97,9 +100,9 @@ fn addresses_work_externally_and_fail_over() {
     steps.step("without a pool, Services use the nodes' addresses, one Service per port", || {
         let nodes = addresses(&kubectl, "first")?;
         ensure!(nodes.len() == 3, "{nodes:?}");
-        nodes.into_iter().try_for_each(|node| eventually("a node serves", THERE, || call(node).map(drop)))?;
-        let told = ["SyncLoadBalancerFailed", "port 80/TCP on the nodes is in use by Service a/first"];
-        becomes(&kubectl, "get -n a events", &told)?;
+        nodes.into_iter().try_for_each(|node| eventually("a node serves", READY_LIMIT, || call(node).map(drop)))?;
+        let expected = ["SyncLoadBalancerFailed", "port 80/TCP on the nodes is in use by Service a/first"];
+        becomes(&kubectl, "get -n a events", &expected)?;
         row("get -n a service second", &["<pending>"]).run(&kubectl, "a")
     });
     let subnet = sandbox.address("node-1").unwrap().rsplit_once('.').unwrap().0.to_owned();
@@ -111,7 +114,7 @@ fn addresses_work_externally_and_fail_over() {
         becomes(&kubectl, "get -n kube-system events", &["InvalidSetting", "pools: nonsense"])?;
         for (service, last) in [("first", 240), ("second", 241)] {
             becomes(&kubectl, &format!("get -n a service {service}"), &[&format!("{subnet}.{last}")])?;
-            eventually("the address responds", THERE, || call(format!("{subnet}.{last}").parse()?))?;
+            eventually("the address responds", READY_LIMIT, || call(format!("{subnet}.{last}").parse()?))?;
         }
         Ok(())
     });
@@ -120,14 +123,14 @@ fn addresses_work_externally_and_fail_over() {
         kubectl.prints(&look, "", &["web-on-"]).map(drop)
     });
     steps.step("the address fails over each time its node dies", || {
-        (0..DEATHS).try_for_each(|_| death(&sandbox, format!("{subnet}.240").parse()?))
+        (0..DEATHS).try_for_each(|_| kill_holder(&sandbox, format!("{subnet}.240").parse()?))
     });
     steps.step("a node keeps serving after its control process is killed", || {
         let address = format!("{subnet}.240").parse()?;
         let node = holder(&sandbox, address)?;
         sandbox.dev(&format!("kill {node} --only mesh"))?;
         // The stand-in node also announces the address until it learns that this node is back. Both lead to the pods.
-        let stays = eventually("the same node announces the address", THERE, || {
+        let stays = eventually("the same node announces the address", READY_LIMIT, || {
             ip(&format!("neigh flush {address}"))?;
             call(address)?;
             ensure!(holder(&sandbox, address)? == node, "another node announces the address");

@@ -31,7 +31,7 @@ const FILES: usize = 5;
 const BYTES: u64 = 50 << 20;
 
 /// How long a chapter may take on a busy machine. It takes a second on an idle one.
-const PATIENCE: Duration = Duration::from_secs(90);
+const LIMIT: Duration = Duration::from_secs(90);
 
 #[test]
 fn logging_continues_while_mesh_is_down() {
@@ -55,7 +55,7 @@ fn logging_continues_while_mesh_is_down() {
     steps.step("no line is missing from the log files", || kept.all(&chatty.log()?));
     steps.step("mesh starts and adopts the same container and logger", || {
         sandbox.dev(&format!("start {NODE}"))?;
-        eventually("the pod is unchanged", PATIENCE, || {
+        eventually("the pod is unchanged", LIMIT, || {
             let (before, now) = (before.as_ref().context("the pod ran")?, chatty.identity()?);
             ensure!(now == *before, "the container changed from {before:?} to {now:?}");
             Ok(())
@@ -91,7 +91,7 @@ impl<'a> Chatty<'a> {
     fn run(&self) -> Result<Identity> {
         fs::create_dir(&self.signals)?;
         let manifest = CHATTY.replace("SIGNALS", &self.signals.to_string_lossy());
-        eventually("the default ServiceAccount exists", PATIENCE, || {
+        eventually("the default ServiceAccount exists", LIMIT, || {
             self.kubectl.prints("apply -f -", &manifest, &["pod/chatty"])
         })?;
         row("wait --for=condition=Ready pod/chatty --timeout=90s", &["condition met"]).run(&self.kubectl, "")?;
@@ -122,7 +122,7 @@ impl<'a> Chatty<'a> {
     fn print(&self, chapter: usize) -> Result<()> {
         File::create(self.signals.join(format!("print-{chapter}")))?;
         let printed = self.signals.join(format!("printed-{chapter}"));
-        eventually("the container has printed and is not blocked", PATIENCE, || {
+        eventually("the container has printed and is not blocked", LIMIT, || {
             ensure!(printed.exists(), "chapter {chapter} is not printed yet");
             Ok(())
         })
@@ -137,7 +137,7 @@ impl<'a> Chatty<'a> {
 
     fn shown(&self) -> Result<()> {
         let last = (CHAPTERS + 1) * LINES - 1;
-        let text = eventually("the last line is shown", PATIENCE, || {
+        let text = eventually("the last line is shown", LIMIT, || {
             self.kubectl.prints("logs chatty --tail=1", "", &[&format!("{last:08} x")])?;
             self.kubectl.prints("logs chatty", "", &[])
         })?;
@@ -155,7 +155,7 @@ struct Files(BTreeMap<u64, File>);
 
 impl Files {
     fn hold(&mut self, log: &Path) -> Result<()> {
-        for (number, path) in aside(log)? {
+        for (number, path) in rotated(log)? {
             self.0.entry(number).or_insert(File::open(path)?);
         }
         Ok(())
@@ -164,11 +164,11 @@ impl Files {
     /// Checks that every line appears once and in order, across all files ever written.
     fn all(&self, log: &Path) -> Result<()> {
         let last = CHAPTERS * LINES - 1;
-        eventually("the logger has written the last line", PATIENCE, || {
+        eventually("the logger has written the last line", LIMIT, || {
             ensure!(fs::read_to_string(log)?.contains(&format!(" F {last:08} x")), "the last line is missing");
             Ok(())
         })?;
-        let (there, held) = (aside(log)?, self.0.keys().copied().collect::<Vec<_>>());
+        let (there, held) = (rotated(log)?, self.0.keys().copied().collect::<Vec<_>>());
         ensure!(held.iter().copied().eq(1..=held.len() as u64), "a file was missed: {held:?}");
         ensure!(there.len() < FILES && held.len() > there.len(), "{there:?} are retained, out of {held:?}");
         let sizes = there.values().map(PathBuf::as_path).chain([log]).map(|path| Ok(fs::metadata(path)?.len()));
@@ -185,7 +185,7 @@ impl Files {
 }
 
 /// Returns the rotated files by number.
-fn aside(log: &Path) -> Result<BTreeMap<u64, PathBuf>> {
+fn rotated(log: &Path) -> Result<BTreeMap<u64, PathBuf>> {
     let prefix = format!("{}.", log.file_name().context("the log has a file name")?.to_string_lossy());
     let entries = fs::read_dir(log.parent().context("the log has a parent directory")?)?.flatten();
     let number = |name: &str| name.strip_prefix(&prefix)?.parse().ok();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{BUSYBOX, Compose, Kubectl, Row, Steps, becomes, clients, eventually, row, with};
+use cluster::{BUSYBOX, Compose, Kubectl, KubectlCase, Steps, becomes, clients, eventually, row, with};
 use testkit::image::Image;
 
 const WEB: &str = include_str!("services/web.yaml");
@@ -14,14 +14,14 @@ const PROJECT: &str = "mesh-test";
 /// How long five nodes may take to join, or a dead one to be reported, on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 
-const PODS: &[Row] = &[
+const PODS: &[KubectlCase] = &[
     row("create namespace a", &["created"]),
     with("apply -n a -f -", WEB, &["deployment.apps/web created"]),
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]),
     row("rollout status -n a deployment/caller --timeout=120s", &["successfully rolled out"]),
 ];
 
-const BATTERIES: &[Row] = &[
+const BATTERIES: &[KubectlCase] = &[
     with("apply -n a -f -", include_str!("compose/batteries.yaml"), &["pod/fenced created"]),
     becomes("top nodes", &["node-1", "node-5", "!unknown"]),
     becomes("get -n a deployment/web", &["4/4"]),
@@ -42,7 +42,9 @@ fn five_containers_form_a_cluster() {
         let (first, second) = (kubectl(&compose, 1).unwrap(), kubectl(&compose, 2).unwrap());
         steps.step("pods run in them", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
         steps.step("pods call a Service by name", || call(&first));
-        steps.step("metrics, autoscaling, monitoring history, ingress and policies work", || batteries(&compose, &first));
+        steps.step("metrics, autoscaling, monitoring history, ingress and policies work", || {
+            batteries(&compose, &first)
+        });
         steps.step("`mesh chaos` injects and heals faults", || broken(&compose));
         steps.step("`mesh chaos` leaves other containers alone", || spared(&compose));
         steps.step("a killed node becomes NotReady, and the rest keeps working", || killed(&compose, &second));
@@ -56,8 +58,8 @@ fn up(compose: &Compose) -> Result<()> {
     let first = eventually("a kubeconfig", LIMIT, || kubectl(compose, 1))?;
     let nodes = || first.prints("get nodes --no-headers", "", &["!NotReady"]);
     eventually("five Ready nodes", LIMIT, || {
-        let said = nodes()?;
-        ensure!(said.matches(" Ready ").count() == 5, "{said}");
+        let output = nodes()?;
+        ensure!(output.matches(" Ready ").count() == 5, "{output}");
         Ok(())
     })?;
     let tar = compose.root().join("busybox.tar");
@@ -66,7 +68,7 @@ fn up(compose: &Compose) -> Result<()> {
         let node = format!("node-{number}");
         let target = format!("{}:/tmp/busybox.tar", compose.container(&node));
         compose.docker("cp").arg(&tar).arg(target).run()?.prints(&[])?;
-        compose.within(&node, "mesh image import /tmp/busybox.tar")?.prints(&[])?;
+        compose.exec(&node, "mesh image import /tmp/busybox.tar")?.prints(&[])?;
     }
     Ok(())
 }
@@ -76,7 +78,7 @@ fn kubectl(compose: &Compose, number: usize) -> Result<Kubectl> {
     let node = format!("node-{number}");
     let server = format!("mesh kubeconfig --server https://127.0.0.1:{}", 6442 + number);
     let path = compose.root().join(format!("{node}.kubeconfig"));
-    std::fs::write(&path, compose.within(&node, &server)?.prints(&["server: https://127.0.0.1"])?)?;
+    std::fs::write(&path, compose.exec(&node, &server)?.prints(&["server: https://127.0.0.1"])?)?;
     Ok(Kubectl::new(clients().last().context("a kubectl is installed")?, compose.root(), path))
 }
 
@@ -87,7 +89,7 @@ fn call(kubectl: &Kubectl) -> Result<()> {
 
 fn batteries(compose: &Compose, kubectl: &Kubectl) -> Result<()> {
     BATTERIES.iter().try_for_each(|row| row.run(kubectl, "a"))?;
-    let inspected = compose.within("node-1", "mesh inspect a/fenced --to web:80")?;
+    let inspected = compose.exec("node-1", "mesh inspect a/fenced --to web:80")?;
     ensure!(inspected.to_string().contains("dropped: isolated by"), "{inspected}");
     Ok(())
 }
@@ -95,12 +97,12 @@ fn batteries(compose: &Compose, kubectl: &Kubectl) -> Result<()> {
 /// Injects faults and checks that each is applied, without waiting for the cluster to react.
 fn broken(compose: &Compose) -> Result<()> {
     let chaos = |arguments: &str| compose.chaos(PROJECT, arguments).run()?.prints(&[]);
-    let filter = || compose.within("node-5", "nft list ruleset")?.prints(&[]);
+    let filter = || compose.exec("node-5", "nft list ruleset")?.prints(&[]);
     chaos("partition node-5 --from node-4")?;
     chaos("loss node-5 --percent 20 --from node-3")?;
     chaos("slow-disk node-5 --delay 20ms")?;
     chaos("pause node-5 --only dataplane")?;
-    let (rules, hooks) = (filter()?, compose.within("node-5", "cat /run/mesh/chaos-hooks.json")?.prints(&[])?);
+    let (rules, hooks) = (filter()?, compose.exec("node-5", "cat /run/mesh/chaos-hooks.json")?.prints(&[])?);
     ensure!(rules.contains("ip saddr 10.83.7.14 drop") && rules.contains("ip saddr 10.83.7.13 numgen"), "{rules}");
     ensure!(hooks.contains("20"), "{hooks}");
     let status = chaos("status")?;
@@ -119,8 +121,12 @@ fn spared(compose: &Compose) -> Result<()> {
     const THEIRS: &str = "create --label com.docker.compose.project=theirs --label com.docker.compose.service=db \
                           --network mesh-test_mesh --ip 10.83.7.200 --name theirs mesh";
     compose.docker(THEIRS).run()?.prints(&[])?;
-    compose.chaos("theirs", "kill db").run()?.refuses(&["db of \"theirs\"", "mesh.chaos=allowed", "--yes-break-it"])?;
-    compose.chaos("none-such", "kill db").run()?.refuses(&["Compose project \"none-such\" not found"])?;
+    compose.chaos("theirs", "kill db").run()?.fails_with(&[
+        "db of \"theirs\"",
+        "mesh.chaos=allowed",
+        "--yes-break-it",
+    ])?;
+    compose.chaos("none-such", "kill db").run()?.fails_with(&["Compose project \"none-such\" not found"])?;
     compose.docker("rm theirs").run()?.prints(&[]).map(drop)
 }
 

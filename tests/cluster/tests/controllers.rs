@@ -18,13 +18,13 @@ fn controllers_work_and_survive_leader_failure() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     let kubectl = cluster.newest(0);
-    steps.step("a new namespace gets its ServiceAccount and root CA", || furnished(&kubectl, "fresh"));
-    steps.step("deleted or modified defaults are restored", || comes_back(&kubectl));
+    steps.step("a new namespace gets its ServiceAccount and root CA", || creates_namespace_defaults(&kubectl, "fresh"));
+    steps.step("deleted or modified defaults are restored", || restores_namespace_defaults(&kubectl));
     steps.step("a terminating namespace reports what blocks it, and is deleted once nothing does", || held(&kubectl));
     steps.step("background deletion removes dependents after their owner", || cascade(&kubectl, "background", false));
     steps.step("foreground deletion removes dependents before their owner", || cascade(&kubectl, "foreground", false));
     steps.step("orphan deletion keeps dependents", || cascade(&kubectl, "orphan", true));
-    steps.step("objects in an ownership cycle are deleted", || circle(&kubectl));
+    steps.step("objects in an ownership cycle are deleted", || ownership_cycle(&kubectl));
     steps.step("a token Secret authenticates as its account and is deleted with it", || token(&kubectl));
     steps.step("ClusterRoles are aggregated", || aggregated(&kubectl));
     steps.step("a large namespace is deleted although the leader dies meanwhile", || leader_dies(&mut cluster));
@@ -36,20 +36,20 @@ fn shows(kubectl: &Kubectl, what: &str, parts: &[&str]) -> Result<()> {
 }
 
 fn gone(kubectl: &Kubectl, what: &str) -> Result<()> {
-    eventually(what, LIMIT, || kubectl.refuses(&format!("get {what}"), "", &["NotFound"]).map(drop))
+    eventually(what, LIMIT, || kubectl.fails_with(&format!("get {what}"), "", &["NotFound"]).map(drop))
 }
 
-fn furnished(kubectl: &Kubectl, namespace: &str) -> Result<()> {
+fn creates_namespace_defaults(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     kubectl.prints(&format!("create namespace {namespace}"), "", &["created"])?;
     shows(kubectl, &format!("serviceaccount default -n {namespace}"), &["default"])?;
     shows(kubectl, &format!("configmap kube-root-ca.crt -n {namespace} -o yaml"), &["BEGIN CERTIFICATE"])
 }
 
-fn comes_back(kubectl: &Kubectl) -> Result<()> {
+fn restores_namespace_defaults(kubectl: &Kubectl) -> Result<()> {
     kubectl.prints("delete serviceaccount default -n fresh --wait=false", "", &["deleted"])?;
     shows(kubectl, "serviceaccount default -n fresh", &["default"])?;
-    let spoilt = r#"patch configmap kube-root-ca.crt -n fresh --type=merge -p {"data":{"ca.crt":"spoilt"}}"#;
-    kubectl.prints(spoilt, "", &["patched"])?;
+    let corrupt = r#"patch configmap kube-root-ca.crt -n fresh --type=merge -p {"data":{"ca.crt":"spoilt"}}"#;
+    kubectl.prints(corrupt, "", &["patched"])?;
     shows(kubectl, "configmap kube-root-ca.crt -n fresh -o yaml", &["BEGIN CERTIFICATE", "!spoilt"])
 }
 
@@ -60,11 +60,11 @@ fn held(kubectl: &Kubectl) -> Result<()> {
     });
     kubectl.prints("create -f -", &holder.to_string(), &["created"])?;
     kubectl.prints("delete namespace fresh --wait=false", "", &["deleted"])?;
-    let told = [
+    let expected = [
         "Some resources are remaining: configmaps. has 1 resource instances",
         "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances",
     ];
-    shows(kubectl, "namespace fresh -o json", &told)?;
+    shows(kubectl, "namespace fresh -o json", &expected)?;
     let free = r#"patch configmap holder -n fresh --type=merge -p {"metadata":{"finalizers":null}}"#;
     kubectl.prints(free, "", &["patched"])?;
     gone(kubectl, "namespace fresh")
@@ -86,7 +86,7 @@ fn cascade(kubectl: &Kubectl, how: &str, stays: bool) -> Result<()> {
     if stays { shows(kubectl, &format!("{secret} -o yaml"), &["!ownerReferences"]) } else { gone(kubectl, &secret) }
 }
 
-fn circle(kubectl: &Kubectl) -> Result<()> {
+fn ownership_cycle(kubectl: &Kubectl) -> Result<()> {
     let names = ["ring-a", "ring-b", "ring-c"];
     let mut uids = Vec::new();
     for name in names {
@@ -166,5 +166,5 @@ fn leader_dies(cluster: &mut Cluster) -> Result<()> {
     gone(&kubectl, "namespace full")?;
     let rest = kubectl.prints("get configmaps -n full -o name", "", &[])?;
     ensure!(rest.trim().is_empty(), "objects remain in a deleted namespace: {rest}");
-    furnished(&kubectl, "after")
+    creates_namespace_defaults(&kubectl, "after")
 }

@@ -41,7 +41,7 @@ fn custom_resources_behave_like_built_in_kinds() {
         eventually("delete crd", LIMIT, || {
             left.prints(&format!("delete crd {DEFINITION}"), "", &["deleted"]).map(drop)
         })?;
-        left.refuses("get crontabs", "", &["resource"])?;
+        left.fails_with("get crontabs", "", &["resource"])?;
         left.prints("apply -f -", &definition().to_string(), &["created"])?;
         left.prints(&format!("wait --for=condition=Established crd/{DEFINITION} --timeout=30s"), "", &["met"])?;
         left.prints("get crontabs -A -o name", "", &["!crontab"]).map(drop)
@@ -111,7 +111,7 @@ fn refused(kubectl: &Kubectl) -> Result<()> {
         ),
         (json!({ "cronSpec": "* * * * *", "other": 1 }), r#"unknown field "spec.other""#),
     ] {
-        kubectl.refuses("create --validate=strict -f -", &crontab("two", &spec), &[why])?;
+        kubectl.fails_with("create --validate=strict -f -", &crontab("two", &spec), &[why])?;
     }
     Ok(())
 }
@@ -125,7 +125,7 @@ fn collected(kubectl: &Kubectl) -> Result<()> {
         json!([{ "apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": uid.trim() }]);
     kubectl.prints("create -f -", &owned.to_string(), &["created"])?;
     kubectl.prints("delete configmap owner", "", &["deleted"])?;
-    eventually("get ct owned", LIMIT, || kubectl.refuses("get ct owned", "", &["NotFound"]).map(drop))?;
+    eventually("get ct owned", LIMIT, || kubectl.fails_with("get ct owned", "", &["NotFound"]).map(drop))?;
     kubectl.prints("create namespace short", "", &["created"])?;
     kubectl.prints("create -n short -f -", &crontab("inside", &spec), &["created"])?;
     kubectl.prints("delete namespace short --timeout=30s", "", &["deleted"]).map(drop)

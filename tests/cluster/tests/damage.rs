@@ -17,7 +17,7 @@ const OBJECTS: usize = 30;
 const RECOVERY: Duration = Duration::from_secs(90);
 
 /// A case's description, file, damage function and expected error parts.
-type Row = (&'static str, PathBuf, Harm, &'static [&'static str]);
+type Case = (&'static str, PathBuf, Harm, &'static [&'static str]);
 
 /// Damages a file.
 type Harm = fn(&Path) -> Result<()>;
@@ -34,7 +34,7 @@ fn damaged_data_directory_is_reported_or_repaired() {
     });
     let dir = cluster.nodes[0].dir.clone();
     let log = segments(&dir).unwrap().remove(0);
-    let rows: [Row; 8] = [
+    let rows: [Case; 8] = [
         ("the identity is garbled", dir.join("identity/node.identity"), garble, &["node.identity", "damaged"]),
         (
             "the identity file has foreign content",
@@ -51,7 +51,12 @@ fn damaged_data_directory_is_reported_or_repaired() {
         ("the membership file is truncated", dir.join("member.json"), cut, &["member.json is damaged", "--replace"]),
         ("the cluster key is truncated", dir.join("cluster.key"), cut, &["cluster.key is damaged"]),
         ("the disk key is wrong", dir.join("disk.key"), garble, &["log"]),
-        ("a bit is flipped in the middle of the log", log, garble, &["damaged", "byte", "No other voter", "mesh restore"]),
+        (
+            "a bit is flipped in the middle of the log",
+            log,
+            garble,
+            &["damaged", "byte", "No other voter", "mesh restore"],
+        ),
         ("a foreign file is in the log directory", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
     ];
     for (name, path, harm, parts) in rows {
@@ -62,14 +67,15 @@ fn damaged_data_directory_is_reported_or_repaired() {
         cluster.restart(0)?;
         all_there(&cluster)
     });
-    steps.step("a node without its data or its membership file does not create a new cluster", || no_data(&mut cluster));
+    steps
+        .step("a node without its data or its membership file does not create a new cluster", || no_data(&mut cluster));
     steps.step("deleting the marker file as well creates a new cluster", || {
         let node = &mut cluster.nodes[0];
         node.stop()?;
         std::fs::remove_dir_all(&node.dir)?;
         std::fs::remove_file(node.dir.with_extension("node"))?;
         node.launch(Launch::Up, "")?;
-        node.says("mesh join").map(drop)
+        node.wait_for_line("mesh join").map(drop)
     });
     steps.end();
 }
@@ -116,12 +122,13 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         cluster.nodes[node].stop()?;
         std::fs::remove_file(dir.join("member.json"))?;
         let other = &cluster.nodes[(node + 1) % 3];
-        let line = cluster.line.replace(&cluster.nodes[0].ports.control.to_string(), &other.ports.control.to_string());
+        let line =
+            cluster.join_command.replace(&cluster.nodes[0].ports.control.to_string(), &other.ports.control.to_string());
         eventually("the old member is removed", RECOVERY, || {
             other.command(&format!("remove n{}", node + 1)).run()?.prints(&["removed"])
         })?;
         cluster.nodes[node].launch(Launch::Join(&line), "--replace")?;
-        cluster.nodes[node].says("joined")?;
+        cluster.nodes[node].wait_for_line("joined")?;
         ensure!(dir.join("former/1/raft").is_dir(), "the former node's log is gone");
         is_intact(&cluster)
     });
@@ -140,8 +147,8 @@ fn harmed(cluster: &mut Cluster, path: &Path, harm: Harm, parts: &[&str]) -> Res
     if path.exists() {
         std::fs::set_permissions(path, PermissionsExt::from_mode(0o600))?;
     }
-    let said = ended?.refuses(parts)?;
-    ensure!(!said.contains("panicked"), "the node panicked: {said}");
+    let stderr = ended?.fails_with(parts)?;
+    ensure!(!stderr.contains("panicked"), "the node panicked: {stderr}");
     cluster.restart(0)?;
     all_there(cluster)?;
     cluster.nodes[0].stop()
@@ -153,16 +160,16 @@ fn no_data(cluster: &mut Cluster) -> Result<()> {
     let away = dir.with_extension("away");
     cluster.nodes[0].stop()?;
     std::fs::rename(&dir, &away)?;
-    let refuses = |parts: &[&str]| cluster.nodes[0].program(Launch::Up, "").run()?.refuses(parts);
-    refuses(&["node \"n1\"", "is its disk mounted?", "n1.node"])?;
+    let fails_with = |parts: &[&str]| cluster.nodes[0].program(Launch::Up, "").run()?.fails_with(parts);
+    fails_with(&["node \"n1\"", "is its disk mounted?", "n1.node"])?;
     std::fs::create_dir(&dir)?;
-    refuses(&["is its disk mounted?"])?;
+    fails_with(&["is its disk mounted?"])?;
     // This fails if the node created anything in the directory.
     std::fs::remove_dir(&dir)?;
     std::fs::rename(&away, &dir)?;
     let member = dir.join("member.json");
     std::fs::rename(&member, &away)?;
-    refuses(&["but no member.json"])?;
+    fails_with(&["but no member.json"])?;
     std::fs::rename(&away, &member)?;
     cluster.restart(0)?;
     all_there(cluster)

@@ -1,9 +1,9 @@
 //! Tests a Deployment's lifecycle: create, scale, roll out, view the history, undo and delete.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/>.
 
-use cluster::{Row, Sandbox, Steps, becomes, refuses, row};
+use cluster::{KubectlCase, Sandbox, Steps, becomes, fails, row};
 
-const LIFE: &[(&str, &[Row])] = &[
+const LIFE: &[(&str, &[KubectlCase])] = &[
     (
         "create",
         &[
@@ -59,7 +59,7 @@ const LIFE: &[(&str, &[Row])] = &[
         &[
             row("delete -n NS deployment web", &["deleted"]),
             becomes("get -n NS all", &["!web"]),
-            refuses("get -n NS deployment web", "", &["deployments.apps \"web\" not found"]),
+            fails("get -n NS deployment web", "", &["deployments.apps \"web\" not found"]),
             row("delete namespace NS --timeout=60s", &["deleted"]),
         ],
     ),

@@ -12,7 +12,7 @@ use cluster::{Program, Sandbox, Steps, eventually, mesh, row};
 const RESTART: Duration = Duration::from_secs(1);
 
 /// How long a process may take to start and be detected on a busy machine.
-const SEEN: Duration = Duration::from_secs(60);
+const DETECT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns everything of a sandbox that exists on this machine.
 fn traces(name: &str) -> Result<Vec<String>> {
@@ -20,8 +20,8 @@ fn traces(name: &str) -> Result<Vec<String>> {
     let is_ours =
         |line: &&str| line.split_whitespace().any(|word| word.ends_with(name) || word.contains(&format!("{name}-")));
     let mut traces = Vec::new();
-    for folder in ["/var/lib/mesh-dev", "/run/mesh-dev"] {
-        let path = Path::new(folder).join(name);
+    for dir in ["/var/lib/mesh-dev", "/run/mesh-dev"] {
+        let path = Path::new(dir).join(name);
         traces.extend(path.exists().then(|| path.display().to_string()));
     }
     for (program, arguments) in [("ip", &["netns"][..]), ("nft", &["list", "tables"])] {
@@ -34,7 +34,7 @@ fn traces(name: &str) -> Result<Vec<String>> {
 }
 
 fn refused(arguments: &str, parts: &[&str]) -> Result<()> {
-    Program::new(mesh(), &format!("dev {arguments}")).run()?.refuses(parts).map(drop)
+    Program::new(mesh(), &format!("dev {arguments}")).run()?.fails_with(parts).map(drop)
 }
 
 /// Returns the runtime directory that a node's processes share.
@@ -48,9 +48,12 @@ fn start_as_supervisor(sandbox: &Sandbox, node: &str) -> Result<Child> {
     let program = Program::new(Path::new("nsenter"), &format!("--net=/run/netns/{}", sandbox.namespace(node)));
     let program = program.arg(mesh()).arg("dataplane").arg("--data-dir").arg(sandbox.home(node).join("data"));
     let mut child = program.arg("--state-dir").arg(&state).spawn()?;
-    eventually("the supervised data plane listens", SEEN, || {
+    eventually("the supervised data plane listens", DETECT_LIMIT, || {
         ensure!(child.try_wait()?.is_none(), "the data plane exited");
-        ensure!(std::os::unix::net::UnixStream::connect(state.join("dataplane.sock")).is_ok(), "the socket does not accept connections");
+        ensure!(
+            std::os::unix::net::UnixStream::connect(state.join("dataplane.sock")).is_ok(),
+            "the socket does not accept connections"
+        );
         Ok(())
     })?;
     Ok(child)
@@ -58,9 +61,9 @@ fn start_as_supervisor(sandbox: &Sandbox, node: &str) -> Result<Child> {
 
 /// Checks that the node configures this data plane process and that the process is running.
 fn feeds(sandbox: &Sandbox, node: &str, child: &mut Child) -> Result<()> {
-    eventually(&format!("{node} configures process {}", child.id()), SEEN, || {
-        let said = sandbox.on(node, "status -o json").run()?.prints(&[])?;
-        let status: serde_json::Value = serde_json::from_str(&said)?;
+    eventually(&format!("{node} configures process {}", child.id()), DETECT_LIMIT, || {
+        let output = sandbox.on(node, "status -o json").run()?.prints(&[])?;
+        let status: serde_json::Value = serde_json::from_str(&output)?;
         let dataplane = &status["dataplane"]["up"];
         ensure!(dataplane["pid"] == child.id() && dataplane["fed"] == true, "{}", status["dataplane"]);
         Ok(())
@@ -118,9 +121,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         sandbox.dev("up --nodes 2")?;
         row("get --raw /readyz", &["ok"]).run(&sandbox.newest("node-1"), "")
     });
-    steps.step("a supervised data plane is adopted, and its supervisor restarts it", || {
-        supervised(&sandbox, "node-1")
-    });
+    steps.step("a supervised data plane is adopted, and its supervisor restarts it", || supervised(&sandbox, "node-1"));
     steps.step("down leaves nothing behind, even of a dead node", || {
         sandbox.dev("kill node-2")?;
         sandbox.dev("down")?;

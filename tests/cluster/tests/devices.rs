@@ -5,7 +5,7 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, device_driver, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, device_driver, eventually, row, with};
 use testkit::image::Image;
 
 const DRIVER: &str = include_str!("devices/driver.yaml");
@@ -16,13 +16,13 @@ const LATE: &str = include_str!("devices/late.yaml");
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-const REGISTERED: &[Row] = &[
+const REGISTERED: &[KubectlCase] = &[
     with("apply -f -", DRIVER, &["deviceclass.resource.k8s.io/gpu.example.com created"]),
     row("rollout status -n kube-system ds/dra-driver --timeout=60s", &["successfully rolled out"]),
     becomes("get resourceslices", &["node-1", "node-2", "gpu.example.com"]),
 ];
 
-const CLAIMS: &[Row] = &[
+const CLAIMS: &[KubectlCase] = &[
     with("apply -f -", PODS, &["pod/own created", "pod/shares-2 created"]),
     row("wait --for=condition=Ready pod/own pod/shares-1 pod/shares-2 --timeout=60s", &["own condition met"]),
     row("exec own -c c -- sh -c 'env; ls /dev'", &["GPU_DEVICE_", "DRA_NODE=node-1", "gpu-"]),
@@ -34,7 +34,7 @@ const CLAIMS: &[Row] = &[
     row("get resourceclaim shared -o jsonpath={.status.allocation.devices.results[*].request}", &["gpu/one"]),
 ];
 
-const WAITS: &[Row] = &[
+const WAITS: &[KubectlCase] = &[
     with("apply -f -", LATE, &["pod/late created"]),
     becomes(
         "get events --field-selector involvedObject.name=late",
@@ -44,7 +44,7 @@ const WAITS: &[Row] = &[
     becomes("get pod late", &["ErrImageNeverPull"]),
 ];
 
-const GONE: &[Row] = &[
+const GONE: &[KubectlCase] = &[
     row("wait --for=condition=Ready pod/late --timeout=60s", &["met"]),
     row("exec late -- env", &["GPU_DEVICE_"]),
     row("delete pod late shares-1 shares-2 --timeout=60s", &["deleted"]),
@@ -52,12 +52,12 @@ const GONE: &[Row] = &[
     row("delete resourceclaim shared --timeout=60s", &["deleted"]),
 ];
 
-fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
+fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
 /// Counts the calls of one kind that the first node's driver received for a pod's claim.
-fn asked(sandbox: &Sandbox, what: &str, pod: &str) -> usize {
+fn driver_calls(sandbox: &Sandbox, what: &str, pod: &str) -> usize {
     let journal = sandbox.home("node-1").join("kubelet/plugins/gpu.example.com/journal");
     let start = format!("{what} default/{pod}");
     fs::read_to_string(journal).unwrap_or_default().lines().filter(|line| line.starts_with(&start)).count()
@@ -75,15 +75,15 @@ fn pods_get_claimed_devices() {
     steps.step("a pod waits until a device is free", || all(WAITS, &kubectl));
     steps.step("a killed node process neither repeats nor forgets driver calls", || {
         eventually("the driver is called", LIMIT, || {
-            ensure!(asked(&sandbox, "prepare", "late") > 0, "nothing is prepared for the pod");
+            ensure!(driver_calls(&sandbox, "prepare", "late") > 0, "nothing is prepared for the pod");
             Ok(())
         })?;
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("start node-1")?;
         eventually("the node imports an image", LIMIT, || sandbox.import("late", Image::busybox("mesh.test/late:1")?))?;
         all(GONE, &kubectl)?;
-        let counts =
-            ["prepare", "unprepare"].map(|what| [asked(&sandbox, what, "late"), asked(&sandbox, what, "shared")]);
+        let counts = ["prepare", "unprepare"]
+            .map(|what| [driver_calls(&sandbox, what, "late"), driver_calls(&sandbox, what, "shared")]);
         ensure!(counts == [[1, 1], [1, 1]], "expected exactly one call of each kind: {counts:?}");
         Ok(())
     });

@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, refuses, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
 
 const WEB: &str = include_str!("dual_stack/web.yaml");
 
 /// How long new endpoints may take to reach every node.
 const KNOWN: Duration = Duration::from_secs(20);
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     // On a running cluster, nodes get their second range in any order.
     becomes(
         "get nodes -o jsonpath={.items[*].spec.podCIDRs}",
@@ -38,7 +38,7 @@ const START: &[Row] = &[
 ];
 
 /// A Service drops and regains its second IP family. An extra ServiceCIDR cannot be deleted while it is in use.
-const CHANGES: &[Row] = &[
+const CHANGES: &[KubectlCase] = &[
     row(r#"patch -n a service web -p {"spec":{"ipFamilyPolicy":"SingleStack"}}"#, &["patched"]),
     row("get -n a service web -o jsonpath={.spec.clusterIPs}", &["10.43.", "!fd00"]),
     row(r#"patch -n a service web -p {"spec":{"ipFamilyPolicy":"PreferDualStack"}}"#, &["patched"]),
@@ -48,7 +48,7 @@ const CHANGES: &[Row] = &[
     with("apply -n a -f -", ELSEWHERE, &["created"]),
     row("delete servicecidr more --wait=false", &["deleted"]),
     becomes("get servicecidr more -o jsonpath={.status.conditions[0].message}", &["There are still IPAddresses"]),
-    refuses(
+    fails(
         "create -n a service clusterip late --tcp=80 --clusterip=10.99.0.8",
         "",
         &["does not match the current range"],
@@ -61,22 +61,22 @@ const ELSEWHERE: &str = r#"{ "apiVersion": "v1", "kind": "Service", "metadata": 
     "spec": { "clusterIP": "10.99.0.7", "selector": { "app": "web" }, "ports": [{ "port": 80, "targetPort": 8080 }] } }"#;
 
 fn addresses(kubectl: &Kubectl, what: &str, path: &str) -> Result<Vec<IpAddr>> {
-    let said = kubectl.prints(&format!("get {what} -o jsonpath={{{path}}}"), "", &[])?;
-    said.split_whitespace().map(|ip| ip.parse().with_context(|| said.clone())).collect()
+    let output = kubectl.prints(&format!("get {what} -o jsonpath={{{path}}}"), "", &[])?;
+    output.split_whitespace().map(|ip| ip.parse().with_context(|| output.clone())).collect()
 }
 
 /// Checks that every server pod gets a response from all these addresses.
-fn all_reach(kubectl: &Kubectl, asked: &[SocketAddr]) -> Result<()> {
+fn all_reach(kubectl: &Kubectl, targets: &[SocketAddr]) -> Result<()> {
     let pods = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[*].metadata.name}", "", &["web-"])?;
-    let asked: Vec<String> = asked.iter().map(ToString::to_string).collect();
+    let targets: Vec<String> = targets.iter().map(ToString::to_string).collect();
     let script = format!(
         r#"for at in {}; do timeout 3 wget -q -O - "http://$at/" || echo "failed: $at"; done"#,
-        asked.join(" ")
+        targets.join(" ")
     );
     for pod in pods.split_whitespace() {
         eventually("all addresses respond", KNOWN, || {
-            let said = kubectl.prints(&format!("exec -n a {pod} -- sh -c '{script}'"), "", &["!failed"])?;
-            ensure!(said.lines().count() == asked.len(), "{pod} received {said:?}");
+            let output = kubectl.prints(&format!("exec -n a {pod} -- sh -c '{script}'"), "", &["!failed"])?;
+            ensure!(output.lines().count() == targets.len(), "{pod} received {output:?}");
             Ok(())
         })?;
     }
@@ -112,7 +112,9 @@ fn cluster_created_as_dual_stack() {
         let nodes = addresses(&kubectl, "nodes", r#".items[*].status.addresses[?(@.type=="InternalIP")].address"#)?;
         ensure!(nodes.len() == 4, "nodes are at {nodes:?}");
         for node in nodes {
-            eventually("the node port responds", KNOWN, || Ok(TcpStream::connect_timeout(&SocketAddr::new(node, 30112), KNOWN)?))?;
+            eventually("the node port responds", KNOWN, || {
+                Ok(TcpStream::connect_timeout(&SocketAddr::new(node, 30112), KNOWN)?)
+            })?;
         }
         Ok(())
     });
@@ -131,7 +133,7 @@ fn dual_stack_enabled_on_running_cluster() {
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
     steps.step("IPv6 ranges are added", || {
-        refuses("create service clusterip x --tcp=80 --clusterip=fd00:43::7", "", &["IPv6 is not configured"])
+        fails("create service clusterip x --tcp=80 --clusterip=fd00:43::7", "", &["IPv6 is not configured"])
             .run(&kubectl, "a")?;
         sandbox.on("node-1", "pod-range add fd00:42::/48").run()?.prints(&["added"])?;
         let both =

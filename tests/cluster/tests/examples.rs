@@ -1,9 +1,8 @@
 //! Follows the README of every directory in `examples/` that has manifests. The examples run concurrently, each in its
 //! own namespace.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::{fs, thread};
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, Steps, commands, hello};
@@ -24,10 +23,10 @@ fn root() -> PathBuf {
 fn names() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(root().join("examples"))? {
-        let folder = entry?.path();
-        let is_code = folder.join("Cargo.toml").is_file();
-        let name = folder.file_name().context("a name")?.to_string_lossy().into_owned();
-        ensure!(is_code || folder.join("README.md").is_file(), "examples/{name} has no README.md");
+        let dir = entry?.path();
+        let is_code = dir.join("Cargo.toml").is_file();
+        let name = dir.file_name().context("a name")?.to_string_lossy().into_owned();
+        ensure!(is_code || dir.join("README.md").is_file(), "examples/{name} has no README.md");
         names.extend((!is_code).then_some(name));
     }
     names.sort();

@@ -32,13 +32,15 @@ fn full_disk_rejects_only_writes() {
         println!("    {} objects of {VALUE} bytes fit into {SMALL}", filled.written);
         Ok(())
     });
-    steps.step("reads keep working and show the acknowledged writes", || reads(&kubectl, filled.written..=filled.written));
+    steps.step("reads keep working and show the acknowledged writes", || {
+        reads(&kubectl, filled.written..=filled.written)
+    });
     let upto = filled.written + usize::from(filled.in_doubt);
     steps.step("a node starts on a full disk and serves reads", || {
         cluster.nodes[0].stop()?;
         cluster.restart(0)?;
         reads(&kubectl, filled.written..=upto)?;
-        kubectl.refuses(LAST, "", &["storage is full", "no space is left on the disk", "free disk space"]).map(drop)
+        kubectl.fails_with(LAST, "", &["storage is full", "no space is left on the disk", "free disk space"]).map(drop)
     });
     steps.step("writes resume after space is freed", || {
         disk.resize(LARGE)?;
@@ -72,8 +74,8 @@ fn fill(kubectl: &Kubectl) -> Result<Filled> {
         if ended.code != Some(0) {
             let in_doubt = !ended.stderr.contains("InsufficientStorage");
             println!("    rejected: {}", ended.stderr.trim());
-            ended.refuses(&["Error from server", "no space is left on the disk"])?;
-            kubectl.refuses(LAST, "", &["storage is full", "no space is left on the disk", "free disk space"])?;
+            ended.fails_with(&["Error from server", "no space is left on the disk"])?;
+            kubectl.fails_with(LAST, "", &["storage is full", "no space is left on the disk", "free disk space"])?;
             return Ok(Filled { written: number, in_doubt });
         }
     }

@@ -54,7 +54,7 @@ const WORK: &[(&str, &str, &str, &str)] = &[
 const MISSING: &[(&str, &str)] = &[("ComponentFlagz", "/flagz"), ("ComponentStatusz", "/statusz")];
 
 /// Returns the page's supported and missing gates.
-fn told() -> Result<(String, String)> {
+fn documented() -> Result<(String, String)> {
     let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md"))?;
     let rows = page.lines().filter(|line| line.starts_with("| gates: "));
     let cells: Vec<Vec<&str>> = rows.map(|row| row.split('|').collect()).collect();
@@ -73,19 +73,19 @@ fn missing(kubectl: &Kubectl) -> Result<()> {
 
 #[test]
 fn feature_gates_match_documentation() {
-    let (works, lacks) = told().unwrap();
+    let (works, lacks) = documented().unwrap();
     let cluster = Cluster::start(1).unwrap();
     let kubectl = cluster.newest(0);
     let mut steps = Steps::new();
     // Pods are rejected until the default ServiceAccount exists.
     becomes("get serviceaccounts", &["default"]).run(&kubectl, "").unwrap();
-    for (gate, question, input, part) in WORK {
+    for (gate, command, input, part) in WORK {
         steps.step(gate, || {
             ensure!(works.contains(&format!("`{gate}`")), "the API coverage page does not list the gate as working");
-            kubectl.prints(question, input, &[part]).map(drop)
+            kubectl.prints(command, input, &[part]).map(drop)
         });
     }
-    steps.step("StrictIPCIDRValidation", || kubectl.refuses(CREATE, OLD_ADDRESS, &["externalIPs"]).map(drop));
+    steps.step("StrictIPCIDRValidation", || kubectl.fails_with(CREATE, OLD_ADDRESS, &["externalIPs"]).map(drop));
     steps.step("unsupported gates", || {
         let untold = MISSING.iter().find(|(gate, _)| !lacks.contains(&format!("`{gate}`")));
         ensure!(untold.is_none(), "the API coverage page does not list {untold:?} as missing");

@@ -26,11 +26,11 @@ fn disk_faults_affect_only_their_node() {
     let root = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&root.path().join("n2"), SMALL).expect("this test needs root to mount a tmpfs");
     let mut cluster = Cluster::start_in(root, 3).unwrap();
-    let workload = cluster.work(Load::default()).unwrap();
+    let workload = cluster.start_workload(Load::default()).unwrap();
     let mut steps = Steps::new();
     steps.step("a follower's disk is full: writes continue, and it catches up", || {
         ensure_follower(&mut cluster, FULL)?;
-        fill(&cluster.nodes[FULL].dir, || goes_on(&workload))?;
+        fill(&cluster.nodes[FULL].dir, || wait_for_writes(&workload))?;
         cluster.settle()
     });
     steps.step("the follower serves the writes that it missed", || serves(&workload, FULL));
@@ -41,7 +41,7 @@ fn disk_faults_affect_only_their_node() {
                 ensure!(cluster.leader()? != FULL, "the node is still the leader");
                 Ok(())
             })?;
-            goes_on(&workload)
+            wait_for_writes(&workload)
         })?;
         cluster.settle()
     });
@@ -96,8 +96,8 @@ fn serves(workload: &Workload, node: usize) -> Result<()> {
     let began = Instant::now();
     eventually("a read through the node", GAP_LIMIT, || {
         let mut api = workload.api(node);
-        let answer = api.ask("GET", "/api/v1/namespaces/default", "application/json", "")?;
-        ensure!(answer.code == 200, "{}", String::from_utf8_lossy(&answer.body));
+        let response = api.request("GET", "/api/v1/namespaces/default", "application/json", "")?;
+        ensure!(response.code == 200, "{}", String::from_utf8_lossy(&response.body));
         Ok(())
     })?;
     println!("    after {:.2?}", began.elapsed());
@@ -105,8 +105,8 @@ fn serves(workload: &Workload, node: usize) -> Result<()> {
 }
 
 /// Fills the file system of a directory while `meanwhile` runs.
-fn fill(folder: &Path, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
-    let path = folder.join("balloon");
+fn fill(dir: &Path, meanwhile: impl FnOnce() -> Result<()>) -> Result<()> {
+    let path = dir.join("balloon");
     let mut balloon = fs::File::create(&path)?;
     // The loop ends when the disk is full.
     while balloon.write_all(&[1; 4096]).is_ok() {}
@@ -120,7 +120,7 @@ fn damaged(cluster: &mut Cluster, workload: &Workload, harm: fn(&Path) -> Result
     let node = (cluster.leader()? + 1) % cluster.nodes.len();
     cluster.nodes[node].kill9()?;
     harm(&newest(&cluster.nodes[node].dir)?)?;
-    goes_on(workload)?;
+    wait_for_writes(workload)?;
     cluster.restart(node)?;
     cluster.settle()?;
     serves(workload, node)?;
@@ -144,7 +144,7 @@ fn flip(path: &Path) -> Result<()> {
 }
 
 /// Waits for many acknowledged writes.
-fn goes_on(workload: &Workload) -> Result<()> {
+fn wait_for_writes(workload: &Workload) -> Result<()> {
     let since = Instant::now();
     eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few writes"))
         .map(drop)

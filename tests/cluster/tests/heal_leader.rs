@@ -17,12 +17,12 @@ const WRITES: usize = 30;
 #[test]
 fn no_write_is_lost_when_nodes_die_or_pause() {
     let mut cluster = Cluster::start(3).unwrap();
-    let workload = cluster.work(Load::default()).unwrap();
+    let workload = cluster.start_workload(Load::default()).unwrap();
     let mut steps = Steps::new();
     steps.step("the leader is killed repeatedly: writes continue", || leaders_killed(&mut cluster, &workload));
     steps.step("the leader is paused: another node takes over and stays the leader", || {
         let leader = cluster.leader()?;
-        still(&cluster, &workload, leader)?;
+        pause_node(&cluster, &workload, leader)?;
         eventually("another node is the leader", GAP_LIMIT, || {
             let status = cluster.nodes[leader].status()?;
             ensure!(status["leader"].is_string() && status["leader"] != *cluster.nodes[leader].name, "{status}");
@@ -31,7 +31,7 @@ fn no_write_is_lost_when_nodes_die_or_pause() {
     });
     steps.step("a follower is paused: clients are unaffected", || {
         let follower = (cluster.leader()? + 1) % cluster.nodes.len();
-        let gap = still(&cluster, &workload, follower)?;
+        let gap = pause_node(&cluster, &workload, follower)?;
         println!("    next write after {gap:.2?}");
         Ok(())
     });
@@ -44,7 +44,7 @@ fn no_write_is_lost_when_nodes_die_or_pause() {
             node.launch(cluster::Launch::Up, "")?;
         }
         cluster.settle()?;
-        goes_on(&workload, Instant::now()).map(drop)
+        wait_for_writes(&workload, Instant::now()).map(drop)
     });
     steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
@@ -59,7 +59,7 @@ fn leaders_killed(cluster: &mut Cluster, workload: &Workload) -> Result<()> {
         let leader = cluster.leader()?;
         let since = Instant::now();
         cluster.nodes[leader].kill9()?;
-        gaps.push(goes_on(workload, since)?);
+        gaps.push(wait_for_writes(workload, since)?);
         ensure!(cluster.leader()? != leader, "the killed node is still the leader");
         cluster.restart(leader)?;
         cluster.settle()?;
@@ -69,17 +69,17 @@ fn leaders_killed(cluster: &mut Cluster, workload: &Workload) -> Result<()> {
 }
 
 /// Pauses a node while writes continue. Returns the time until the first one was acknowledged.
-fn still(cluster: &Cluster, workload: &Workload, node: usize) -> Result<Duration> {
+fn pause_node(cluster: &Cluster, workload: &Workload, node: usize) -> Result<Duration> {
     let since = Instant::now();
     cluster.nodes[node].pause()?;
-    let gap = goes_on(workload, since);
+    let gap = wait_for_writes(workload, since);
     cluster.nodes[node].resume()?;
     cluster.settle()?;
     gap
 }
 
 /// Waits for many acknowledged writes, and returns how long the first took.
-fn goes_on(workload: &Workload, since: Instant) -> Result<Duration> {
+fn wait_for_writes(workload: &Workload, since: Instant) -> Result<Duration> {
     let gap = workload.next_write(since, GAP_LIMIT)?;
     eventually("many writes", GAP_LIMIT, || workload.written_since(since).checked_sub(WRITES).context("too few writes"))
         .map(|_| gap)

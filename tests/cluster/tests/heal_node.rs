@@ -39,7 +39,7 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
         callers = Some(Callers::start(&kubectl, &others, &url)?);
         Ok(())
     });
-    let workload = sandbox.work(Load::default()).unwrap();
+    let workload = sandbox.start_workload(Load::default()).unwrap();
     let before = pods(&kubectl).unwrap_or_default();
     steps.step("ten minutes of clock skew is reported and has no other effect", || {
         clock::off(&sandbox, &kubectl, &workload)
@@ -62,7 +62,9 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
     });
     steps.step("the machine returns: rescheduled pods keep running, and the cluster is healthy", || {
         sandbox.dev(&format!("start {DEAD}"))?;
-        eventually("the node is Ready again", BACK, || kubectl.prints("get nodes", "", &[DEAD, "!NotReady"]).map(drop))?;
+        eventually("the node is Ready again", BACK, || {
+            kubectl.prints("get nodes", "", &[DEAD, "!NotReady"]).map(drop)
+        })?;
         eventually("its old pods are removed", BACK, || {
             let servers = pods(&kubectl)?.into_iter().filter(Pod::is_server).count();
             ensure!(servers == 3, "{servers} servers");

@@ -12,8 +12,8 @@ const INSTALLED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools
 
 fn program() -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = std::env::split_paths(&path).chain([PathBuf::from(INSTALLED)]);
-    folders.map(|folder| folder.join("helm")).find(|program| program.is_file())
+    let dirs = std::env::split_paths(&path).chain([PathBuf::from(INSTALLED)]);
+    dirs.map(|dir| dir.join("helm")).find(|program| program.is_file())
 }
 
 struct Helm<'a>(&'a Path, PathBuf);
@@ -52,7 +52,7 @@ fn helm_manages_chart_with_crd() {
     });
     steps.step("an upgrade that violates the CRD's rules fails with the reason", || {
         let refused = helm.run(&format!("upgrade web {CHART} --set size=9")).run()?;
-        refused.refuses(&["at most 5"])?;
+        refused.fails_with(&["at most 5"])?;
         helm.prints("history web", &["failed", "deployed"])?;
         size("2")
     });

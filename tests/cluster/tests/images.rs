@@ -4,7 +4,7 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Registry, Row, Sandbox, Steps, becomes, row, with};
+use cluster::{Kubectl, KubectlCase, Registry, Sandbox, Steps, becomes, row, with};
 use serde_json::json;
 use testkit::image::Image;
 
@@ -27,12 +27,12 @@ fn pod_of(image: &str, name: &str, policy: &str, secrets: &[&str]) -> String {
     json!({ "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec }).to_string()
 }
 
-fn run(kubectl: &Kubectl, rows: &[Row]) -> Result<()> {
+fn run(kubectl: &Kubectl, rows: &[KubectlCase]) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, "a"))
 }
 
 /// Creates a pod and runs these checks.
-fn becomes_of(kubectl: &Kubectl, namespace: &str, pod: &str, rows: &[Row]) -> Result<()> {
+fn create_and_check(kubectl: &Kubectl, namespace: &str, pod: &str, rows: &[KubectlCase]) -> Result<()> {
     kubectl.prints(&format!("create -n {namespace} -f -"), pod, &["created"])?;
     rows.iter().try_for_each(|row| row.run(kubectl, namespace))
 }
@@ -59,7 +59,7 @@ fn secrets(kubectl: &Kubectl, registry: &Registry) -> Result<()> {
 
 /// Checks failed pulls before the image is on the node.
 fn refused(kubectl: &Kubectl) -> Result<()> {
-    for (name, secret, words) in [
+    for (name, secret, message) in [
         ("nobody", None, "no basic auth credentials"),
         ("stranger", Some("elsewhere"), "no basic auth credentials"),
         ("guesser", Some("wrong"), "server message: unauthorized: authentication required"),
@@ -70,7 +70,7 @@ fn refused(kubectl: &Kubectl) -> Result<()> {
         let parts = [
             "Failed to pull image \"127.0.0.1:5000/team/app:1\"",
             "pull access denied, repository does not exist or may require authorization",
-            words,
+            message,
             "Error: ErrImagePull",
             "Back-off pulling image",
         ];
@@ -79,9 +79,9 @@ fn refused(kubectl: &Kubectl) -> Result<()> {
     run(kubectl, &[becomes("get -n NS pods", &["ImagePullBackOff"])])
 }
 
-const READY: &[Row] = &[row("wait -n NS --for=condition=Ready pod/asks --timeout=90s", &["condition met"])];
+const READY: &[KubectlCase] = &[row("wait -n NS --for=condition=Ready pod/asks --timeout=90s", &["condition met"])];
 
-const MISSING_TOLD: &[Row] = &[
+const MISSING_SECRET_REPORTED: &[KubectlCase] = &[
     row("wait -n NS --for=condition=Ready pod/asks --timeout=90s", &["condition met"]),
     row(
         "describe -n NS pod asks",
@@ -93,34 +93,34 @@ const MISSING_TOLD: &[Row] = &[
     ),
 ];
 
-const GONE: &[Row] = &[row("delete -n NS pod asks", &["deleted"])];
+const GONE: &[KubectlCase] = &[row("delete -n NS pod asks", &["deleted"])];
 
 /// Checks that a cached private image is usable only by pods that could pull it.
-fn lent(kubectl: &Kubectl) -> Result<()> {
+fn cached_image(kubectl: &Kubectl) -> Result<()> {
     run(kubectl, GONE)?;
     let denied = &[
         becomes("describe -n NS pod asks", &["Failed to pull image", "no basic auth credentials"]),
         row("delete -n NS pod asks", &["deleted"]),
     ];
-    becomes_of(kubectl, "a", &pod("asks", "IfNotPresent", &[]), denied)?;
+    create_and_check(kubectl, "a", &pod("asks", "IfNotPresent", &[]), denied)?;
     let never = &[becomes("get -n NS pod asks", &["ErrImageNeverPull"]), row("delete -n NS pod asks", &["deleted"])];
-    becomes_of(kubectl, "a", &pod("asks", "Never", &[]), never)?;
+    create_and_check(kubectl, "a", &pod("asks", "Never", &[]), never)?;
     let present =
         "Container image \"127.0.0.1:5000/team/app:1\" already present on machine and can be accessed by the pod";
-    becomes_of(kubectl, "a", &pod("asks", "IfNotPresent", &["wrong", "right"]), READY)?;
+    create_and_check(kubectl, "a", &pod("asks", "IfNotPresent", &["wrong", "right"]), READY)?;
     kubectl.prints("describe -n a pod asks", "", &[present])?;
     run(kubectl, GONE)
 }
 
 /// Pods inherit their ServiceAccount's pull secrets.
-const ACCOUNT: &[Row] = &[
+const ACCOUNT: &[KubectlCase] = &[
     row("patch -n NS serviceaccount default -p '{\"imagePullSecrets\":[{\"name\":\"right\"}]}'", &["patched"]),
-    with("create -n NS -f -", ASKS, &["created"]),
+    with("create -n NS -f -", PULLING_POD, &["created"]),
     row("wait -n NS --for=condition=Ready pod/asks --timeout=90s", &["condition met"]),
     row("get -n NS pod asks -o jsonpath={.spec.imagePullSecrets[*].name}", &["right"]),
 ];
 
-const ASKS: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"asks"},"spec":{"nodeName":"node-1",
+const PULLING_POD: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"asks"},"spec":{"nodeName":"node-1",
   "terminationGracePeriodSeconds":0,
   "containers":[{"name":"c","image":"127.0.0.1:5000/team/app:1","imagePullPolicy":"Always","command":["sleep","1000000"]}]}}"#;
 
@@ -145,7 +145,7 @@ const NEVER: &str = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"never
   "terminationGracePeriodSeconds":0,
   "containers":[{"name":"c","image":"example.test/imported:1","imagePullPolicy":"Never"}]}}"#;
 
-const SHARED: &[Row] = &[
+const SHARED: &[KubectlCase] = &[
     with("create -n NS -f -", NEVER, &["created"]),
     becomes("get -n NS pod never", &["ErrImageNeverPull"]),
     with("create -n NS -f -", SPREAD, &["created"]),
@@ -168,16 +168,16 @@ fn by_token(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         becomes("describe -n NS pod asks", &["failed to fetch anonymous token: unexpected status: 401 Unauthorized"]),
         row("delete -n NS pod asks", &["deleted"]),
     ];
-    becomes_of(kubectl, "a", &pod_of(BY_TOKEN, "asks", "Always", &[]), denied)?;
-    ensure!(registry.tokens_given().is_empty(), "{:?}", registry.tokens_given());
-    becomes_of(kubectl, "a", &pod_of(BY_TOKEN, "asks", "Always", &["tokens"]), READY)?;
-    let given = registry.tokens_given();
+    create_and_check(kubectl, "a", &pod_of(BY_TOKEN, "asks", "Always", &[]), denied)?;
+    ensure!(registry.issued_scopes().is_empty(), "{:?}", registry.issued_scopes());
+    create_and_check(kubectl, "a", &pod_of(BY_TOKEN, "asks", "Always", &["tokens"]), READY)?;
+    let given = registry.issued_scopes();
     ensure!(!given.is_empty() && given.iter().all(|scope| scope == "repository:team/app:pull"), "{given:?}");
     run(kubectl, GONE)
 }
 
 /// Checks that no password appears in the log or in Events.
-fn untold(sandbox: &Sandbox, kubectl: &Kubectl, registry: &Registry) -> Result<()> {
+fn no_password_leaks(sandbox: &Sandbox, kubectl: &Kubectl, registry: &Registry) -> Result<()> {
     let [_, _, password] = registry.credentials();
     let log = fs::read_to_string(sandbox.home("node-1").join("mesh.log"))?;
     let events = kubectl.prints("get events -A -o yaml", "", &[])?;
@@ -200,18 +200,26 @@ fn private_images_need_credentials() {
     });
     steps.step("pulls fail without the right credentials", || refused(&kubectl));
     steps.step("a second matching secret works, and a missing Secret is reported", || {
-        becomes_of(&kubectl, "a", &pod("asks", "IfNotPresent", &["none", "wrong", "right"]), MISSING_TOLD)
+        create_and_check(
+            &kubectl,
+            "a",
+            &pod("asks", "IfNotPresent", &["none", "wrong", "right"]),
+            MISSING_SECRET_REPORTED,
+        )
     });
-    steps.step("a cached image is usable only by pods that could pull it", || lent(&kubectl));
+    steps.step("a cached image is usable only by pods that could pull it", || cached_image(&kubectl));
     steps.step("the legacy secret format also works", || {
-        becomes_of(&kubectl, "a", &pod("asks", "Always", &["legacy"]), READY)
+        create_and_check(&kubectl, "a", &pod("asks", "Always", &["legacy"]), READY)
     });
-    steps.step("pods inherit their ServiceAccount's pull secrets", || ACCOUNT.iter().try_for_each(|row| row.run(&kubectl, "b")));
+    steps.step("pods inherit their ServiceAccount's pull secrets", || {
+        ACCOUNT.iter().try_for_each(|row| row.run(&kubectl, "b"))
+    });
     steps.step("a token-auth registry works through its token server", || by_token(&sandbox, &kubectl));
     let imported = Image::busybox(IMPORTED).unwrap();
     sandbox.import_on(&["node-1".into()], "imported", imported).unwrap();
-    steps.step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
-    steps.step("no password is leaked", || untold(&sandbox, &kubectl, &registry));
+    steps
+        .step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
+    steps.step("no password is leaked", || no_password_leaks(&sandbox, &kubectl, &registry));
     steps.end();
 }
 
@@ -220,7 +228,7 @@ fn waiting_pod_starts_after_image_import() {
     let sandbox = Sandbox::start("imported", 1).unwrap();
     let (kubectl, image) = (sandbox.newest("node-1"), "mesh.test/late:1");
     let waits = [becomes("get -n NS pod late", &["ErrImageNeverPull"])];
-    becomes_of(&kubectl, "default", &pod_of(image, "late", "Never", &[]), &waits).unwrap();
+    create_and_check(&kubectl, "default", &pod_of(image, "late", "Never", &[]), &waits).unwrap();
     sandbox.import("late", Image::busybox(image).unwrap()).unwrap();
     // The timeout is shorter than the kubelet's next resync.
     kubectl.prints("wait --for=condition=Ready pod/late --timeout=30s", "", &["condition met"]).unwrap();

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
@@ -21,12 +21,12 @@ const GATEWAYS: &str = include_str!("ingress/gateways.yaml");
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// How long a change may take to reach every node on a busy machine.
-const TOLD: Duration = Duration::from_secs(20);
+const PROPAGATION_LIMIT: Duration = Duration::from_secs(20);
 
 /// How long the client keeps sending requests after a node is killed. The failure is detected after 2 s.
-const ASKED_ON: Duration = Duration::from_secs(8);
+const LOAD_AFTER_KILL: Duration = Duration::from_secs(8);
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     row("get ingressclass mesh", &["mesh.dev/ingress"]),
     row("create namespace a", &["created"]),
     with("apply -n a -f -", WEB, &["deployment.apps/web created", "ingress.networking.k8s.io/plain created"]),
@@ -43,26 +43,26 @@ fn connect(address: &str, port: u16) -> Result<TcpStream> {
 }
 
 /// Sends one request and returns the whole response.
-fn ask(mut stream: impl Read + Write, host: &str, path: &str) -> Result<String> {
+fn http_get(mut stream: impl Read + Write, host: &str, path: &str) -> Result<String> {
     write!(stream, "GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    let read = stream.read_to_string(&mut answer);
-    if answer.is_empty() {
+    let mut response = String::new();
+    let read = stream.read_to_string(&mut response);
+    if response.is_empty() {
         read?;
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// Checks that every node's response for `host` and `path` contains `expect`.
-fn all_say(sandbox: &Sandbox, host: &str, path: &str, expect: &str) -> Result<()> {
-    sandbox.names().iter().try_for_each(|node| says(sandbox, node, host, path, expect))
+fn expect_on_all(sandbox: &Sandbox, host: &str, path: &str, expect: &str) -> Result<()> {
+    sandbox.names().iter().try_for_each(|node| expect_on(sandbox, node, host, path, expect))
 }
 
-fn says(sandbox: &Sandbox, node: &str, host: &str, path: &str, expect: &str) -> Result<()> {
+fn expect_on(sandbox: &Sandbox, node: &str, host: &str, path: &str, expect: &str) -> Result<()> {
     let address = sandbox.address(node)?;
-    eventually("the expected response", TOLD, || {
-        let answer = ask(connect(&address, 80)?, host, path)?;
-        ensure!(answer.contains(expect), "{node} responded to {host}{path} with: {answer}");
+    eventually("the expected response", PROPAGATION_LIMIT, || {
+        let response = http_get(connect(&address, 80)?, host, path)?;
+        ensure!(response.contains(expect), "{node} responded to {host}{path} with: {response}");
         Ok(())
     })
 }
@@ -76,27 +76,27 @@ fn owned(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         &["created"],
     )?;
     becomes("get -n b events", &["HostnameConflict", "it belongs to namespace a"]).run(kubectl, "b")?;
-    all_say(sandbox, "b.test", "/", " 503 ")?;
-    all_say(sandbox, "plain.test", "/late", " 404 ")?;
+    expect_on_all(sandbox, "b.test", "/", " 503 ")?;
+    expect_on_all(sandbox, "plain.test", "/late", " 404 ")?;
     kubectl.prints(
         "create configmap -n kube-system mesh-ingress --from-literal=shared-hosts=plain.test:b",
         "",
         &["created"],
     )?;
-    all_say(sandbox, "plain.test", "/late", " 503 ")?;
+    expect_on_all(sandbox, "plain.test", "/late", " 503 ")?;
     kubectl.prints("delete -n b ingress late", "", &["deleted"]).map(drop)
 }
 
 /// Tests TLS with a client that trusts only the Secret's certificate.
 fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let made = rcgen::generate_simple_self_signed(["*.secure.test".to_owned()])?;
-    let folder = sandbox.root();
-    std::fs::write(folder.join("tls.crt"), made.cert.pem())?;
-    std::fs::write(folder.join("tls.key"), made.signing_key.serialize_pem())?;
-    all_say(sandbox, "a.secure.test", "/", "web-")?;
-    let folder = folder.display();
+    let dir = sandbox.root();
+    std::fs::write(dir.join("tls.crt"), made.cert.pem())?;
+    std::fs::write(dir.join("tls.key"), made.signing_key.serialize_pem())?;
+    expect_on_all(sandbox, "a.secure.test", "/", "web-")?;
+    let dir = dir.display();
     kubectl.prints(
-        &format!("create secret tls secure -n a --cert={folder}/tls.crt --key={folder}/tls.key"),
+        &format!("create secret tls secure -n a --cert={dir}/tls.crt --key={dir}/tls.key"),
         "",
         &["created"],
     )?;
@@ -106,13 +106,13 @@ fn secure(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = Arc::new(config.with_root_certificates(roots).with_no_client_auth());
     let address = sandbox.address("node-3")?;
-    eventually("the certificate is served", TOLD, || {
+    eventually("the certificate is served", PROPAGATION_LIMIT, || {
         let tls = ClientConnection::new(config.clone(), ServerName::try_from("a.secure.test")?)?;
-        let answer = ask(StreamOwned::new(tls, connect(&address, 443)?), "a.secure.test", "/")?;
-        ensure!(answer.contains(" 200 ") && answer.contains("web-"), "{answer}");
+        let response = http_get(StreamOwned::new(tls, connect(&address, 443)?), "a.secure.test", "/")?;
+        ensure!(response.contains(" 200 ") && response.contains("web-"), "{response}");
         Ok(())
     })?;
-    all_say(sandbox, "a.secure.test", "/x?y", "location: https://a.secure.test/x?y")
+    expect_on_all(sandbox, "a.secure.test", "/x?y", "location: https://a.secure.test/x?y")
 }
 
 /// Returns a minimal CRD for a Gateway API kind.
@@ -150,19 +150,21 @@ fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     ] {
         kubectl.prints("apply -f -", &definition(kind, plural, scope), &["created"])?;
     }
-    eventually("the CRDs are served", TOLD, || kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"]))?;
+    eventually("the CRDs are served", PROPAGATION_LIMIT, || {
+        kubectl.prints("apply -n a -f -", GATEWAYS, &["httproute"])
+    })?;
     for (name, expect) in [("serves", "web-"), ("empty", " 404 ")] {
-        eventually("the Gateway responds", TOLD, || {
+        eventually("the Gateway responds", PROPAGATION_LIMIT, || {
             let get = format!("get -n a gateway {name} -o jsonpath={{.status.addresses[0].value}}");
             let address = kubectl.prints(&get, "", &[&format!("{subnet}.24")])?;
-            let answer = ask(connect(address.trim(), 80)?, "gateway.test", "/")?;
-            ensure!(answer.contains(expect), "{name}: {answer}");
+            let response = http_get(connect(address.trim(), 80)?, "gateway.test", "/")?;
+            ensure!(response.contains(expect), "{name}: {response}");
             Ok(())
         })?;
     }
-    all_say(sandbox, "gateway.test", "/", " 404 ")?;
+    expect_on_all(sandbox, "gateway.test", "/", " 404 ")?;
     kubectl.prints("delete -n a gateway --all", "", &["deleted"])?;
-    eventually("the Gateways' Services are deleted", TOLD, || {
+    eventually("the Gateways' Services are deleted", PROPAGATION_LIMIT, || {
         ensure!(!kubectl.prints("get -n a services", "", &["web"])?.contains("gateway-"), "a Service remains");
         Ok(())
     })
@@ -174,40 +176,40 @@ fn yielded(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let mut open = connect(&sandbox.address("node-2")?, 80)?;
     let expose = "expose -n a deployment web --name=balancer --type=LoadBalancer --port=80 --target-port=8080";
     kubectl.prints(expose, "", &["exposed"])?;
-    all_say(sandbox, "no-ingress.test", "/", "web-")?;
+    expect_on_all(sandbox, "no-ingress.test", "/", "web-")?;
     becomes("get -n a events", &["PortTaken", "leads to Service a/balancer"]).run(kubectl, "a")?;
     let address = sandbox.address("node-1")?;
     ensure!(connect(&address, 443).is_ok(), "port 443 should still belong to the proxy");
-    ensure!(ask(&mut open, "plain.test", "/other")?.contains(" 404 "), "an existing connection was redirected");
+    ensure!(http_get(&mut open, "plain.test", "/other")?.contains(" 404 "), "an existing connection was redirected");
     kubectl.prints("delete -n a service balancer", "", &["deleted"])?;
-    all_say(sandbox, "no-ingress.test", "/", " 404 ")?;
-    all_say(sandbox, "plain.test", "/", "web-")
+    expect_on_all(sandbox, "no-ingress.test", "/", " 404 ")?;
+    expect_on_all(sandbox, "plain.test", "/", "web-")
 }
 
 /// A test ACME server and its DNS server, running on the host and reachable from the nodes.
-struct Authority {
+struct AcmeServer {
     programs: Vec<Child>,
     directory: String,
     certificate: String,
 }
 
-impl Authority {
+impl AcmeServer {
     /// Starts the servers. Every hostname resolves to `node`, and challenges are validated once on port 80.
     fn start(sandbox: &Sandbox, node: &str) -> Result<Self> {
         // Find the host's address towards the nodes. No packet is sent.
         let towards = UdpSocket::bind("0.0.0.0:0")?;
         towards.connect((node, 9))?;
-        let (here, folder) = (towards.local_addr()?.ip().to_string(), sandbox.root());
+        let (here, dir) = (towards.local_addr()?.ip().to_string(), sandbox.root());
         let made = rcgen::generate_simple_self_signed([here.clone()])?;
-        std::fs::write(folder.join("acme.crt"), made.cert.pem())?;
-        std::fs::write(folder.join("acme.key"), made.signing_key.serialize_pem())?;
+        std::fs::write(dir.join("acme.crt"), made.cert.pem())?;
+        std::fs::write(dir.join("acme.key"), made.signing_key.serialize_pem())?;
         let free = || Ok::<_, std::io::Error>(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port());
         let (port, management, names, control) = (free()?, free()?, free()?, free()?);
         let config = serde_json::json!({ "pebble": {
             "listenAddress": format!("{here}:{port}"), "managementListenAddress": format!("127.0.0.1:{management}"),
-            "certificate": folder.join("acme.crt"), "privateKey": folder.join("acme.key"), "httpPort": 80, "tlsPort": 443,
+            "certificate": dir.join("acme.crt"), "privateKey": dir.join("acme.key"), "httpPort": 80, "tlsPort": 443,
         } });
-        std::fs::write(folder.join("pebble.json"), config.to_string())?;
+        std::fs::write(dir.join("pebble.json"), config.to_string())?;
         let run = |program: &str, arguments: &str| {
             let mut command = Command::new(program);
             command
@@ -219,16 +221,15 @@ impl Authority {
         };
         let own = format!("-dns01=127.0.0.1:{names} -management=127.0.0.1:{control} -http01= -https01= -tlsalpn01=");
         let of_names = run("pebble-challtestsrv", &format!("-defaultIPv4={node} -defaultIPv6= {own}"))?;
-        let config = format!("-config {}/pebble.json -dnsserver 127.0.0.1:{names}", folder.display());
+        let config = format!("-config {}/pebble.json -dnsserver 127.0.0.1:{names}", dir.display());
         let programs = vec![of_names, run("pebble", &config)?];
-        let authority =
-            Self { programs, directory: format!("https://{here}:{port}/dir"), certificate: made.cert.pem() };
+        let acme = Self { programs, directory: format!("https://{here}:{port}/dir"), certificate: made.cert.pem() };
         eventually("the ACME server listens", LIMIT, || connect(&here, port))?;
-        Ok(authority)
+        Ok(acme)
     }
 }
 
-impl Drop for Authority {
+impl Drop for AcmeServer {
     fn drop(&mut self) {
         for program in &mut self.programs {
             let _ = program.kill();
@@ -239,8 +240,8 @@ impl Drop for Authority {
 
 /// Checks that an annotated Ingress gets an ACME certificate, and that a failure is reported.
 fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
-    let authority = Authority::start(sandbox, &sandbox.address("node-2")?)?;
-    let data = serde_json::json!({ "accept-terms": "true", "directory": authority.directory, "ca.crt": authority.certificate });
+    let acme = AcmeServer::start(sandbox, &sandbox.address("node-2")?)?;
+    let data = serde_json::json!({ "accept-terms": "true", "directory": acme.directory, "ca.crt": acme.certificate });
     let metadata = serde_json::json!({ "name": "mesh-acme", "namespace": "kube-system" });
     let config = serde_json::json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data });
     kubectl.prints("apply -f -", &config.to_string(), &["created"])?;
@@ -253,7 +254,7 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints(wild, "", &["created"])?;
     becomes("get -n a events", &["CertificateFailed", "*.wild.test: authorities give wildcards"]).run(kubectl, "a")?;
     row("get -n a secret plain", &["kubernetes.io/tls"]).run(kubectl, "a")?;
-    says(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
+    expect_on(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
 }
 
 /// Sends requests continuously, each on a new connection, while a node with a third of the pods dies.
@@ -261,26 +262,26 @@ fn dead_node(sandbox: &Sandbox) -> Result<()> {
     let (address, over) = (sandbox.address("node-1")?, Arc::new(AtomicBool::new(false)));
     let ended = over.clone();
     let client = std::thread::spawn(move || {
-        let (mut asked, mut failed, mut slowest) = (0, Vec::new(), Duration::ZERO);
+        let (mut requests, mut failed, mut slowest) = (0, Vec::new(), Duration::ZERO);
         while !ended.load(Ordering::Relaxed) {
             let began = Instant::now();
-            match connect(&address, 80).and_then(|stream| ask(stream, "plain.test", "/")) {
-                Ok(answer) if answer.contains("web-") => {}
-                Ok(answer) => failed.push(answer),
+            match connect(&address, 80).and_then(|stream| http_get(stream, "plain.test", "/")) {
+                Ok(response) if response.contains("web-") => {}
+                Ok(response) => failed.push(response),
                 Err(error) => failed.push(format!("{error:#}")),
             }
-            asked += 1;
+            requests += 1;
             slowest = slowest.max(began.elapsed());
         }
-        (asked, failed, slowest)
+        (requests, failed, slowest)
     });
     sandbox.dev("kill node-3")?;
     // The test is that nothing fails during this time.
-    std::thread::park_timeout(ASKED_ON);
+    std::thread::park_timeout(LOAD_AFTER_KILL);
     over.store(true, Ordering::Relaxed);
-    let (asked, failed, slowest) = client.join().map_err(|_| anyhow::anyhow!("the client panicked"))?;
-    println!("    {asked} requests while a node died, the slowest took {slowest:?}");
-    ensure!(failed.is_empty(), "{} of {asked} requests failed: {:?}", failed.len(), failed.first());
+    let (requests, failed, slowest) = client.join().map_err(|_| anyhow::anyhow!("the client panicked"))?;
+    println!("    {requests} requests while a node died, the slowest took {slowest:?}");
+    ensure!(failed.is_empty(), "{} of {requests} requests failed: {:?}", failed.len(), failed.first());
     Ok(())
 }
 
@@ -293,22 +294,25 @@ fn requests_from_outside_reach_pods_from_every_node() {
         START.iter().try_for_each(|row| row.run(&kubectl, "a"))
     });
     steps.step("every node routes by host and path", || {
-        all_say(&sandbox, "plain.test", "/", "web-")?;
-        all_say(&sandbox, "plain.test", "/api/", "web-")?;
-        all_say(&sandbox, "plain.test", "/other", " 404 ")?;
-        all_say(&sandbox, "guarded.test", "/", " 503 ")
+        expect_on_all(&sandbox, "plain.test", "/", "web-")?;
+        expect_on_all(&sandbox, "plain.test", "/api/", "web-")?;
+        expect_on_all(&sandbox, "plain.test", "/other", " 404 ")?;
+        expect_on_all(&sandbox, "guarded.test", "/", " 503 ")
     });
     steps.step("another namespace cannot serve a host until it is shared", || owned(&sandbox, &kubectl));
-    steps.step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || secure(&sandbox, &kubectl));
-    steps
-        .step("a LoadBalancer Service takes over its port on the nodes, and releases it", || yielded(&sandbox, &kubectl));
+    steps.step("a certificate is served once its Secret exists, and clients are redirected to HTTPS", || {
+        secure(&sandbox, &kubectl)
+    });
+    steps.step("a LoadBalancer Service takes over its port on the nodes, and releases it", || {
+        yielded(&sandbox, &kubectl)
+    });
     steps.step("Gateways with dedicated addresses share a port and a host", || dedicated(&sandbox, &kubectl));
     steps.step("a node dies, and no request fails", || dead_node(&sandbox));
     steps.step("an ACME server issues a certificate for an annotated Ingress", || certified(&sandbox, &kubectl));
     steps.step("without Ingresses the proxy does not listen", || {
         kubectl.prints("delete -n a ingress --all", "", &["deleted"])?;
         let address = sandbox.address("node-1")?;
-        eventually("the port is closed", TOLD, || {
+        eventually("the port is closed", PROPAGATION_LIMIT, || {
             ensure!(connect(&address, 80).is_err(), "port 80 is still open");
             Ok(())
         })

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, clients, eventually, refuses, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, clients, eventually, fails, row, with};
 use serde_json::Value;
 
 /// How long a Job may take on a busy machine.
@@ -18,7 +18,7 @@ const ENDS: &str = "apiVersion: batch/v1\nkind: Job\nmetadata: {name: fails}\nsp
 
 const MANY: &str = "apiVersion: batch/v1\nkind: Job\nmetadata: {name: many}\nspec:\n  completions: 12\n  parallelism: 4\n  template:\n    spec: {restartPolicy: Never, terminationGracePeriodSeconds: 0, containers: [{name: c, image: 'mesh.test/busybox:1', command: [sleep, '1']}]}\n";
 
-const LIFE: &[(&str, &[Row])] = &[
+const LIFE: &[(&str, &[KubectlCase])] = &[
     (
         "a manually created Job",
         &[
@@ -49,7 +49,7 @@ const LIFE: &[(&str, &[Row])] = &[
             row("logs -n NS job/hand", &["tick"]),
             row("delete -n NS cj tick", &["deleted"]),
             becomes("get -n NS jobs", &["once", "!tick", "!hand"]),
-            refuses(
+            fails(
                 "create cronjob bad -n NS --image=a --schedule=often",
                 "",
                 &["expected exactly 5 fields, found 1: [often]"],

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Ended, Program, Steps, mesh};
+use cluster::{Cluster, Program, ProgramOutput, Steps, mesh};
 use serde_json::Value;
 
 /// Commands for one of three nodes, by index, each with a field of its output. The order matters, because later ones
@@ -40,26 +40,26 @@ const CODES: &[(&str, i32)] =
     &[("--version", 0), ("--help", 0), ("status --data-dir /none/such", 1), ("status --no-such-flag", 2), ("", 2)];
 
 /// Parses stdout as one JSON value, even if the command reported a problem.
-fn value(ended: &Ended) -> Result<Value> {
+fn value(ended: &ProgramOutput) -> Result<Value> {
     serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON: {ended}"))
 }
 
-fn backups(cluster: &Cluster, folder: &Path) -> Result<()> {
-    let file = folder.join("one.backup");
+fn backups(cluster: &Cluster, dir: &Path) -> Result<()> {
+    let file = dir.join("one.backup");
     cluster.nodes[0].command("backup").arg("--output").arg(&file).run()?.prints(&[])?;
     let verified = Program::new(mesh(), "backup verify -o json").arg(&file).run()?;
     ensure!(value(&verified)?["objects"].is_u64(), "no objects");
     let restore = Program::new(mesh(), "restore -o json --name r --no-pods").arg(&file).arg("--data-dir");
-    ensure!(value(&restore.arg(folder.join("restored")).run()?)?["name"].is_string(), "no name");
+    ensure!(value(&restore.arg(dir.join("restored")).run()?)?["name"].is_string(), "no name");
     Ok(())
 }
 
 #[test]
 fn commands_support_json_output() {
     let cluster = Cluster::start(3).unwrap();
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let mut steps = Steps::new();
-    steps.step("backups", || backups(&cluster, folder.path()));
+    steps.step("backups", || backups(&cluster, dir.path()));
     for (node, command, field) in COMMANDS {
         steps.step(command, || {
             let ended = cluster.nodes[*node].command(&format!("{command} -o json")).run()?;

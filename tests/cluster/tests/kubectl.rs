@@ -24,15 +24,15 @@ fn of_client(cluster: &Cluster, client: &cluster::Client) -> Steps {
     let mut steps = Steps::new();
     for node in 0..cluster.nodes.len() {
         let namespace = format!("c{}-n{node}", client.minor);
-        let place = format!("kubectl 1.{} on {}", client.minor, cluster.nodes[node].name);
+        let target = format!("kubectl 1.{} on {}", client.minor, cluster.nodes[node].name);
         let kubectl = cluster.kubectl(client, node);
         let other = cluster.kubectl(client, (node + 1) % cluster.nodes.len());
         for (topic, rows) in rows::TOPICS {
-            steps.step(&format!("{place}: {topic}"), || rows.iter().try_for_each(|row| row.run(&kubectl, &namespace)));
+            steps.step(&format!("{target}: {topic}"), || rows.iter().try_for_each(|row| row.run(&kubectl, &namespace)));
         }
-        steps.step(&format!("{place}: edit"), || rows::edit(&kubectl, cluster.root(), &namespace));
-        steps.step(&format!("{place}: get -w shows what another node wrote"), || watch(&kubectl, &other, &namespace));
-        steps.step(&format!("{place}: delete"), || {
+        steps.step(&format!("{target}: edit"), || rows::edit(&kubectl, cluster.root(), &namespace));
+        steps.step(&format!("{target}: get -w shows what another node wrote"), || watch(&kubectl, &other, &namespace));
+        steps.step(&format!("{target}: delete"), || {
             rows::DELETES.iter().try_for_each(|row| row.run(&kubectl, &namespace))
         });
     }
@@ -50,10 +50,10 @@ fn watch(kubectl: &cluster::Kubectl, other: &cluster::Kubectl, namespace: &str) 
     };
     // If the watch starts after this write, its initial list shows the object.
     other.prints(&format!("create -n {namespace} -f -"), &make("w1", "one"), &["created"])?;
-    watched.says("one")?;
+    watched.wait_for_line("one")?;
     other.prints(&format!("apply -n {namespace} -f -"), &make("w1", "two"), &["configured"])?;
-    watched.says("two")?;
+    watched.wait_for_line("two")?;
     other.prints(&format!("create -n {namespace} -f -"), &make("w2", "three"), &["created"])?;
-    watched.says("three")?;
+    watched.wait_for_line("three")?;
     Ok(())
 }

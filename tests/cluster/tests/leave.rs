@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Cluster, Kubectl, Launch, Node, Program, Sandbox, Steps, becomes, eventually, named, refuses, row};
+use cluster::{Cluster, Kubectl, Launch, Node, Program, Sandbox, Steps, becomes, eventually, fails, named, row};
 
 /// Servers with a disruption budget, and a pod without a controller.
 const PODS: &str = include_str!("leave/pods.yaml");
@@ -16,18 +16,18 @@ const FORGET_LIMIT: Duration = Duration::from_secs(30);
 fn cluster_continues_after_node_leaves() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
-    let kept = cluster.root().join("kept");
+    let saved_dir = cluster.root().join("kept");
     steps.step("an object is stored", || {
         cluster.newest(2).prints("create configmap before -n default --from-literal=k=v", "", &["created"]).map(drop)
     });
     steps.step("a copy of the node's data directory is saved", || {
         cluster.nodes[2].stop()?;
-        copy(&cluster.nodes[2].dir, &kept)?;
+        copy(&cluster.nodes[2].dir, &saved_dir)?;
         cluster.restart(2)
     });
     steps.step("the third node leaves", || leave(&mut cluster, 2));
     steps.step("the other two work", || works(&cluster, "after"));
-    steps.step("a node that left cannot rejoin with its old data", || comes_not_back(&cluster, &kept));
+    steps.step("a node that left cannot rejoin with its old data", || cannot_rejoin(&cluster, &saved_dir));
     steps.step("the same machine joins as a new node", || join_anew(&mut cluster));
     steps.step("the leader leaves", || {
         let leader = cluster.leader()?;
@@ -54,12 +54,12 @@ fn leaving_node_drains_within_disruption_budget() {
         row("get pods -l app=web -o wide", &["node-1", "node-2", "node-3"]).run(&kubectl, "")
     });
     steps.step("leave fails because of the unmanaged pod, and nothing changes", || {
-        sandbox.on("node-3", "leave").run()?.refuses(&["default/fixed", "--force", "has not left"])?;
+        sandbox.on("node-3", "leave").run()?.fails_with(&["default/fixed", "--force", "has not left"])?;
         row("get node node-3", &["!SchedulingDisabled"]).run(&kubectl, "")
     });
     steps.step("the budget is respected: the node is cordoned and stays, and its server keeps running", || {
-        let said = sandbox.on("node-3", "leave --force --timeout 7s").run()?;
-        said.refuses(&["cannot evict pod", "disruption budget", "has not left", "default/web-", "uncordon"])?;
+        let output = sandbox.on("node-3", "leave --force --timeout 7s").run()?;
+        output.fails_with(&["cannot evict pod", "disruption budget", "has not left", "default/web-", "uncordon"])?;
         row("get node node-3", &["SchedulingDisabled"]).run(&kubectl, "")?;
         row("get deployment web", &["3/3"]).run(&kubectl, "")
     });
@@ -69,7 +69,7 @@ fn leaving_node_drains_within_disruption_budget() {
         ensure!(left.stderr.contains("evicting pod default/web-"), "{left}");
         left.prints(&["node node-3 has left the cluster"])?;
         gone(&sandbox, &kubectl, "node-3")?;
-        refuses("get pod fixed", "", &["NotFound"]).run(&kubectl, "")?;
+        fails("get pod fixed", "", &["NotFound"]).run(&kubectl, "")?;
         becomes("get deployment web", &["3/3"]).run(&kubectl, "")
     });
     steps.step("a node leaves immediately on request, and none of its pods keep running", || {
@@ -101,10 +101,10 @@ fn leave(cluster: &mut Cluster, node: usize) -> Result<()> {
     let leaver = &mut cluster.nodes[node];
     let name = leaver.name.clone();
     leaver.command("leave").run()?.prints(&[&name, "has left the cluster"])?;
-    ensure!(leaver.ended()?.success(), "the node exited with an error: {}", leaver.log());
+    ensure!(leaver.wait_for_exit()?.success(), "the node exited with an error: {}", leaver.log());
     let left = std::fs::read_dir(&leaver.dir)?.map(|entry| Ok(entry?.file_name())).collect::<Result<Vec<_>>>()?;
     ensure!(left.is_empty(), "its data directory still holds {left:?}");
-    let rest: Vec<_> = cluster.nodes.iter().filter(|node| node.runs()).collect();
+    let rest: Vec<_> = cluster.nodes.iter().filter(|node| node.is_running()).collect();
     for node in rest {
         eventually("the member is removed", FORGET_LIMIT, || {
             let status = node.status()?;
@@ -119,7 +119,7 @@ fn leave(cluster: &mut Cluster, node: usize) -> Result<()> {
 
 /// Checks that each running node accepts a write and that all others show it.
 fn works(cluster: &Cluster, name: &str) -> Result<()> {
-    let running: Vec<_> = (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].runs()).collect();
+    let running: Vec<_> = (0..cluster.nodes.len()).filter(|node| cluster.nodes[*node].is_running()).collect();
     for node in &running {
         let make = format!("create configmap {name}-{node} -n default --from-literal=k=v");
         cluster.newest(*node).prints(&make, "", &["created"])?;
@@ -133,13 +133,13 @@ fn works(cluster: &Cluster, name: &str) -> Result<()> {
 }
 
 /// Checks that a removed node that restarts reports its removal, exits and changes nothing.
-fn comes_not_back(cluster: &Cluster, kept: &Path) -> Result<()> {
+fn cannot_rejoin(cluster: &Cluster, saved_dir: &Path) -> Result<()> {
     let mut ghost = Node::new(cluster.root(), "n3")?;
-    ghost.dir = kept.to_owned();
+    ghost.dir = saved_dir.to_owned();
     let before = cluster.nodes[0].status()?;
     let parts = ["was removed from", "cluster permanently", "member.json", "join as a new node"];
-    ghost.program(Launch::Up, "").run()?.refuses(&parts)?;
-    ghost.program(Launch::Join(&cluster.line), "").run()?.refuses(&parts)?;
+    ghost.program(Launch::Up, "").run()?.fails_with(&parts)?;
+    ghost.program(Launch::Join(&cluster.join_command), "").run()?.fails_with(&parts)?;
     let after = cluster.nodes[0].status()?;
     for what in ["leader", "term"] {
         ensure!(before[what] == after[what], "{what} changed from {} to {}", before[what], after[what]);
@@ -151,7 +151,7 @@ fn comes_not_back(cluster: &Cluster, kept: &Path) -> Result<()> {
 /// Joins through the standby of a two-member cluster, which redirects the machine to the voter.
 fn join_anew(cluster: &mut Cluster) -> Result<()> {
     let [founder, standby] = [0, 1 - cluster.leader()?].map(|node| cluster.nodes[node].ports.control.to_string());
-    let line = cluster.line.replace(&founder, &standby);
+    let line = cluster.join_command.replace(&founder, &standby);
     cluster.nodes[2].start(Launch::Join(&line))?;
     cluster.nodes[2].ready()?;
     cluster.settle()?;
@@ -164,7 +164,7 @@ fn once(cluster: &Cluster) -> Result<()> {
     let (mut first, second) = (Node::new(cluster.root(), "once")?, Node::new(cluster.root(), "twice")?);
     first.start(Launch::Join(line.trim()))?;
     let parts = ["is single-use and has been used", "mesh token create"];
-    second.program(Launch::Join(line.trim()), "").run()?.refuses(&parts)?;
+    second.program(Launch::Join(line.trim()), "").run()?.fails_with(&parts)?;
     cluster.nodes[running].command("token list").run()?.prints(&["used by once"])?;
     Ok(())
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Access, Cluster, Connection, Dice, Steps, eventually};
+use cluster::{Access, Cluster, Connection, SeededRng, Steps, eventually};
 use serde_json::{Value, json};
 
 /// The node's memory cap.
@@ -30,7 +30,8 @@ impl Client {
     /// Sends a request and checks that the response has one of the `codes` and contains `text`.
     fn expect(&self, request: &str, (media, body): (&str, &str), codes: &[u16], text: &str) -> Result<()> {
         let (method, path) = request.split_once(' ').unwrap_or(("GET", request));
-        let response = Connection::open(&self.0, self.0.server, TIMEOUT)?.ask(method, path, media, body.as_bytes())?;
+        let response =
+            Connection::open(&self.0, self.0.server, TIMEOUT)?.request(method, path, media, body.as_bytes())?;
         let (code, found) = (response.code, String::from_utf8_lossy(&response.body));
         ensure!(codes.contains(&code) && found.contains(text), "{request:.100} {body:.200}: {code} {found:.400}");
         Ok(())
@@ -71,9 +72,9 @@ fn encoded(text: &str) -> String {
 
 /// Wraps `leaf` in `depth` randomly chosen templates, in which `@` stands for the inner expression. Stops before the
 /// result is longer than `bytes`.
-fn nested(dice: &mut Dice, leaf: &str, templates: &[&str], depth: usize, bytes: usize) -> String {
+fn nested(rng: &mut SeededRng, leaf: &str, templates: &[&str], depth: usize, bytes: usize) -> String {
     let wrap = |inner: String, _| {
-        Some(dice.one(templates).replace('@', &inner)).filter(|text| text.len() <= bytes).unwrap_or(inner)
+        Some(rng.pick(templates).replace('@', &inner)).filter(|text| text.len() <= bytes).unwrap_or(inner)
     };
     (0..depth).fold(leaf.to_owned(), wrap)
 }
@@ -89,10 +90,10 @@ const GROWING: [&[&str]; 3] = [
     &["quantile_over_time(0.5,@[10d:1s])", "last_over_time(@[300y:1ms])", "sort(@)"],
 ];
 
-fn promql(client: &Client, dice: &mut Dice) -> Result<()> {
+fn promql(client: &Client, rng: &mut SeededRng) -> Result<()> {
     for templates in GROWING {
-        let query = padded(&nested(dice, "vector(1)", templates, 48, QUERY_BYTES), QUERY_BYTES);
-        client.query(PROMETHEUS, &query, *dice.one(&[1, 11_000]), EVALUATED, "")?;
+        let query = padded(&nested(rng, "vector(1)", templates, 48, QUERY_BYTES), QUERY_BYTES);
+        client.query(PROMETHEUS, &query, *rng.pick(&[1, 11_000]), EVALUATED, "")?;
     }
     // Close to the memory limit, in intermediate results and in the response.
     let series = |count: usize, value: &str| {
@@ -103,12 +104,12 @@ fn promql(client: &Client, dice: &mut Dice) -> Result<()> {
     client.query(PROMETHEUS, &format!("count_over_time(({})[1d:1s])", series(40, "1")), 1, &[200], "86400")?;
     client.query(PROMETHEUS, &series(101, "1e300"), 11_000, &[422], "MiB of memory")?;
     client.query(PROMETHEUS, &padded("1", QUERY_BYTES + 1), 1, &[400], "16384 bytes")?;
-    client.query(PROMETHEUS, &nested(dice, "vector(1)", &["abs(@)"], 49, QUERY_BYTES), 1, &[400], "more than 50")?;
+    client.query(PROMETHEUS, &nested(rng, "vector(1)", &["abs(@)"], 49, QUERY_BYTES), 1, &[400], "more than 50")?;
     client.query(PROMETHEUS, &series(102, "1"), 1, &[400], "100 operators")?;
     client.query(PROMETHEUS, "1", 11_001, &[400], "11000 points")
 }
 
-fn logql(client: &Client, dice: &mut Dice) -> Result<()> {
+fn logql(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let events = "/api/v1/namespaces/default/events";
     for number in 0..200 {
         let about = json!({ "kind": "Pod", "namespace": "default", "name": format!("p{number}") });
@@ -118,10 +119,10 @@ fn logql(client: &Client, dice: &mut Dice) -> Result<()> {
     client.query(LOKI, &format!("sum({})", [count; 10].join("+")), 1000, &[200], r#""2000"]"#)?;
     client.query(LOKI, count, 11_000, &[400], "too many values")?;
     client.query(LOKI, &[count; 11].join("+"), 1, &[400], "more than 10 counts")?;
-    let joined = nested(dice, count, GROWING[0], 48, QUERY_BYTES);
+    let joined = nested(rng, count, GROWING[0], 48, QUERY_BYTES);
     client.query(LOKI, &joined, 1, &[400], "label value of more than 4096 bytes")?;
     let mut filters = |count: usize, pattern: &str| {
-        let filters: String = (0..count).map(|at| format!(" !~ `{pattern}{at}x{}`", dice.below(1000))).collect();
+        let filters: String = (0..count).map(|at| format!(" !~ `{pattern}{at}x{}`", rng.below(1000))).collect();
         format!(r#"{{job="events"}}{filters}"#)
     };
     client.query(LOKI, &padded(&filters(64, "a.*b"), QUERY_BYTES), 3600, &[200], "streams")?;
@@ -130,7 +131,7 @@ fn logql(client: &Client, dice: &mut Dice) -> Result<()> {
     client.query(LOKI, &padded(&filters(1, "a"), QUERY_BYTES + 1), 3600, &[400], "16384 bytes")
 }
 
-fn recording_rules(client: &Client, dice: &mut Dice) -> Result<()> {
+fn recording_rules(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
     client.define("monitoring.coreos.com", "PrometheusRule", &schema, &[201])?;
     let mut rules = vec![json!({ "record": "long:0", "expr": format!("1{}", "[1:]".repeat(100_000)) })];
@@ -140,9 +141,9 @@ fn recording_rules(client: &Client, dice: &mut Dice) -> Result<()> {
             |name: &str, expr: String| rules.push(json!({ "record": format!("{name}:{level}"), "expr": expr }));
         add(
             "legal",
-            padded(&nested(dice, &next("legal"), &["abs(@)", "sum(@)", "ceil(@)"], 30, QUERY_BYTES), QUERY_BYTES),
+            padded(&nested(rng, &next("legal"), &["abs(@)", "sum(@)", "ceil(@)"], 30, QUERY_BYTES), QUERY_BYTES),
         );
-        add("deep", nested(dice, &next("deep"), &["abs(@)", "sum(@)"], 48, QUERY_BYTES));
+        add("deep", nested(rng, &next("deep"), &["abs(@)", "sum(@)"], 48, QUERY_BYTES));
         add("wide", vec![next("wide"); 10].join("+"));
     }
     let object = json!({
@@ -159,7 +160,7 @@ fn recording_rules(client: &Client, dice: &mut Dice) -> Result<()> {
     expected.into_iter().try_for_each(|(name, text)| client.query(PROMETHEUS, name, 1, &[200], text))
 }
 
-fn json_patches(client: &Client, dice: &mut Dice) -> Result<()> {
+fn json_patches(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let schema = json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
     client.define("example.com", "Blob", &schema, &[201])?;
     let blobs = "/apis/example.com/v1/namespaces/default/blobs";
@@ -172,7 +173,7 @@ fn json_patches(client: &Client, dice: &mut Dice) -> Result<()> {
         client.expect(&format!("PATCH {blobs}/b"), ("application/json-patch+json", &body), codes, "")
     };
     let mut moves = |count: usize| -> Vec<Value> {
-        let mut item = || format!("/payload/list/{}", dice.below(999));
+        let mut item = || format!("/payload/list/{}", rng.below(999));
         (0..count).map(|_| json!({ "op": "move", "from": item(), "path": item() })).collect()
     };
     patch(moves(10_000), &[200])?;
@@ -190,10 +191,10 @@ fn json_patches(client: &Client, dice: &mut Dice) -> Result<()> {
     client.expect(blobs, (JSON, ""), &[200], "deep")
 }
 
-fn label_selectors(client: &Client, dice: &mut Dice) -> Result<()> {
+fn label_selectors(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let mut list = |requirements: usize, codes: &[u16]| {
         let requirement = |key: usize| {
-            let values: Vec<String> = (0..50).map(|_| dice.below(10_000).to_string()).collect();
+            let values: Vec<String> = (0..50).map(|_| rng.below(10_000).to_string()).collect();
             format!("k{key} notin ({})", values.join(","))
         };
         let selector = (0..requirements).map(requirement).collect::<Vec<_>>().join(",");
@@ -203,20 +204,20 @@ fn label_selectors(client: &Client, dice: &mut Dice) -> Result<()> {
     list(101, &[400])
 }
 
-fn cel(client: &Client, dice: &mut Dice) -> Result<()> {
+fn cel(client: &Client, rng: &mut SeededRng) -> Result<()> {
     let rule = |rule: &str| {
         let spec = json!({ "type": "object", "x-kubernetes-validations": [{ "rule": rule }] });
         json!({ "type": "object", "properties": { "spec": spec } })
     };
-    let deepest = nested(dice, "true", &["(@)", "(@ && true)", "(false || @)"], 90, usize::MAX);
+    let deepest = nested(rng, "true", &["(@)", "(@ && true)", "(false || @)"], 90, usize::MAX);
     client.define("example.com", "Deep", &rule(&padded(&deepest, 100_000)), &[201])?;
     let deep = json!({ "apiVersion": "example.com/v1", "kind": "Deep", "metadata": { "name": "d" }, "spec": {} });
     client.create("/apis/example.com/v1/namespaces/default/deeps", &deep, &[201], "")?;
-    client.define("example.com", "Deeper", &rule(&nested(dice, "true", &["(@)"], 101, usize::MAX)), &[422])?;
+    client.define("example.com", "Deeper", &rule(&nested(rng, "true", &["(@)"], 101, usize::MAX)), &[422])?;
     client.define("example.com", "Longer", &rule(&padded("true", 100_001)), &[422])?;
     // An admission policy has no cost estimate, so only the limit on its evaluation stops this exponential growth.
     let growing = ["@.map(a,a+a+a+a+a+a+a+a+a+a)", "@.map(a,a+a+a+a)"];
-    let exponential = nested(dice, &format!("['{}']", "x".repeat(5000)), &growing, 20, usize::MAX);
+    let exponential = nested(rng, &format!("['{}']", "x".repeat(5000)), &growing, 20, usize::MAX);
     let resources =
         json!([{ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["podtemplates"] }]);
     let validations = json!([{ "expression": format!("{exponential}[0].size() > 0") }]);
@@ -238,7 +239,7 @@ fn cel(client: &Client, dice: &mut Dice) -> Result<()> {
 }
 
 /// Sends the inputs for one language.
-type Inputs = fn(&Client, &mut Dice) -> Result<()>;
+type Inputs = fn(&Client, &mut SeededRng) -> Result<()>;
 
 const INPUTS: [(&str, Inputs); 6] = [
     ("PromQL", promql),
@@ -258,7 +259,7 @@ fn the_largest_inputs_do_not_stop_a_node() {
     let client = Client(Access::new(&std::fs::read_to_string(cluster.kubeconfig(node)).unwrap()).unwrap());
     let mut steps = Steps::new();
     for (name, send) in INPUTS {
-        steps.step(&format!("{name}, seed {seed}"), || send(&client, &mut Dice::new(seed)));
+        steps.step(&format!("{name}, seed {seed}"), || send(&client, &mut SeededRng::new(seed)));
         steps.step(&format!("the node accepts writes after {name}"), || {
             let object = json!({ "metadata": { "generateName": "alive-" } });
             client.create("/api/v1/namespaces/default/configmaps", &object, &[201], "alive-")

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Sandbox, Session, Steps, clients, commands, eventually, mesh};
 
 /// How long a command may print nothing. One of them starts three nodes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const IDLE_LIMIT: Duration = Duration::from_secs(120);
 
 /// The prefix for commands that never exit.
 const WATCHED: &str = "timeout 5";
@@ -87,7 +87,7 @@ fn here(line: &str, number: usize) -> String {
     match () {
         () if ["mesh up ", "mesh join "].iter().any(|start| line.starts_with(start)) => {
             format!(
-                "{line} > node-{number}.log 2>&1 & until grep -qE 'For kubectl|joined' node-{number}.log; do sleep 0.1; done"
+                "{line} > node-{number}.log 2>&1 & until grep -qE 'set up kubectl|joined' node-{number}.log; do sleep 0.1; done"
             )
         }
         () if line.starts_with("mesh dev ") => format!("{line} --name t-manual"),
@@ -97,16 +97,16 @@ fn here(line: &str, number: usize) -> String {
 }
 
 fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result<()> {
-    let folder = tempfile::tempdir()?;
-    let alone = blocks.iter().all(|block| block.kind == "sh");
-    let variables = match alone {
+    let dir = tempfile::tempdir()?;
+    let isolated = blocks.iter().all(|block| block.kind == "sh");
+    let variables = match isolated {
         true => Vec::new(),
         false => vec![
             ("KUBECONFIG", sandbox.kubeconfig("node-1").display().to_string()),
             ("MESH_DATA_DIR", sandbox.home("node-1").join("data").display().to_string()),
         ],
     };
-    let mut session = Session::start(folder.path(), bin, alone, &variables)?;
+    let mut session = Session::start(dir.path(), bin, isolated, &variables)?;
     // Gives each node its own log.
     let mut number = 0;
     for block in blocks {
@@ -119,10 +119,10 @@ fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result
         };
         for (line, shown) in lines.iter().filter(|(line, _)| !line.trim().is_empty()) {
             number += 1;
-            let (code, said) = session.run(&here(line, number), PATIENCE)?;
-            ensure!(code == 0 || code == STOPPED, "{page}: `{line}` exited with {code}: {said}");
+            let (code, output) = session.run(&here(line, number), IDLE_LIMIT)?;
+            ensure!(code == 0 || code == STOPPED, "{page}: `{line}` exited with {code}: {output}");
             if let Some(shown) = shown {
-                shown.fits(&said).with_context(|| page.to_owned())?;
+                shown.fits(&output).with_context(|| page.to_owned())?;
             }
         }
     }
@@ -137,7 +137,7 @@ fn manual_commands_succeed() {
     std::os::unix::fs::symlink(mesh(), bin.join("mesh")).unwrap();
     std::os::unix::fs::symlink(&clients()[clients().len() - 1].path, bin.join("kubectl")).unwrap();
     let kubectl = sandbox.newest("node-1");
-    eventually("the cluster is ready", PATIENCE, || kubectl.prints("get nodes", "", &["!NotReady"])).unwrap();
+    eventually("the cluster is ready", IDLE_LIMIT, || kubectl.prints("get nodes", "", &["!NotReady"])).unwrap();
     let mut steps = Steps::new();
     for (page, blocks) in pages().unwrap() {
         steps.step(&page, || follow(&page, &blocks, &sandbox, &bin));

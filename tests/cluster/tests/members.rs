@@ -8,7 +8,7 @@ use cluster::{Cluster, Launch, Node, Program, Steps, eventually, named};
 use serde_json::Value;
 
 /// How long gossip may take to propagate on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const GOSSIP_LIMIT: Duration = Duration::from_secs(30);
 
 /// The suffixes of data directory copies, taken when the cluster has one member and three.
 const ALONE: &str = "alone";
@@ -24,7 +24,7 @@ fn cluster_continues_after_only_voter_leaves() {
     let voter = cluster.leader().unwrap();
     cluster.nodes[voter].command("leave --no-drain").run().unwrap().prints(&["has left the cluster"]).unwrap();
     let left = cluster.nodes.remove(1 - voter);
-    eventually("the remaining node is the only voter", PATIENCE, || {
+    eventually("the remaining node is the only voter", GOSSIP_LIMIT, || {
         ensure!(named(&left.status()?, "voter") == [left.name.as_str()], "it is not the only voter");
         Ok(())
     })
@@ -40,11 +40,11 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
     cluster.grow().unwrap();
     steps.step("two nodes are one voter and one standby", || {
         cluster.settle()?;
-        cluster::eventually("a standby", PATIENCE, || check(&cluster, &["n1"], &["n2"]))
+        cluster::eventually("a standby", GOSSIP_LIMIT, || check(&cluster, &["n1"], &["n2"]))
     });
-    steps.step("the standby serves the API", || api_answers(&cluster, 1));
+    steps.step("the standby serves the API", || api_responds(&cluster, 1));
     steps.step("the standby refers users to the voter, and makes no unauthorized requests to it", || {
-        cluster.nodes[1].command("token list").run()?.refuses(&["n2 is not a voter", "run this on n1"])?;
+        cluster.nodes[1].command("token list").run()?.fails_with(&["n2 is not a voter", "run this on n1"])?;
         let log = cluster.nodes[0].log();
         ensure!(!log.contains("call rejected"), "{log}");
         Ok(())
@@ -55,22 +55,22 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
         check(&cluster, &["n1", "n2", "n3"], &[])
     });
     steps.step("the human-readable status agrees", || {
-        cluster::eventually("gossip from all", PATIENCE, || status_for_people(&cluster.nodes[1]))
+        cluster::eventually("gossip from all", GOSSIP_LIMIT, || human_readable_status(&cluster.nodes[1]))
     });
-    steps.step("each node serves the API", || (0..3).try_for_each(|node| api_answers(&cluster, node)));
+    steps.step("each node serves the API", || (0..3).try_for_each(|node| api_responds(&cluster, node)));
     steps.step("joining again changes nothing and says so", || join_again(&mut cluster));
     steps.step("the cluster resumes after all nodes restart", || restart_all(&mut cluster));
     steps.step("leadership moves to the requested node", || move_leader(&cluster));
     steps.step("a node writes a snapshot on request", || {
-        let said = cluster.nodes[1].command("snapshot -o json").run()?.prints(&["n2"])?;
-        let entry = serde_json::from_str::<Value>(&said)?["entry"].as_u64();
-        ensure!(entry > Some(0), "{said}");
+        let output = cluster.nodes[1].command("snapshot -o json").run()?.prints(&["n2"])?;
+        let entry = serde_json::from_str::<Value>(&output)?["entry"].as_u64();
+        ensure!(entry > Some(0), "{output}");
         Ok(())
     });
-    steps.step("a node with a rolled-back disk does not vote until it is promoted again", || put_back(&mut cluster));
-    steps.step("a node rolled back to before others joined does not lead a separate cluster", || {
-        alone(&mut cluster)
+    steps.step("a node with a rolled-back disk does not vote until it is promoted again", || {
+        rolled_back_disk(&mut cluster)
     });
+    steps.step("a node rolled back to before others joined does not lead a separate cluster", || alone(&mut cluster));
     steps.end();
 }
 
@@ -81,10 +81,10 @@ fn exhausted_pod_ranges_can_be_extended() {
     std::fs::write(&settings, "podRanges: [10.42.0.0/24]\n").unwrap();
     let mut cluster = Cluster::start_with(root, 1, &format!("--config {}", settings.display())).unwrap();
     let second = Node::new(cluster.root(), "n2").unwrap();
-    let refused = second.program(Launch::Join(&cluster.line), "").run().unwrap();
-    refused.refuses(&["no pod range is left in 10.42.0.0/24", "mesh pod-range add"]).unwrap();
+    let refused = second.program(Launch::Join(&cluster.join_command), "").run().unwrap();
+    refused.fails_with(&["no pod range is left in 10.42.0.0/24", "mesh pod-range add"]).unwrap();
     let voter = &cluster.nodes[0];
-    voter.command("pod-range add 10.43.0.0/16").run().unwrap().refuses(&["Services have it"]).unwrap();
+    voter.command("pod-range add 10.43.0.0/16").run().unwrap().fails_with(&["Services have it"]).unwrap();
     voter.command("pod-range add 10.44.0.0/16 --node-prefix 25").run().unwrap().prints(&["added"]).unwrap();
     cluster.grow().unwrap();
     let listed = cluster.nodes[0].command("pod-range list").run().unwrap();
@@ -105,13 +105,13 @@ fn check(cluster: &Cluster, voters: &[&str], standbys: &[&str]) -> Result<()> {
     Ok(())
 }
 
-fn api_answers(cluster: &Cluster, node: usize) -> Result<()> {
+fn api_responds(cluster: &Cluster, node: usize) -> Result<()> {
     cluster.newest(node).prints("get --raw /readyz", "", &["ok"])?;
     cluster.newest(node).prints("get namespaces -o name", "", &["namespace/default", "namespace/kube-system"])?;
     Ok(())
 }
 
-fn status_for_people(node: &Node) -> Result<()> {
+fn human_readable_status(node: &Node) -> Result<()> {
     let parts = ["Node     n2", "ready", "3 of 3 members reachable", "Leader   n", "NAME", "ROLE", "n1", "n3", "voter"];
     node.command("status").run()?.prints(&parts)?;
     Ok(())
@@ -123,12 +123,12 @@ fn identity(status: &Value) -> (Value, Value, Vec<Value>) {
 }
 
 fn join_again(cluster: &mut Cluster) -> Result<()> {
-    let line = cluster.line.clone();
+    let line = cluster.join_command.clone();
     let node = &mut cluster.nodes[2];
     let before = identity(&node.status()?);
     node.stop()?;
     node.launch(Launch::Join(&line), "")?;
-    node.says("nothing changed")?;
+    node.wait_for_line("nothing changed")?;
     node.ready()?;
     let after = identity(&node.status()?);
     ensure!(before == after, "{before:?} became {after:?}");
@@ -143,7 +143,7 @@ fn restart_all(cluster: &mut Cluster) -> Result<()> {
         node.launch(Launch::Up, "")?;
     }
     for node in &cluster.nodes {
-        node.says("restarted as a member")?;
+        node.wait_for_line("restarted as a member")?;
     }
     cluster.settle()?;
     for node in 0..3 {
@@ -156,15 +156,18 @@ fn restart_all(cluster: &mut Cluster) -> Result<()> {
 
 fn move_leader(cluster: &Cluster) -> Result<()> {
     let former = cluster.leader()?;
-    let (to, asked) = (&cluster.nodes[(former + 1) % 3], &cluster.nodes[(former + 2) % 3]);
-    let said = asked.command(&format!("leader move {} -o json", to.name)).run()?.prints(&[])?;
-    let told: Value = serde_json::from_str(&said)?;
-    ensure!(told["leader"] == to.name.as_str() && told["former"] == cluster.nodes[former].name.as_str(), "{said}");
-    cluster::eventually("the new leader", PATIENCE, || {
+    let (to, via) = (&cluster.nodes[(former + 1) % 3], &cluster.nodes[(former + 2) % 3]);
+    let output = via.command(&format!("leader move {} -o json", to.name)).run()?.prints(&[])?;
+    let result: Value = serde_json::from_str(&output)?;
+    ensure!(
+        result["leader"] == to.name.as_str() && result["former"] == cluster.nodes[former].name.as_str(),
+        "{output}"
+    );
+    cluster::eventually("the new leader", GOSSIP_LIMIT, || {
         ensure!(cluster.nodes[cluster.leader()?].name == to.name, "another node is the leader");
         Ok(())
     })?;
-    asked.command("leader move nobody").run()?.refuses(&["nobody", "mesh status"]).map(drop)
+    via.command("leader move nobody").run()?.fails_with(&["nobody", "mesh status"]).map(drop)
 }
 
 /// Stops a node, copies its data directory like a VM snapshot, and restarts it.
@@ -182,7 +185,7 @@ fn copy(from: &Path, to: &Path) -> Result<()> {
     Program::new(Path::new("cp"), "-a").arg(from).arg(to).run()?.prints(&[]).map(drop)
 }
 
-fn put_back(cluster: &mut Cluster) -> Result<()> {
+fn rolled_back_disk(cluster: &mut Cluster) -> Result<()> {
     let node = (cluster.leader()? + 1) % 3;
     copied(cluster, node, TOGETHER)?;
     cluster.settle()?;
@@ -195,7 +198,7 @@ fn put_back(cluster: &mut Cluster) -> Result<()> {
             "",
             &["created"],
         )?;
-        cluster::eventually("the log position is recorded", PATIENCE, || {
+        cluster::eventually("the log position is recorded", GOSSIP_LIMIT, || {
             ensure!(std::fs::read(&note).ok() != before, "the record has not changed");
             Ok(())
         })?;
@@ -204,7 +207,7 @@ fn put_back(cluster: &mut Cluster) -> Result<()> {
     cluster.nodes[node].stop()?;
     copy(&dir.with_extension(TOGETHER), &dir)?;
     cluster.nodes[node].launch(Launch::Up, "")?;
-    cluster::eventually("the node is promoted", PATIENCE, || {
+    cluster::eventually("the node is promoted", GOSSIP_LIMIT, || {
         let log = cluster.nodes[node].log();
         let parts = ["disk was rolled back to an older state", "disk is up to date again"];
         ensure!(parts.iter().all(|part| log.contains(part)), "{log}");
@@ -220,10 +223,10 @@ fn alone(cluster: &mut Cluster) -> Result<()> {
     std::fs::rename(&dir, dir.with_extension(AWAY))?;
     copy(&dir.with_extension(ALONE), &dir)?;
     cluster.nodes[0].launch(Launch::Up, "")?;
-    let ended = cluster.nodes[0].ended()?;
+    let ended = cluster.nodes[0].wait_for_exit()?;
     ensure!(!ended.success(), "the node exited with {ended}");
     let parts = ["from before other members joined", "mesh join --replace"];
-    cluster.nodes[0].program(Launch::Up, "").run()?.refuses(&parts)?;
+    cluster.nodes[0].program(Launch::Up, "").run()?.fails_with(&parts)?;
     std::fs::remove_dir_all(&dir)?;
     std::fs::rename(dir.with_extension(AWAY), &dir)?;
     cluster.restart(0)?;

@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::Child;
 
 use anyhow::{Context, Result};
-use base64::{Engine, engine::general_purpose::STANDARD};
-use cluster::{Program, Row, Sandbox, Steps, becomes, clients, row, with};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use cluster::{KubectlCase, Program, Sandbox, Steps, becomes, clients, row, with};
 
 /// The adapter's Service and APIServices.
 const SERVED: &str = "
@@ -83,7 +84,7 @@ spec:
       target: { type: AverageValue, averageValue: 100 }
 ";
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     becomes("get apiservice v1beta2.custom.metrics.k8s.io", &["True"]),
     becomes("get apiservice v1beta1.external.metrics.k8s.io", &["True"]),
     row(
@@ -98,7 +99,7 @@ const START: &[Row] = &[
     with("apply -n NS -f -", SCALED, &["created"]),
 ];
 
-const GROWN: &[Row] = &[
+const GROWN: &[KubectlCase] = &[
     becomes("get -n NS deployment pods", &["3/3"]),
     becomes("get -n NS deployment object", &["2/2"]),
     becomes("get -n NS deployment queue", &["4/4"]),
@@ -123,13 +124,13 @@ impl Drop for Adapter {
 
 /// Starts the adapter on a node, and returns it with the manifests that register it.
 fn start(sandbox: &Sandbox, node: &str) -> Result<(Adapter, String)> {
-    let (client, folder) = (clients().last().context("a kubectl is installed")?, sandbox.root());
+    let (client, dir) = (clients().last().context("a kubectl is installed")?, sandbox.root());
     let key = rcgen::generate_simple_self_signed(["adapter.default.svc".to_owned()])?;
-    fs::write(folder.join("adapter.pem"), key.cert.pem() + &key.signing_key.serialize_pem())?;
+    fs::write(dir.join("adapter.pem"), key.cert.pem() + &key.signing_key.serialize_pem())?;
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/metrics/adapter.py");
     let address = sandbox.address(node)?;
     let enter = format!("--net=/run/netns/{} python3", sandbox.namespace(node));
-    let program = Program::new(Path::new("nsenter"), &enter).arg(script).arg(&address).arg(folder);
+    let program = Program::new(Path::new("nsenter"), &enter).arg(script).arg(&address).arg(dir);
     let program = program.arg(&client.path).arg("--kubeconfig").arg(sandbox.kubeconfig(node));
     let adapter = Adapter(program.env("PYTHONDONTWRITEBYTECODE", "1").spawn()?);
     Ok((adapter, SERVED.replace("ADDRESS", &address).replace("AUTHORITY", &STANDARD.encode(key.cert.pem()))))
@@ -143,7 +144,7 @@ fn deployments_scale_on_custom_and_external_metrics() {
     let tell = |name: &str, number: u32| fs::write(sandbox.root().join(name), number.to_string());
     tell("requests", 25).and_then(|()| tell("queue", 1000)).unwrap();
     let (_adapter, served) = start(&sandbox, "node-1").unwrap();
-    let all = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
+    let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
     let mut steps = Steps::new();
     steps.step("the adapter responds", || kubectl.prints("apply -f -", &served, &["created"]).map(drop));
     steps.step("start", || all(START));

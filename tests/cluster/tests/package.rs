@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{BUSYBOX, Callers, Machine, Program, Steps, eventually, mesh, of_another_build, packager, row, uptime};
+use cluster::{
+    BUSYBOX, Callers, Machine, Program, Steps, copy_with_other_build_id, eventually, mesh, packager, row, uptime,
+};
 use testkit::image::Image;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
@@ -27,13 +29,13 @@ const TRACES: &str = "ls -d /var/lib/mesh* /run/mesh /var/log/pods /var/log/cont
                       for p in /proc/[0-9]*; do tr '\\0' ' ' < $p/cmdline; echo; done | grep -E '^[^ ]*(mesh|shim)'";
 
 /// Packages `binary` and returns the `.deb`.
-fn pack(binary: &Path, folder: &Path) -> Result<PathBuf> {
-    let small = folder.join("mesh");
+fn pack(binary: &Path, dir: &Path) -> Result<PathBuf> {
+    let small = dir.join("mesh");
     Program::new(Path::new("strip"), "-o").arg(&small).arg(binary).run()?.prints(&[])?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let program = Program::new(&packager()?, "--time 1700000000 --output").arg(folder).arg("--root").arg(root);
+    let program = Program::new(&packager()?, "--time 1700000000 --output").arg(dir).arg("--root").arg(root);
     program.arg("--binary").arg(&small).limit(PACK_LIMIT).run()?.prints(&[".deb", ".rpm", ".tar.gz"])?;
-    let files = std::fs::read_dir(folder)?.flatten().map(|file| file.path());
+    let files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
     files.into_iter().find(|path| path.extension().is_some_and(|ending| ending == "deb")).context("a package")
 }
 
@@ -52,9 +54,9 @@ fn is_removed(machine: &Machine) -> Result<()> {
 fn deb_installs_upgrades_and_purges_cleanly() {
     let machine = Machine::boot("package").unwrap();
     let (first, second) = (machine.root().join("first"), machine.root().join("second"));
-    [&first, &second].into_iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    [&first, &second].into_iter().for_each(|dir| std::fs::create_dir(dir).unwrap());
     let other = machine.root().join("other");
-    of_another_build(&other).unwrap();
+    copy_with_other_build_id(&other).unwrap();
     let (first, second) = (pack(mesh(), &first).unwrap(), pack(&other, &second).unwrap());
     let traces = || Ok::<_, anyhow::Error>(machine.run(TRACES)?.run()?.stdout);
     let mut steps = Steps::new();
@@ -103,7 +105,7 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         let callers = callers.as_ref().context("callers run")?;
         callers.recovered(&kubectl, &node, uptime()?, SOON)?;
         let calls = callers.calls(&kubectl, &node)?.remove(&node[0]).unwrap_or_default();
-        let failed: Vec<_> = calls.iter().filter(|call| call.at > upgraded && !call.answered()).collect();
+        let failed: Vec<_> = calls.iter().filter(|call| call.at > upgraded && !call.succeeded()).collect();
         ensure!(failed.is_empty(), "failed: {failed:?}");
         ensure!(kubectl.prints(pods, "", &[])? == running, "pods were replaced or restarted");
         Ok(())

@@ -6,7 +6,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Ended, Program, Steps, mesh, packager};
+use cluster::{Program, ProgramOutput, Steps, mesh, packager};
 
 /// The dependencies, under their Fedora, Red Hat and Docker names.
 const NEEDED: &[&str] =
@@ -28,8 +28,8 @@ impl Root {
     /// Creates a root with a shell and a `systemctl` stub that logs its arguments.
     fn make() -> Result<Self> {
         let root = Self(tempfile::tempdir()?);
-        for folder in ["bin", "usr/bin", "run/systemd/system"] {
-            fs::create_dir_all(root.path(folder))?;
+        for dir in ["bin", "usr/bin", "run/systemd/system"] {
+            fs::create_dir_all(root.path(dir))?;
         }
         let busybox = BUSYBOX.iter().find(|path| Path::new(path).exists()).context("busybox-static is missing")?;
         fs::copy(busybox, root.path("bin/busybox"))?;
@@ -44,50 +44,50 @@ impl Root {
         self.0.path().join(name)
     }
 
-    fn rpm(&self, arguments: &str, package: &Path) -> Result<Ended> {
+    fn rpm(&self, arguments: &str, package: &Path) -> Result<ProgramOutput> {
         let program = Program::new(Path::new("rpm"), "--force-debian --root").arg(self.0.path());
         arguments.split(' ').fold(program, Program::arg).arg(package).run()
     }
 
     /// Returns the `systemctl` calls since the last check.
-    fn asked(&self) -> Result<String> {
-        let asked = fs::read_to_string(self.path("asked"))?;
+    fn systemctl_calls(&self) -> Result<String> {
+        let systemctl_calls = fs::read_to_string(self.path("asked"))?;
         fs::remove_file(self.path("asked"))?;
-        Ok(asked)
+        Ok(systemctl_calls)
     }
 }
 
 /// Builds the package of a version, with a small stand-in for the binary.
-fn pack(folder: &Path, version: &str) -> Result<PathBuf> {
+fn pack(dir: &Path, version: &str) -> Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let program = Program::new(&packager()?, "--time 1700000000 --binary /bin/true --version").arg(version);
-    program.arg("--native").arg(mesh()).arg("--root").arg(root).arg("--output").arg(folder).run()?.prints(&[".rpm"])?;
-    let files = fs::read_dir(folder)?.flatten().map(|file| file.path());
+    program.arg("--native").arg(mesh()).arg("--root").arg(root).arg("--output").arg(dir).run()?.prints(&[".rpm"])?;
+    let files = fs::read_dir(dir)?.flatten().map(|file| file.path());
     let of_version = |path: &PathBuf| path.to_string_lossy().ends_with(&format!("mesh-{version}-1.x86_64.rpm"));
     files.into_iter().find(of_version).context("a package")
 }
 
-fn stand_in(folder: &Path) -> Result<PathBuf> {
-    let spec = folder.join("others.spec");
+fn stand_in(dir: &Path) -> Result<PathBuf> {
+    let spec = dir.join("others.spec");
     let provided: String = NEEDED.iter().map(|name| format!("Provides: {name}\n")).collect();
     fs::write(&spec, format!("{STAND_IN}{provided}%description\nd\n%files\n"))?;
-    let program = Program::new(Path::new("rpmbuild"), "-bb --define").arg(format!("_topdir {}", folder.display()));
+    let program = Program::new(Path::new("rpmbuild"), "-bb --define").arg(format!("_topdir {}", dir.display()));
     program.arg(&spec).run()?.prints(&[])?;
-    Ok(folder.join("RPMS/noarch/others-1-1.noarch.rpm"))
+    Ok(dir.join("RPMS/noarch/others-1-1.noarch.rpm"))
 }
 
 #[test]
 fn rpm_installs_upgrades_and_uninstalls() {
-    let (folder, root) = (tempfile::tempdir().unwrap(), Root::make().unwrap());
-    let [first, second] = ["1.0.0", "1.1.0"].map(|version| pack(folder.path(), version).unwrap());
+    let (dir, root) = (tempfile::tempdir().unwrap(), Root::make().unwrap());
+    let [first, second] = ["1.0.0", "1.1.0"].map(|version| pack(dir.path(), version).unwrap());
     let settings = root.path("etc/default/mesh");
     let mut steps = Steps::new();
-    steps.step("rpm reports missing dependencies", || root.rpm("-i", &first)?.refuses(NEEDED).map(drop));
+    steps.step("rpm reports missing dependencies", || root.rpm("-i", &first)?.fails_with(NEEDED).map(drop));
     steps.step("the package installs and starts nothing", || {
-        root.rpm("-i", &stand_in(folder.path())?)?.prints(&[])?;
+        root.rpm("-i", &stand_in(dir.path())?)?.prints(&[])?;
         root.rpm("-i", &first)?.prints(&[])?;
-        let asked = root.asked()?;
-        ensure!(asked.contains("daemon-reload") && !asked.contains("enable"), "{asked}");
+        let systemctl_calls = root.systemctl_calls()?;
+        ensure!(systemctl_calls.contains("daemon-reload") && !systemctl_calls.contains("enable"), "{systemctl_calls}");
         for file in ["usr/bin/mesh", "usr/lib/systemd/system/mesh.service", "usr/share/zsh/site-functions/_mesh"] {
             ensure!(root.path(file).is_file(), "{file} is missing");
         }
@@ -98,21 +98,27 @@ fn rpm_installs_upgrades_and_uninstalls() {
     steps.step("an upgrade keeps settings and restarts running services", || {
         fs::write(&settings, "NODE_FLAGS=--name mine\n")?;
         root.rpm("-U", &second)?.prints(&[])?;
-        let asked = root.asked()?;
-        ensure!(asked.contains("try-restart mesh.service") && !asked.contains("disable"), "{asked}");
+        let systemctl_calls = root.systemctl_calls()?;
+        ensure!(
+            systemctl_calls.contains("try-restart mesh.service") && !systemctl_calls.contains("disable"),
+            "{systemctl_calls}"
+        );
         ensure!(fs::read_to_string(&settings)?.contains("mine"), "settings were overwritten");
         root.rpm("-q", Path::new("mesh"))?.prints(&["mesh-1.1.0-1"]).map(drop)
     });
     steps.step("after an erase, the files are gone and the data remains", || {
         fs::create_dir_all(root.path("var/lib/mesh"))?;
         root.rpm("-e", Path::new("mesh"))?.prints(&[])?;
-        let asked = root.asked()?;
-        ensure!(asked.contains("disable --now mesh.service"), "{asked}");
+        let systemctl_calls = root.systemctl_calls()?;
+        ensure!(systemctl_calls.contains("disable --now mesh.service"), "{systemctl_calls}");
         for gone in ["usr/bin/mesh", "usr/share/doc/mesh", "etc/default/mesh"] {
             ensure!(!root.path(gone).exists(), "{gone} is left");
         }
         // The user's configuration and data are preserved.
-        ensure!(root.path("etc/default/mesh.rpmsave").exists() && root.path("var/lib/mesh").exists(), "data was removed");
+        ensure!(
+            root.path("etc/default/mesh.rpmsave").exists() && root.path("var/lib/mesh").exists(),
+            "data was removed"
+        );
         Ok(())
     });
     steps.end();

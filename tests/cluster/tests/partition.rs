@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Answer, Connection, Direction, Kubectl, Load, Program, Sandbox, Steps, Workload, eventually, row};
+use cluster::{Connection, Direction, HttpResponse, Kubectl, Load, Program, Sandbox, Steps, Workload, eventually, row};
 
 const PODS: &str = include_str!("partition/pods.yaml");
 
@@ -21,7 +21,7 @@ const MORTAL: u16 = 30113;
 const LIMIT: Duration = Duration::from_secs(40);
 
 /// The timeout for one response. A read waits 2 s for a quorum.
-const ANSWER_LIMIT: Duration = Duration::from_secs(15);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(15);
 
 /// The number of consecutive calls within the minority that must succeed.
 const CALLS: usize = 20;
@@ -40,11 +40,11 @@ fn partitions_affect_only_minority_and_heal() {
         kubectl.prints("apply -f -", &PODS.replace("MINORITY", &minority), &["pod/near created"])?;
         let wait = "wait --for=condition=Ready pods --all --timeout=120s";
         row(wait, &["caller condition met"]).run(&kubectl, "")?;
-        answers(&sandbox, &minority, NEAR, "near")?;
-        answers(&sandbox, &minority, MORTAL, "mortal")?;
+        responds(&sandbox, &minority, NEAR, "near")?;
+        responds(&sandbox, &minority, MORTAL, "mortal")?;
         eventually("calls are made", LIMIT, || kubectl.prints("logs caller", "", &["near"])).map(drop)
     });
-    let workload = sandbox.work(Load::default()).unwrap();
+    let workload = sandbox.start_workload(Load::default()).unwrap();
     steps.step("the node is partitioned: the majority continues", || {
         sandbox.cut(&minority, &majority, Direction::Both)?;
         cut_at = unix_now()?;
@@ -53,17 +53,19 @@ fn partitions_affect_only_minority_and_heal() {
         Ok(())
     });
     steps.step("the minority acknowledges no write, and rejects linearizable reads with 503 and Retry-After", || {
-        refuses(&sandbox, &minority)
+        rejects_requests(&sandbox, &minority)
     });
-    steps.step("the minority serves stale data on request, and reports its age", || old_data(&sandbox, &minority));
+    steps.step("the minority serves stale data on request, and reports its age", || {
+        serves_stale_reads(&sandbox, &minority)
+    });
     steps.step("the minority's pods, Services and DNS keep working, and a crashed container is restarted", || {
         alive(&sandbox, &minority)
     });
     steps.step("the partition heals: the cluster recovers automatically", || {
-        let mended_at = unix_now()?;
-        sandbox.mend()?;
-        whole(&sandbox, &workload)?;
-        calls_succeeded(&kubectl, cut_at..mended_at)
+        let healed_at = unix_now()?;
+        sandbox.heal()?;
+        recovered(&sandbox, &workload)?;
+        calls_succeeded(&kubectl, cut_at..healed_at)
     });
     let ways = [("cannot receive", Direction::In), ("cannot send", Direction::Out), ("is isolated", Direction::Both)];
     for (name, direction) in ways {
@@ -72,10 +74,13 @@ fn partitions_affect_only_minority_and_heal() {
             cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader), direction)
         });
     }
-    steps.step("the link between the leader and one follower is cut, and both reach the third node: writes continue", || {
-        let leader = sandbox.leader("node-1")?;
-        cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
-    });
+    steps.step(
+        "the link between the leader and one follower is cut, and both reach the third node: writes continue",
+        || {
+            let leader = sandbox.leader("node-1")?;
+            cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader)[..1], Direction::Both)
+        },
+    );
     steps.step("no write is lost or applied twice, reads are linearizable, watches complete", || {
         println!("    {}", workload.finish()?);
         Ok(())
@@ -97,13 +102,13 @@ fn cut_and_heal(
     sandbox.cut(node, others, direction)?;
     let since = Instant::now();
     let gap = workload.next_write(since, LIMIT);
-    sandbox.mend()?;
+    sandbox.heal()?;
     println!("    next write after {:.2?}", gap?);
-    whole(sandbox, workload)
+    recovered(sandbox, workload)
 }
 
 /// Waits until every node is Ready and serves current data.
-fn whole(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
+fn recovered(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
     let began = Instant::now();
     workload.next_write(began, LIMIT)?;
     for node in sandbox.names() {
@@ -116,14 +121,14 @@ fn whole(sandbox: &Sandbox, workload: &Workload) -> Result<()> {
 }
 
 /// Sends one request to a node.
-fn ask(sandbox: &Sandbox, node: &str, method: &str, path: &str, body: &str) -> Result<Answer> {
+fn api_request(sandbox: &Sandbox, node: &str, method: &str, path: &str, body: &str) -> Result<HttpResponse> {
     let access = sandbox.access(node)?;
-    Connection::open(&access, access.server, ANSWER_LIMIT)?.ask(method, path, "application/json", body.as_bytes())
+    Connection::open(&access, access.server, RESPONSE_LIMIT)?.request(method, path, "application/json", body.as_bytes())
 }
 
 /// Checks that writes and linearizable reads fail with 503 and Retry-After once the node detects the partition. Until
 /// then, a leader appends a write to its log and later reports an unknown outcome (504).
-fn refuses(sandbox: &Sandbox, minority: &str) -> Result<()> {
+fn rejects_requests(sandbox: &Sandbox, minority: &str) -> Result<()> {
     let object = r#"{"apiVersion":"v1","kind":"ConfigMap","metadata":{"name":"cut-off"}}"#;
     let requests = [
         ("POST", "/api/v1/namespaces/default/configmaps", object),
@@ -132,22 +137,22 @@ fn refuses(sandbox: &Sandbox, minority: &str) -> Result<()> {
     ];
     for (method, path, body) in requests {
         eventually(&format!("{method} {path}"), LIMIT, || {
-            let answer = ask(sandbox, minority, method, path, body)?;
-            let said = answer.json();
-            ensure!(answer.code == 503 && said["reason"] == "ServiceUnavailable", "{} {said}", answer.code);
-            let after = answer.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
-            ensure!(after.is_some_and(|seconds| seconds > 0), "Retry-After is {:?}", answer.header("retry-after"));
+            let response = api_request(sandbox, minority, method, path, body)?;
+            let output = response.json();
+            ensure!(response.code == 503 && output["reason"] == "ServiceUnavailable", "{} {output}", response.code);
+            let after = response.header("retry-after").and_then(|seconds| seconds.parse::<u64>().ok());
+            ensure!(after.is_some_and(|seconds| seconds > 0), "Retry-After is {:?}", response.header("retry-after"));
             Ok(())
         })?;
     }
     Ok(())
 }
 
-fn old_data(sandbox: &Sandbox, minority: &str) -> Result<()> {
+fn serves_stale_reads(sandbox: &Sandbox, minority: &str) -> Result<()> {
     for path in ["/api/v1/namespaces/default/pods/near?resourceVersion=0", "/api/v1/pods?resourceVersion=0"] {
-        let answer = ask(sandbox, minority, "GET", path, "")?;
-        ensure!(answer.code == 200, "{path}: {} {}", answer.code, answer.json());
-        let warning = answer.header("warning").with_context(|| format!("{path}: no Warning"))?;
+        let response = api_request(sandbox, minority, "GET", path, "")?;
+        ensure!(response.code == 200, "{path}: {} {}", response.code, response.json());
+        let warning = response.header("warning").with_context(|| format!("{path}: no Warning"))?;
         ensure!(warning.starts_with("299 ") && warning.contains(|one: char| one.is_ascii_digit()), "{warning:?}");
         println!("    {warning}");
     }
@@ -155,30 +160,30 @@ fn old_data(sandbox: &Sandbox, minority: &str) -> Result<()> {
 }
 
 /// Sends a request from the host to a node port and checks the response.
-fn answers(sandbox: &Sandbox, node: &str, port: u16, what: &str) -> Result<()> {
+fn responds(sandbox: &Sandbox, node: &str, port: u16, what: &str) -> Result<()> {
     let address = SocketAddr::new(sandbox.access(node)?.server.ip(), port);
     eventually(&format!("{what} responds"), LIMIT, || {
         let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(3))?;
         stream.set_read_timeout(Some(Duration::from_secs(3)))?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        ensure!(answer.contains(what), "the response was {answer:?}");
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        ensure!(response.contains(what), "the response was {response:?}");
         Ok(())
     })
 }
 
 fn alive(sandbox: &Sandbox, minority: &str) -> Result<()> {
     for _ in 0..CALLS {
-        answers(sandbox, minority, NEAR, "near")?;
+        responds(sandbox, minority, NEAR, "near")?;
     }
-    let look = format!(
+    let lookup = format!(
         "netns exec mesh-{}-{minority} busybox nslookup near.default.svc.cluster.local 10.43.0.10",
         sandbox.name
     );
-    Program::new(Path::new("ip"), &look).run()?.prints(&["10.43."])?;
+    Program::new(Path::new("ip"), &lookup).run()?.prints(&["10.43."])?;
     kill_server()?;
-    answers(sandbox, minority, MORTAL, "mortal")
+    responds(sandbox, minority, MORTAL, "mortal")
 }
 
 /// Kills the server process in the pod `mortal`, simulating a crash.
@@ -201,8 +206,8 @@ fn unix_now() -> Result<u64> {
 /// that only the crashed pod restarted. The majority removed the minority's pods from Services, so calls may fail
 /// briefly after the partition heals.
 fn calls_succeeded(kubectl: &Kubectl, cut: Range<u64>) -> Result<()> {
-    let said = kubectl.prints("logs caller", "", &["near"])?;
-    let failed = said.lines().filter_map(|line| line.strip_prefix("failed ")?.parse::<u64>().ok());
+    let output = kubectl.prints("logs caller", "", &["near"])?;
+    let failed = output.lines().filter_map(|line| line.strip_prefix("failed ")?.parse::<u64>().ok());
     let (within, later): (Vec<u64>, Vec<u64>) = failed.filter(|at| *at >= cut.start).partition(|at| cut.contains(at));
     println!(
         "    failed calls: {} during the {} s partition, {} after it",

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Row, Sandbox, Steps, becomes, eventually, refuses, row, with};
+use cluster::{KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
 
 const WHOLE: &str = include_str!("pods/whole.yaml");
 const CONFINED: &str = include_str!("pods/confined.yaml");
@@ -22,10 +22,10 @@ const ROUNDS: &str = include_str!("pods/rounds.yaml");
 const SICK: &str = include_str!("pods/sick.yaml");
 
 /// How long a pod may take to reach a state on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(90);
+const POD_LIMIT: Duration = Duration::from_secs(90);
 
 /// The environment and volumes of the pod `whole`.
-const SEEN: &[Row] = &[
+const ENVIRONMENT: &[KubectlCase] = &[
     with("apply -n NS -f -", WHOLE, &["pod/whole created"]),
     row("wait -n NS --for=condition=Ready pod/whole --timeout=90s", &["condition met"]),
     row("get -n NS pod whole", &["2/2", "Running"]),
@@ -72,7 +72,7 @@ const SEEN: &[Row] = &[
 ];
 
 /// Containers that restart together, with environment variables from a file that one of them writes.
-const BEGUN_ANEW: &[Row] = &[
+const RESTART_ALL: &[KubectlCase] = &[
     with("apply -n NS -f -", ROUNDS, &["pod/rounds created"]),
     becomes("logs -n NS rounds -c work", &["round 2 none"]),
     row("wait -n NS --for=condition=Ready pod/rounds --timeout=90s", &["condition met"]),
@@ -87,19 +87,19 @@ const BEGUN_ANEW: &[Row] = &[
 ];
 
 /// Logs and exec.
-const STREAMS: &[Row] = &[
+const STREAMS: &[KubectlCase] = &[
     row("logs -n NS whole --all-containers --prefix", &["[pod/whole/main]"]),
     row("logs -n NS whole", &["started in"]),
     row("logs -n NS -l app=whole -c main --tail=1", &["started in"]),
     row("exec -n NS -i whole -c main -- sh -c 'exit 0'", &[]),
-    refuses("exec -n NS whole -c main -- sh -c 'exit 7'", "", &["exit code 7"]),
-    refuses("exec -n NS whole -c none -- true", "", &["container none is not valid for pod whole"]),
-    refuses("logs -n NS whole -c none", "", &["container none is not valid for pod whole"]),
+    fails("exec -n NS whole -c main -- sh -c 'exit 7'", "", &["exit code 7"]),
+    fails("exec -n NS whole -c none -- true", "", &["container none is not valid for pod whole"]),
+    fails("logs -n NS whole -c none", "", &["container none is not valid for pod whole"]),
     with("exec -n NS -i whole -c main -- cat", "through and back", &["through and back"]),
 ];
 
 /// A container whose stdin stays open after the client closes its input.
-const LEFT_OPEN: &[Row] = &[
+const LEFT_OPEN: &[KubectlCase] = &[
     with(
         "run -n NS left -i --leave-stdin-open --restart=Never --image=mesh.test/busybox:1 -- sh -c 'cat; sleep 600'",
         "first\n",
@@ -117,19 +117,19 @@ const PROFILE: &str =
 const PROFILES: &str = "data/seccomp/profiles";
 
 /// Container confinement. Seccomp mode 2 is a filter; see `proc(5)`.
-const KEPT_IN: &[Row] = &[
+const CONFINEMENT: &[KubectlCase] = &[
     with("apply -n NS -f -", CONFINED, &["pod/confined created"]),
     row("wait -n NS --for=condition=Ready pod/confined --timeout=90s", &["condition met"]),
     row("exec -n NS confined -c default -- grep Seccomp: /proc/self/status", &["Seccomp:\t2"]),
     row("exec -n NS confined -c default -- mkdir /made", &[]),
     row("exec -n NS confined -c default -- sh -c 'ls /proc/self/ns | xargs; date; id'", &["mnt", "uid=0(root)"]),
     // Without seccomp, the error would be that the directory does not exist.
-    refuses("exec -n NS confined -c default -- mount -t tmpfs none /none", "", &["permission denied"]),
+    fails("exec -n NS confined -c default -- mount -t tmpfs none /none", "", &["permission denied"]),
     row("exec -n NS confined -c unconfined -- grep Seccomp: /proc/self/status", &["Seccomp:\t0"]),
-    refuses("exec -n NS confined -c unconfined -- mount -t tmpfs none /none", "", &["No such file or directory"]),
+    fails("exec -n NS confined -c unconfined -- mount -t tmpfs none /none", "", &["No such file or directory"]),
     row("exec -n NS confined -c local -- grep Seccomp: /proc/self/status", &["Seccomp:\t2"]),
-    refuses("exec -n NS confined -c local -- mkdir /made", "", &["Operation not permitted"]),
-    refuses("exec -n NS confined -c default -- ls /dev/kmsg", "", &["No such file or directory"]),
+    fails("exec -n NS confined -c local -- mkdir /made", "", &["Operation not permitted"]),
+    fails("exec -n NS confined -c default -- ls /dev/kmsg", "", &["No such file or directory"]),
     row("exec -n NS confined -c privileged -- grep Seccomp: /proc/self/status", &["Seccomp:\t0"]),
     row("exec -n NS confined -c privileged -- ls /dev/kmsg /dev/loop-control", &["/dev/loop-control"]),
     becomes("get -n NS pod nowhere", &["CreateContainerError"]),
@@ -140,7 +140,7 @@ const KEPT_IN: &[Row] = &[
 ];
 
 /// The status and Events of failing pods.
-const SHOWN: &[Row] = &[
+const FAILURES: &[KubectlCase] = &[
     with("apply -n NS -f -", SICK, &["pod/loops created"]),
     becomes("get -n NS pod loops", &["CrashLoopBackOff"]),
     row("logs -n NS loops", &["attempt"]),
@@ -168,7 +168,7 @@ const SHOWN: &[Row] = &[
     row("get -n NS pod toobig", &["Pending"]),
 ];
 
-fn run(rows: &[Row], kubectl: &cluster::Kubectl, namespace: &str) -> Result<()> {
+fn run(rows: &[KubectlCase], kubectl: &cluster::Kubectl, namespace: &str) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, namespace))
 }
 
@@ -182,20 +182,20 @@ fn pods_match_their_manifests_through_every_node() {
         run(&[becomes("get nodes", &["node-1", "node-2", "Ready", "!NotReady"])], &one, "")
     });
     steps.step("cluster-wide kubelet settings are applied", || run(guards::SETTINGS, &one, ""));
-    steps.step("a pod sees its environment and volumes", || run(SEEN, &one, "a"));
+    steps.step("a pod sees its environment and volumes", || run(ENVIRONMENT, &one, "a"));
     for (kubectl, node) in [(&one, "node-1"), (&two, "node-2")] {
         steps.step(&format!("logs and exec through {node}"), || run(STREAMS, kubectl, "a"));
     }
     steps.step("an attach ends with its input, and the container keeps running", || run(LEFT_OPEN, &one, "b"));
-    steps.step("all containers restart together", || run(BEGUN_ANEW, &two, "b"));
+    steps.step("all containers restart together", || run(RESTART_ALL, &two, "b"));
     steps.step("security profiles are enforced, or the pod does not run", || confined(&sandbox, &two));
     steps.step("a pod has a user namespace", || users::own(&one));
     steps.step("a node enforces sysctl, subPath and disk limits", || run(guards::GUARDED, &one, "b"));
     steps.step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
     steps.step("logs are collected", || machine::collected(&sandbox));
-    steps.step("the kubelet API serves authenticated clients", || alone::asked(&sandbox, &one));
-    steps.step("a node runs static pods", || alone::files(&sandbox, &one));
-    steps.step("failures are reported as Kubernetes reports them", || run(SHOWN, &two, "b"));
+    steps.step("the kubelet API serves authenticated clients", || alone::kubelet_api(&sandbox, &one));
+    steps.step("a node runs static pods", || alone::static_pods(&sandbox, &one));
+    steps.step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
     steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));
     steps.step("a pod is deleted gracefully", || deleted(&one));
     steps.step("nothing is left of deleted pods", || cleaned(&sandbox, &one));
@@ -209,7 +209,7 @@ fn confined(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
         std::fs::create_dir_all(&profiles)?;
         std::fs::write(profiles.join("no-mkdir.json"), PROFILE)?;
     }
-    run(KEPT_IN, kubectl, "b")
+    run(CONFINEMENT, kubectl, "b")
 }
 
 /// Returns the IDs and restart counts of the containers of the pod `whole`.
@@ -237,14 +237,14 @@ fn deleted(kubectl: &cluster::Kubectl) -> Result<()> {
     let began = std::time::Instant::now();
     row("delete -n a pod whole", &["pod \"whole\" deleted"]).run(kubectl, "")?;
     ensure!(began.elapsed() >= Duration::from_secs(4), "deleted after {:?}", began.elapsed());
-    refuses("get -n a pod whole", "", &["pods \"whole\" not found"]).run(kubectl, "")
+    fails("get -n a pod whole", "", &["pods \"whole\" not found"]).run(kubectl, "")
 }
 
 fn cleaned(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     row("delete -n b pods --all --grace-period=1 --wait=true", &["deleted"]).run(kubectl, "")?;
     for node in sandbox.names() {
         let pods = sandbox.home(&node).join("data/pods");
-        eventually("the pod directories are removed", PATIENCE, || {
+        eventually("the pod directories are removed", POD_LIMIT, || {
             let left: Vec<_> =
                 std::fs::read_dir(&pods).context("the pods directory")?.flatten().map(|one| one.path()).collect();
             ensure!(left.is_empty(), "{left:?}");

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cluster::{Kubectl, Sandbox, Steps, eventually};
-use rows::{ROWS, Rows};
+use rows::{PolicyCase, ROWS};
 
 /// The namespaces and the pod names in each. Pods have the label `pod` and namespaces the label `ns`. An unquoted `y`
 /// is a boolean in YAML 1.1.
@@ -61,47 +61,47 @@ fn start(kubectl: &Kubectl) -> Result<Addresses> {
     eventually("the pods are created", PREPARED, || kubectl.prints("apply -f -", &objects, &["pod/c"]))?;
     kubectl.prints("wait pods -A -l pod --for=condition=Ready --timeout=90s", "", &[])?;
     let path = r#"get pods -A -l pod -o 'jsonpath={range .items[*]}{.metadata.namespace}{.metadata.name} {.status.podIP}{"\n"}{end}'"#;
-    let said = kubectl.prints(path, "", &[])?;
-    Ok(said.lines().filter_map(|line| line.split_once(' ')).map(|(pod, ip)| (pod.into(), ip.into())).collect())
+    let output = kubectl.prints(path, "", &[])?;
+    Ok(output.lines().filter_map(|line| line.split_once(' ')).map(|(pod, ip)| (pod.into(), ip.into())).collect())
 }
 
 /// Calls these addresses concurrently from a pod, and returns those that responded as `pod:port`.
-fn ask(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result<Vec<String>> {
+fn probe(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result<Vec<String>> {
     let (namespace, name) = pod.split_at(1);
     let one = |name: &str, ip: &str, port: &str| {
         format!("(timeout 2 wget -q -O - http://{ip}:{port}/ | grep -q served && echo {name}:{port}) & ")
     };
     let all = targets.iter().flat_map(|(name, ip)| PORTS.map(|port| one(name, ip, port)));
     let script = all.collect::<String>();
-    let said = kubectl.prints(&format!("exec -n {namespace} {name} -- sh -c '{script} wait'"), "", &[])?;
-    Ok(said.lines().map(str::to_owned).collect())
+    let output = kubectl.prints(&format!("exec -n {namespace} {name} -- sh -c '{script} wait'"), "", &[])?;
+    Ok(output.lines().map(str::to_owned).collect())
 }
 
 /// Returns the pods that can reach `x/a`, then the pods that it can reach, for each port.
-fn around(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
+fn connectivity(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
     let own = addresses.get_key_value("xa").context("x/a has an address")?;
     let others: Vec<_> = addresses.iter().filter(|(name, _)| *name != "xa").collect();
     let (reaches, reached) = std::thread::scope(|scope| {
-        let reaches = scope.spawn(|| ask(kubectl, "xa", &others));
-        let askers = others.iter().map(|(name, _)| (name, scope.spawn(|| ask(kubectl, name, &[own]))));
-        let askers: Vec<_> = askers.collect();
+        let reaches = scope.spawn(|| probe(kubectl, "xa", &others));
+        let probes = others.iter().map(|(name, _)| (name, scope.spawn(|| probe(kubectl, name, &[own]))));
+        let probes: Vec<_> = probes.collect();
         let mut reached = Vec::new();
-        for (name, asker) in askers {
-            let answered = asker.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
-            reached.extend(answered.iter().filter_map(|one| Some(format!("{name}:{}", one.split_once(':')?.1))));
+        for (name, source) in probes {
+            let responded = source.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
+            reached.extend(responded.iter().filter_map(|one| Some(format!("{name}:{}", one.split_once(':')?.1))));
         }
         let reaches = reaches.join().map_err(|_| anyhow::anyhow!("a probe thread panicked"))??;
         anyhow::Ok((reaches, reached))
     })?;
-    let on = |answered: &[String], port: &str| {
-        let mut names: Vec<_> = answered.iter().filter_map(|one| one.strip_suffix(port)?.strip_suffix(':')).collect();
+    let on = |responded: &[String], port: &str| {
+        let mut names: Vec<_> = responded.iter().filter_map(|one| one.strip_suffix(port)?.strip_suffix(':')).collect();
         names.sort_unstable();
         names.join(" ")
     };
     Ok([on(&reached, "80"), on(&reached, "81"), on(&reaches, "80"), on(&reaches, "81")])
 }
 
-fn check(kubectl: &Kubectl, addresses: &Addresses, row: &Rows) -> Result<()> {
+fn check(kubectl: &Kubectl, addresses: &Addresses, row: &PolicyCase) -> Result<()> {
     let fill =
         |text: &str| addresses.iter().fold(text.to_owned(), |text, (pod, ip)| text.replace(&format!("IP({pod})"), ip));
     kubectl.prints("delete networkpolicies --all -n x --wait=false", "", &[])?;
@@ -111,7 +111,7 @@ fn check(kubectl: &Kubectl, addresses: &Addresses, row: &Rows) -> Result<()> {
         kubectl.prints("apply -f -", &policy, &["created"])?;
     }
     eventually("the policies are enforced", IN_FORCE, || {
-        let found = around(kubectl, addresses)?;
+        let found = connectivity(kubectl, addresses)?;
         ensure!(found == row.expect, "found {found:?}, expected {:?}", row.expect);
         Ok(())
     })
@@ -131,20 +131,20 @@ fn starts_isolated(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     let script = format!(
         "while [ ! -e /tmp/end ]; do timeout 1 wget -q -O - http://{next}/ && echo reached >> /tmp/reached; done"
     );
-    for asker in ["y a", "y b"] {
-        kubectl.prints(&format!("exec -n {asker} -- sh -c '({script}) > /dev/null 2>&1 &'"), "", &[])?;
+    for source in ["y a", "y b"] {
+        kubectl.prints(&format!("exec -n {source} -- sh -c '({script}) > /dev/null 2>&1 &'"), "", &[])?;
     }
     kubectl.prints("apply -f -", &pod("x", "late", 2), &["created"])?;
     kubectl.prints("wait -n x pod/late --for=condition=Ready --timeout=90s", "", &[])?;
     let ip = kubectl.prints("get -n x pod late -o jsonpath={.status.podIP}", "", &[])?;
     ensure!(ip == next, "the pod has {ip}, but {next} was probed");
-    for asker in ["y a", "y b"] {
-        let said = kubectl.prints(
-            &format!("exec -n {asker} -- sh -c 'touch /tmp/end; cat /tmp/reached 2> /dev/null; true'"),
+    for source in ["y a", "y b"] {
+        let output = kubectl.prints(
+            &format!("exec -n {source} -- sh -c 'touch /tmp/end; cat /tmp/reached 2> /dev/null; true'"),
             "",
             &[],
         )?;
-        ensure!(!said.contains("reached"), "reached from {asker}");
+        ensure!(!output.contains("reached"), "reached from {source}");
     }
     kubectl.prints("delete -n x pod late --wait=false", "", &[]).map(drop)
 }
@@ -156,22 +156,25 @@ fn names(kubectl: &Kubectl) -> Result<()> {
             "apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {{ name: {name}, namespace: x }}\nspec: {spec}"
         )
     };
-    let look = |answers: bool| {
+    let expect_dns = |resolves: bool| {
         eventually("DNS follows the policy", IN_FORCE, || {
-            let said = kubectl.prints(
+            let output = kubectl.prints(
                 "exec -n x a -- sh -c 'timeout 2 nslookup kubernetes.default.svc.cluster.local; true'",
                 "",
                 &[],
             )?;
-            ensure!(said.contains("10.43.0.1\n") == answers || said.ends_with("10.43.0.1") == answers, "{said}");
+            ensure!(
+                output.contains("10.43.0.1\n") == resolves || output.ends_with("10.43.0.1") == resolves,
+                "{output}"
+            );
             Ok(())
         })
     };
     kubectl.prints("delete networkpolicies --all -n x", "", &[])?;
     kubectl.prints("apply -f -", &policy("deny", "{ podSelector: {}, policyTypes: [Egress] }"), &["created"])?;
-    look(false)?;
+    expect_dns(false)?;
     kubectl.prints("apply -f -", &policy("names", rows::NAMES), &["created"])?;
-    look(true)
+    expect_dns(true)
 }
 
 /// A minimal ClusterNetworkPolicy CRD.
@@ -196,14 +199,16 @@ fn administrators(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
         let policy = format!(
             "apiVersion: policy.networking.k8s.io/v1alpha2\nkind: ClusterNetworkPolicy\nmetadata: {{ name: {name} }}\nspec: {{ {subject}, {spec} }}"
         );
-        eventually("the policy is created", IN_FORCE, || kubectl.prints("apply -f -", &policy, &["clusternetworkpolicy"]))
+        eventually("the policy is created", IN_FORCE, || {
+            kubectl.prints("apply -f -", &policy, &["clusternetworkpolicy"])
+        })
     };
     let from = |action: &str, ns: &str| {
         format!("{{ action: {action}, from: [{{ namespaces: {{ matchLabels: {{ ns: {ns} }} }} }}] }}")
     };
     let found = |expect: [&str; 4]| {
         eventually("the policies are enforced", IN_FORCE, || {
-            let found = around(kubectl, addresses)?;
+            let found = connectivity(kubectl, addresses)?;
             ensure!(found == expect, "found {found:?}, expected {expect:?}");
             Ok(())
         })
@@ -240,7 +245,9 @@ fn network_policies_are_enforced() {
     }
     steps.step("a pod is isolated from its start", || starts_isolated(&kubectl, &addresses));
     steps.step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
-    steps.step("Admin and Baseline policies apply before and after NetworkPolicies", || administrators(&kubectl, &addresses));
+    steps.step("Admin and Baseline policies apply before and after NetworkPolicies", || {
+        administrators(&kubectl, &addresses)
+    });
     steps.step("isolated pods stay ready, because their node can reach them", || {
         let restarted = kubectl.prints("get pods -A -l pod", "", &["1/1"])?;
         ensure!(!restarted.contains("0/1"), "{restarted}");

@@ -20,45 +20,45 @@ const CONTENTS: [&str; 3] = ["spec", "data", "rules"];
 fn reads_data_of_released_versions() {
     let mut steps = Steps::new();
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let folders = std::fs::read_dir(released).unwrap().map(|entry| entry.unwrap().path());
-    for folder in folders.filter(|path| path.is_dir()) {
+    let dirs = std::fs::read_dir(released).unwrap().map(|entry| entry.unwrap().path());
+    for dir in dirs.filter(|path| path.is_dir()) {
         let root = tempfile::tempdir().unwrap();
-        let release = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        steps.step(&format!("the data directory of {release}"), || data_directory(&folder, root.path()));
-        steps.step(&format!("the backup of {release}"), || backup(&folder, root.path()));
+        let release = dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        steps.step(&format!("the data directory of {release}"), || data_directory(&dir, root.path()));
+        steps.step(&format!("the backup of {release}"), || backup(&dir, root.path()));
     }
     steps.end();
 }
 
-fn data_directory(folder: &Path, root: &Path) -> Result<()> {
-    let archive = folder.join("data-dir.tar.xz");
+fn data_directory(dir: &Path, root: &Path) -> Result<()> {
+    let archive = dir.join("data-dir.tar.xz");
     let unpacked = Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(root).status()?;
     ensure!(unpacked.success(), "tar could not unpack {}", archive.display());
     let data = std::fs::read_dir(root)?.next().context("the archive is empty")??.file_name();
-    holds_all(folder, root, Node::new(root, &data.to_string_lossy())?)
+    holds_all(dir, root, Node::new(root, &data.to_string_lossy())?)
 }
 
-fn backup(folder: &Path, root: &Path) -> Result<()> {
-    let file = unpack(&folder.join("state.backup.xz"), root)?;
+fn backup(dir: &Path, root: &Path) -> Result<()> {
+    let file = unpack(&dir.join("state.backup.xz"), root)?;
     let node = Node::new(root, "restored")?;
     let verify = cluster::Program::new(cluster::mesh(), "backup verify -o json").arg(&file);
-    let told: Value = serde_json::from_str(&verify.run()?.prints(&[])?)?;
-    ensure!(told["objects"].as_u64() >= Some(listed(folder, root)?.len() as u64), "{told:#}");
+    let summary: Value = serde_json::from_str(&verify.run()?.prints(&[])?)?;
+    ensure!(summary["objects"].as_u64() >= Some(listed(dir, root)?.len() as u64), "{summary:#}");
     node.command("restore --name restored").arg(&file).run()?.prints(&["is now the only member of its cluster"])?;
-    holds_all(folder, root, node)
+    holds_all(dir, root, node)
 }
 
 /// Starts the node and checks that every listed object exists.
-fn holds_all(folder: &Path, root: &Path, mut node: Node) -> Result<()> {
-    let said = node.start(Launch::Up)?;
-    ensure!(said.contains("restarted as a member"), "{said}");
+fn holds_all(dir: &Path, root: &Path, mut node: Node) -> Result<()> {
+    let output = node.start(Launch::Up)?;
+    ensure!(output.contains("restarted as a member"), "{output}");
     node.ready()?;
     let config = root.join(format!("{}.kubeconfig", node.name));
     let text =
         node.command(&format!("kubeconfig --server https://{}", node.ports.api)).run()?.prints(&["kind: Config"])?;
     std::fs::write(&config, text)?;
     let kubectl = Kubectl::new(&clients()[clients().len() - 1], root, config);
-    let expected = listed(folder, root)?;
+    let expected = listed(dir, root)?;
     let mut kinds: Vec<_> = expected.iter().filter_map(|object| object["kind"].as_str()).collect();
     kinds.sort_unstable();
     kinds.dedup();
@@ -96,8 +96,8 @@ fn within(old: &Value, new: &Value) -> bool {
 }
 
 /// Returns the objects that the fixture must contain.
-fn listed(folder: &Path, root: &Path) -> Result<Vec<Value>> {
-    let path = unpack(&folder.join("objects.json.xz"), root)?;
+fn listed(dir: &Path, root: &Path) -> Result<Vec<Value>> {
+    let path = unpack(&dir.join("objects.json.xz"), root)?;
     Ok(serde_json::from_slice(&std::fs::read(path)?)?)
 }
 

@@ -12,9 +12,9 @@ const LIMIT: Duration = Duration::from_secs(180);
 
 /// Returns where `cargo xtask test` installs the client, apart from the system's Python packages.
 fn packages() -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/python");
-    assert!(folder.join("kubernetes").is_dir(), "no Python client in {}; run `cargo xtask test`", folder.display());
-    folder
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/python");
+    assert!(dir.join("kubernetes").is_dir(), "no Python client in {}; run `cargo xtask test`", dir.display());
+    dir
 }
 
 #[test]

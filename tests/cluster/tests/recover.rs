@@ -32,14 +32,14 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
         Ok(())
     });
     steps.step("a running node cannot be recovered", || {
-        cluster.nodes[SURVIVOR].command("recover --yes-lose-data").run()?.refuses(&["in use by another process"])?;
+        cluster.nodes[SURVIVOR].command("recover --yes-lose-data").run()?.fails_with(&["in use by another process"])?;
         Ok(())
     });
     steps.step("two disks are lost: recover explains the risk and does nothing without confirmation", || {
         [SURVIVOR, LOST, FOUND].into_iter().try_for_each(|node| cluster.nodes[node].kill9())?;
         std::fs::remove_dir_all(&cluster.nodes[LOST].dir)?;
         let parts = ["WARNING", "LOST", "Node n2", "Node n3", "removed permanently", "410 Gone", "--yes-lose-data"];
-        cluster.nodes[SURVIVOR].command("recover").run()?.refuses(&parts)?;
+        cluster.nodes[SURVIVOR].command("recover").run()?.fails_with(&parts)?;
         Ok(())
     });
     steps.step("the survivor is the only voter and has the acknowledged write", || {
@@ -58,8 +58,8 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
         ensure!(after > before + JUMP, "revision {after} follows {before}");
         let path = format!("get --raw '/api/v1/configmaps?watch=1&timeoutSeconds=5&resourceVersion={before}'");
         let ended = cluster.newest(SURVIVOR).run(&path, "")?;
-        let said = ended.to_string();
-        ensure!(said.contains("too old resource version"), "the watch was not terminated: {said}");
+        let output = ended.to_string();
+        ensure!(output.contains("too old resource version"), "the watch was not terminated: {output}");
         Ok(())
     });
     steps.step("the standby follows automatically", || {
@@ -71,7 +71,7 @@ fn survivor_recovers_and_old_members_cannot_interfere() {
     });
     steps.step("a voter whose disk is found learns that it was removed, and exits", || {
         cluster.nodes[FOUND].launch(Launch::Up, "")?;
-        let status = cluster.nodes[FOUND].ended()?;
+        let status = cluster.nodes[FOUND].wait_for_exit()?;
         let log = cluster.nodes[FOUND].log();
         ensure!(!status.success() && log.contains("was removed from this cluster permanently"), "{status}: {log}");
         Ok(())

@@ -21,7 +21,7 @@ const WIPED: &str = "node-3";
 const BESIDE: &str = "--no-pods --listen 0.0.0.0:17443 --api-listen 0.0.0.0:16443";
 
 /// The node that the test queries.
-const ASKED: &str = "node-1";
+const OBSERVER: &str = "node-1";
 
 /// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -29,8 +29,8 @@ const LIMIT: Duration = Duration::from_secs(90);
 #[test]
 fn wiped_machine_replaces_its_dead_member() {
     let sandbox = Sandbox::start("rejoin", 3).unwrap();
-    let kubectl = sandbox.newest(ASKED);
-    let line = sandbox.on(ASKED, "token create").run().unwrap().prints(&["mesh join"]).unwrap();
+    let kubectl = sandbox.newest(OBSERVER);
+    let line = sandbox.on(OBSERVER, "token create").run().unwrap().prints(&["mesh join"]).unwrap();
     let mut steps = Steps::new();
     let before = id(&sandbox).unwrap();
     steps.step("a pod runs on the machine", || {
@@ -40,8 +40,8 @@ fn wiped_machine_replaces_its_dead_member() {
     steps.step("the name of a live member cannot be taken", || {
         let elsewhere = sandbox.root().join("elsewhere");
         let join = |more: &str| join(&sandbox, &line, &elsewhere, &format!("{BESIDE} {more}")).run();
-        join("")?.refuses(&["node-3", "--replace"])?;
-        join("--replace")?.refuses(&["node node-3 is alive and is not replaced"])?;
+        join("")?.fails_with(&["node-3", "--replace"])?;
+        join("--replace")?.fails_with(&["node node-3 is alive and is not replaced"])?;
         ensure!(id(&sandbox)? == before, "the member changed");
         Ok(())
     });
@@ -56,7 +56,7 @@ fn wiped_machine_replaces_its_dead_member() {
     });
     steps.step("there are three voters again", || {
         eventually("three voters", LIMIT, || {
-            let voters = named(&told(&sandbox)?, "voter");
+            let voters = named(&cluster_status(&sandbox)?, "voter");
             ensure!(voters == sandbox.names(), "voters are {voters:?}");
             Ok(())
         })
@@ -65,7 +65,10 @@ fn wiped_machine_replaces_its_dead_member() {
         let new = id(&sandbox)?;
         eventually("the Node", LIMIT, || {
             let node: Value = serde_json::from_str(&kubectl.prints(&format!("get node {WIPED} -o json"), "", &[])?)?;
-            ensure!(node["metadata"]["annotations"]["mesh.dev/node-id"] == new.as_str(), "the Node belongs to another member");
+            ensure!(
+                node["metadata"]["annotations"]["mesh.dev/node-id"] == new.as_str(),
+                "the Node belongs to another member"
+            );
             kubectl.prints(&format!("get node {WIPED}"), "", &[" Ready"]).map(drop)
         })
     });
@@ -85,13 +88,13 @@ impl Drop for Running {
     }
 }
 
-fn told(sandbox: &Sandbox) -> Result<Value> {
-    Ok(serde_json::from_str(&sandbox.on(ASKED, "status -o json").run()?.prints(&[])?)?)
+fn cluster_status(sandbox: &Sandbox) -> Result<Value> {
+    Ok(serde_json::from_str(&sandbox.on(OBSERVER, "status -o json").run()?.prints(&[])?)?)
 }
 
 /// Returns the ID of the member that has the name.
 fn id(sandbox: &Sandbox) -> Result<String> {
-    let status = told(sandbox)?;
+    let status = cluster_status(sandbox)?;
     let members = status["members"].as_array().context("members are listed")?;
     let found = members.iter().find(|member| member["name"] == WIPED).context("no member has the name")?;
     Ok(found["id"].as_str().context("the member has an ID")?.to_owned())
@@ -101,8 +104,8 @@ fn id(sandbox: &Sandbox) -> Result<String> {
 fn join(sandbox: &Sandbox, line: &str, data: &Path, more: &str) -> Program {
     let (mesh, data) = (mesh().display(), data.display());
     let network = format!("--net=/run/netns/mesh-{}-{WIPED}", sandbox.name);
-    let words = line.trim().trim_start_matches("mesh ");
-    Program::new(Path::new("nsenter"), &format!("{network} {mesh} {words} --name {WIPED} --data-dir {data} {more}"))
+    let arguments = line.trim().trim_start_matches("mesh ");
+    Program::new(Path::new("nsenter"), &format!("{network} {mesh} {arguments} --name {WIPED} --data-dir {data} {more}"))
 }
 
 fn start(sandbox: &Sandbox, line: &str, data: &Path) -> Result<Child> {

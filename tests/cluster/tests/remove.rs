@@ -13,7 +13,7 @@ const PODS: &str = include_str!("remove/pods.yaml");
 const DEAD: &str = "node-3";
 
 /// The node that the test queries.
-const ASKED: &str = "node-1";
+const OBSERVER: &str = "node-1";
 
 /// The general timeout, for a busy machine. The pods of a deleted node wait 40 s.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -21,36 +21,36 @@ const LIMIT: Duration = Duration::from_secs(120);
 #[test]
 fn removed_machine_cannot_disrupt_after_reboot() {
     let sandbox = Sandbox::start("remove", 3).unwrap();
-    let kubectl = sandbox.newest(ASKED);
+    let kubectl = sandbox.newest(OBSERVER);
     let others: Vec<String> = sandbox.names().into_iter().filter(|name| name != DEAD).collect();
-    let workload = sandbox.work_at(&others, Load::default()).unwrap();
+    let workload = sandbox.start_workload_on(&others, Load::default()).unwrap();
     let mut steps = Steps::new();
     steps.step("pods run, including on the machine that will die", || {
         kubectl.prints("apply -f -", PODS, &["deployment.apps/web created", "pod/fixed created"])?;
         becomes("get pod fixed", &["Running"]).run(&kubectl, "")?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")
     });
-    steps.step("removing an unknown, live or local member fails with the reason", || refusals(&sandbox));
+    steps.step("removing an unknown, live or local member fails with the reason", || rejected_removals(&sandbox));
     steps.step("the machine loses power and is removed: two members remain, one of them a voter", || {
         sandbox.dev(&format!("kill {DEAD}"))?;
         eventually("the removal", LIMIT, || {
-            sandbox.on(ASKED, &format!("remove {DEAD}")).run()?.prints(&["node node-3", "is removed"])
+            sandbox.on(OBSERVER, &format!("remove {DEAD}")).run()?.prints(&["node node-3", "is removed"])
         })?;
         others.iter().try_for_each(|node| forgotten(&sandbox, node))
     });
-    let before = told(&sandbox, ASKED).unwrap_or_default();
+    let before = cluster_status(&sandbox, OBSERVER).unwrap_or_default();
     steps.step("its Node object is gone", || becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, ""));
     steps.step("when the machine boots again, it learns of its removal and exits", || {
         // Spawn it, because the command waits for readiness, which this node never reaches.
         let mut start = Program::new(mesh(), &format!("dev start {DEAD} --name {}", sandbox.name)).spawn()?;
-        let told = eventually("the node logs its removal", LIMIT, || {
+        let cluster_status = eventually("the node logs its removal", LIMIT, || {
             let log = std::fs::read_to_string(sandbox.home(DEAD).join("mesh.log"))?;
             ensure!(log.contains("was removed from this cluster permanently"), "the log does not mention the removal");
             Ok(())
         });
         start.kill()?;
         start.wait()?;
-        told
+        cluster_status
     });
     steps.step("its return changed nothing", || undisturbed(&sandbox, &kubectl, &before));
     steps.step("its pods are deleted, and replaced elsewhere where possible", || {
@@ -65,26 +65,26 @@ fn removed_machine_cannot_disrupt_after_reboot() {
     steps.end();
 }
 
-fn refusals(sandbox: &Sandbox) -> Result<()> {
+fn rejected_removals(sandbox: &Sandbox) -> Result<()> {
     let rows: [(&str, &[&str]); 3] = [
         ("remove node-9", &["there is no member \"node-9\"", "node-1", "node-2", "node-3"]),
         ("remove node-1", &["is this node", "mesh leave"]),
         ("remove node-3", &["is alive", "mesh leave", "--force"]),
     ];
     for (command, parts) in rows {
-        sandbox.on(ASKED, command).run()?.refuses(parts)?;
+        sandbox.on(OBSERVER, command).run()?.fails_with(parts)?;
     }
     Ok(())
 }
 
-fn told(sandbox: &Sandbox, node: &str) -> Result<Value> {
+fn cluster_status(sandbox: &Sandbox, node: &str) -> Result<Value> {
     Ok(serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?)
 }
 
 /// Waits until a node reports two members, one voter and a leader.
 fn forgotten(sandbox: &Sandbox, node: &str) -> Result<()> {
     eventually(&format!("{node} observes the removal"), LIMIT, || {
-        let status = told(sandbox, node)?;
+        let status = cluster_status(sandbox, node)?;
         let members = status["members"].as_array().map_or(0, Vec::len);
         let voters = named(&status, "voter");
         ensure!(members == 2 && voters.len() == 1, "{members} members, voters {voters:?}");
@@ -95,7 +95,7 @@ fn forgotten(sandbox: &Sandbox, node: &str) -> Result<()> {
 
 /// Checks that the leader, term, members and nodes are unchanged.
 fn undisturbed(sandbox: &Sandbox, kubectl: &Kubectl, before: &Value) -> Result<()> {
-    let after = told(sandbox, ASKED)?;
+    let after = cluster_status(sandbox, OBSERVER)?;
     for what in ["leader", "term"] {
         ensure!(before[what] == after[what], "{what} changed from {} to {}", before[what], after[what]);
     }

@@ -8,16 +8,16 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Sandbox, Steps, Strict, eventually, named, row};
+use cluster::{Kubectl, NoRetryClients, Sandbox, Steps, eventually, named, row};
 use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
 /// Calls the Service by name from a pod, which also tests DNS.
-const ASK: &str = r#"exec asker -- timeout 3 wget -qO- http://web.default.svc.cluster.local/"#;
+const CALL: &str = r#"exec asker -- timeout 3 wget -qO- http://web.default.svc.cluster.local/"#;
 
 /// The client pod. It is pinned to the machine that starts last.
-const ASKER: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "asker"}, "spec": {
+const CLIENT_POD: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "asker"}, "spec": {
     "nodeName": "node-1", "terminationGracePeriodSeconds": 1, "tolerations": [{"operator": "Exists"}],
     "containers": [{"name": "c", "image": "mesh.test/busybox:1", "command": ["sh", "-c", "exec sleep 100000"]}]}}"#;
 
@@ -25,7 +25,7 @@ const ASKER: &str = r#"{"apiVersion": "v1", "kind": "Pod", "metadata": {"name": 
 const WIPED: &str = "node-2";
 
 /// The node that the test queries.
-const ASKED: &str = "node-1";
+const OBSERVER: &str = "node-1";
 
 /// The general timeout, for a busy machine.
 const LIMIT: Duration = Duration::from_secs(90);
@@ -33,12 +33,12 @@ const LIMIT: Duration = Duration::from_secs(90);
 #[test]
 fn cluster_recovers_from_power_loss_and_lost_disk() {
     let sandbox = Sandbox::start("restart", 3).unwrap();
-    let kubectl = sandbox.newest(ASKED);
+    let kubectl = sandbox.newest(OBSERVER);
     let mut steps = Steps::new();
     let mut made = String::new();
     steps.step("servers run behind a Service, and a pod calls them", || {
         kubectl.prints("apply -f -", WEB, &["deployment.apps/web created"])?;
-        kubectl.prints("apply -f -", ASKER, &["pod/asker created"])?;
+        kubectl.prints("apply -f -", CLIENT_POD, &["pod/asker created"])?;
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         made = kubectl.prints("create configmap acknowledged -o jsonpath={.metadata.uid}", "", &["-"])?;
         serves(&kubectl)
@@ -58,10 +58,10 @@ fn cluster_recovers_from_power_loss_and_lost_disk() {
         back(&sandbox, &kubectl, &["node-1", "node-3"], &made)
     });
     steps.step("after its old member is removed, the third rejoins with an empty disk and votes", || {
-        sandbox.on(ASKED, &format!("remove {WIPED}")).run()?.prints(&[WIPED])?;
+        sandbox.on(OBSERVER, &format!("remove {WIPED}")).run()?.prints(&[WIPED])?;
         sandbox.dev("up --nodes 3")?;
         eventually("three voters", LIMIT, || {
-            let voters = named(&told(&sandbox)?, "voter");
+            let voters = named(&cluster_status(&sandbox)?, "voter");
             ensure!(voters == sandbox.names(), "voters are {voters:?}");
             kubectl.prints("get nodes", "", &[WIPED, "!NotReady"]).map(drop)
         })
@@ -87,11 +87,11 @@ fn back(sandbox: &Sandbox, kubectl: &Kubectl, nodes: &[&str], made: &str) -> Res
 }
 
 fn serves(kubectl: &Kubectl) -> Result<()> {
-    eventually("the Service responds", LIMIT, || kubectl.prints(ASK, "", &["web-"]).map(drop))
+    eventually("the Service responds", LIMIT, || kubectl.prints(CALL, "", &["web-"]).map(drop))
 }
 
-fn told(sandbox: &Sandbox) -> Result<Value> {
-    Ok(serde_json::from_str(&sandbox.on(ASKED, "status -o json").run()?.prints(&[])?)?)
+fn cluster_status(sandbox: &Sandbox) -> Result<Value> {
+    Ok(serde_json::from_str(&sandbox.on(OBSERVER, "status -o json").run()?.prints(&[])?)?)
 }
 
 /// No other node can serve for the only voter, so its clients must wait.
@@ -100,15 +100,15 @@ fn clients_wait_while_single_node_restarts() {
     let sandbox = Sandbox::start("alone", 1).unwrap();
     let mut steps = Steps::new();
     steps.step("no request fails", || {
-        let clients = Strict::start(&sandbox.newest(ASKED), &sandbox.access(ASKED)?)?;
-        let restarted = sandbox.stop(ASKED, LIMIT).and_then(|()| sandbox.dev(&format!("start {ASKED}")));
-        let answered = clients.answered();
+        let clients = NoRetryClients::start(&sandbox.newest(OBSERVER), &sandbox.access(OBSERVER)?)?;
+        let restarted = sandbox.stop(OBSERVER, LIMIT).and_then(|()| sandbox.dev(&format!("start {OBSERVER}")));
+        let answered = clients.finish();
         restarted.and(answered)
     });
     steps.step("after a permanent stop, the port is closed", || {
-        let server = sandbox.access(ASKED)?.server;
+        let server = sandbox.access(OBSERVER)?.server;
         ensure!(TcpStream::connect(server).is_ok(), "the node is still up");
-        sandbox.on(ASKED, "down").run()?.prints(&["down"])?;
+        sandbox.on(OBSERVER, "down").run()?.prints(&["down"])?;
         ensure!(TcpStream::connect(server).is_err(), "the node is down but its port is open");
         Ok(())
     });

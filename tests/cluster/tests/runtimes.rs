@@ -10,11 +10,11 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, mesh, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, mesh, row, with};
 
 const PODS: &str = include_str!("runtimes/boxed.yaml");
 
-const RUNS: &[Row] = &[
+const RUNS: &[KubectlCase] = &[
     with("apply -f -", PODS, &["pod/boxed created"]),
     row("wait --for=condition=Ready pod/boxed --timeout=90s", &["condition met"]),
     row("logs boxed -c web", &["said"]),
@@ -29,7 +29,7 @@ const RUNS: &[Row] = &[
 ];
 
 /// Checks after the node's process was killed and restarted.
-const GOES_ON: &[Row] = &[
+const AFTER_RESTART: &[KubectlCase] = &[
     row("get pod boxed", &["2/2"]),
     row("exec boxed -c web -- touch /shared/end", &[]),
     becomes("get pod boxed -o jsonpath={.status.containerStatuses[1].lastState.terminated.exitCode}", &["3"]),
@@ -49,7 +49,7 @@ spec: { type: LoadBalancer, loadBalancerClass: mesh.dev/load-balancer, ports: [{
 "#;
 
 /// What a cloud-controller-manager does to a node and a Service.
-const CLOUD: &[Row] = &[
+const CLOUD: &[KubectlCase] = &[
     becomes(
         "get node node-1 -o jsonpath={.spec.taints[*].key}{.spec.providerID}",
         &["node.cloudprovider.kubernetes.io/uninitialized", "test://1"],
@@ -73,25 +73,25 @@ const CLOUD: &[Row] = &[
 ];
 
 /// Creates a `mesh` wrapper with an extra shim in its `PATH`.
-fn with_shim(folder: &Path) -> Result<PathBuf> {
+fn with_shim(dir: &Path) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").context("PATH is set")?;
     let shim = std::env::split_paths(&path).map(|one| one.join("containerd-shim-runc-v2")).find(|one| one.exists());
-    symlink(shim.context("containerd is installed")?, folder.join("containerd-shim-boxed-v1"))?;
-    let program = folder.join("mesh");
-    let script = format!("#!/bin/sh\nPATH={}:$PATH exec {} \"$@\"\n", folder.display(), mesh().display());
+    symlink(shim.context("containerd is installed")?, dir.join("containerd-shim-boxed-v1"))?;
+    let program = dir.join("mesh");
+    let script = format!("#!/bin/sh\nPATH={}:$PATH exec {} \"$@\"\n", dir.display(), mesh().display());
     fs::write(&program, script)?;
     fs::set_permissions(&program, fs::Permissions::from_mode(0o755))?;
     Ok(program)
 }
 
-fn all(kubectl: &Kubectl, rows: &[Row]) -> Result<()> {
+fn all(kubectl: &Kubectl, rows: &[KubectlCase]) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, "default"))
 }
 
 #[test]
 fn supports_other_runtimes_and_cloud_controllers() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = with_shim(folder.path()).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let program = with_shim(dir.path()).unwrap();
     let sandbox = Sandbox::start_with(&program, "runtimes", 1).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
@@ -104,7 +104,7 @@ fn supports_other_runtimes_and_cloud_controllers() {
         fs::write(config, format!("cloudProvider: external\nproviderId: test://1\nadvertise: [{address}]\n"))?;
         sandbox.dev("kill node-1 --only mesh")?;
         sandbox.dev("start node-1")?;
-        all(&kubectl, GOES_ON)
+        all(&kubectl, AFTER_RESTART)
     });
     steps.step("a new node and load balancers are left to the cloud controller", || {
         kubectl.prints("delete node node-1", "", &["deleted"])?;

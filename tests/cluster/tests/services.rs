@@ -8,7 +8,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
 
 const WEB: &str = include_str!("services/web.yaml");
 
@@ -21,7 +21,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(3);
 /// How long calls may fail after a node dies: 2 s for failure detection plus slack for a busy machine.
 const WITHDRAWN: Duration = Duration::from_secs(20);
 
-const START: &[Row] = &[
+const START: &[KubectlCase] = &[
     row("create namespace a", &["created"]),
     with("apply -n a -f -", WEB, &["deployment.apps/web created"]),
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]),
@@ -39,9 +39,9 @@ const START: &[Row] = &[
 fn callers(kubectl: &Kubectl) -> Result<Vec<(String, String)>> {
     let path =
         r#"get -n a pods -l app=caller -o 'jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name}{"\n"}{end}'"#;
-    let said = kubectl.prints(path, "", &[])?;
+    let output = kubectl.prints(path, "", &[])?;
     let found: Vec<(String, String)> =
-        said.lines().filter_map(|line| line.split_once(' ')).map(|(node, pod)| (node.into(), pod.into())).collect();
+        output.lines().filter_map(|line| line.split_once(' ')).map(|(node, pod)| (node.into(), pod.into())).collect();
     let nodes: BTreeSet<_> = found.iter().map(|(node, _)| node).collect();
     ensure!(nodes.len() == 3, "callers are on {nodes:?}");
     Ok(found)
@@ -51,14 +51,14 @@ fn callers(kubectl: &Kubectl) -> Result<Vec<(String, String)>> {
 fn call(kubectl: &Kubectl, pod: &str, url: &str) -> Result<(BTreeSet<String>, usize)> {
     let seconds = CALL_LIMIT.as_secs();
     let script = format!("for i in $(seq {CALLS}); do timeout {seconds} wget -q -O - {url} || echo failed; done");
-    let said = kubectl.prints(&format!("exec -n a {pod} -- sh -c '{script}'"), "", &[])?;
-    let failed = said.lines().filter(|line| !line.starts_with("web-")).count();
-    Ok((said.lines().filter(|line| line.starts_with("web-")).map(Into::into).collect(), failed))
+    let output = kubectl.prints(&format!("exec -n a {pod} -- sh -c '{script}'"), "", &[])?;
+    let failed = output.lines().filter(|line| !line.starts_with("web-")).count();
+    Ok((output.lines().filter(|line| line.starts_with("web-")).map(Into::into).collect(), failed))
 }
 
 /// Waits until all servers respond. Nodes learn of endpoints at different times and servers are picked at random, so
 /// the first round may miss some.
-fn all_answer(kubectl: &Kubectl, pod: &str, url: &str) -> Result<()> {
+fn all_respond(kubectl: &Kubectl, pod: &str, url: &str) -> Result<()> {
     eventually("all servers respond", WITHDRAWN, || {
         let (servers, failed) = call(kubectl, pod, url)?;
         ensure!(failed == 0 && servers.len() == 3, "{url} from {pod}: {failed} failed, responses from {servers:?}");
@@ -67,11 +67,11 @@ fn all_answer(kubectl: &Kubectl, pod: &str, url: &str) -> Result<()> {
 }
 
 fn names(kubectl: &Kubectl, pod: &str) -> Result<()> {
-    let look = |name: &str, parts: &[&str]| kubectl.prints(&format!("exec -n a {pod} -- nslookup {name}"), "", parts);
-    look("web.a.svc.cluster.local", &["10.43."])?;
-    look("kubernetes.default.svc.cluster.local", &["10.43.0.1"])?;
-    look("elsewhere.a.svc.cluster.local", &["canonical name = web.a.svc.cluster.local"])?;
-    let headless = look("headless.a.svc.cluster.local", &["10.42."])?;
+    let lookup = |name: &str, parts: &[&str]| kubectl.prints(&format!("exec -n a {pod} -- nslookup {name}"), "", parts);
+    lookup("web.a.svc.cluster.local", &["10.43."])?;
+    lookup("kubernetes.default.svc.cluster.local", &["10.43.0.1"])?;
+    lookup("elsewhere.a.svc.cluster.local", &["canonical name = web.a.svc.cluster.local"])?;
+    let headless = lookup("headless.a.svc.cluster.local", &["10.42."])?;
     ensure!(headless.matches("10.42.").count() == 3, "headless: {headless}");
     let none = kubectl.run(&format!("exec -n a {pod} -- nslookup none.a.svc.cluster.local"), "")?;
     ensure!(format!("{none}").contains("NXDOMAIN"), "{none}");
@@ -84,16 +84,16 @@ fn outside(address: &str, port: u16, request: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, CALL_LIMIT).with_context(|| address.to_string())?;
     stream.set_read_timeout(Some(CALL_LIMIT))?;
     stream.write_all(format!("{request} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).with_context(|| address.to_string())?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).with_context(|| address.to_string())?;
+    Ok(response)
 }
 
 fn node_ports(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.names() {
         let address = sandbox.address(&node)?;
-        let answer = eventually("the node port responds", WITHDRAWN, || outside(&address, 30111, "GET /"))?;
-        ensure!(answer.contains("web-"), "{node} responded with {answer:?}");
+        let response = eventually("the node port responds", WITHDRAWN, || outside(&address, 30111, "GET /"))?;
+        ensure!(response.contains("web-"), "{node} responded with {response:?}");
     }
     Ok(())
 }
@@ -108,17 +108,17 @@ fn proxied(kubectl: &Kubectl) -> Result<()> {
     for service in ["web:80", "web:http", "http:open:80"] {
         kubectl.prints(&raw(&format!("services/{service}")), "", &["web-"])?;
     }
-    kubectl.refuses(&raw("services/nobody:80"), "", &["no endpoints available for service"])?;
-    kubectl.refuses(&raw("services/web:81"), "", &["no service port 81 found for service"])?;
+    kubectl.fails_with(&raw("services/nobody:80"), "", &["no endpoints available for service"])?;
+    kubectl.fails_with(&raw("services/web:81"), "", &["no service port 81 found for service"])?;
     let proxy = kubectl.follow("proxy --port=0")?;
-    let says = proxy.says("Starting to serve on")?;
-    let port = says.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("a port")?;
+    let banner = proxy.wait_for_line("Starting to serve on")?;
+    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("a port")?;
     let path = "/api/v1/namespaces/a/services/web:80/proxy/index.html";
-    let answer = outside("127.0.0.1", port, &format!("GET {path}"))?;
-    ensure!(answer.contains(" 200 ") && answer.contains("web-"), "{answer}");
+    let response = outside("127.0.0.1", port, &format!("GET {path}"))?;
+    ensure!(response.contains(" 200 ") && response.contains("web-"), "{response}");
     // The 501 comes from the pod, which does not implement the method.
-    let answer = outside("127.0.0.1", port, &format!("OPTIONS {path}"))?;
-    ensure!(answer.contains(" 501 "), "{answer}");
+    let response = outside("127.0.0.1", port, &format!("OPTIONS {path}"))?;
+    ensure!(response.contains(" 501 "), "{response}");
     Ok(())
 }
 
@@ -134,7 +134,7 @@ fn services_work_from_every_node_and_survive_node_failure() {
         let address = kubectl.prints("get -n a service web -o jsonpath={.spec.clusterIP}", "", &["10.43."])?;
         for (_, pod) in callers(&kubectl)? {
             for host in [address.as_str(), "web", "web.a.svc.cluster.local", "elsewhere", "headless:8080"] {
-                all_answer(&kubectl, &pod, &format!("http://{host}/"))?;
+                all_respond(&kubectl, &pod, &format!("http://{host}/"))?;
             }
         }
         Ok(())
@@ -142,12 +142,12 @@ fn services_work_from_every_node_and_survive_node_failure() {
     steps.step("DNS follows the specification", || names(&kubectl, &callers(&kubectl)?[0].1));
     steps.step("a pod reaches itself through its Service", || {
         let pod = kubectl.prints("get -n a pods -l app=web -o jsonpath={.items[0].metadata.name}", "", &[])?;
-        all_answer(&kubectl, &pod, "http://web/")
+        all_respond(&kubectl, &pod, "http://web/")
     });
     steps.step("a Service without pods refuses connections immediately", || {
         let pod = &callers(&kubectl)?[0].1;
         let began = Instant::now();
-        kubectl.refuses(&format!("exec -n a {pod} -- wget -q -O - http://nobody/"), "", &["refused"])?;
+        kubectl.fails_with(&format!("exec -n a {pod} -- wget -q -O - http://nobody/"), "", &["refused"])?;
         ensure!(began.elapsed() < CALL_LIMIT, "after {:?}", began.elapsed());
         Ok(())
     });
@@ -169,10 +169,10 @@ fn without_control(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     for node in sandbox.names() {
         sandbox.dev(&format!("start {node}"))?;
     }
-    let look = format!("exec -n a {pod} -- sh -c 'grep -c web- /tmp/calls; grep -c failed /tmp/calls; true'");
+    let count_calls = format!("exec -n a {pod} -- sh -c 'grep -c web- /tmp/calls; grep -c failed /tmp/calls; true'");
     let failed = eventually("many calls were made", WITHDRAWN, || {
-        let said = kubectl.prints(&look, "", &[])?;
-        let counts: Vec<usize> = said.lines().filter_map(|line| line.trim().parse().ok()).collect();
+        let output = kubectl.prints(&count_calls, "", &[])?;
+        let counts: Vec<usize> = output.lines().filter_map(|line| line.trim().parse().ok()).collect();
         ensure!(counts.len() == 2 && counts[0] > CALLS, "calls that succeeded and failed: {counts:?}");
         Ok(counts[1])
     })?;
@@ -196,5 +196,5 @@ fn dead_node(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     sandbox.dev("start node-3")?;
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]).run(kubectl, "a")?;
     becomes("get nodes", &["!NotReady"]).run(kubectl, "a")?;
-    eventually("all servers respond", WITHDRAWN, || all_answer(kubectl, pod, "http://web/"))
+    eventually("all servers respond", WITHDRAWN, || all_respond(kubectl, pod, "http://web/"))
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, refuses, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
 use serde_json::Value;
 use testkit::image::Image;
 
@@ -19,7 +19,7 @@ const LATE: &str = "node-3";
 /// How long the effects of a dead machine may take. Its pods are evicted after 13 to 15 s.
 const NOTICED: Duration = Duration::from_secs(90);
 
-const MADE: &[Row] = &[
+const MADE: &[KubectlCase] = &[
     with("apply -f -", DB, &["statefulset.apps/db created"]),
     with("apply -f -", AGENT, &["daemonset.apps/agent created"]),
     row("rollout status sts/db --timeout=120s", &["roll out complete: 3 new pods have been updated"]),
@@ -35,15 +35,15 @@ const MADE: &[Row] = &[
     row("exec db-1 -- hostname -f", &["db-1.db.default.svc.cluster.local"]),
     becomes("exec db-1 -- nslookup db-2.db.default.svc.cluster.local", &["10.42."]),
     row("get pods -l apps.kubernetes.io/pod-index=2 -o name", &["pod/db-2"]),
-    refuses(
+    fails(
         "patch sts db --type=merge -p '{\"spec\":{\"serviceName\":\"other\"}}'",
         "",
         &["updates to statefulset spec for fields other than 'replicas', 'ordinals'"],
     ),
-    refuses("rollout pause sts/db", "", &["pausing is not supported"]),
+    fails("rollout pause sts/db", "", &["pausing is not supported"]),
 ];
 
-const SCALED: &[Row] = &[
+const SCALED: &[KubectlCase] = &[
     row("scale sts/db --replicas=1", &["scaled"]),
     becomes("get pods -l app=db -o name", &["db-0", "!db-1", "!db-2"]),
     row(
@@ -54,7 +54,7 @@ const SCALED: &[Row] = &[
     becomes("get sts db", &["2/2"]),
 ];
 
-const ROLLED: &[Row] = &[
+const ROLLED: &[KubectlCase] = &[
     row(
         "patch sts db --type=merge -p '{\"spec\":{\"updateStrategy\":{\"rollingUpdate\":{\"partition\":1}}}}'",
         &["patched"],
@@ -81,15 +81,15 @@ const ROLLED: &[Row] = &[
     row("rollout status sts/db --timeout=120s", &["roll out complete: 2 new pods have been updated"]),
 ];
 
-const DRAINED: &[Row] = &[
-    refuses("drain node-2 --timeout=60s", "", &["DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"]),
+const DRAINED: &[KubectlCase] = &[
+    fails("drain node-2 --timeout=60s", "", &["DaemonSet-managed Pods (use --ignore-daemonsets to ignore)"]),
     row("drain node-2 --ignore-daemonsets --timeout=120s", &["evicting pod default/db-", "node/node-2 drained"]),
     row("get pods -l app=agent --field-selector=spec.nodeName=node-2", &["Running"]),
     row("uncordon node-2", &["uncordoned"]),
     becomes("get sts db", &["2/2"]),
 ];
 
-const ORPHANED: &[Row] = &[
+const ORPHANED: &[KubectlCase] = &[
     row("delete ds agent --cascade=orphan", &["deleted"]),
     with("apply -f -", AGENT, &["created"]),
     row("rollout status ds/agent --timeout=120s", &["successfully rolled out"]),
@@ -98,7 +98,7 @@ const ORPHANED: &[Row] = &[
     becomes("get controllerrevisions", &["!statefulset.apps/db"]),
 ];
 
-fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
+fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
@@ -132,28 +132,31 @@ fn joins(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 }
 
 /// Returns a pod's UID and whether it is terminating.
-fn look(kubectl: &Kubectl, pod: &str) -> Result<(String, bool)> {
+fn pod_state(kubectl: &Kubectl, pod: &str) -> Result<(String, bool)> {
     let pod: Value = serde_json::from_str(&kubectl.prints(&format!("get pod {pod} -o json"), "", &[])?)?;
     let uid = pod["metadata"]["uid"].as_str().context("a UID")?;
     Ok((uid.to_owned(), !pod["metadata"]["deletionTimestamp"].is_null()))
 }
 
 fn dies(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
-    let (before, _) = look(kubectl, "db-1")?;
+    let (before, _) = pod_state(kubectl, "db-1")?;
     sandbox.dev(&format!("kill {LATE}"))?;
     eventually("its pod is marked for deletion", NOTICED, || {
-        let (uid, going) = look(kubectl, "db-1")?;
-        ensure!(going && uid == before, "UID {uid}, terminating: {going}");
+        let (uid, terminating) = pod_state(kubectl, "db-1")?;
+        ensure!(terminating && uid == before, "UID {uid}, terminating: {terminating}");
         Ok(())
     })?;
     // Triggering another reconciliation must not create a second pod.
     row("annotate sts db look=again", &["annotated"]).run(kubectl, "")?;
     becomes("get sts db", &["1/2"]).run(kubectl, "")?;
-    ensure!(look(kubectl, "db-1")? == (before.clone(), true), "the pod was replaced while its machine may still run it");
+    ensure!(
+        pod_state(kubectl, "db-1")? == (before.clone(), true),
+        "the pod was replaced while its machine may still run it"
+    );
     sandbox.dev(&format!("start {LATE}"))?;
     eventually("a replacement runs after the old pod has terminated", NOTICED, || {
-        let (uid, going) = look(kubectl, "db-1")?;
-        ensure!(!going && uid != before, "UID {uid}, terminating: {going}");
+        let (uid, terminating) = pod_state(kubectl, "db-1")?;
+        ensure!(!terminating && uid != before, "UID {uid}, terminating: {terminating}");
         kubectl.prints("get sts db", "", &["2/2"]).map(drop)
     })?;
     becomes("get ds agent -o jsonpath={.status.numberAvailable}", &["3"]).run(kubectl, "")

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, row, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, with};
 
 const CLAIMS: &str = include_str!("storage/claims.yaml");
 
@@ -18,7 +18,7 @@ const DB: &str = include_str!("storage/db.yaml");
 /// How long the effects of a deletion may take on a busy machine.
 const GONE: Duration = Duration::from_secs(60);
 
-const BOUND: &[Row] = &[
+const BOUND: &[KubectlCase] = &[
     row("get sc local -o jsonpath={.provisioner}/{.volumeBindingMode}", &["local.mesh.dev/WaitForFirstConsumer"]),
     with("apply -f -", CLAIMS, &["persistentvolume/disk created", "persistentvolumeclaim/later created"]),
     becomes("get pvc static -o jsonpath={.status.phase}/{.spec.volumeName}", &["Bound/disk"]),
@@ -26,7 +26,7 @@ const BOUND: &[Row] = &[
     becomes("describe pvc later", &["local", "Pending", "waiting for first consumer to be created before binding"]),
 ];
 
-const USED: &[Row] = &[
+const USED: &[KubectlCase] = &[
     with("apply -f -", POD, &["created"]),
     row("wait --for=condition=Ready pod/user --timeout=60s", &["met"]),
     becomes("get pvc later -o jsonpath={.status.phase}", &["Bound"]),
@@ -43,14 +43,14 @@ const USED: &[Row] = &[
     row("delete pv disk --timeout=60s", &["deleted"]),
 ];
 
-const SHARED: &[Row] = &[
+const SHARED: &[KubectlCase] = &[
     with("apply -f -", SHARING, &["deployment.apps/shared created", "persistentvolumeclaim/shared created"]),
     row("rollout status deployment/shared --timeout=50s", &["successfully rolled out"]),
     row("exec deployment/shared -- cat /data/file", &["here\nhere\nhere"]),
     with("delete --timeout=50s -f -", SHARING, &["deleted"]),
 ];
 
-const KEPT: &[Row] = &[
+const PERSISTED: &[KubectlCase] = &[
     with("apply -f -", DB, &["created"]),
     row("rollout status sts/db --timeout=120s", &["roll out complete"]),
     row("get pvc -l app=db -o jsonpath={.items[*].metadata.name}", &["data-db-0 data-db-1"]),
@@ -61,7 +61,7 @@ const KEPT: &[Row] = &[
     becomes("exec db-0 -- cat /data/starts /data/more", &["start\nstart\nkept"]),
 ];
 
-const REPLACED: &[Row] = &[
+const REPLACED: &[KubectlCase] = &[
     row("exec db-1 -- sh -c 'echo old > /data/more'", &[]),
     row("delete pvc data-db-1 --wait=false", &["deleted"]),
     row("get pvc data-db-1 -o jsonpath={.status.phase}", &["Bound"]),
@@ -70,7 +70,7 @@ const REPLACED: &[Row] = &[
     becomes("exec db-1 -- ls /data", &["starts", "!more"]),
 ];
 
-const SCALED: &[Row] = &[
+const SCALED: &[KubectlCase] = &[
     row(
         "patch sts db --type=merge -p '{\"spec\":{\"persistentVolumeClaimRetentionPolicy\":{\"whenScaled\":\"Delete\"}}}'",
         &["patched"],
@@ -79,7 +79,7 @@ const SCALED: &[Row] = &[
     becomes("get pvc -o name", &["data-db-0", "!data-db-1"]),
 ];
 
-const RETAINED: &[Row] = &[
+const RETAINED: &[KubectlCase] = &[
     row(
         "patch sts db --type=merge -p '{\"spec\":{\"persistentVolumeClaimRetentionPolicy\":{\"whenDeleted\":\"Delete\"}}}'",
         &["patched"],
@@ -91,20 +91,20 @@ const RETAINED: &[Row] = &[
     row("delete pv --all --timeout=60s", &["deleted"]),
 ];
 
-fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
+fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
 /// Returns the volume directories on all nodes.
-fn folders(sandbox: &Sandbox) -> Vec<String> {
+fn dirs(sandbox: &Sandbox) -> Vec<String> {
     let names = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("data/volumes"));
     let entries = names.flat_map(std::fs::read_dir).flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
-fn has_folders(sandbox: &Sandbox, count: usize) -> Result<()> {
+fn has_dirs(sandbox: &Sandbox, count: usize) -> Result<()> {
     eventually("the expected volume directories", GONE, || {
-        let there = folders(sandbox);
+        let there = dirs(sandbox);
         ensure!(there.len() == count, "{count} expected: {there:?}");
         Ok(())
     })
@@ -115,29 +115,27 @@ fn claims_get_volumes_and_follow_reclaim_policy() {
     let sandbox = Sandbox::start("storage", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();
-    steps.step("a static volume is bound; a claim of class local waits for its first pod", || {
-        all(BOUND, &kubectl)
-    });
+    steps.step("a static volume is bound; a claim of class local waits for its first pod", || all(BOUND, &kubectl));
     steps.step("a pod gets its volumes, protects them while it exists, and leaves nothing behind", || {
         all(USED, &kubectl)?;
-        has_folders(&sandbox, 0)
+        has_dirs(&sandbox, 0)
     });
     steps.step("pods that share a new claim are scheduled to one node", || {
         all(SHARED, &kubectl)?;
-        has_folders(&sandbox, 0)
+        has_dirs(&sandbox, 0)
     });
     steps.step("a recreated StatefulSet pod keeps its data", || {
-        all(KEPT, &kubectl)?;
-        has_folders(&sandbox, 2)
+        all(PERSISTED, &kubectl)?;
+        has_dirs(&sandbox, 2)
     });
     steps.step("a missing directory fails the mount until it is restored", || lost(&sandbox, &kubectl));
     steps.step("a deleted claim is recreated with its pod", || {
         all(REPLACED, &kubectl)?;
-        has_folders(&sandbox, 2)
+        has_dirs(&sandbox, 2)
     });
     steps.step("on scale-down, the claim and directory are deleted according to the policy", || {
         all(SCALED, &kubectl)?;
-        has_folders(&sandbox, 1)
+        has_dirs(&sandbox, 1)
     });
     steps.step("a retained volume is released, and its directory stays", || retains(&sandbox, &kubectl));
     steps.end();
@@ -164,7 +162,7 @@ fn retains(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let change = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
     kubectl.prints(&format!("patch pv {volume} --type=merge -p '{change}'"), "", &["patched"])?;
     all(RETAINED, kubectl)?;
-    let there = folders(sandbox);
+    let there = dirs(sandbox);
     let only = there.first().filter(|_| there.len() == 1).context("exactly one directory")?;
     ensure!(*only == volume.trim(), "{only} is left, not {volume}");
     Ok(())

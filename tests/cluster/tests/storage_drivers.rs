@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, Steps, becomes, eventually, row, volume_driver, with};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, row, volume_driver, with};
 use serde_json::{Value, json};
 use testkit::image::Image;
 
@@ -25,7 +25,7 @@ const DATA: &str = "/var/lib/mesh-test-csi";
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-const REGISTERED: &[Row] = &[
+const REGISTERED: &[KubectlCase] = &[
     with("apply -f -", DRIVER, &["csidriver.storage.k8s.io/csi.mesh.test created"]),
     row("rollout status -n kube-system ds/csi-driver --timeout=60s", &["successfully rolled out"]),
     becomes(
@@ -35,7 +35,7 @@ const REGISTERED: &[Row] = &[
     becomes("get node node-2 -o jsonpath={.metadata.labels}", &[r#""topology.mesh.test/node":"node-2""#]),
 ];
 
-const WRITES: &[Row] = &[
+const WRITES: &[KubectlCase] = &[
     with("apply -f -", WRITER, &["pod/writer created"]),
     row("wait --for=condition=Ready pod/writer --timeout=60s", &["met"]),
     row("exec writer -- cat /own/text /data/file", &["hellokept"]),
@@ -49,7 +49,7 @@ const WRITES: &[Row] = &[
     row("delete pod writer --timeout=60s", &["deleted"]),
 ];
 
-const GONE: &[Row] = &[
+const GONE: &[KubectlCase] = &[
     row("delete pod reader --timeout=60s", &["deleted"]),
     row("delete pvc data --timeout=60s", &["deleted"]),
     becomes("get pv,volumeattachment -o name", &["!pvc-", "!csi-"]),
@@ -132,16 +132,16 @@ fn grow(kubectl: &Kubectl, claim: &Value, volume: &str) -> Result<()> {
     if claim["status"]["allocatedResources"] == size {
         return Ok(());
     }
-    let tell = |turn: &str| {
+    let set_status = |turn: &str| {
         let status = json!({ "allocatedResources": size, "allocatedResourceStatuses": { "storage": turn } });
         let change = json!({ "status": status });
         let patch = format!("patch pvc {} --subresource=status --type=merge -p '{change}'", name(claim));
         kubectl.prints(&patch, "", &["patched"]).map(drop)
     };
-    tell("ControllerResizeInProgress")?;
+    set_status("ControllerResizeInProgress")?;
     let change = json!({ "spec": { "capacity": size } });
     kubectl.prints(&format!("patch pv {volume} --type=merge -p '{change}'"), "", &["patched"])?;
-    tell("NodeResizePending")
+    set_status("NodeResizePending")
 }
 
 fn attach(kubectl: &Kubectl) -> Result<()> {
@@ -153,7 +153,7 @@ fn attach(kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
-fn all(rows: &[Row], kubectl: &Kubectl) -> Result<()> {
+fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
     rows.iter().try_for_each(|row| row.run(kubectl, ""))
 }
 
@@ -163,7 +163,7 @@ fn journal(sandbox: &Sandbox, node: &str) -> String {
     fs::read_to_string(journal).unwrap_or_default()
 }
 
-fn asked(sandbox: &Sandbox, node: &str, parts: &[&str]) -> Result<()> {
+fn wait_for_calls(sandbox: &Sandbox, node: &str, parts: &[&str]) -> Result<()> {
     eventually("the expected driver calls", LIMIT, || {
         let journal = journal(sandbox, node);
         let missing = parts.iter().find(|part| !journal.contains(**part));
@@ -174,10 +174,10 @@ fn asked(sandbox: &Sandbox, node: &str, parts: &[&str]) -> Result<()> {
 
 /// Returns a node's mounted volumes.
 fn mounted(sandbox: &Sandbox, node: &str) -> Vec<String> {
-    let folder = sandbox.home(node).join("kubelet");
+    let dir = sandbox.home(node).join("kubelet");
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.contains("mount"));
-    points.filter(|point| Path::new(point).starts_with(&folder)).map(str::to_owned).collect()
+    points.filter(|point| Path::new(point).starts_with(&dir)).map(str::to_owned).collect()
 }
 
 /// Kills a node's process after a volume is staged but before it is published.
@@ -185,7 +185,7 @@ fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let hold = Path::new(DATA).join("hold");
     fs::write(&hold, "")?;
     kubectl.prints("apply -f -", READER, &["pod/reader created"])?;
-    asked(sandbox, "node-2", &["stage pvc-", "device=disk-1", "publish pvc-"])?;
+    wait_for_calls(sandbox, "node-2", &["stage pvc-", "device=disk-1", "publish pvc-"])?;
     sandbox.dev("kill node-2 --only mesh")?;
     fs::remove_file(&hold)?;
     sandbox.dev("start node-2")?;
@@ -208,8 +208,8 @@ fn csi_volumes_follow_their_pods() {
     steps.step("a pod has a persistent and an inline volume, and the persistent one is expanded", || {
         all(WRITES, &kubectl)?;
         let own = ["pod.name=writer", "ephemeral=true", "serviceAccount.tokens={\\\"mesh.test\\\"", "grow pvc-"];
-        asked(&sandbox, "node-1", &own)?;
-        asked(&sandbox, "node-1", &["unpublish pvc-", "unstage pvc-", "unpublish csi-"])
+        wait_for_calls(&sandbox, "node-1", &own)?;
+        wait_for_calls(&sandbox, "node-1", &["unpublish pvc-", "unstage pvc-", "unpublish csi-"])
     });
     steps.step("another node gets the data, although its process was killed during the mount", || {
         killed_in_between(&sandbox, &kubectl)

@@ -8,52 +8,54 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Cluster, Kubectl, Launch, Node, Steps, clients, eventually};
 
 /// How long a change may take to propagate on a busy machine.
-const HEARD_LIMIT: Duration = Duration::from_secs(60);
+const PROPAGATION_LIMIT: Duration = Duration::from_secs(60);
 
 #[test]
 fn cluster_controls_roles_and_credentials() {
     let mut cluster = Cluster::start(3).unwrap();
     let mut steps = Steps::new();
     steps.step("a worker token admits a member that never votes, whatever its preference", || worker(&mut cluster));
-    steps.step("a restricted kubeconfig sets the user and groups, and grants nothing", || few_rights(&cluster));
+    steps.step("a restricted kubeconfig sets the user and groups, and grants nothing", || {
+        restricted_kubeconfig(&cluster)
+    });
     steps.step("revoked certificates are rejected, and the user's others keep working", || revoked(&cluster));
-    steps.step("new CAs are trusted alongside the old while a voter is down", || begun(&mut cluster));
-    steps.step("the old CAs are removed", || finished(&cluster));
+    steps.step("new CAs are trusted alongside the old while a voter is down", || begin_rotation(&mut cluster));
+    steps.step("the old CAs are removed", || finish_rotation(&cluster));
     steps.step("the voter that was down uses the new CAs", || back(&mut cluster));
     steps.step("a node joins with the new CA, and all nodes restart with it", || joined(&mut cluster));
     steps.end();
 }
 
 fn worker(cluster: &mut Cluster) -> Result<()> {
-    let founder = &cluster.nodes[0];
-    eventually("the feature level", HEARD_LIMIT, || {
-        founder.command("token create --worker --ttl 1h").run()?.prints(&["mesh join"])
+    let first = &cluster.nodes[0];
+    eventually("the feature level", PROPAGATION_LIMIT, || {
+        first.command("token create --worker --ttl 1h").run()?.prints(&["mesh join"])
     })?;
-    let line = founder.command("token create --worker").run()?.prints(&["mesh join"])?;
-    founder.command("token list").run()?.prints(&["ADMITS", "workers", "voters"])?;
+    let line = first.command("token create --worker").run()?.prints(&["mesh join"])?;
+    first.command("token list").run()?.prints(&["ADMITS", "workers", "voters"])?;
     let file = cluster.root().join("token");
     std::fs::write(&file, &line)?;
     let address = line.split_whitespace().nth(2).context("no address")?;
     let line = format!("mesh join {address} --token-file {}", file.display());
     let mut node = Node::new(cluster.root(), "worker")?;
     node.launch(Launch::Join(&line), "--voter prefer")?;
-    node.says("joined")?;
+    node.wait_for_line("joined")?;
     node.ready()?;
     // With a regular token it would replace a voter, because it prefers to vote.
     cluster.settle()?;
     ensure!(role(&cluster.nodes[0], "worker")? == "worker", "the node has another role");
     ensure!(!node.dir.join("cluster.key").exists(), "the worker has the cluster key");
-    node.command("token list").run()?.refuses(&["worker is not a voter", "n1"])?;
+    node.command("token list").run()?.fails_with(&["worker is not a voter", "n1"])?;
     let replacing = Node::new(&cluster.root().join("elsewhere"), "n1")?;
-    replacing.program(Launch::Join(&line), "--replace").run()?.refuses(&["n1", "--worker"])?;
+    replacing.program(Launch::Join(&line), "--replace").run()?.fails_with(&["n1", "--worker"])?;
     node.stop()?;
-    eventually("the stopped worker can be removed", HEARD_LIMIT, || {
+    eventually("the stopped worker can be removed", PROPAGATION_LIMIT, || {
         cluster.nodes[0].command("remove worker").run()?.prints(&["worker"]).map(drop)
     })
 }
 
-fn role(asked: &Node, name: &str) -> Result<String> {
-    let status = asked.status()?;
+fn role(node: &Node, name: &str) -> Result<String> {
+    let status = node.status()?;
     let members = status["members"].as_array().context("no members")?;
     let member = members.iter().find(|member| member["name"] == name).context("no such member")?;
     Ok(member["role"].as_str().unwrap_or_default().to_owned())
@@ -66,10 +68,10 @@ fn user(cluster: &Cluster, name: &str, arguments: &str) -> Result<Kubectl> {
         &path,
         cluster.nodes[0].command(&format!("kubeconfig {arguments}")).run()?.prints(&["kind: Config"])?,
     )?;
-    Ok(known(cluster, name))
+    Ok(saved_user(cluster, name))
 }
 
-fn known(cluster: &Cluster, name: &str) -> Kubectl {
+fn saved_user(cluster: &Cluster, name: &str) -> Kubectl {
     Kubectl::new(&clients()[clients().len() - 1], cluster.root(), file(cluster, name))
 }
 
@@ -77,89 +79,91 @@ fn file(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.root().join(format!("{name}.kubeconfig"))
 }
 
-fn few_rights(cluster: &Cluster) -> Result<()> {
+fn restricted_kubeconfig(cluster: &Cluster) -> Result<()> {
     let ann = user(cluster, "ann", "--user ann --group dev --group ops --ttl 1h")?;
     ann.prints("auth whoami", "", &["ann", "dev ops system:authenticated"])?;
-    ann.refuses("get secrets", "", &["Forbidden", "\"ann\""])?;
+    ann.fails_with("get secrets", "", &["Forbidden", "\"ann\""])?;
     let admin = cluster.newest(0);
     admin.prints("create rolebinding dev -n default --clusterrole=view --group=dev", "", &["created"])?;
-    eventually("the permission takes effect", HEARD_LIMIT, || {
+    eventually("the permission takes effect", PROPAGATION_LIMIT, || {
         ann.prints("get configmaps -n default", "", &["kube-root-ca.crt"]).map(drop)
     })
 }
 
 fn revoked(cluster: &Cluster) -> Result<()> {
-    let (ann, again) = (known(cluster, "ann"), user(cluster, "again", "--user ann --group dev")?);
+    let (ann, again) = (saved_user(cluster, "ann"), user(cluster, "again", "--user ann --group dev")?);
     let refused = |kubectl: &Kubectl| {
-        eventually("the certificate is rejected", HEARD_LIMIT, || {
-            kubectl.refuses("get configmaps -n default", "", &["You must be logged in"]).map(drop)
+        eventually("the certificate is rejected", PROPAGATION_LIMIT, || {
+            kubectl.fails_with("get configmaps -n default", "", &["You must be logged in"]).map(drop)
         })
     };
-    let founder = &cluster.nodes[0];
-    founder
+    let first = &cluster.nodes[0];
+    first
         .command(&format!("revoke --file {}", file(cluster, "ann").display()))
         .run()?
         .prints(&["of ann is revoked"])?;
     refused(&ann)?;
     again.prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
-    founder.command("revoke ann").run()?.prints(&["ann", "revoked"])?;
+    first.command("revoke ann").run()?.prints(&["ann", "revoked"])?;
     refused(&again)?;
     user(cluster, "ann", "--user ann --group dev")?.prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
     Ok(())
 }
 
-fn begun(cluster: &mut Cluster) -> Result<()> {
+fn begin_rotation(cluster: &mut Cluster) -> Result<()> {
     let leader = cluster.leader()?;
     cluster.nodes[if leader == 1 { 2 } else { 1 }].stop()?;
-    let founder = &cluster.nodes[0];
-    founder.command("rotate status").run()?.prints(&["no rotation is in progress"])?;
-    founder.command("rotate finish").run()?.refuses(&["mesh rotate begin"])?;
-    founder.command("rotate begin").run()?.prints(&["trusted alongside the old"])?;
-    founder.command("rotate begin").run()?.refuses(&["already"])?;
-    eventually("both CAs are published to pods", HEARD_LIMIT, || {
-        let told = cluster.newest(0).prints("get configmap kube-root-ca.crt -n default -o yaml", "", &[])?;
-        ensure!(told.matches("BEGIN CERTIFICATE").count() == 2, "{told}");
+    let first = &cluster.nodes[0];
+    first.command("rotate status").run()?.prints(&["no rotation is in progress"])?;
+    first.command("rotate finish").run()?.fails_with(&["mesh rotate begin"])?;
+    first.command("rotate begin").run()?.prints(&["trusted alongside the old"])?;
+    first.command("rotate begin").run()?.fails_with(&["already"])?;
+    eventually("both CAs are published to pods", PROPAGATION_LIMIT, || {
+        let bundle = cluster.newest(0).prints("get configmap kube-root-ca.crt -n default -o yaml", "", &[])?;
+        ensure!(bundle.matches("BEGIN CERTIFICATE").count() == 2, "{bundle}");
         Ok(())
     })?;
     user(cluster, "new", "")?.prints("get namespaces", "", &["default"])?;
-    known(cluster, "ann").prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
-    founder.command("rotate finish").run()?.refuses(&["still needed", "join tokens pin", "ann", "--force"])?;
-    founder.command("rotate status").run()?.prints(&["still propagating"]).map(drop)
+    saved_user(cluster, "ann").prints("get configmaps -n default", "", &["kube-root-ca.crt"])?;
+    first.command("rotate finish").run()?.fails_with(&["still needed", "join tokens pin", "ann", "--force"])?;
+    first.command("rotate status").run()?.prints(&["still propagating"]).map(drop)
 }
 
-fn finished(cluster: &Cluster) -> Result<()> {
-    let founder = &cluster.nodes[0];
-    eventually("a majority of voters has the next cluster key", HEARD_LIMIT, || {
-        founder.command("rotate finish --force").run()?.prints(&["removed"])
+fn finish_rotation(cluster: &Cluster) -> Result<()> {
+    let first = &cluster.nodes[0];
+    eventually("a majority of voters has the next cluster key", PROPAGATION_LIMIT, || {
+        first.command("rotate finish --force").run()?.prints(&["removed"])
     })?;
-    let new = known(cluster, "new");
-    eventually("the new CA is accepted", HEARD_LIMIT, || new.prints("get namespaces", "", &["default"]))?;
-    eventually("the old CA is rejected", HEARD_LIMIT, || {
-        cluster.newest(0).refuses("get namespaces", "", &["certificate"]).map(drop)
+    let new = saved_user(cluster, "new");
+    eventually("the new CA is accepted", PROPAGATION_LIMIT, || new.prints("get namespaces", "", &["default"]))?;
+    eventually("the old CA is rejected", PROPAGATION_LIMIT, || {
+        cluster.newest(0).fails_with("get namespaces", "", &["certificate"]).map(drop)
     })?;
-    founder.command("token list").run()?.prints(&["!voters"]).map(drop)
+    first.command("token list").run()?.prints(&["!voters"]).map(drop)
 }
 
 fn back(cluster: &mut Cluster) -> Result<()> {
-    let down = cluster.nodes.iter().position(|node| !node.runs()).context("all nodes are running")?;
+    let down = cluster.nodes.iter().position(|node| !node.is_running()).context("all nodes are running")?;
     cluster.restart(down)?;
     let node = &cluster.nodes[down];
     let config =
         node.command(&format!("kubeconfig --server https://{}", node.ports.api)).run()?.prints(&["kind: Config"])?;
     std::fs::write(file(cluster, "back"), config)?;
-    let back = known(cluster, "back");
-    eventually("the node has a new certificate", HEARD_LIMIT, || back.prints("get namespaces", "", &["default"]).map(drop))
+    let back = saved_user(cluster, "back");
+    eventually("the node has a new certificate", PROPAGATION_LIMIT, || {
+        back.prints("get namespaces", "", &["default"]).map(drop)
+    })
 }
 
 fn joined(cluster: &mut Cluster) -> Result<()> {
     for node in 0..3 {
-        let made = eventually("the node has a new certificate", HEARD_LIMIT, || {
+        let made = eventually("the node has a new certificate", PROPAGATION_LIMIT, || {
             cluster.nodes[node].command("token create --once").run()?.prints(&["mesh join"])
         })?;
-        cluster.line = made.trim().to_owned();
+        cluster.join_command = made.trim().to_owned();
     }
     cluster.grow()?;
-    eventually("all members are reachable", HEARD_LIMIT, || {
+    eventually("all members are reachable", PROPAGATION_LIMIT, || {
         cluster.nodes[3].command("status").run()?.prints(&["4 of 4 members reachable"])
     })?;
     for node in 0..3 {

@@ -46,11 +46,11 @@ fn forward(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     let pod = pod.lines().next().context("a pod")?;
     for target in [format!("{pod} :8080"), "deployment/web :8080".into(), "service/web :80".into()] {
         let forwarding = kubectl.follow(&format!("port-forward -n {namespace} {target}"))?;
-        let says = forwarding.says("Forwarding from 127.0.0.1:")?;
-        let port = says.split(&[':', ' '][..]).find_map(|word| word.parse::<u16>().ok()).context("a port")?;
+        let banner = forwarding.wait_for_line("Forwarding from 127.0.0.1:")?;
+        let port = banner.split(&[':', ' '][..]).find_map(|word| word.parse::<u16>().ok()).context("a port")?;
         for _ in 0..2 {
-            let answer = ask(port, "/").with_context(|| target.clone())?;
-            ensure!(answer.contains("web-"), "{target}: {answer}");
+            let response = http_get(port, "/").with_context(|| target.clone())?;
+            ensure!(response.contains("web-"), "{target}: {response}");
         }
     }
     Ok(())
@@ -58,21 +58,21 @@ fn forward(kubectl: &Kubectl, namespace: &str) -> Result<()> {
 
 fn proxy(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     let proxy = kubectl.follow("proxy --port=0")?;
-    let says = proxy.says("Starting to serve on")?;
-    let port = says.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("a port")?;
-    let answer = ask(port, &format!("/api/v1/namespaces/{namespace}/pods/client"))?;
-    ensure!(answer.contains("\"name\":\"client\"") || answer.contains("\"name\": \"client\""), "{answer}");
+    let banner = proxy.wait_for_line("Starting to serve on")?;
+    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("a port")?;
+    let response = http_get(port, &format!("/api/v1/namespaces/{namespace}/pods/client"))?;
+    ensure!(response.contains("\"name\":\"client\"") || response.contains("\"name\": \"client\""), "{response}");
     Ok(())
 }
 
 /// Sends a plain HTTP request to localhost.
-fn ask(port: u16, path: &str) -> Result<String> {
+fn http_get(port: u16, path: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(LIMIT))?;
     stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n").as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }
 
 fn copy(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
@@ -86,17 +86,17 @@ fn copy(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
 }
 
 fn files(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
-    let folder = root.join(format!("{namespace}-kustomize"));
-    fs::create_dir_all(&folder)?;
+    let dir = root.join(format!("{namespace}-kustomize"));
+    fs::create_dir_all(&dir)?;
     let kustomization =
         format!("namespace: {namespace}\nnamePrefix: k-\nconfigMapGenerator:\n- name: made\n  literals: [a=b]\n");
-    fs::write(folder.join("kustomization.yaml"), kustomization)?;
-    kubectl.prints(&format!("kustomize {}", folder.display()), "", &["kind: ConfigMap", "name: k-made-"])?;
+    fs::write(dir.join("kustomization.yaml"), kustomization)?;
+    kubectl.prints(&format!("kustomize {}", dir.display()), "", &["kind: ConfigMap", "name: k-made-"])?;
     // Exit code 1 means that there are differences.
-    let diff = kubectl.run(&format!("diff -k {}", folder.display()), "")?;
+    let diff = kubectl.run(&format!("diff -k {}", dir.display()), "")?;
     ensure!(diff.code == Some(1), "diff of an object that does not exist: {diff:?}");
-    kubectl.prints(&format!("apply -k {}", folder.display()), "", &["configmap/k-made-", "created"])?;
-    kubectl.prints(&format!("diff -k {}", folder.display()), "", &[])?;
+    kubectl.prints(&format!("apply -k {}", dir.display()), "", &["configmap/k-made-", "created"])?;
+    kubectl.prints(&format!("diff -k {}", dir.display()), "", &[])?;
     kubectl.prints(&format!("config set-context --current --namespace={namespace}"), "", &["modified"])?;
     kubectl.prints("get pods -o name", "", &["pod/client"])?;
     kubectl.prints("config set-context --current --namespace=default", "", &["modified"])?;
@@ -106,20 +106,20 @@ fn files(kubectl: &Kubectl, namespace: &str, root: &Path) -> Result<()> {
 fn explain(kubectl: &Kubectl) -> Result<()> {
     let kinds = kubectl.prints("api-resources --no-headers", "", &["pods", "deployments"])?;
     for line in kinds.lines() {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [name, .., version, _, _] = words.as_slice() else { continue };
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let [name, .., version, _, _] = columns.as_slice() else { continue };
         // Resource metrics are read-only and have no schema.
         if *version == "metrics.k8s.io/v1beta1" {
             continue;
         }
-        let asked = format!("explain {name} --recursive --api-version={version}");
-        kubectl.prints(&asked, "", &["KIND:", "VERSION:", "metadata"])?;
+        let command = format!("explain {name} --recursive --api-version={version}");
+        kubectl.prints(&command, "", &["KIND:", "VERSION:", "metadata"])?;
     }
     Ok(())
 }
 
 /// Returns the commands on the API coverage page, each with its status.
-fn told() -> Vec<(String, String)> {
+fn documented() -> Vec<(String, String)> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api-coverage.md");
     let text = fs::read_to_string(path).expect("docs/reference/api-coverage.md");
     let rows = text.lines().filter_map(|line| line.strip_prefix("| `kubectl "));
@@ -127,12 +127,12 @@ fn told() -> Vec<(String, String)> {
 }
 
 fn sources() -> String {
-    let mut folders = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests")];
+    let mut dirs = vec![PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests")];
     let mut all = String::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("tests").map(Result::unwrap) {
+    while let Some(dir) = dirs.pop() {
+        for entry in fs::read_dir(dir).expect("tests").map(Result::unwrap) {
             match entry.path() {
-                path if path.is_dir() => folders.push(path),
+                path if path.is_dir() => dirs.push(path),
                 path => all.push_str(&fs::read_to_string(path).unwrap_or_default()),
             }
         }
@@ -143,7 +143,7 @@ fn sources() -> String {
 #[test]
 fn supported_commands_are_tested() {
     let sources = sources();
-    for (command, state) in told() {
+    for (command, state) in documented() {
         let run = sources.contains(&format!("\"{command} ")) || sources.contains(&format!("\"{command}\""));
         assert!(run || !state.starts_with("works"), "`{command}` is documented as working, but no test runs it");
     }
@@ -151,12 +151,12 @@ fn supported_commands_are_tested() {
 
 #[test]
 fn every_kubectl_command_is_documented() {
-    let (told, root) = (told(), tempfile::tempdir().unwrap());
-    let told: BTreeSet<&str> = told.iter().filter_map(|(command, _)| command.split(' ').next()).collect();
+    let (documented, root) = (documented(), tempfile::tempdir().unwrap());
+    let documented: BTreeSet<&str> = documented.iter().filter_map(|(command, _)| command.split(' ').next()).collect();
     let help = Kubectl::new(&clients()[clients().len() - 1], root.path(), root.path().join("none"));
     let help = help.prints("help", "", &["Basic Commands"]).unwrap();
     let named = help.lines().filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let named: BTreeSet<&str> = named.filter_map(|line| line.split_whitespace().next()).collect();
-    let missing: Vec<_> = named.difference(&told).filter(|name| **name != "kubectl").collect();
+    let missing: Vec<_> = named.difference(&documented).filter(|name| **name != "kubectl").collect();
     assert!(named.len() > 30 && missing.is_empty(), "the API coverage page does not list {missing:?}");
 }

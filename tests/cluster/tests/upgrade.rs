@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Api, Callers, Kubectl, Load, Sandbox, Steps, Strict, eventually, of_another_build, row, uptime};
+use cluster::{
+    Api, Callers, Kubectl, Load, NoRetryClients, Sandbox, Steps, copy_with_other_build_id, eventually, row, uptime,
+};
 use serde_json::Value;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
@@ -27,11 +29,11 @@ const TRIES: usize = 6;
 
 #[test]
 fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
-    let folder = tempfile::tempdir().unwrap();
+    let dir = tempfile::tempdir().unwrap();
     let named = std::env::var_os("MESH_PREVIOUS_BIN").map(PathBuf::from);
-    let previous = named.clone().unwrap_or_else(|| folder.path().join("mesh"));
+    let previous = named.clone().unwrap_or_else(|| dir.path().join("mesh"));
     if named.is_none() {
-        of_another_build(&previous).unwrap();
+        copy_with_other_build_id(&previous).unwrap();
     }
     let sandbox = Sandbox::start_with(&previous, "upgrade", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
@@ -50,22 +52,20 @@ fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
         before = pods(&kubectl)?;
         Ok(())
     });
-    let workload = sandbox.work(Load::default()).unwrap();
+    let workload = sandbox.start_workload(Load::default()).unwrap();
     let (stop, began) = (AtomicBool::new(false), uptime().unwrap_or_default());
     let mut api = workload.api(0);
-    let asked = std::thread::scope(|scope| {
-        let client = scope.spawn(|| ask_until(&mut api, &stop));
+    let reads = std::thread::scope(|scope| {
+        let client = scope.spawn(|| read_until(&mut api, &stop));
         for node in sandbox.names() {
             steps.step(&format!("{node} is upgraded"), || {
-                ensure!(
-                    levels(&sandbox, &node)?.0 == level,
-                    "the feature level changed before this node supported it"
-                );
+                ensure!(levels(&sandbox, &node)?.0 == level, "the feature level changed before this node supported it");
                 // Earlier releases closed the API port while they restarted.
-                let own = named.is_none().then(|| Strict::start(&sandbox.newest(&node), &sandbox.access(&node)?));
+                let own =
+                    named.is_none().then(|| NoRetryClients::start(&sandbox.newest(&node), &sandbox.access(&node)?));
                 let own = own.transpose()?;
                 let upgraded = upgrade(&sandbox, &node);
-                let answered = own.map_or(Ok(()), Strict::answered);
+                let answered = own.map_or(Ok(()), NoRetryClients::finish);
                 upgraded.and(answered)
             });
         }
@@ -79,7 +79,7 @@ fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
         sandbox.names().iter().filter(|_| named.is_none()).try_for_each(|node| followed(&sandbox, node))
     });
     steps.step("no request of an API client failed", || {
-        println!("    {} requests", asked?);
+        println!("    {} requests", reads?);
         Ok(())
     });
     steps.step("no call between pods failed", || {
@@ -115,7 +115,7 @@ fn followed(sandbox: &Sandbox, node: &str) -> Result<()> {
 fn none_failed(callers: &Callers, kubectl: &Kubectl, nodes: &[String], began: f64) -> Result<()> {
     for (node, calls) in callers.calls(kubectl, nodes)? {
         let during: Vec<_> = calls.iter().filter(|call| call.at > began).collect();
-        let failed: Vec<_> = during.iter().filter(|call| !call.answered()).collect();
+        let failed: Vec<_> = during.iter().filter(|call| !call.succeeded()).collect();
         ensure!(failed.is_empty() && !during.is_empty(), "{node}: of {} calls, these failed: {failed:?}", during.len());
     }
     Ok(())
@@ -141,14 +141,14 @@ fn upgrade(sandbox: &Sandbox, node: &str) -> Result<()> {
 
 /// Reads repeatedly, failing over to another node on connection errors. Returns the number of reads if all eventually
 /// succeeded.
-fn ask_until(api: &mut Api, stop: &AtomicBool) -> Result<usize> {
+fn read_until(api: &mut Api, stop: &AtomicBool) -> Result<usize> {
     for count in 0.. {
         if stop.load(Ordering::Relaxed) {
             return Ok(count);
         }
-        let mut tries = (0..TRIES).map(|_| api.ask("GET", "/api/v1/namespaces/default", "application/json", ""));
-        let answer = tries.find_map(Result::ok).with_context(|| format!("request {count}: no node responded"))?;
-        ensure!(answer.code == 200, "request {count}: {} {}", answer.code, answer.json());
+        let mut tries = (0..TRIES).map(|_| api.request("GET", "/api/v1/namespaces/default", "application/json", ""));
+        let response = tries.find_map(Result::ok).with_context(|| format!("request {count}: no node responded"))?;
+        ensure!(response.code == 200, "request {count}: {} {}", response.code, response.json());
     }
     Ok(0)
 }
@@ -156,6 +156,6 @@ fn ask_until(api: &mut Api, stop: &AtomicBool) -> Result<usize> {
 /// Returns each pod's UID and restart count.
 fn pods(kubectl: &Kubectl) -> Result<BTreeMap<String, String>> {
     let path = r#"get pods -o 'jsonpath={range .items[*]}{.metadata.name} {.metadata.uid} {.status.containerStatuses[0].restartCount}{"\n"}{end}'"#;
-    let said = kubectl.prints(path, "", &[])?;
-    Ok(said.lines().filter_map(|line| line.split_once(' ')).map(|(name, what)| (name.into(), what.into())).collect())
+    let output = kubectl.prints(path, "", &[])?;
+    Ok(output.lines().filter_map(|line| line.split_once(' ')).map(|(name, what)| (name.into(), what.into())).collect())
 }

@@ -17,7 +17,7 @@ const REPLACED: Duration = Duration::from_secs(60);
 #[test]
 fn standby_replaces_dead_voter() {
     let mut group = Group::start().unwrap();
-    let workload = group.cluster.work(Load::default()).unwrap();
+    let workload = group.cluster.start_workload(Load::default()).unwrap();
     let mut steps = Steps::new();
     steps.step("of five members, one with --voter never, three are voters and one is a standby", || {
         group.shows(&["n1", "n2", "n3"], &["n4"])
@@ -26,14 +26,14 @@ fn standby_replaces_dead_voter() {
         let leader = group.cluster.leader()?;
         let dead = (0..3).find(|node| *node != leader).unwrap_or_default();
         group.replaced(dead, 3)?;
-        goes_on(&workload)?;
+        wait_for_write(&workload)?;
         group.returns(dead)
     });
     steps.step("the leader dies: another node takes over, and the returned standby becomes a voter", || {
         let leader = group.cluster.leader()?;
         let standby = group.standby()?;
         group.replaced(leader, standby)?;
-        goes_on(&workload)?;
+        wait_for_write(&workload)?;
         group.returns(leader)
     });
     steps.step("a voter that is replaced while it is down returns as a worker, and serves the newest state", || {
@@ -64,8 +64,8 @@ impl Group {
         let mut cluster = Cluster::start_with(root, 3, &settings)?;
         for (name, more) in [("n4", ""), (NEVER, "--voter never")] {
             let mut node = Node::new(cluster.root(), name)?;
-            node.launch(Launch::Join(&cluster.line), &format!("{settings} {more}"))?;
-            node.says("joined")?;
+            node.launch(Launch::Join(&cluster.join_command), &format!("{settings} {more}"))?;
+            node.wait_for_line("joined")?;
             node.ready()?;
             cluster.nodes.push(node);
         }
@@ -75,11 +75,11 @@ impl Group {
 
     /// Waits until all running nodes report these voters and standbys.
     fn shows(&self, voters: &[&str], standbys: &[&str]) -> Result<()> {
-        for node in self.cluster.nodes.iter().filter(|node| node.runs()) {
+        for node in self.cluster.nodes.iter().filter(|node| node.is_running()) {
             eventually(&format!("the expected quorum according to {}", node.name), REPLACED, || {
                 let status = node.status()?;
-                let (voting, standing) = (named(&status, "voter"), named(&status, "standby"));
-                ensure!(voting == voters && standing == standbys, "voters {voting:?}, standbys {standing:?}");
+                let (voting, standing_by) = (named(&status, "voter"), named(&status, "standby"));
+                ensure!(voting == voters && standing_by == standbys, "voters {voting:?}, standbys {standing_by:?}");
                 Ok(())
             })?;
         }
@@ -108,7 +108,9 @@ impl Group {
         self.cluster.nodes[node].launch(Launch::Up, &format!("{} --voter never", self.settings))?;
         self.shows(&voters.iter().map(String::as_str).collect::<Vec<_>>(), &[])?;
         let kubectl = self.cluster.newest(node);
-        eventually("a read through the node", REPLACED, || kubectl.prints("get configmap later -n default", "", &["later"]))?;
+        eventually("a read through the node", REPLACED, || {
+            kubectl.prints("get configmap later -n default", "", &["later"])
+        })?;
         Ok(())
     }
 
@@ -133,7 +135,7 @@ impl Group {
         let before = named(&self.cluster.nodes[running].status()?, "voter");
         let back = &mut self.cluster.nodes[node];
         back.launch(Launch::Up, &self.settings)?;
-        back.says("restarted as a member")?;
+        back.wait_for_line("restarted as a member")?;
         back.ready()?;
         let name = back.name.clone();
         self.shows(&before.iter().map(String::as_str).collect::<Vec<_>>(), &[&name])
@@ -141,7 +143,7 @@ impl Group {
 }
 
 /// Waits for an acknowledged write.
-fn goes_on(workload: &Workload) -> Result<()> {
+fn wait_for_write(workload: &Workload) -> Result<()> {
     let since = Instant::now();
     eventually("writes", REPLACED, || {
         ensure!(workload.written_since(since) > 0, "none");

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Row, Sandbox, Steps, becomes, eventually, refuses, row, with};
+use cluster::{KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
 
 const PODS: &str = include_str!("watching/pods.yaml");
 
 /// How long metrics may take to appear on a busy machine. They are sampled twice a minute.
-const TAKEN: Duration = Duration::from_secs(60);
+const SAMPLE_LIMIT: Duration = Duration::from_secs(60);
 
-const GONE: &[Row] = &[
+const GONE: &[KubectlCase] = &[
     with("apply -f -", PODS, &["pod/gone created", "pod/talks created"]),
     becomes("get pod gone", &["Completed"]),
     row("wait --for=condition=Ready pod/talks --timeout=90s", &["condition met"]),
@@ -18,7 +18,7 @@ const GONE: &[Row] = &[
 ];
 
 /// Queries as Grafana sends them, and as restricted users.
-const ASKED: &[Row] = &[
+const LOG_QUERIES: &[KubectlCase] = &[
     row("get --raw /mesh/loki/api/v1/labels", &["\"app\"", "\"namespace\""]),
     row("get --raw /mesh/loki/api/v1/label/app/values", &["\"gone\"", "\"talks\""]),
     row(
@@ -29,27 +29,27 @@ const ASKED: &[Row] = &[
         "get --raw '/mesh/loki/api/v1/query?query=sum%20by(app)(count_over_time({app=\"gone\"}%20|=%20\"order\"%20[1h]))'",
         &["\"metric\":{\"app\":\"gone\"}", ",\"20\"]"],
     ),
-    refuses("get --raw '/mesh/loki/api/v1/query?query=rate({a=\"b\"}|json[5m])'", "", &["not supported"]),
-    refuses("get --raw /mesh/v1/logs --as=jane", "", &["cannot get resource", "pods/log"]),
+    fails("get --raw '/mesh/loki/api/v1/query?query=rate({a=\"b\"}|json[5m])'", "", &["not supported"]),
+    fails("get --raw /mesh/v1/logs --as=jane", "", &["cannot get resource", "pods/log"]),
     row("create role reader --verb=get --resource=pods/log", &["created"]),
     row("create rolebinding jane --role=reader --user=jane", &["created"]),
     becomes("get --raw /mesh/v1/logs --as=jane", &["order 17"]),
-    refuses("get --raw /mesh/v1/logs?namespace=kube-system --as=jane", "", &["cannot get resource"]),
-    refuses("get --raw /mesh/prometheus/api/v1/query?query=up --as=jane", "", &["cannot list resource"]),
+    fails("get --raw /mesh/v1/logs?namespace=kube-system --as=jane", "", &["cannot get resource"]),
+    fails("get --raw /mesh/prometheus/api/v1/query?query=up --as=jane", "", &["cannot list resource"]),
 ];
 
 /// Events that were deleted from the API, and state metrics.
-const TOLD: &[Row] = &[
+const EVENT_QUERIES: &[KubectlCase] = &[
     becomes("get events --field-selector involvedObject.name=gone", &["Started"]),
     row("delete events --all", &["deleted"]),
     becomes("get --raw '/mesh/v1/events?kind=po&name=gone'", &["\"reason\":\"Started\"", "!managedFields"]),
     row("get --raw '/mesh/loki/api/v1/query_range?query={job=\"events\",name=\"gone\"}'", &["\"reason\":\"Started\""]),
-    refuses("get --raw /mesh/v1/events --as=jane", "", &["cannot list resource"]),
+    fails("get --raw /mesh/v1/events --as=jane", "", &["cannot list resource"]),
     row(
         "get --raw /mesh/v1/state-metrics",
         &["# TYPE kube_pod_info gauge", "phase=\"Running\"} 1", "kube_node_status_condition{node=\"node-3\""],
     ),
-    refuses("get --raw /mesh/v1/state-metrics --as=jane", "", &["cannot list resource"]),
+    fails("get --raw /mesh/v1/state-metrics --as=jane", "", &["cannot list resource"]),
 ];
 
 fn search(sandbox: &Sandbox) -> Result<()> {
@@ -66,22 +66,22 @@ fn search(sandbox: &Sandbox) -> Result<()> {
 fn follow(sandbox: &Sandbox) -> Result<()> {
     let path = "/mesh/v1/logs?follow=true&labelSelector=app%3Dtalks&since=1s";
     let follows = sandbox.newest("node-2").follow(&format!("get --raw {path}"))?;
-    let first = follows.says("\"pod\":\"talks\"")?;
+    let first = follows.wait_for_line("\"pod\":\"talks\"")?;
     for _ in 0..3 {
-        let next = follows.says("\"pod\":\"talks\"")?;
+        let next = follows.wait_for_line("\"pod\":\"talks\"")?;
         ensure!(first != next, "{next} was repeated");
     }
     Ok(())
 }
 
-fn figures(sandbox: &Sandbox) -> Result<()> {
+fn metrics(sandbox: &Sandbox) -> Result<()> {
     let query = "sum%20by(pod)(container_cpu_usage_seconds_total{container=%22main%22})";
     let now = jiff::Timestamp::now().as_second();
     let range = format!("query={query}&start={}&end={}&step=15", now - 60, now + 60);
     for node in sandbox.names() {
-        let asked = format!("get --raw '/mesh/prometheus/api/v1/query_range?{range}'");
+        let command = format!("get --raw '/mesh/prometheus/api/v1/query_range?{range}'");
         let expect = ["\"metric\":{\"pod\":\"talks\"}", "!warnings"];
-        eventually("the pod's metrics", TAKEN, || sandbox.newest(&node).prints(&asked, "", &expect))?;
+        eventually("the pod's metrics", SAMPLE_LIMIT, || sandbox.newest(&node).prints(&command, "", &expect))?;
     }
     Ok(())
 }
@@ -90,13 +90,13 @@ fn figures(sandbox: &Sandbox) -> Result<()> {
 fn any_node_serves_monitoring_history() {
     let sandbox = Sandbox::start("watching", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
-    let rows = |rows: &[Row]| rows.iter().try_for_each(|row| row.run(&kubectl, "default"));
+    let rows = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "default"));
     let mut steps = Steps::new();
     steps.step("one pod has logged and is deleted, and another keeps running", || rows(GONE));
     steps.step("the deleted pod's logs are found by label and text, from any node", || search(&sandbox));
     steps.step("lines are followed as they are written", || follow(&sandbox));
-    steps.step("Grafana's queries work and are authorized", || rows(ASKED));
-    steps.step("Events outlive their TTL, and objects are exposed as metrics", || rows(TOLD));
-    steps.step("any node reports a pod's resource usage", || figures(&sandbox));
+    steps.step("Grafana's queries work and are authorized", || rows(LOG_QUERIES));
+    steps.step("Events outlive their TTL, and objects are exposed as metrics", || rows(EVENT_QUERIES));
+    steps.step("any node reports a pod's resource usage", || metrics(&sandbox));
     steps.end();
 }

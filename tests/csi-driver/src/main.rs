@@ -13,7 +13,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use hyper::{Request, Response, body::Incoming, server::conn::http2, service::service_fn};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use tokio::net::UnixListener;
@@ -57,8 +60,8 @@ async fn main() -> Result<()> {
         volumes_max: number("max=").unwrap_or_default(),
     });
     let plugin = listen(&Path::new(PLUGIN).join("csi.sock"))?;
-    let place = Path::new(REGISTRY).join(format!("{NAME}-reg.sock"));
-    let registry = listen(&place)?;
+    let socket = Path::new(REGISTRY).join(format!("{NAME}-reg.sock"));
+    let registry = listen(&socket)?;
     let mut end = signal(SignalKind::terminate())?;
     tokio::select! {
         () = serve(plugin, driver.clone()) => {}
@@ -66,7 +69,7 @@ async fn main() -> Result<()> {
         _ = end.recv() => {}
     }
     // Removing the socket is what deregisters the driver.
-    Ok(std::fs::remove_file(place)?)
+    Ok(std::fs::remove_file(socket)?)
 }
 
 /// Binds a socket, replacing a stale one.
@@ -82,13 +85,13 @@ async fn serve(listener: UnixListener, driver: Arc<Driver>) {
         let driver = driver.clone();
         let service = service_fn(move |request| {
             let driver = driver.clone();
-            async move { Ok::<_, Infallible>(answer(&driver, request).await) }
+            async move { Ok::<_, Infallible>(handle(&driver, request).await) }
         });
         tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
     }
 }
 
-async fn answer(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
+async fn handle(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         "/pluginregistration.Registration/GetInfo" => {
             let [kind, name, endpoint] = ["CSIPlugin", NAME, ENDPOINT].map(str::to_owned);
@@ -96,11 +99,11 @@ async fn answer(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
             reply(request, |_: wire::Empty| async { Ok(info) }).await
         }
         "/pluginregistration.Registration/NotifyRegistrationStatus" => {
-            let heard = |told: wire::Registered| async move {
-                note(&format!("registered {} {}", told.is_registered, told.error));
+            let on_status = |status: wire::Registered| async move {
+                note(&format!("registered {} {}", status.is_registered, status.error));
                 Ok(wire::Empty {})
             };
-            reply(request, heard).await
+            reply(request, on_status).await
         }
         "/csi.v1.Node/NodeGetInfo" => {
             let segments = [("topology.mesh.test/node".to_owned(), driver.node.clone())].into();
@@ -114,14 +117,14 @@ async fn answer(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
             let all = wire::Capabilities { all: all.collect() };
             reply(request, |_: wire::Empty| async { Ok(all) }).await
         }
-        "/csi.v1.Node/NodeStageVolume" => reply(request, |asked| async { volumes::stage(asked) }).await,
-        "/csi.v1.Node/NodeUnstageVolume" => reply(request, |asked| async { volumes::unstage(asked) }).await,
+        "/csi.v1.Node/NodeStageVolume" => reply(request, |message| async { volumes::stage(message) }).await,
+        "/csi.v1.Node/NodeUnstageVolume" => reply(request, |message| async { volumes::unstage(message) }).await,
         "/csi.v1.Node/NodePublishVolume" => {
-            reply(request, |asked| async { volumes::publish(driver.stages, asked).await }).await
+            reply(request, |message| async { volumes::publish(driver.stages, message).await }).await
         }
-        "/csi.v1.Node/NodeUnpublishVolume" => reply(request, |asked| async { volumes::unpublish(asked) }).await,
-        "/csi.v1.Node/NodeGetVolumeStats" => reply(request, |asked| async { volumes::statistics(asked) }).await,
-        "/csi.v1.Node/NodeExpandVolume" => reply(request, |asked| async { volumes::grow(asked) }).await,
+        "/csi.v1.Node/NodeUnpublishVolume" => reply(request, |message| async { volumes::unpublish(message) }).await,
+        "/csi.v1.Node/NodeGetVolumeStats" => reply(request, |message| async { volumes::statistics(message) }).await,
+        "/csi.v1.Node/NodeExpandVolume" => reply(request, |message| async { volumes::grow(message) }).await,
         other => Status::unimplemented(format!("unknown method {other}")).into_http(),
     }
 }
@@ -133,11 +136,11 @@ where
     F: Future<Output = Result<A, Status>>,
 {
     let mut method = Some(method);
-    let once = tower::service_fn(move |asked: tonic::Request<Q>| {
-        let answered = method.take().map(|method| method(asked.into_inner()));
+    let once = tower::service_fn(move |message: tonic::Request<Q>| {
+        let response = method.take().map(|method| method(message.into_inner()));
         async move {
-            let answered = answered.ok_or_else(|| Status::internal("the handler was called twice"))?;
-            answered.await.map(tonic::Response::new)
+            let response = response.ok_or_else(|| Status::internal("the handler was called twice"))?;
+            response.await.map(tonic::Response::new)
         }
     });
     let codec: ProstCodec<A, Q> = ProstCodec::default();

@@ -8,7 +8,7 @@ use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use tonic::Status;
 
 use crate::note;
-use crate::wire::{At, Empty, Grow, Grown, Publish, Stage, Statistics, Usage};
+use crate::wire::{Empty, Grow, Grown, Publish, Stage, Statistics, Usage, VolumePath};
 
 /// The kubelet's directory, as mounted by the manifest.
 const KUBELET: &str = "/var/lib/kubelet";
@@ -16,58 +16,58 @@ const KUBELET: &str = "/var/lib/kubelet";
 /// Publishing blocks while this file exists.
 const HOLD: &str = "/data/hold";
 
-pub(crate) fn stage(asked: Stage) -> Result<Empty, Status> {
-    let fs_type = asked.usage.and_then(|usage| usage.mount).map(|mount| mount.fs_type).unwrap_or_default();
-    note(&format!("stage {} {fs_type} {:?} {:?}", asked.volume, texts(&asked.attached), texts(&asked.secrets)));
-    mounted(&data(&asked.volume)?, &asked.path, false)
+pub(crate) fn stage(request: Stage) -> Result<Empty, Status> {
+    let fs_type = request.usage.and_then(|usage| usage.mount).map(|mount| mount.fs_type).unwrap_or_default();
+    note(&format!("stage {} {fs_type} {:?} {:?}", request.volume, texts(&request.attached), texts(&request.secrets)));
+    mounted(&data(&request.volume)?, &request.path, false)
 }
 
-pub(crate) fn unstage(asked: At) -> Result<Empty, Status> {
-    note(&format!("unstage {}", asked.volume));
-    unmounted(&asked.path)
+pub(crate) fn unstage(request: VolumePath) -> Result<Empty, Status> {
+    note(&format!("unstage {}", request.volume));
+    unmounted(&request.path)
 }
 
-pub(crate) async fn publish(stages: bool, asked: Publish) -> Result<Empty, Status> {
-    note(&format!("publish {} {:?} {:?}", asked.volume, texts(&asked.attributes), texts(&asked.secrets)));
+pub(crate) async fn publish(stages: bool, request: Publish) -> Result<Empty, Status> {
+    note(&format!("publish {} {:?} {:?}", request.volume, texts(&request.attributes), texts(&request.secrets)));
     while Path::new(HOLD).exists() {
         // awaited: a test removes the file
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let is_ephemeral = asked.attributes.get("csi.storage.k8s.io/ephemeral").is_some_and(|value| value == "true");
+    let is_ephemeral = request.attributes.get("csi.storage.k8s.io/ephemeral").is_some_and(|value| value == "true");
     let source = match stages && !is_ephemeral {
-        true if !is_mounted(&asked.staged) => {
-            return Err(Status::failed_precondition(format!("{:?} is not staged", asked.staged)));
+        true if !is_mounted(&request.staged) => {
+            return Err(Status::failed_precondition(format!("{:?} is not staged", request.staged)));
         }
-        true => asked.staged,
-        false => data(&asked.volume)?,
+        true => request.staged,
+        false => data(&request.volume)?,
     };
-    if let Some(text) = asked.attributes.get("text") {
+    if let Some(text) = request.attributes.get("text") {
         fs::write(Path::new(&source).join("text"), text)?;
     }
-    match asked.usage.and_then(|usage| usage.device) {
-        Some(_) => device(&asked.path),
-        None => mounted(&source, &asked.path, asked.read_only),
+    match request.usage.and_then(|usage| usage.device) {
+        Some(_) => device(&request.path),
+        None => mounted(&source, &request.path, request.read_only),
     }
 }
 
-pub(crate) fn unpublish(asked: At) -> Result<Empty, Status> {
-    note(&format!("unpublish {}", asked.volume));
-    unmounted(&asked.path)
+pub(crate) fn unpublish(request: VolumePath) -> Result<Empty, Status> {
+    note(&format!("unpublish {}", request.volume));
+    unmounted(&request.path)
 }
 
-pub(crate) fn statistics(asked: At) -> Result<Statistics, Status> {
-    if !is_mounted(&asked.path) {
-        return Err(Status::not_found(asked.path));
+pub(crate) fn statistics(request: VolumePath) -> Result<Statistics, Status> {
+    if !is_mounted(&request.path) {
+        return Err(Status::not_found(request.path));
     }
     let usage = Usage { available: 6 << 20, total: 8 << 20, used: 2 << 20, unit: 1 };
     Ok(Statistics { usage: vec![usage] })
 }
 
-pub(crate) fn grow(asked: Grow) -> Result<Grown, Status> {
-    let bytes = asked.range.map_or(0, |range| range.required);
-    note(&format!("grow {} {bytes}", asked.volume));
-    if !is_mounted(&asked.path) {
-        return Err(Status::not_found(asked.path));
+pub(crate) fn grow(request: Grow) -> Result<Grown, Status> {
+    let bytes = request.range.map_or(0, |range| range.required);
+    note(&format!("grow {} {bytes}", request.volume));
+    if !is_mounted(&request.path) {
+        return Err(Status::not_found(request.path));
     }
     Ok(Grown { bytes })
 }
@@ -80,9 +80,9 @@ fn texts(all: &std::collections::HashMap<String, String>) -> Vec<String> {
 }
 
 fn data(volume: &str) -> Result<String, Status> {
-    let folder = format!("/data/{volume}");
-    fs::create_dir_all(&folder)?;
-    Ok(folder)
+    let dir = format!("/data/{volume}");
+    fs::create_dir_all(&dir)?;
+    Ok(dir)
 }
 
 fn is_mounted(path: &str) -> bool {

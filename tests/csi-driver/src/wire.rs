@@ -64,7 +64,7 @@ pub(crate) struct Rpc {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Use {
+pub(crate) struct VolumeCapability {
     #[prost(message, optional, tag = "1")]
     pub(crate) device: Option<Empty>,
     #[prost(message, optional, tag = "2")]
@@ -88,14 +88,14 @@ pub(crate) struct Stage {
     #[prost(string, tag = "3")]
     pub(crate) path: String,
     #[prost(message, optional, tag = "4")]
-    pub(crate) usage: Option<Use>,
+    pub(crate) usage: Option<VolumeCapability>,
     #[prost(map = "string, string", tag = "5")]
     pub(crate) secrets: HashMap<String, String>,
 }
 
 /// A volume and a path, the shape of most requests.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct At {
+pub(crate) struct VolumePath {
     #[prost(string, tag = "1")]
     pub(crate) volume: String,
     #[prost(string, tag = "2")]
@@ -111,7 +111,7 @@ pub(crate) struct Publish {
     #[prost(string, tag = "4")]
     pub(crate) path: String,
     #[prost(message, optional, tag = "5")]
-    pub(crate) usage: Option<Use>,
+    pub(crate) usage: Option<VolumeCapability>,
     #[prost(bool, tag = "6")]
     pub(crate) read_only: bool,
     #[prost(map = "string, string", tag = "7")]

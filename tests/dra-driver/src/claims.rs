@@ -7,32 +7,33 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use tonic::Status;
 
-use crate::wire::{Asked, Claim, Device, Gone, Prepared, Ready, Unprepared};
+use crate::wire::{Claim, ClaimsRequest, Device, PrepareResult, Prepared, UnprepareResult, Unprepared};
 use crate::{Driver, api, note};
 
 /// The directory of CDI files.
 const CDI: &str = "/var/run/cdi";
 
-pub(crate) async fn prepare(driver: &Driver, asked: Asked) -> Result<Prepared, Status> {
+pub(crate) async fn prepare(driver: &Driver, request: ClaimsRequest) -> Result<Prepared, Status> {
     let mut prepared = Prepared::default();
-    for claim in asked.claims {
+    for claim in request.claims {
         note(&format!("prepare {}/{}", claim.namespace, claim.name));
         let ready = match devices(driver, &claim).await {
-            Ok(devices) => Ready { devices, error: String::new() },
-            Err(error) => Ready { devices: Vec::new(), error: format!("{error:#}") },
+            Ok(devices) => PrepareResult { devices, error: String::new() },
+            Err(error) => PrepareResult { devices: Vec::new(), error: format!("{error:#}") },
         };
         prepared.claims.insert(claim.uid, ready);
     }
     Ok(prepared)
 }
 
-pub(crate) fn unprepare(driver: &Driver, asked: Asked) -> Result<Unprepared, Status> {
+pub(crate) fn unprepare(driver: &Driver, request: ClaimsRequest) -> Result<Unprepared, Status> {
     let mut gone = Unprepared::default();
-    for claim in asked.claims {
+    for claim in request.claims {
         note(&format!("unprepare {}/{}", claim.namespace, claim.name));
         let removed = fs::remove_file(file(driver, &claim));
         let error = removed.err().filter(|error| error.kind() != std::io::ErrorKind::NotFound);
-        gone.claims.insert(claim.uid, Gone { error: error.map(|error| error.to_string()).unwrap_or_default() });
+        gone.claims
+            .insert(claim.uid, UnprepareResult { error: error.map(|error| error.to_string()).unwrap_or_default() });
     }
     Ok(gone)
 }
@@ -45,7 +46,7 @@ fn file(driver: &Driver, claim: &Claim) -> PathBuf {
 async fn devices(driver: &Driver, claim: &Claim) -> anyhow::Result<Vec<Device>> {
     let Claim { namespace, name, uid } = claim;
     let path = format!("/apis/resource.k8s.io/v1/namespaces/{namespace}/resourceclaims/{name}");
-    let object = api::ask("GET", &path, None).await?;
+    let object = api::call("GET", &path, None).await?;
     anyhow::ensure!(object["metadata"]["uid"] == uid.as_str(), "the claim has another UID: {object}");
     let results = object.pointer("/status/allocation/devices/results").and_then(Value::as_array);
     let own = results.into_iter().flatten().filter(|one| one["driver"] == driver.name.as_str());

@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use hyper::{Request, Response, body::Incoming, server::conn::http2, service::service_fn};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use prost::Message;
 use serde_json::json;
@@ -42,8 +45,8 @@ async fn main() -> Result<()> {
     let driver = Arc::new(Driver { name: variable("DRIVER_NAME")?, node: variable("NODE_NAME")? });
     publish(&driver, variable("DEVICES")?.parse()?).await?;
     let plugin = listen(&Path::new(PLUGIN).join("dra.sock"))?;
-    let place = Path::new(REGISTRY).join(format!("{}-reg.sock", driver.name));
-    let registry = listen(&place)?;
+    let socket = Path::new(REGISTRY).join(format!("{}-reg.sock", driver.name));
+    let registry = listen(&socket)?;
     let mut end = signal(SignalKind::terminate())?;
     tokio::select! {
         () = serve(plugin, driver.clone()) => {}
@@ -51,7 +54,7 @@ async fn main() -> Result<()> {
         _ = end.recv() => {}
     }
     // Removing the socket is what deregisters the driver.
-    Ok(std::fs::remove_file(place)?)
+    Ok(std::fs::remove_file(socket)?)
 }
 
 /// Publishes the node's devices, replacing the previous ResourceSlice.
@@ -67,8 +70,8 @@ async fn publish(driver: &Driver, count: usize) -> Result<()> {
         "spec": { "driver": driver.name, "pool": pool, "nodeName": driver.node, "devices": devices },
     });
     let all = "/apis/resource.k8s.io/v1/resourceslices";
-    api::ask("DELETE", &format!("{all}/{name}"), None).await?;
-    let made = api::ask("POST", all, Some(&slice)).await?;
+    api::call("DELETE", &format!("{all}/{name}"), None).await?;
+    let made = api::call("POST", all, Some(&slice)).await?;
     anyhow::ensure!(made["kind"] == "ResourceSlice", "{made}");
     Ok(())
 }
@@ -86,13 +89,13 @@ async fn serve(listener: UnixListener, driver: Arc<Driver>) {
         let driver = driver.clone();
         let service = service_fn(move |request| {
             let driver = driver.clone();
-            async move { Ok::<_, Infallible>(answer(&driver, request).await) }
+            async move { Ok::<_, Infallible>(handle(&driver, request).await) }
         });
         tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service));
     }
 }
 
-async fn answer(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
+async fn handle(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
     match request.uri().path() {
         "/pluginregistration.Registration/GetInfo" => {
             let endpoint = format!("/var/lib/kubelet/plugins/{}/dra.sock", driver.name);
@@ -101,17 +104,17 @@ async fn answer(driver: &Driver, request: Request<Incoming>) -> Response<Body> {
             reply(request, |_: wire::Empty| async { Ok(info) }).await
         }
         "/pluginregistration.Registration/NotifyRegistrationStatus" => {
-            let heard = |told: wire::Registered| async move {
-                note(&format!("registered {} {}", told.is_registered, told.error));
+            let on_status = |status: wire::Registered| async move {
+                note(&format!("registered {} {}", status.is_registered, status.error));
                 Ok(wire::Empty {})
             };
-            reply(request, heard).await
+            reply(request, on_status).await
         }
         "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodePrepareResources" => {
-            reply(request, move |asked| claims::prepare(driver, asked)).await
+            reply(request, move |message| claims::prepare(driver, message)).await
         }
         "/k8s.io.kubelet.pkg.apis.dra.v1.DRAPlugin/NodeUnprepareResources" => {
-            reply(request, move |asked| async move { claims::unprepare(driver, asked) }).await
+            reply(request, move |message| async move { claims::unprepare(driver, message) }).await
         }
         other => Status::unimplemented(format!("unknown method {other}")).into_http(),
     }
@@ -124,11 +127,11 @@ where
     F: Future<Output = Result<A, Status>>,
 {
     let mut method = Some(method);
-    let once = tower::service_fn(move |asked: tonic::Request<Q>| {
-        let answered = method.take().map(|method| method(asked.into_inner()));
+    let once = tower::service_fn(move |message: tonic::Request<Q>| {
+        let response = method.take().map(|method| method(message.into_inner()));
         async move {
-            let answered = answered.ok_or_else(|| Status::internal("the handler was called twice"))?;
-            answered.await.map(tonic::Response::new)
+            let response = response.ok_or_else(|| Status::internal("the handler was called twice"))?;
+            response.await.map(tonic::Response::new)
         }
     });
     let codec: ProstCodec<A, Q> = ProstCodec::default();

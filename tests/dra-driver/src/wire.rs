@@ -7,7 +7,7 @@ use prost::Message;
 
 /// A request to prepare or unprepare claims.
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Asked {
+pub(crate) struct ClaimsRequest {
     #[prost(message, repeated, tag = "1")]
     pub(crate) claims: Vec<Claim>,
 }
@@ -26,11 +26,11 @@ pub(crate) struct Claim {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Prepared {
     #[prost(map = "string, message", tag = "1")]
-    pub(crate) claims: HashMap<String, Ready>,
+    pub(crate) claims: HashMap<String, PrepareResult>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(crate) struct Ready {
+pub(crate) struct PrepareResult {
     #[prost(message, repeated, tag = "1")]
     pub(crate) devices: Vec<Device>,
     #[prost(string, tag = "2")]
@@ -53,11 +53,11 @@ pub(crate) struct Device {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Unprepared {
     #[prost(map = "string, message", tag = "1")]
-    pub(crate) claims: HashMap<String, Gone>,
+    pub(crate) claims: HashMap<String, UnprepareResult>,
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct Gone {
+pub(crate) struct UnprepareResult {
     #[prost(string, tag = "1")]
     pub(crate) error: String,
 }

@@ -1,15 +1,15 @@
 //! The table of targets.
 
 mod body;
+mod credentials;
 mod disk;
+mod expressions;
 mod http;
+mod monitoring;
 mod names;
 mod nodes;
-mod past;
 mod routes;
-mod rules;
 mod streams;
-mod who;
 
 use crate::Target;
 
@@ -19,9 +19,9 @@ pub const TARGETS: &[Target] = &[
     http::ACCEPT,
     http::SELECTORS,
     http::CONTINUE,
-    who::CERTIFICATE,
-    who::TOKEN,
-    who::IMPERSONATION,
+    credentials::CERTIFICATE,
+    credentials::TOKEN,
+    credentials::IMPERSONATION,
     body::JSON,
     body::YAML,
     body::PROTOBUF,
@@ -38,14 +38,14 @@ pub const TARGETS: &[Target] = &[
     names::IMAGE,
     routes::REGEX,
     routes::SOURCE,
-    rules::EXPRESSION,
-    rules::REGEXP,
-    rules::JSON_PATH,
+    expressions::EXPRESSION,
+    expressions::REGEXP,
+    expressions::JSON_PATH,
     disk::LOG,
     disk::COMMAND,
-    past::FIGURES,
-    past::JOURNAL,
-    past::QUERIES,
+    monitoring::METRICS,
+    monitoring::JOURNAL,
+    monitoring::QUERIES,
 ];
 
 /// Converts strings to inputs.

@@ -53,6 +53,6 @@ fn kube_rs_works() {
     steps.step("a recorder's Events become a series", || run(&runtime, controller::events(&client)));
     steps.step("exec, logs, port-forward and eviction of a pod", || run(&runtime, pods::streams(&client)));
     steps.step("a deployment is scaled through its subresource", || run(&runtime, pods::scale(&client)));
-    steps.step("API errors are typed", || run(&runtime, watching::refusals(&client)));
+    steps.step("API errors are typed", || run(&runtime, watching::api_errors(&client)));
     steps.end();
 }

@@ -3,9 +3,10 @@
 //! Like QUIC, the sender serves its streams in turn, one packet each, and keeps the router's queue full. A small
 //! message therefore waits for that queue, but not for the other streams' backlogs.
 
-use std::{collections::VecDeque, time::Duration};
+use std::collections::VecDeque;
+use std::time::Duration;
 
-use crate::wire::Cargo;
+use crate::wire::Packet;
 
 /// Payload bytes of one packet.
 const PACKET_BYTES: usize = 1200;
@@ -23,7 +24,7 @@ pub(crate) struct Bottleneck {
     /// When the last queued packet has left the router.
     free_at: Duration,
     /// The unsent data of each stream.
-    streams: VecDeque<VecDeque<Cargo>>,
+    streams: VecDeque<VecDeque<Packet>>,
 }
 
 impl Bottleneck {
@@ -31,8 +32,8 @@ impl Bottleneck {
         Self { bytes_per_second, free_at: Duration::ZERO, streams: VecDeque::new() }
     }
 
-    pub(crate) fn push(&mut self, cargo: Cargo) {
-        let is_same = |stream: &&mut VecDeque<Cargo>| std::ptr::eq(stream[0].pipe(), cargo.pipe());
+    pub(crate) fn push(&mut self, cargo: Packet) {
+        let is_same = |stream: &&mut VecDeque<Packet>| std::ptr::eq(stream[0].pipe(), cargo.pipe());
         match self.streams.iter_mut().find(is_same) {
             Some(stream) => stream.push_back(cargo),
             None => self.streams.push_back([cargo].into()),
@@ -40,18 +41,18 @@ impl Bottleneck {
     }
 
     /// Returns the next packet and the time at which it leaves the router, unless the router's queue is full.
-    pub(crate) fn pop(&mut self, now: Duration) -> Option<(Duration, Cargo)> {
+    pub(crate) fn pop(&mut self, now: Duration) -> Option<(Duration, Packet)> {
         if self.free_at >= now + QUEUE {
             return None;
         }
         let mut stream = self.streams.pop_front()?;
         let packet = match stream.front_mut()? {
-            Cargo::Bytes(pipe, bytes) if bytes.len() > PACKET_BYTES => {
-                Cargo::Bytes(pipe.clone(), bytes.split_to(PACKET_BYTES))
+            Packet::Bytes(pipe, bytes) if bytes.len() > PACKET_BYTES => {
+                Packet::Bytes(pipe.clone(), bytes.split_to(PACKET_BYTES))
             }
             _ => stream.pop_front()?,
         };
-        let size = if let Cargo::Bytes(_, bytes) = &packet { bytes.len() + HEADER_BYTES } else { 0 };
+        let size = if let Packet::Bytes(_, bytes) = &packet { bytes.len() + HEADER_BYTES } else { 0 };
         self.free_at = self.free_at.max(now) + Duration::from_secs(size as u64) / self.bytes_per_second;
         if !stream.is_empty() {
             self.streams.push_back(stream);

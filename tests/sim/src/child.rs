@@ -1,14 +1,14 @@
 //! Runs a simulation in a child process, where its randomness is fixed (`entropy.c`) and a panic becomes a finding.
 
-use std::{
-    num::NonZeroUsize,
-    path::Path,
-    process::{Command, Stdio},
-    sync::atomic::{AtomicUsize, Ordering},
-    time::Duration,
-};
+use std::num::NonZeroUsize;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
-use crate::{Plan, Report, invariants, plan::Scenario, recovery::Before};
+use crate::plan::Scenario;
+use crate::recovery::PreRecovery;
+use crate::{Plan, Report, invariants};
 
 /// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,7 +57,10 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
     };
     let mut all: Vec<(u64, Findings)> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..cores).map(|_| scope.spawn(work)).collect();
-        threads.into_iter().flat_map(|thread| thread.join().expect("the only possible panic is a missing binary")).collect()
+        threads
+            .into_iter()
+            .flat_map(|thread| thread.join().expect("the only possible panic is a missing binary"))
+            .collect()
     });
     all.sort_unstable_by_key(|(seed, _)| *seed);
     all
@@ -66,7 +69,7 @@ pub fn run_all(binary: &Path, seeds: &[u64], scenario: Scenario) -> Vec<(u64, Fi
 /// Summarizes the simulated time and CPU cost of the runs in one line. They must have been this process's only
 /// children.
 #[must_use]
-pub fn account(runs: &[(u64, Findings)]) -> String {
+pub fn cost_summary(runs: &[(u64, Findings)]) -> String {
     let lived = Duration::from_millis(runs.iter().map(|(_, findings)| findings.simulated).sum()).as_secs_f64();
     let (hours, took) = (lived / 3600.0, children_time());
     format!(
@@ -91,11 +94,11 @@ fn parse(text: &str) -> Findings {
     for line in text.lines() {
         match line.split_once(' ') {
             Some(("trace", hash)) => findings.trace = hash.into(),
-            Some(("summary", figures)) => findings.summary = figures.into(),
+            Some(("summary", summary_text)) => findings.summary = summary_text.into(),
             Some(("simulated", time)) => findings.simulated = time.parse().unwrap_or(0),
             Some(("violated", rest)) => {
-                let (name, complaint) = rest.split_once(' ').unwrap_or((rest, ""));
-                findings.violated.push((name.into(), complaint.into()));
+                let (name, message) = rest.split_once(' ').unwrap_or((rest, ""));
+                findings.violated.push((name.into(), message.into()));
             }
             _ => {}
         }
@@ -108,8 +111,8 @@ fn parse(text: &str) -> Findings {
 pub fn print(seed: u64, scenario: Scenario) -> bool {
     let report = crate::run(seed, &Plan::of(scenario));
     let violated = invariants::violated(&report);
-    for (name, complaint) in &violated {
-        println!("violated {name} {}", complaint.replace('\n', " "));
+    for (name, message) in &violated {
+        println!("violated {name} {}", message.replace('\n', " "));
     }
     println!("summary {}", summary(&report));
     println!("simulated {}", report.simulated.as_millis());
@@ -119,7 +122,7 @@ pub fn print(seed: u64, scenario: Scenario) -> bool {
 
 fn summary(report: &Report) -> String {
     let Report { operations, simulated, real, faults, before, .. } = report;
-    let lost = before.as_ref().map_or(0, Before::lost);
+    let lost = before.as_ref().map_or(0, PreRecovery::lost);
     let times = simulated.as_secs_f64() / real.as_secs_f64();
     format!(
         "{} operations, {simulated:?} in {real:?}, {times:.0} times real time, {lost} lost, {faults:?}",

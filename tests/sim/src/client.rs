@@ -1,17 +1,17 @@
 //! Simulated clients that write and read registers through one node.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Node;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use store::{Body, Command, Freshness, Op, Outcome, RequestId, Storage, View, WriteError};
 use tokio::time::sleep;
 
-use crate::{
-    flaw::Flaw,
-    history::{Action, History, Value},
-};
+use crate::flaw::Flaw;
+use crate::history::{Action, History, Value};
 
 /// Number of registers, few enough that clients contend for them.
 pub const KEYS: u32 = 12;
@@ -64,26 +64,26 @@ pub async fn work(node: Arc<Node>, history: History, client: u32, seed: u64, fla
 }
 
 async fn write_once(node: &Node, history: &History, register: u32, value: Value, flaw: Option<Flaw>) {
-    let place = history.call(register, Action::Write(value));
+    let index = history.call(register, Action::Write(value));
     let mut outcome = node.propose(write(register, value)).await;
     if flaw == Some(Flaw::RetryUnderNewId) && matches!(outcome, Err(WriteError::Unknown(_))) {
         let again = Command { request: RequestId(u128::from(value) | 1 << 100), ..write(register, value) };
         outcome = node.propose(again).await;
     }
     match outcome {
-        Ok(Outcome::Applied { .. }) => history.acknowledged(place),
-        Ok(Outcome::Refused(_)) | Err(WriteError::NotAccepted(_) | WriteError::Full(_)) => history.denied(place),
-        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::AcknowledgeUnclear) => history.acknowledged(place),
-        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::DenyUnclear) => history.denied(place),
+        Ok(Outcome::Applied { .. }) => history.acknowledged(index),
+        Ok(Outcome::Refused(_)) | Err(WriteError::NotAccepted(_) | WriteError::Full(_)) => history.denied(index),
+        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::AcknowledgeUnclear) => history.acknowledged(index),
+        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::DenyUnclear) => history.denied(index),
         Err(WriteError::Unknown(_)) => {}
     }
 }
 
 async fn read_once(node: &Node, history: &History, register: u32, flaw: Option<Flaw>) {
-    let place = history.call(register, Action::Read(0));
+    let index = history.call(register, Action::Read(0));
     let freshness = if flaw == Some(Flaw::StaleReads) { Freshness::Any } else { Freshness::Linearizable };
     match node.read(freshness).await {
-        Ok(view) => history.read(place, value(&view, register)),
-        Err(_) => history.denied(place),
+        Ok(view) => history.read(index, value(&view, register)),
+        Err(_) => history.denied(index),
     }
 }

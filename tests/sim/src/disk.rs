@@ -3,16 +3,18 @@
 //! A machine whose disk was wiped or found corrupted comes back as a new node, because the old one would break its
 //! promises.
 
-use std::{io, sync::Arc, time::Duration};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
-use consensus::{Media, Notes, SeededBug, Simulated, Syncing};
+use consensus::{Media, PositionStore, SeededBug, Simulated, SyncMode};
 use net_cluster::NodeId;
 use parking_lot::Mutex;
-use rand::{Rng, RngExt, SeedableRng, rngs::StdRng, seq::IteratorRandom};
-use tokio::{
-    sync::Notify,
-    time::{advance, sleep},
-};
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, RngExt, SeedableRng};
+use tokio::sync::Notify;
+use tokio::time::{advance, sleep};
 use wal::{Disk, DiskError, Faults, Key, KeyId, KeyRing, MemoryDisk, Salts};
 
 /// Maximum sync time of a healthy disk.
@@ -41,11 +43,11 @@ pub struct Machine {
     /// Whether its disk has ignored syncs since it was last wiped.
     lied: Mutex<bool>,
     /// The stored log positions of the other machines.
-    paper: Arc<Paper>,
+    positions: Arc<PositionFile>,
     /// The copy for a later rollback.
     copy: Mutex<Option<(MemoryDisk, Option<Vec<u8>>)>>,
     /// The node's recovery stage after a rollback.
-    rewound: Mutex<Option<Rewound>>,
+    rollback: Mutex<Option<RollbackStage>>,
     rng: Arc<Mutex<StdRng>>,
     slowness: Arc<Mutex<Duration>>,
     /// The disk handle of the running node.
@@ -58,7 +60,7 @@ pub struct Machine {
 
 /// The stages that a rolled-back node passes until it may vote again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Rewound {
+enum RollbackStage {
     Unnoticed,
     Noticed,
     Learner,
@@ -66,9 +68,9 @@ enum Rewound {
 
 /// A small file that is replaced atomically.
 #[derive(Default)]
-struct Paper(Mutex<Option<Vec<u8>>>);
+struct PositionFile(Mutex<Option<Vec<u8>>>);
 
-impl Notes for Paper {
+impl PositionStore for PositionFile {
     fn read(&self) -> io::Result<Option<Vec<u8>>> {
         Ok(self.0.lock().clone())
     }
@@ -99,9 +101,9 @@ impl Machine {
             rotten: Mutex::default(),
             lying: Mutex::default(),
             lied: Mutex::default(),
-            paper: Arc::default(),
+            positions: Arc::default(),
             copy: Mutex::default(),
-            rewound: Mutex::default(),
+            rollback: Mutex::default(),
             rng,
             slowness: Arc::default(),
             on: Mutex::default(),
@@ -131,8 +133,8 @@ impl Machine {
             disk: Arc::new(disk),
             keys: KeyRing::new(KeyId(1), Key::new([1; 32])),
             salts: Arc::new(salts),
-            syncing: Syncing::Simulated(Simulated { delay: Arc::new(delay), bug: self.bug }),
-            notes: Some(self.paper.clone()),
+            syncing: SyncMode::Simulated(Simulated { delay: Arc::new(delay), bug: self.bug }),
+            position_store: Some(self.positions.clone()),
         }
     }
 
@@ -149,53 +151,53 @@ impl Machine {
         *self.disk.lock() = MemoryDisk::new(self.rng.lock().random());
         *self.rotten.lock() = false;
         *self.lied.lock() = false;
-        *self.paper.0.lock() = None;
+        *self.positions.0.lock() = None;
     }
 
     /// Copies the disk unless a copy exists. Returns whether it made one.
     pub fn copy(&self) -> bool {
         let mut copy = self.copy.lock();
         let is_new = copy.is_none();
-        copy.get_or_insert_with(|| (self.disk.lock().fork(), self.paper.0.lock().clone()));
+        copy.get_or_insert_with(|| (self.disk.lock().fork(), self.positions.0.lock().clone()));
         is_new
     }
 
     /// Cuts the power and rolls the disk back to its copy.
-    pub fn rewind(&self) {
+    pub fn roll_back(&self) {
         self.cut_power();
-        if let Some((disk, paper)) = self.copy.lock().take() {
+        if let Some((disk, positions)) = self.copy.lock().take() {
             disk.power_cut(); // The copy was taken without waiting for pending writes.
             *self.disk.lock() = disk;
-            *self.paper.0.lock() = paper;
-            *self.rewound.lock() = Some(Rewound::Unnoticed);
+            *self.positions.0.lock() = positions;
+            *self.rollback.lock() = Some(RollbackStage::Unnoticed);
         }
     }
 
     /// Returns whether its disk was rolled back and it does not vote again yet.
-    pub fn is_rewound(&self) -> bool {
-        self.rewound.lock().is_some()
+    pub fn is_rolled_back(&self) -> bool {
+        self.rollback.lock().is_some()
     }
 
     /// Records that its node has detected the rollback.
     pub fn notice(&self) {
-        let mut rewound = self.rewound.lock();
-        if *rewound != Some(Rewound::Learner) {
-            *rewound = Some(Rewound::Noticed);
+        let mut rollback = self.rollback.lock();
+        if *rollback != Some(RollbackStage::Learner) {
+            *rollback = Some(RollbackStage::Noticed);
         }
     }
 
     /// Records that the leader has made it a learner.
     pub fn demote(&self) {
-        let mut rewound = self.rewound.lock();
-        if *rewound == Some(Rewound::Noticed) {
-            *rewound = Some(Rewound::Learner);
+        let mut rollback = self.rollback.lock();
+        if *rollback == Some(RollbackStage::Noticed) {
+            *rollback = Some(RollbackStage::Learner);
         }
     }
 
     /// Records that all nodes vote. A node that was not a learner since its rollback stays marked, because it must not
     /// vote.
     pub fn promote(&self) {
-        self.rewound.lock().take_if(|state| *state == Rewound::Learner);
+        self.rollback.lock().take_if(|state| *state == RollbackStage::Learner);
     }
 
     /// Replaces the disk with an empty one, keeping the node ID.
@@ -279,7 +281,7 @@ impl Machine {
     }
 
     /// Frees space on the disk again.
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         *self.capacity.lock() = None;
         self.disk.lock().set_faults(self.faults());
     }

@@ -65,7 +65,7 @@ impl Flaw {
     }
 
     /// Returns the matching switch in the consensus crate, if there is one.
-    pub(crate) fn within(self) -> Option<SeededBug> {
+    pub(crate) fn seeded_bug(self) -> Option<SeededBug> {
         match self {
             Self::AcknowledgeBeforeSync => Some(SeededBug::AcknowledgeBeforeSync),
             Self::ForgetVotes => Some(SeededBug::ForgetVotes),

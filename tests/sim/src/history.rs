@@ -22,7 +22,7 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Ending {
     /// It completed at this logical time.
-    Answered(u64),
+    Completed(u64),
     /// It was reported as not applied.
     Denied,
     /// The outcome is unknown, and it may take effect at any later time.
@@ -58,40 +58,40 @@ impl History {
         let mut inner = self.0.lock();
         inner.moment += 1;
         let called = inner.moment;
-        trace::note("call", (key, action));
+        trace::record("call", (key, action));
         inner.operations.push(Operation { key, action, called, ending: Ending::Open });
         inner.operations.len() - 1
     }
 
     /// Records that a write was acknowledged.
-    pub fn acknowledged(&self, place: usize) {
-        self.end(place, |inner, moment| inner.operations[place].ending = Ending::Answered(moment));
+    pub fn acknowledged(&self, index: usize) {
+        self.end(index, |inner, moment| inner.operations[index].ending = Ending::Completed(moment));
     }
 
     /// Records a read's result.
-    pub fn read(&self, place: usize, value: Value) {
-        self.end(place, |inner, moment| {
-            inner.operations[place].action = Action::Read(value);
-            inner.operations[place].ending = Ending::Answered(moment);
+    pub fn read(&self, index: usize, value: Value) {
+        self.end(index, |inner, moment| {
+            inner.operations[index].action = Action::Read(value);
+            inner.operations[index].ending = Ending::Completed(moment);
         });
     }
 
     /// Records that the store reported an operation as not applied.
-    pub fn denied(&self, place: usize) {
-        self.end(place, |inner, _| inner.operations[place].ending = Ending::Denied);
+    pub fn denied(&self, index: usize) {
+        self.end(index, |inner, _| inner.operations[index].ending = Ending::Denied);
     }
 
     /// Starts a new history and returns the previous operations.
-    pub fn begin_anew(&self) -> Vec<Operation> {
+    pub fn restart(&self) -> Vec<Operation> {
         std::mem::take(&mut self.0.lock().operations)
     }
 
-    fn end(&self, place: usize, note: impl FnOnce(&mut Inner, u64)) {
+    fn end(&self, index: usize, note: impl FnOnce(&mut Inner, u64)) {
         let mut inner = self.0.lock();
         inner.moment += 1;
         let moment = inner.moment;
         note(&mut inner, moment);
-        trace::note("end", inner.operations[place]);
+        trace::record("end", inner.operations[index]);
     }
 
     /// Returns all operations in call order.

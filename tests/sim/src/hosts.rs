@@ -3,16 +3,17 @@
 //! Each host is its own Tokio runtime, whose paused clock advances to the next timer when all its tasks wait. So each
 //! can have its own clock skew, and all its tasks stop when it crashes.
 
-use std::{collections::BTreeMap, io, time::Duration};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tokio::{
-    runtime::{Builder, Runtime},
-    task::JoinHandle,
-    time::sleep,
-};
+use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
 
-use crate::{trace, wire::Wire};
+use crate::trace;
+use crate::wire::Wire;
 
 /// Virtual time per step. It is the network's resolution, and each step has a fixed cost.
 const STEP: Duration = Duration::from_millis(8);
@@ -77,7 +78,7 @@ impl<'a> Hosts<'a> {
             let arrived = self.wire.arrived(*number);
             host.runtime.block_on(async {
                 for (from, cargo) in arrived {
-                    self.wire.hand_over(*number, from, cargo);
+                    self.wire.deliver(*number, from, cargo);
                 }
                 sleep(STEP).await;
             });

@@ -21,13 +21,13 @@ use crate::Report;
 /// An invariant that is checked after a run: its name and its check.
 pub type Invariant = (&'static str, fn(&Report) -> Result<(), String>);
 
-const JUDGED: [Invariant; 6] = [
-    ("recovered_a_prefix", recovered_a_prefix::judge),
-    ("nothing_lost", nothing_lost::judge),
-    ("nothing_twice", nothing_twice::judge),
-    ("watchers_agree", watchers_agree::judge),
-    ("replicas_agree", replicas_agree::judge),
-    ("linearizable", linearizable::judge),
+const FINAL_CHECKS: [Invariant; 6] = [
+    ("recovered_a_prefix", recovered_a_prefix::check),
+    ("nothing_lost", nothing_lost::check),
+    ("nothing_twice", nothing_twice::check),
+    ("watchers_agree", watchers_agree::check),
+    ("replicas_agree", replicas_agree::check),
+    ("linearizable", linearizable::check),
 ];
 
 /// Returns the name and message of each violated invariant.
@@ -35,7 +35,7 @@ const JUDGED: [Invariant; 6] = [
 pub fn violated(report: &Report) -> Vec<(&'static str, String)> {
     let ended = report.observed.iter().any(|(name, _)| *name == "quorum_reforms");
     // A cluster that did not converge has not delivered all watch events, so only the clients' results can be checked.
-    let judged = JUDGED.iter().filter(|(name, _)| !ended || *name == "linearizable");
-    let found = judged.filter_map(|(name, judge)| judge(report).err().map(|complaint| (*name, complaint)));
+    let checks = FINAL_CHECKS.iter().filter(|(name, _)| !ended || *name == "linearizable");
+    let found = checks.filter_map(|(name, check)| check(report).err().map(|message| (*name, message)));
     found.chain(report.observed.iter().cloned()).collect()
 }

@@ -52,12 +52,12 @@ fn explains(operations: &[Operation]) -> Option<bool> {
     let mut visited: HashSet<Configuration> = HashSet::new();
     let mut stack: Vec<Configuration> = vec![(vec![0; operations.len().div_ceil(64)], 0)];
     while let Some((done, value)) = stack.pop() {
-        if answered_are_done(operations, &done) {
+        if completed_are_done(operations, &done) {
             return Some(true);
         }
-        for (place, next_value) in candidates(operations, &done, value) {
+        for (index, next_value) in candidates(operations, &done, value) {
             let mut next = done.clone();
-            next[place / 64] |= 1 << (place % 64);
+            next[index / 64] |= 1 << (index % 64);
             let next = (next, next_value);
             if visited.insert(next.clone()) {
                 stack.push(next);
@@ -70,29 +70,29 @@ fn explains(operations: &[Operation]) -> Option<bool> {
     Some(false)
 }
 
-fn is_done(done: &[u64], place: usize) -> bool {
-    done[place / 64] >> (place % 64) & 1 == 1
+fn is_done(done: &[u64], index: usize) -> bool {
+    done[index / 64] >> (index % 64) & 1 == 1
 }
 
-fn answered_are_done(operations: &[Operation], done: &[u64]) -> bool {
-    let answered = |operation: &Operation| matches!(operation.ending, Ending::Answered(_));
-    operations.iter().enumerate().all(|(place, operation)| is_done(done, place) || !answered(operation))
+fn completed_are_done(operations: &[Operation], done: &[u64]) -> bool {
+    let completed = |operation: &Operation| matches!(operation.ending, Ending::Completed(_));
+    operations.iter().enumerate().all(|(index, operation)| is_done(done, index) || !completed(operation))
 }
 
 /// Returns the operations that may take effect next: those called before any remaining one completed.
 fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usize, Value)> {
-    let left = || operations.iter().enumerate().filter(|(place, _)| !is_done(done, *place));
+    let left = || operations.iter().enumerate().filter(|(index, _)| !is_done(done, *index));
     let horizon = left().filter_map(|(_, operation)| match operation.ending {
-        Ending::Answered(moment) => Some(moment),
+        Ending::Completed(moment) => Some(moment),
         Ending::Denied | Ending::Open => None,
     });
     let horizon = horizon.min().unwrap_or(u64::MAX);
     let mut found = Vec::new();
-    for (place, operation) in left().take_while(|(_, operation)| operation.called < horizon) {
+    for (index, operation) in left().take_while(|(_, operation)| operation.called < horizon) {
         match operation.action {
-            Action::Write(written) => found.push((place, written)),
+            Action::Write(written) => found.push((index, written)),
             // A matching read changes nothing, so it can always go first.
-            Action::Read(seen) if seen == value => return vec![(place, value)],
+            Action::Read(seen) if seen == value => return vec![(index, value)],
             Action::Read(_) => {}
         }
     }
@@ -103,8 +103,8 @@ fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usiz
 mod tests {
     use super::*;
 
-    fn operation(action: Action, called: u64, answered: Option<u64>) -> Operation {
-        Operation { key: 0, action, called, ending: answered.map_or(Ending::Open, Ending::Answered) }
+    fn operation(action: Action, called: u64, completed: Option<u64>) -> Operation {
+        Operation { key: 0, action, called, ending: completed.map_or(Ending::Open, Ending::Completed) }
     }
 
     fn verdict(operations: &[Operation], expect: bool) {

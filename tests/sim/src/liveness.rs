@@ -4,16 +4,23 @@
 //! read and write on every node must succeed, and the leader must not change. After a kill, writes must resume within
 //! the condition's limit. The approach is TigerBeetle's "liveness mode".
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Node;
 use parking_lot::Mutex;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use store::{Body, Command, Freshness, Op, Outcome, RequestId, Storage};
-use tokio::{task::JoinSet, time::sleep};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
 
-use crate::{chaos::Chaos, fault::Act, hosts::Hosts, world::World};
+use crate::chaos::Chaos;
+use crate::fault::Act;
+use crate::hosts::Hosts;
+use crate::world::World;
 
 /// Leaders killed in one run.
 const KILLS: usize = 3;
@@ -205,8 +212,8 @@ impl World {
                 .and_then(|()| self.steady_phase(sim, burst_from, STEADY.mul_f64(1.0 + rng.random::<f64>() / 10.0)))
                 .and_then(|()| self.failover(sim, chaos, condition.failover_limit()));
         }
-        if let Err(complaint) = checked {
-            self.observe("liveness", format!("at {:?}: {complaint}", sim.elapsed()));
+        if let Err(message) = checked {
+            self.observe("liveness", format!("at {:?}: {message}", sim.elapsed()));
         }
     }
 

@@ -4,43 +4,37 @@
 //! round trip per start of the callee, and opening a stream costs none. Identities are trusted here; authentication is
 //! tested in `net`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::{self, Cursor},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Cursor};
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
 use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    time::sleep,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::sleep;
 
-use crate::{
-    disk::machine_of,
-    flaw::Flaw,
-    stream::{Reader, Writer},
-    trace,
-    weather::{Copied, Exposed, Weather},
-    wire::Wire,
-};
+use crate::disk::machine_of;
+use crate::flaw::Flaw;
+use crate::network_faults::{Copied, FaultyReader, NetworkFaults};
+use crate::stream::{Reader, Writer};
+use crate::trace;
+use crate::wire::Wire;
 
 /// Size of a stream's preamble: protocol, method, caller and callee.
 const PREAMBLE: usize = 19;
 
 /// Protocol byte of a connection handshake.
-const GREETING: u8 = u8::MAX;
+const HANDSHAKE: u8 = u8::MAX;
 
 /// Protocol byte of a heartbeat datagram, which is followed by its payload.
-const PULSE: u8 = u8::MAX - 1;
+const HEARTBEAT: u8 = u8::MAX - 1;
 
 /// Dials other nodes on behalf of one node.
 pub struct SimDial {
     from: NodeId,
     flaw: Option<Flaw>,
-    weather: Weather,
+    network_faults: NetworkFaults,
     wire: Wire,
     /// For each connected machine, the start count at which the connection was made.
     connected: Mutex<BTreeMap<u64, u64>>,
@@ -50,8 +44,8 @@ pub struct SimDial {
 
 impl SimDial {
     /// Creates a dialer for the node `from`.
-    pub(crate) fn new(from: NodeId, flaw: Option<Flaw>, weather: Weather, wire: Wire) -> Self {
-        Self { from, flaw, weather, wire, connected: Mutex::default(), forgotten: Mutex::default() }
+    pub(crate) fn new(from: NodeId, flaw: Option<Flaw>, network_faults: NetworkFaults, wire: Wire) -> Self {
+        Self { from, flaw, network_faults, wire, connected: Mutex::default(), forgotten: Mutex::default() }
     }
 
     async fn connect(&self, to: NodeId, protocol: Protocol, method: Method) -> io::Result<Channel> {
@@ -59,7 +53,7 @@ impl SimDial {
         let life = self.wire.life(there);
         if self.connected.lock().get(&there) != Some(&life) {
             let (mut reader, mut writer) = self.wire.open(here, there);
-            writer.write_all(&[GREETING; PREAMBLE]).await?;
+            writer.write_all(&[HANDSHAKE; PREAMBLE]).await?;
             reader.read_u8().await?;
             self.connected.lock().insert(there, life);
         }
@@ -79,23 +73,23 @@ impl SimDial {
 }
 
 impl Dial for SimDial {
-    fn pulse(&self, to: NodeId, _: Protocol, word: u64) -> bool {
+    fn send_heartbeat(&self, to: NodeId, _: Protocol, payload: u64) -> bool {
         let (here, there) = (machine_of(self.from), machine_of(to));
         if self.connected.lock().get(&there) != Some(&self.wire.life(there)) {
             return false;
         }
         // A datagram is lost on a broken link, whereas a stream is retransmitted.
-        if self.wire.is_whole(here, there) {
+        if self.wire.is_healthy(here, there) {
             let (_, mut writer) = self.wire.open(here, there);
-            let preamble = self.preamble(PULSE, Method(0), to);
-            tokio::spawn(async move { writer.write_all(&[&preamble[..], &word.to_le_bytes()].concat()).await });
+            let preamble = self.preamble(HEARTBEAT, Method(0), to);
+            tokio::spawn(async move { writer.write_all(&[&preamble[..], &payload.to_le_bytes()].concat()).await });
         }
         true
     }
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         Box::pin(async move {
-            let late = self.weather.lateness();
+            let late = self.network_faults.lateness();
             if !late.is_zero() {
                 sleep(late).await;
             }
@@ -114,27 +108,33 @@ impl Dial for SimDial {
 }
 
 /// Serves this node's callers until it crashes. A call to one of the machine's former identities is closed.
-pub(crate) async fn serve(id: NodeId, raft: Arc<dyn Serve>, rpc: Arc<dyn Serve>, weather: Weather, wire: Wire) {
+pub(crate) async fn serve(
+    id: NodeId,
+    raft: Arc<dyn Serve>,
+    rpc: Arc<dyn Serve>,
+    network_faults: NetworkFaults,
+    wire: Wire,
+) {
     let mut streams = wire.listen(machine_of(id));
     while let Some(stream) = streams.recv().await {
-        let (raft, rpc, weather) = (raft.clone(), rpc.clone(), weather.clone());
+        let (raft, rpc, network_faults) = (raft.clone(), rpc.clone(), network_faults.clone());
         tokio::spawn(async move {
-            let _ = answer(stream, id, raft, rpc, weather).await; // A broken stream is the caller's problem.
+            let _ = handle(stream, id, raft, rpc, network_faults).await; // A broken stream is the caller's problem.
         });
     }
 }
 
-async fn answer(
+async fn handle(
     (mut inner, mut writer): (Reader, Writer),
     id: NodeId,
     raft: Arc<dyn Serve>,
     rpc: Arc<dyn Serve>,
-    weather: Weather,
+    network_faults: NetworkFaults,
 ) -> io::Result<()> {
     let mut preamble = [0; PREAMBLE];
     inner.read_exact(&mut preamble).await?;
-    if preamble[0] == GREETING {
-        return writer.write_u8(GREETING).await;
+    if preamble[0] == HANDSHAKE {
+        return writer.write_u8(HANDSHAKE).await;
     }
     let method = Method(u16::from_le_bytes([preamble[1], preamble[2]]));
     let node = |bytes: &[u8]| NodeId(bytes.iter().rev().fold(0, |id, byte| id << 8 | u64::from(*byte)));
@@ -142,19 +142,19 @@ async fn answer(
     if node(&preamble[11..]) != id || writer.wire.refuses(from) {
         return Err(io::ErrorKind::ConnectionRefused.into());
     }
-    if preamble[0] == PULSE {
-        raft.pulse(from, inner.read_u64_le().await?);
+    if preamble[0] == HEARTBEAT {
+        raft.on_heartbeat(from, inner.read_u64_le().await?);
         return Ok(());
     }
     let is_raft = preamble[0] == Protocol::Raft as u8;
     let service = if is_raft { raft } else { rpc };
-    trace::note("call", preamble);
+    trace::record("call", preamble);
     // Duplicate only Raft calls, which must tolerate it. The guarantee that a rejected proposal is never applied relies
     // on at-most-once delivery.
-    let repeats = weather.repeats().filter(|_| is_raft);
+    let repeats = network_faults.repeats().filter(|_| is_raft);
     let copied = repeats.map(|_| Copied::default());
     let caller = || Caller::Member(from, Role::Voter);
-    let reader = Exposed { inner, weather, copied: copied.clone() };
+    let reader = FaultyReader { inner, network_faults, copied: copied.clone() };
     service.clone().serve(caller(), method, Channel::new(reader, writer)).await;
     if let (Some(late), Some(copied)) = (repeats, copied) {
         sleep(late).await;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use rand::{RngExt, rngs::StdRng, seq::IteratorRandom};
+use rand::RngExt;
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 
-use crate::{
-    chaos::LATENCY,
-    fault::{Act, Fault},
-    flaw::Flaw,
-    liveness::Condition,
-};
+use crate::chaos::LATENCY;
+use crate::fault::{Act, Fault};
+use crate::flaw::Flaw;
+use crate::liveness::Condition;
 
 /// Default number of seeds: half a minute of CPU time, and nearly three hours of cluster time.
 const SEEDS: u64 = 150;
@@ -36,7 +36,7 @@ const JUMP: Duration = Duration::from_secs(20);
 const LYING: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// Minimum and maximum age of a disk rollback, long enough that the peers have persisted the node's position.
-const REWOUND: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(14));
+const ROLLBACK_AGE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(14));
 
 /// Minimum downtime of a machine whose disk ignored syncs: several elections, so that the others elect a leader and
 /// commit everything acknowledged without it. A real reboot takes longer.
@@ -215,7 +215,7 @@ impl Plan {
             Fault::Lie => Act::Lie(one, rng.random_range(LYING.0..LYING.1), REBOOT + down),
             Fault::Rot => Act::Rot(one, down),
             Fault::Rewind | Fault::RewindAll => {
-                Act::Rewind(one, rng.random_range(REWOUND.0..REWOUND.1), down, fault == Fault::RewindAll)
+                Act::Rewind(one, rng.random_range(ROLLBACK_AGE.0..ROLLBACK_AGE.1), down, fault == Fault::RewindAll)
             }
             Fault::Duplicate => Act::Repeat(rng.random_range(10..500)),
         }

@@ -7,26 +7,23 @@
 //! - The old member, whose disk reappears with the old history, has no effect. `net` rejects it by its identity, which
 //!   is assumed here.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use consensus::{Recorded, RecoverError, found_anew};
+use consensus::{RecordedState, RecoverError, start_new_history};
 use net_cluster::NodeId;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use store::{Command, Incarnation, RequestId, Revision, View};
 
-use crate::{
-    chaos::Chaos,
-    client,
-    disk::Machine,
-    history::{Action, Ending, Operation, Value},
-    hosts::Hosts,
-    invariants::{disturbs_nobody, recovers},
-    watcher::Change,
-    world::World,
-};
+use crate::chaos::Chaos;
+use crate::client;
+use crate::disk::Machine;
+use crate::history::{Action, Ending, Operation, Value};
+use crate::hosts::Hosts;
+use crate::invariants::{disturbs_nobody, recovers};
+use crate::watcher::Change;
+use crate::world::World;
 
 /// The machine whose disk is lost. `SURVIVOR` is the one that continues.
 const LOST: u64 = 1;
@@ -36,25 +33,25 @@ pub(crate) const SURVIVOR: u64 = 2;
 const BEHIND: Duration = Duration::from_secs(3);
 
 /// How long the old member runs next to the new history: many elections.
-const HAUNTING: Duration = Duration::from_secs(5);
+const OLD_MEMBER_RUNS: Duration = Duration::from_secs(5);
 
 /// The history before a recovery, and the state that the new history started from.
 #[derive(Debug, Default)]
-pub struct Before {
+pub struct PreRecovery {
     /// The clients' operations.
     pub operations: Vec<Operation>,
     /// The changes that the lost voter's watcher saw.
-    pub told: Vec<Change>,
+    pub watched: Vec<Change>,
     /// The survivor's revision in the old history.
     pub revision: u64,
     /// Each register's value and write count.
     pub registers: Vec<(Value, i64)>,
 }
 
-impl Before {
-    fn new(operations: Vec<Operation>, told: Vec<Change>, view: &View) -> Self {
+impl PreRecovery {
+    fn new(operations: Vec<Operation>, watched: Vec<Change>, view: &View) -> Self {
         let held = |register| (client::value(view, register), view.counter(&client::counter(register)));
-        Self { operations, told, revision: view.revision().0, registers: (0..client::KEYS).map(held).collect() }
+        Self { operations, watched, revision: view.revision().0, registers: (0..client::KEYS).map(held).collect() }
     }
 
     /// Returns a register's value and write count.
@@ -69,15 +66,15 @@ impl Before {
             key,
             action: Action::Write(value),
             called: 0,
-            ending: Ending::Answered(1),
+            ending: Ending::Completed(1),
         })
     }
 
     /// Returns the number of acknowledged writes that the survivor did not have.
     pub fn lost(&self) -> usize {
-        let later = self.told.iter().filter(|change| change.revision > self.revision);
+        let later = self.watched.iter().filter(|change| change.revision > self.revision);
         let later: BTreeSet<Value> = later.map(|change| change.value).collect();
-        let acknowledged = |operation: &&Operation| matches!((operation.action, operation.ending), (Action::Write(value), Ending::Answered(_)) if later.contains(&value));
+        let acknowledged = |operation: &&Operation| matches!((operation.action, operation.ending), (Action::Write(value), Ending::Completed(_)) if later.contains(&value));
         self.operations.iter().filter(acknowledged).count()
     }
 }
@@ -86,24 +83,24 @@ impl Before {
 ///
 /// # Errors
 /// Names a register with an unexpected value.
-pub fn began_with_a_prefix(before: &Before) -> Result<(), String> {
+pub fn began_with_a_prefix(before: &PreRecovery) -> Result<(), String> {
     let mut folded: BTreeMap<&str, (Value, i64)> = BTreeMap::new();
-    for change in before.told.iter().filter(|change| change.revision <= before.revision) {
+    for change in before.watched.iter().filter(|change| change.revision <= before.revision) {
         let (value, count) = folded.entry(&change.key).or_default();
         (*value, *count) = (change.value, *count + 1);
     }
     // The last entries may have reached the survivor before the voter itself had persisted them.
-    let ahead = before.told.last().map_or(0, |change| change.revision) < before.revision;
+    let ahead = before.watched.last().map_or(0, |change| change.revision) < before.revision;
     let open = |key, value| {
         let unanswered = |operation: &Operation| operation.ending == Ending::Open && operation.key == key;
         before.operations.iter().any(|operation| unanswered(operation) && operation.action == Action::Write(value))
     };
     for register in 0..client::KEYS {
-        let (told, held) =
+        let (watched, held) =
             (folded.get(&*client::key(register)).copied().unwrap_or_default(), before.register(register));
-        if told != held && !(ahead && open(register, held.0)) {
+        if watched != held && !(ahead && open(register, held.0)) {
             return Err(format!(
-                "register {register} began with {held:x?}, revision {} had {told:x?}",
+                "register {register} began with {held:x?}, revision {} had {watched:x?}",
                 before.revision
             ));
         }
@@ -116,7 +113,7 @@ impl World {
     /// All faults are reverted first.
     pub(crate) fn lose_the_voter(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
         let mut rng = StdRng::seed_from_u64(self.seed);
-        chaos.rest(sim);
+        chaos.revert_all(sim);
         // The survivor may just have been wiped, and then both disks would be lost.
         self.step_until(sim, "the survivor's log", || self.all_caught_up());
         sim.wire.cut(LOST, SURVIVOR);
@@ -138,9 +135,9 @@ impl World {
         self.step_until(sim, "the survivor's leadership", leads);
         let term = self.term();
         start(sim, LOST);
-        self.pass(sim, HAUNTING);
-        if let Err(complaint) = disturbs_nobody::judge(&(term, true), &(self.term(), leads())) {
-            self.observe("disturbs_nobody", complaint);
+        self.pass(sim, OLD_MEMBER_RUNS);
+        if let Err(message) = disturbs_nobody::check(&(term, true), &(self.term(), leads())) {
+            self.observe("disturbs_nobody", message);
         }
         self.nodes.lock().remove(&LOST);
         self.machines[&LOST].wipe();
@@ -149,15 +146,15 @@ impl World {
 
     /// Does what `mesh recover` does, on a new disk.
     fn recover(&self, survivor: &Machine) -> Result<(), RecoverError> {
-        let recorded = Recorded::read(&survivor.power_on())?;
-        let (operations, told) = (self.history.begin_anew(), self.seen[&LOST].changes());
-        let before = Before::new(operations, told, &recorded.state.view());
+        let recorded = RecordedState::read(&survivor.power_on())?;
+        let (operations, watched) = (self.history.restart(), self.seen[&LOST].changes());
+        let before = PreRecovery::new(operations, watched, &recorded.state.view());
         survivor.replace_disk();
         let command = Command { request: RequestId(u128::MAX), guards: Vec::new(), ops: Vec::new() };
-        let state = found_anew(&survivor.power_on(), recorded, survivor.id(), &command, Incarnation(1))?;
+        let state = start_new_history(&survivor.power_on(), recorded, survivor.id(), &command, Incarnation(1))?;
         survivor.kill();
         let Revision(beginning) = state.revision();
-        self.seen.values().for_each(|seen| seen.begin_anew(beginning));
+        self.seen.values().for_each(|seen| seen.restart(beginning));
         *self.before.lock() = Some(before);
         Ok(())
     }

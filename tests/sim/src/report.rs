@@ -1,10 +1,13 @@
 //! The result of a run.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use store::View;
 
-use crate::{history::Operation, recovery::Before, watcher::Change};
+use crate::history::Operation;
+use crate::recovery::PreRecovery;
+use crate::watcher::Change;
 
 /// The result of a run, against which the invariants are checked.
 #[derive(Debug)]
@@ -24,7 +27,7 @@ pub struct Report {
     /// Each node's final state.
     pub finals: Vec<View>,
     /// The history before the recovery, if there was one.
-    pub before: Option<Before>,
+    pub before: Option<PreRecovery>,
     /// Elapsed virtual time.
     pub simulated: Duration,
     /// Elapsed real time.

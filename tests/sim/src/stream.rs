@@ -1,19 +1,17 @@
 //! One direction of a byte stream between two hosts. Bytes arrive in order, after a random delay that [`Wire`] chooses.
 
-use std::{
-    collections::VecDeque,
-    io,
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, Waker},
-    time::Duration,
-};
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::wire::{Cargo, Wire};
+use crate::wire::{Packet, Wire};
 
 /// Maximum unread bytes per direction, above which the writer waits. Equal to a QUIC stream's window.
 const WINDOW_BYTES: usize = 1 << 20;
@@ -26,13 +24,13 @@ pub(crate) struct Pipe(Mutex<State>);
 struct State {
     arrived: VecDeque<Bytes>,
     /// Bytes written but not yet read.
-    under_way: usize,
+    in_flight: usize,
     /// Arrival time of the last data sent. Later data must not overtake it.
     due: Duration,
     finished: bool,
     reset: bool,
     /// Whether the reader was dropped.
-    deaf: bool,
+    reader_dropped: bool,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
@@ -49,7 +47,7 @@ impl Pipe {
     pub(crate) fn arrive(&self, bytes: Bytes) -> bool {
         self.change(|state| {
             state.arrived.push_back(bytes);
-            !state.deaf
+            !state.reader_dropped
         })
     }
 
@@ -98,7 +96,7 @@ impl AsyncRead for Reader {
             if first.is_empty() {
                 state.arrived.pop_front();
             }
-            state.under_way -= length;
+            state.in_flight -= length;
         }
         state.writer.take().into_iter().for_each(Waker::wake);
         Poll::Ready(Ok(()))
@@ -107,7 +105,7 @@ impl AsyncRead for Reader {
 
 impl Drop for Reader {
     fn drop(&mut self) {
-        self.0.0.lock().deaf = true;
+        self.0.0.lock().reader_dropped = true;
     }
 }
 
@@ -124,7 +122,7 @@ pub(crate) struct Writer {
 impl Writer {
     fn finish(&mut self) {
         if !std::mem::replace(&mut self.finished, true) {
-            self.wire.send(self.from, self.to, Cargo::Finish(self.pipe.clone()));
+            self.wire.send(self.from, self.to, Packet::Finish(self.pipe.clone()));
         }
     }
 }
@@ -136,13 +134,13 @@ impl AsyncWrite for Writer {
             if state.reset || self.finished {
                 return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
             }
-            if state.under_way >= WINDOW_BYTES {
+            if state.in_flight >= WINDOW_BYTES {
                 state.writer = Some(task.waker().clone());
                 return Poll::Pending;
             }
-            state.under_way += bytes.len();
+            state.in_flight += bytes.len();
         }
-        self.wire.send(self.from, self.to, Cargo::Bytes(self.pipe.clone(), Bytes::copy_from_slice(bytes)));
+        self.wire.send(self.from, self.to, Packet::Bytes(self.pipe.clone(), Bytes::copy_from_slice(bytes)));
         Poll::Ready(Ok(bytes.len()))
     }
 

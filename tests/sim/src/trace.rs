@@ -3,11 +3,9 @@
 //! It covers faults, calls between nodes, client operations, watch events and each node's progress, each with its step.
 //! The trace is thread-local, because a simulation runs on one thread.
 
-use std::{
-    cell::{Cell, RefCell},
-    hash::{DefaultHasher, Hash, Hasher},
-    time::Duration,
-};
+use std::cell::{Cell, RefCell};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
 
 thread_local! {
     static TRACE: RefCell<DefaultHasher> = RefCell::default();
@@ -26,7 +24,7 @@ pub fn at(now: Duration) {
 }
 
 /// Records an event in the current step.
-pub fn note(what: &str, details: impl Hash) {
+pub fn record(what: &str, details: impl Hash) {
     TRACE.with_borrow_mut(|trace| (NOW.get(), what, details).hash(trace));
 }
 

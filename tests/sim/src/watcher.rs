@@ -1,6 +1,7 @@
 //! A watcher on each node, which resumes where it stopped.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use consensus::Node;
 use futures::StreamExt;
@@ -8,7 +9,9 @@ use parking_lot::Mutex;
 use store::{Revision, Scope, Storage, WatchError};
 use tokio::time::sleep;
 
-use crate::{client, flaw::Flaw, history::Value, trace};
+use crate::flaw::Flaw;
+use crate::history::Value;
+use crate::{client, trace};
 
 /// Delay before restarting a watch.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -26,29 +29,29 @@ pub struct Change {
 
 /// The changes that one watcher saw, across restarts of its node.
 #[derive(Clone, Debug, Default)]
-pub struct Seen(Arc<Mutex<Told>>);
+pub struct WatchLog(Arc<Mutex<WatchState>>);
 
 #[derive(Debug, Default)]
-struct Told {
+struct WatchState {
     /// The revision after which the watch starts.
     beginning: u64,
     changes: Vec<Change>,
 }
 
-impl Seen {
+impl WatchLog {
     /// Returns all changes in the order received.
     pub fn changes(&self) -> Vec<Change> {
         self.0.lock().changes.clone()
     }
 
     /// Starts a new history after this revision.
-    pub fn begin_anew(&self, beginning: u64) {
-        *self.0.lock() = Told { beginning, changes: Vec::new() };
+    pub fn restart(&self, beginning: u64) {
+        *self.0.lock() = WatchState { beginning, changes: Vec::new() };
     }
 
     fn last(&self) -> Revision {
-        let told = self.0.lock();
-        Revision(told.changes.last().map_or(told.beginning, |change| change.revision))
+        let state = self.0.lock();
+        Revision(state.changes.last().map_or(state.beginning, |change| change.revision))
     }
 
     /// Returns the revision after which a watch resumes.
@@ -73,7 +76,7 @@ impl Seen {
                     match batch {
                         Ok(events) => {
                             let changes: Vec<Change> = events.iter().map(|event| change(event)).collect();
-                            trace::note("told", &changes);
+                            trace::record("told", &changes);
                             self.0.lock().changes.extend(changes);
                         }
                         Err(WatchError::Compacted { wanted, oldest }) => {

@@ -4,22 +4,19 @@
 //! A stream opens without a round trip, as in QUIC on an established connection. The caller simulates the cost of a new
 //! connection (`network.rs`). Data lost to a cut is retransmitted until it gets through, so it may arrive late.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use net_cluster::NodeId;
 use parking_lot::Mutex;
-use rand::{RngExt, SeedableRng, rngs::StdRng};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use tokio::sync::mpsc;
 
-use crate::{
-    bottleneck::Bottleneck,
-    stream::{Pipe, Reader, Writer},
-};
+use crate::bottleneck::Bottleneck;
+use crate::stream::{Pipe, Reader, Writer};
 
 /// Minimum latency.
 const LEAST_LATENCY: Duration = Duration::from_micros(200);
@@ -35,7 +32,7 @@ const BACKLOG: usize = 1024;
 
 /// A unit of data on a link.
 #[derive(Debug)]
-pub(crate) enum Cargo {
+pub(crate) enum Packet {
     /// Opens a stream, with the pipes that the other end reads and writes.
     Open(Arc<Pipe>, Arc<Pipe>),
     /// Data of a stream.
@@ -46,7 +43,7 @@ pub(crate) enum Cargo {
     Reset(Arc<Pipe>),
 }
 
-impl Cargo {
+impl Packet {
     pub(crate) fn pipe(&self) -> &Pipe {
         match self {
             Self::Open(pipe, _) | Self::Bytes(pipe, _) | Self::Finish(pipe) | Self::Reset(pipe) => pipe,
@@ -56,7 +53,7 @@ impl Cargo {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
-    Whole,
+    Healthy,
     Cut,
     Held,
 }
@@ -70,9 +67,9 @@ struct Link {
     delay: Duration,
     bottleneck: Option<Bottleneck>,
     /// Ordered by arrival time, then by send order.
-    under_way: BTreeMap<(Duration, u64), Cargo>,
+    in_flight: BTreeMap<(Duration, u64), Packet>,
     /// Data that is held, or lost and awaiting retransmission.
-    waiting: VecDeque<Cargo>,
+    waiting: VecDeque<Packet>,
 }
 
 #[derive(Debug)]
@@ -117,11 +114,11 @@ impl Wire {
         inner.now = now;
         let mut sent = Vec::new();
         for (ends, link) in &mut inner.links {
-            while let Some((at, cargo)) = link.bottleneck.as_mut().and_then(|bottleneck| bottleneck.pop(now)) {
-                sent.push((*ends, at + link.delay, cargo));
+            while let Some((at, packet)) = link.bottleneck.as_mut().and_then(|bottleneck| bottleneck.pop(now)) {
+                sent.push((*ends, at + link.delay, packet));
             }
         }
-        sent.into_iter().for_each(|((from, to), due, cargo)| inner.place(from, to, due, cargo));
+        sent.into_iter().for_each(|((from, to), due, packet)| inner.schedule(from, to, due, packet));
     }
 
     /// Returns the simulation's time. A host's own clock resets when the host restarts.
@@ -161,7 +158,7 @@ impl Wire {
     /// Opens a stream from one host to another.
     pub(crate) fn open(&self, from: u64, to: u64) -> (Reader, Writer) {
         let (there, back) = <(Arc<Pipe>, Arc<Pipe>)>::default();
-        self.send(from, to, Cargo::Open(there.clone(), back.clone()));
+        self.send(from, to, Packet::Open(there.clone(), back.clone()));
         self.ends(from, to, back, there)
     }
 
@@ -171,22 +168,22 @@ impl Wire {
     }
 
     /// Returns whether data sent now will arrive.
-    pub(crate) fn is_whole(&self, from: u64, to: u64) -> bool {
-        self.change(from, to, |link| link.condition == Condition::Whole)
+    pub(crate) fn is_healthy(&self, from: u64, to: u64) -> bool {
+        self.change(from, to, |link| link.condition == Condition::Healthy)
     }
 
     /// Sends data, subject to the link's condition.
-    pub(crate) fn send(&self, from: u64, to: u64, cargo: Cargo) {
-        self.0.lock().send(from, to, cargo);
+    pub(crate) fn send(&self, from: u64, to: u64, packet: Packet) {
+        self.0.lock().send(from, to, packet);
     }
 
     /// Returns what arrives at this host in the current step. It is delivered at the step's start.
-    pub(crate) fn arrived(&self, host: u64) -> Vec<(u64, Cargo)> {
+    pub(crate) fn arrived(&self, host: u64) -> Vec<(u64, Packet)> {
         let mut inner = self.0.lock();
         let now = inner.now;
         let mut arrived = Vec::new();
         for ((from, _), link) in inner.links.iter_mut().filter(|((_, to), _)| *to == host) {
-            while let Some(first) = link.under_way.first_entry().filter(|first| first.key().0 <= now) {
+            while let Some(first) = link.in_flight.first_entry().filter(|first| first.key().0 <= now) {
                 arrived.push((*from, first.remove()));
             }
         }
@@ -194,23 +191,23 @@ impl Wire {
     }
 
     /// Delivers data to its destination host.
-    pub(crate) fn hand_over(&self, host: u64, from: u64, cargo: Cargo) {
-        match cargo {
-            Cargo::Open(there, back) => {
+    pub(crate) fn deliver(&self, host: u64, from: u64, packet: Packet) {
+        match packet {
+            Packet::Open(there, back) => {
                 let listener = self.0.lock().listeners.get(&host).cloned();
                 let ends = self.ends(host, from, there.clone(), back.clone());
                 if listener.is_none_or(|listener| listener.try_send(ends).is_err()) {
-                    self.send(host, from, Cargo::Reset(there));
-                    self.send(host, from, Cargo::Reset(back));
+                    self.send(host, from, Packet::Reset(there));
+                    self.send(host, from, Packet::Reset(back));
                 }
             }
-            Cargo::Bytes(pipe, bytes) => {
+            Packet::Bytes(pipe, bytes) => {
                 if !pipe.arrive(bytes) {
-                    self.send(host, from, Cargo::Reset(pipe));
+                    self.send(host, from, Packet::Reset(pipe));
                 }
             }
-            Cargo::Finish(pipe) => pipe.finish(),
-            Cargo::Reset(pipe) => pipe.reset(),
+            Packet::Finish(pipe) => pipe.finish(),
+            Packet::Reset(pipe) => pipe.reset(),
         }
     }
 
@@ -218,7 +215,7 @@ impl Wire {
     pub(crate) fn cut(&self, from: u64, to: u64) {
         self.change(from, to, |link| {
             link.condition = Condition::Cut;
-            link.waiting.extend(std::mem::take(&mut link.under_way).into_values());
+            link.waiting.extend(std::mem::take(&mut link.in_flight).into_values());
         });
     }
 
@@ -226,10 +223,10 @@ impl Wire {
     pub(crate) fn repair(&self, from: u64, to: u64) {
         let inner = &mut *self.0.lock();
         let link = inner.link(from, to);
-        if std::mem::replace(&mut link.condition, Condition::Whole) == Condition::Cut {
+        if std::mem::replace(&mut link.condition, Condition::Healthy) == Condition::Cut {
             let lost = std::mem::take(&mut link.waiting);
             let due = inner.now + RETRY.mul_f64(inner.rng.random());
-            lost.into_iter().for_each(|cargo| inner.place(from, to, due, cargo));
+            lost.into_iter().for_each(|packet| inner.schedule(from, to, due, packet));
         }
     }
 
@@ -237,19 +234,19 @@ impl Wire {
     pub(crate) fn hold(&self, from: u64, to: u64) {
         self.change(from, to, |link| {
             link.condition = Condition::Held;
-            link.waiting.extend(std::mem::take(&mut link.under_way).into_values());
+            link.waiting.extend(std::mem::take(&mut link.in_flight).into_values());
         });
     }
 
     /// Delivers all held data at once, and repairs the link.
     pub(crate) fn release(&self, from: u64, to: u64) {
         let held = self.change(from, to, |link| {
-            link.condition = Condition::Whole;
+            link.condition = Condition::Healthy;
             std::mem::take(&mut link.waiting)
         });
         let inner = &mut *self.0.lock();
-        for cargo in held {
-            inner.place(from, to, inner.now, cargo);
+        for packet in held {
+            inner.schedule(from, to, inner.now, packet);
         }
     }
 
@@ -266,34 +263,34 @@ impl Wire {
 impl Inner {
     fn link(&mut self, from: u64, to: u64) -> &mut Link {
         let new = || Link {
-            condition: Condition::Whole,
+            condition: Condition::Healthy,
             slowest: self.slowest,
             delay: Duration::ZERO,
             bottleneck: None,
-            under_way: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             waiting: VecDeque::new(),
         };
         self.links.entry((from, to)).or_insert_with(new)
     }
 
-    fn send(&mut self, from: u64, to: u64, cargo: Cargo) {
+    fn send(&mut self, from: u64, to: u64, packet: Packet) {
         let chance: f64 = self.rng.random();
         let now = self.now;
         let link = self.link(from, to);
         match (link.condition, &mut link.bottleneck) {
-            (Condition::Cut | Condition::Held, _) => link.waiting.push_back(cargo),
-            (Condition::Whole, Some(bottleneck)) => bottleneck.push(cargo),
-            (Condition::Whole, None) => {
+            (Condition::Cut | Condition::Held, _) => link.waiting.push_back(packet),
+            (Condition::Healthy, Some(bottleneck)) => bottleneck.push(packet),
+            (Condition::Healthy, None) => {
                 let part = (-(1.0 - chance).ln() * MEAN_LATENCY).min(1.0);
                 let due = now + link.delay + LEAST_LATENCY + link.slowest.saturating_sub(LEAST_LATENCY).mul_f64(part);
-                self.place(from, to, due, cargo);
+                self.schedule(from, to, due, packet);
             }
         }
     }
 
-    fn place(&mut self, from: u64, to: u64, due: Duration, cargo: Cargo) {
+    fn schedule(&mut self, from: u64, to: u64, due: Duration, packet: Packet) {
         self.sent += 1;
-        let place = (cargo.pipe().in_order(due), self.sent);
-        self.link(from, to).under_way.insert(place, cargo);
+        let place = (packet.pipe().in_order(due), self.sent);
+        self.link(from, to).in_flight.insert(place, packet);
     }
 }

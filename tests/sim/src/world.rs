@@ -1,50 +1,47 @@
 //! Builds a cluster from a seed, injects faults, heals them and reports the result.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use consensus::Node;
 use futures::FutureExt;
 use net_cluster::NodeId;
 use parking_lot::Mutex;
-use rand::{SeedableRng, rngs::StdRng};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 use store::View;
 use tokio::sync::watch;
 
-use crate::{
-    chaos::{Chaos, LATENCY},
-    disk::Machine,
-    flaw::Flaw,
-    history::History,
-    hosts::Hosts,
-    invariants::{one_leader_a_term, quorum_reforms, survival, voters_stay},
-    life::live,
-    liveness::Probes,
-    plan::Plan,
-    recovery::{Before, SURVIVOR},
-    report::Report,
-    trace,
-    watcher::Seen,
-    weather::Weather,
-    wire::Wire,
-};
+use crate::chaos::{Chaos, LATENCY};
+use crate::disk::Machine;
+use crate::flaw::Flaw;
+use crate::history::History;
+use crate::hosts::Hosts;
+use crate::invariants::{one_leader_a_term, quorum_reforms, survival, voters_stay};
+use crate::liveness::Probes;
+use crate::machine_main::run_machine;
+use crate::network_faults::NetworkFaults;
+use crate::plan::Plan;
+use crate::recovery::{PreRecovery, SURVIVOR};
+use crate::report::Report;
+use crate::trace;
+use crate::watcher::WatchLog;
+use crate::wire::Wire;
 
 /// Maximum virtual time for bootstrapping the cluster, and again for converging after the faults.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Steps between checks of the voter set.
-const LOOK_STEPS: u64 = 16;
+const CHECK_STEPS: u64 = 16;
 
 /// The stage of a run, which clients and nodes follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    Founding,
+    Bootstrap,
     Chaos,
-    Rest,
+    Converge,
 }
 
 /// The state of a run that outlives node crashes.
@@ -52,16 +49,16 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) seed: u64,
     pub(crate) stage: watch::Sender<Stage>,
-    pub(crate) weather: Weather,
+    pub(crate) network_faults: NetworkFaults,
     pub(crate) wire: Wire,
     pub(crate) history: History,
     pub(crate) probes: Probes,
     pub(crate) machines: BTreeMap<u64, Arc<Machine>>,
-    pub(crate) seen: BTreeMap<u64, Seen>,
+    pub(crate) seen: BTreeMap<u64, WatchLog>,
     pub(crate) nodes: Mutex<BTreeMap<u64, Arc<Node>>>,
     pub(crate) finals: Mutex<BTreeMap<u64, View>>,
     pub(crate) lives: Mutex<u32>,
-    pub(crate) before: Mutex<Option<Before>>,
+    pub(crate) before: Mutex<Option<PreRecovery>>,
     steps: Mutex<u64>,
     /// Each node's last traced progress and term.
     noted: Mutex<BTreeMap<u64, (u64, u64)>>,
@@ -80,24 +77,29 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
     let world = Arc::new(World::new(seed, plan));
     let mut sim = build(&world).expect("building a runtime does not fail");
     let gone = |number| drop(world.nodes.lock().remove(&number));
-    let mut chaos =
-        Chaos::new(&world.machines, &world.weather, gone, |number| world.may_be_lost(number), || world.all_caught_up());
+    let mut chaos = Chaos::new(
+        &world.machines,
+        &world.network_faults,
+        gone,
+        |number| world.may_be_lost(number),
+        || world.all_caught_up(),
+    );
     let is_imposed_late = seed.is_multiple_of(2);
     plan.condition.filter(|_| !is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
-    if world.found(&mut sim) {
+    if world.bootstrap(&mut sim) {
         world.stage.send_replace(Stage::Chaos);
         plan.condition.filter(|_| is_imposed_late).into_iter().for_each(|condition| world.impose(condition));
         match plan.condition {
             Some(condition) => world.check_liveness(&mut sim, &mut chaos, condition),
-            None => world.trouble(&mut sim, &mut chaos),
+            None => world.inject_faults(&mut sim, &mut chaos),
         }
         if plan.recovers {
             world.lose_the_voter(&mut sim, &mut chaos);
-            world.trouble(&mut sim, &mut chaos);
+            world.inject_faults(&mut sim, &mut chaos);
         }
-        world.stage.send_replace(Stage::Rest);
-        chaos.rest(&mut sim);
-        world.rest(&mut sim);
+        world.stage.send_replace(Stage::Converge);
+        chaos.revert_all(&mut sim);
+        world.converge(&mut sim);
     }
     let faults = std::mem::take(&mut chaos.counts);
     let simulated = sim.elapsed();
@@ -108,7 +110,7 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
 fn build(world: &Arc<World>) -> io::Result<Hosts<'static>> {
     let software = {
         let world = world.clone();
-        move |number| live(world.clone(), number).boxed()
+        move |number| run_machine(world.clone(), number).boxed()
     };
     let mut hosts = Hosts::new(world.wire.clone(), software);
     (1..=world.plan.nodes).try_for_each(|number| hosts.start(number))?;
@@ -121,16 +123,16 @@ impl World {
         Self {
             plan: plan.clone(),
             seed,
-            stage: watch::Sender::new(Stage::Founding),
-            weather: Weather::new(seed),
+            stage: watch::Sender::new(Stage::Bootstrap),
+            network_faults: NetworkFaults::new(seed),
             wire: Wire::new(seed, LATENCY),
             history: History::default(),
             probes: Probes::default(),
             machines: ids
                 .clone()
-                .map(|id| (id, Arc::new(Machine::new(seed, id, plan.flaw.and_then(Flaw::within)))))
+                .map(|id| (id, Arc::new(Machine::new(seed, id, plan.flaw.and_then(Flaw::seeded_bug)))))
                 .collect(),
-            seen: ids.map(|id| (id, Seen::default())).collect(),
+            seen: ids.map(|id| (id, WatchLog::default())).collect(),
             nodes: Mutex::default(),
             finals: Mutex::default(),
             lives: Mutex::default(),
@@ -188,15 +190,15 @@ impl World {
     /// Returns whether all machines are up, none reports a rollback, and each sees the desired voter set.
     pub(crate) fn all_vote(&self) -> bool {
         let voters = self.voters();
-        let agrees = |status: &consensus::Status| !status.rewound && !status.changing && status.voters == voters;
+        let agrees = |status: &consensus::Status| !status.rolled_back && !status.changing && status.voters == voters;
         let nodes = self.nodes.lock();
         nodes.len() == self.ids().len() && nodes.values().all(|node| agrees(&node.status()))
     }
 
-    pub(crate) fn observe(&self, invariant: &'static str, complaint: String) {
+    pub(crate) fn observe(&self, invariant: &'static str, message: String) {
         let mut observed = self.observed.lock();
         if !observed.iter().any(|(name, _)| *name == invariant) {
-            observed.push((invariant, complaint));
+            observed.push((invariant, message));
         }
     }
 
@@ -211,12 +213,12 @@ impl World {
 
     /// Steps until `done` holds. Records a violation and returns false on timeout.
     pub(crate) fn step_until(&self, sim: &mut Hosts<'_>, what: &str, done: impl Fn() -> bool) -> bool {
-        let end = sim.elapsed() + PATIENCE;
+        let end = sim.elapsed() + TIMEOUT;
         while !done() {
             self.step(sim);
             if sim.elapsed() >= end {
                 let states: Vec<_> = self.nodes.lock().iter().map(|(id, node)| (*id, node.status())).collect();
-                self.observe("quorum_reforms", quorum_reforms::late(what, PATIENCE, states));
+                self.observe("quorum_reforms", quorum_reforms::timed_out(what, TIMEOUT, states));
                 return false;
             }
         }
@@ -228,51 +230,51 @@ impl World {
             self.observe("survival", survival::died(sim.elapsed(), error));
         }
         *self.steps.lock() += 1;
-        let look = self.steps.lock().is_multiple_of(LOOK_STEPS);
+        let check_voters = self.steps.lock().is_multiple_of(CHECK_STEPS);
         for (id, node) in &*self.nodes.lock() {
             let leadership = *node.leadership().borrow();
             let progress = (node.progress().borrow().index, leadership.term);
             if self.noted.lock().insert(*id, progress) != Some(progress) {
-                trace::note("progress", (id, progress));
+                trace::record("progress", (id, progress));
             }
             if leadership.leader == Some(self.machines[id].id()) {
-                self.judge_leader(*id, node, leadership.term, look);
+                self.check_leader(*id, node, leadership.term, check_voters);
             }
         }
     }
 
-    fn judge_leader(&self, id: u64, node: &Node, term: u64, look: bool) {
-        if let Err(complaint) = one_leader_a_term::judge(&mut self.leaders.lock(), term, id) {
-            self.observe("one_leader_a_term", complaint);
+    fn check_leader(&self, id: u64, node: &Node, term: u64, check_voters: bool) {
+        if let Err(message) = one_leader_a_term::check(&mut self.leaders.lock(), term, id) {
+            self.observe("one_leader_a_term", message);
         }
-        if look
-            && *self.stage.borrow() > Stage::Founding
-            && let Err(complaint) = voters_stay::judge(&node.status(), self.plan.voters - self.rewound())
+        if check_voters
+            && *self.stage.borrow() > Stage::Bootstrap
+            && let Err(message) = voters_stay::check(&node.status(), self.plan.voters - self.rolled_back())
         {
-            self.observe("voters_stay", complaint);
+            self.observe("voters_stay", message);
         }
     }
 
     /// Returns the number of machines that must not vote until they have been learners.
-    fn rewound(&self) -> u64 {
-        self.machines.values().filter(|machine| machine.is_rewound()).count() as u64
+    fn rolled_back(&self) -> u64 {
+        self.machines.values().filter(|machine| machine.is_rolled_back()).count() as u64
     }
 
-    fn found(&self, sim: &mut Hosts<'_>) -> bool {
+    fn bootstrap(&self, sim: &mut Hosts<'_>) -> bool {
         let (all, voters) = (self.ids(), self.voters());
         self.step_until(sim, "founding", || {
             let nodes = self.nodes.lock();
-            let founded = |node: &Arc<Node>| {
+            let is_bootstrapped = |node: &Arc<Node>| {
                 let status = node.status();
                 status.voters == voters
                     && !status.changing
                     && all.difference(&voters).all(|id| status.learners.contains(id))
             };
-            nodes.len() as u64 == self.plan.nodes && nodes.values().all(founded)
+            nodes.len() as u64 == self.plan.nodes && nodes.values().all(is_bootstrapped)
         })
     }
 
-    fn trouble(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
+    fn inject_faults(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
         let again = u64::from(self.before.lock().is_some()); // Use different faults than before the recovery.
         let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(again));
         let end = sim.elapsed() + self.plan.chaos;
@@ -288,21 +290,21 @@ impl World {
         }
     }
 
-    fn rest(&self, sim: &mut Hosts<'_>) {
+    fn converge(&self, sim: &mut Hosts<'_>) {
         let whole = |id: &u64| !self.broken.lock().contains(id);
         let all_read = || self.machines.keys().filter(|id| whole(id)).all(|id| self.finals.lock().contains_key(id));
         if !self.step_until(sim, "converging", all_read) {
             return;
         }
-        let vote = || self.machines.values().all(|machine| !machine.is_rewound());
+        let vote = || self.machines.values().all(|machine| !machine.is_rolled_back());
         if !self.step_until(sim, "the vote of a node whose disk was rolled back", vote) {
             return;
         }
-        let newest = |changes: &Seen| changes.changes().last().map(|change| change.revision);
+        let newest = |changes: &WatchLog| changes.changes().last().map(|change| change.revision);
         self.step_until(sim, "the watchers' last events", || {
-            let mut told = self.seen.iter().filter(|(id, _)| whole(id)).map(|(_, seen)| newest(seen));
-            let first = told.next();
-            told.all(|last| Some(last) == first)
+            let mut last_revisions = self.seen.iter().filter(|(id, _)| whole(id)).map(|(_, seen)| newest(seen));
+            let first = last_revisions.next();
+            last_revisions.all(|last| Some(last) == first)
         });
     }
 

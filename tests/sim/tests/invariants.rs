@@ -2,14 +2,15 @@
 
 use std::path::Path;
 
-use sim::{child, plan::Scenario};
+use sim::child;
+use sim::plan::Scenario;
 
 /// Seeds for each of the other scenarios, which have fewer faults or states.
 const SEEDS: usize = 20;
 
 fn check(scenario: Scenario, seeds: &[u64]) {
     let all = child::run_all(Path::new(env!("CARGO_BIN_EXE_sim")), seeds, scenario);
-    println!("{}: {}", scenario.name(), child::account(&all));
+    println!("{}: {}", scenario.name(), child::cost_summary(&all));
     let bad: Vec<_> = all.iter().filter(|(_, findings)| !findings.violated.is_empty()).collect();
     assert!(bad.is_empty(), "{} of {} seeds: {bad:#?}", bad.len(), all.len());
 }

@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use sim::{child, liveness::Condition, plan::Scenario};
+use sim::child;
+use sim::liveness::Condition;
+use sim::plan::Scenario;
 
 /// Odd seeds create the cluster under the condition, and even ones impose it on a running cluster. Six seeds make each
 /// of three nodes the odd one out in both ways.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sim::deciders::{Size, quorum};
+use sim::reconcilers::{Size, quorum};
 
 /// Number of simulations, of four hours each.
 const WORLDS: u64 = 100;

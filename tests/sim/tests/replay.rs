@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use sim::{child, plan::Scenario};
+use sim::child;
+use sim::plan::Scenario;
 
 #[test]
 fn same_seed_produces_same_trace() {

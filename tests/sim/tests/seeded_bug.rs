@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use sim::{child, flaw::Flaw, plan::Scenario};
+use sim::child;
+use sim::flaw::Flaw;
+use sim::plan::Scenario;
 
 /// Runs within which a bug must be found.
 const TRIES: u64 = 16;

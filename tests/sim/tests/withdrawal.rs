@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sim::deciders::{Size, withdrawal};
+use sim::reconcilers::{Size, withdrawal};
 
 /// Number of simulations, of one hour each.
 const WORLDS: u64 = 50;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use membership::{Role, VoterPreference, found, member::put, remove};
+use membership::member::put;
+use membership::{Role, VoterPreference, bootstrap, remove};
 use store::{Command, Entry, Op, RequestId, State};
 
 use super::*;
@@ -39,24 +40,24 @@ impl World {
         self.apply(Command { request: RequestId(0), guards: Vec::new(), ops });
     }
 
-    fn joins(&mut self, id: u64) {
+    fn join(&mut self, id: u64) {
         let member = a_member(id);
         let claims =
             [(keys::id_claim(member.id), member.key.to_string()), (keys::key_claim(member.key), id.to_string())];
         let claims = claims.into_iter().map(|(name, owner)| Op::Claim { name, owner: owner.into() });
-        self.write(claims.chain([put(keys::member(member.id), &member), features::say(member.id, 3)]).collect());
+        self.write(claims.chain([put(keys::member(member.id), &member), features::report(member.id, 3)]).collect());
     }
 
     fn feed(&self) -> Feed {
         Feed::of(&self.0.view()).expect("the cluster exists")
     }
 
-    fn news(&self, known: &Feed) -> Option<Feed> {
-        News::of(&self.0.view(), known.revision).expect("the cluster exists").onto(known)
+    fn updated(&self, known: &Feed) -> Option<Feed> {
+        FeedUpdate::of(&self.0.view(), known.revision).expect("the cluster exists").apply_to(known)
     }
 }
 
-fn founded() -> World {
+fn bootstrapped() -> World {
     let cluster = Cluster {
         id: "c".into(),
         incarnation: 0,
@@ -66,48 +67,48 @@ fn founded() -> World {
         domain: "cluster.local".into(),
     };
     let mut world = World::default();
-    world.apply(found(&cluster, &a_member(1), &[], RequestId(0)));
-    (2..=5).for_each(|id| world.joins(id));
+    world.apply(bootstrap(&cluster, &a_member(1), &[], RequestId(0)));
+    (2..=5).for_each(|id| world.join(id));
     world
 }
 
 #[test]
 fn incremental_updates_equal_full_feed() {
-    let mut world = founded();
+    let mut world = bootstrapped();
     let steps: [fn(&mut World); 5] = [
         |_| {},
-        |world| world.joins(6),
+        |world| world.join(6),
         |world| world.write(vec![put(keys::member(NodeId(3)), &Member { zone: "z".into(), ..a_member(3) })]),
         |world| world.apply(remove(&a_member(2), RequestId(0))),
         |world| {
             world.apply(remove(&a_member(4), RequestId(0)));
-            world.joins(7);
+            world.join(7);
         },
     ];
     for (number, step) in steps.into_iter().enumerate() {
         let known = world.feed();
         step(&mut world);
-        assert_eq!(world.news(&known), Some(world.feed()), "step {number}");
-        assert_eq!(known.then(&world.0.view()), Some(world.feed()), "step {number}");
+        assert_eq!(world.updated(&known), Some(world.feed()), "step {number}");
+        assert_eq!(known.advance(&world.0.view()), Some(world.feed()), "step {number}");
     }
 }
 
 #[test]
 fn update_contains_only_changed_members() {
-    let mut world = founded();
+    let mut world = bootstrapped();
     let known = world.feed();
-    world.joins(6);
-    let news = News::of(&world.0.view(), known.revision).expect("the cluster exists");
-    assert_eq!(news.changed.members, [Arc::new(a_member(6))]);
+    world.join(6);
+    let update = FeedUpdate::of(&world.0.view(), known.revision).expect("the cluster exists");
+    assert_eq!(update.changed.members, [Arc::new(a_member(6))]);
 }
 
 #[test]
 fn changed_since_lists_changes_unless_member_removed() {
-    let mut world = founded();
+    let mut world = bootstrapped();
     let first = world.feed();
     let moved = Member { zone: "z".into(), ..a_member(3) };
     world.write(vec![put(keys::member(NodeId(3)), &moved)]);
-    world.joins(6);
+    world.join(6);
     let second = world.feed();
     assert_eq!(second.changed_since(&first), Some(vec![&moved, &a_member(6)]));
     assert_eq!(second.changed_since(&second), Some(Vec::new()));
@@ -118,17 +119,17 @@ fn changed_since_lists_changes_unless_member_removed() {
 
 #[test]
 fn newer_feed_is_not_used_as_base_for_older_view() {
-    let mut world = founded();
+    let mut world = bootstrapped();
     let (view, expect) = (world.0.view(), world.feed());
     world.write(vec![put(keys::member(NodeId(3)), &Member { zone: "z".into(), ..a_member(3) })]);
-    assert_eq!(world.feed().then(&view), Some(expect));
+    assert_eq!(world.feed().advance(&view), Some(expect));
 }
 
 #[test]
 fn missed_update_requires_full_feed() {
-    let world = founded();
+    let world = bootstrapped();
     let known = world.feed();
     let lost = Feed { members: known.members[1..].to_vec(), ..known.clone() };
-    assert_eq!(world.news(&lost), None);
-    assert_eq!(world.news(&Feed { incarnation: 1, ..known }), None, "different incarnation");
+    assert_eq!(world.updated(&lost), None);
+    assert_eq!(world.updated(&Feed { incarnation: 1, ..known }), None, "different incarnation");
 }

@@ -7,10 +7,10 @@ use instant_acme::{
     Account, AuthorizationStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 
-use super::{PAUSE, PAUSE_LIMITED, PAUSE_UNHEARD, Trouble};
+use super::{BACKOFF, BACKOFF_RATE_LIMITED, BACKOFF_UNREACHABLE, IssueError};
 
 /// Polling policy while the CA validates the challenges and while it signs.
-const PATIENCE: RetryPolicy =
+const POLL_POLICY: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(500)).backoff(1.5).timeout(Duration::from_secs(90));
 
 /// Suggested fix for each ACME problem type (RFC 8555, section 6.7).
@@ -29,45 +29,47 @@ const REMEDIES: &[(&str, &str)] = &[
 
 /// An issued certificate and its private key, both in PEM format.
 #[derive(Debug)]
-pub(super) struct Had {
+pub(super) struct IssuedCertificate {
     /// The full chain.
     pub(super) certificate: String,
     pub(super) key: String,
 }
 
 /// Orders a certificate for `hosts`. The nodes must already serve the challenges for them.
-pub(super) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result<Had, Trouble> {
+pub(super) async fn order(account: &Account, hosts: &BTreeSet<String>) -> Result<IssuedCertificate, IssueError> {
     let hosts: Vec<Identifier> = hosts.iter().cloned().map(Identifier::Dns).collect();
-    let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| trouble(&error))?;
-    match certified(&mut order).await {
-        Ok(had) => Ok(had),
+    let mut order = account.new_order(&NewOrder::new(&hosts)).await.map_err(|error| from_acme_error(&error))?;
+    match complete(&mut order).await {
+        Ok(issued) => Ok(issued),
         // The order only reports that it failed. The reason is in the per-host authorizations.
-        Err(error) => Err(refused(&mut order).await.map_or_else(|| trouble(&error), |why| told(&why))),
+        Err(error) => Err(first_challenge_error(&mut order)
+            .await
+            .map_or_else(|| from_acme_error(&error), |why| from_problem(&why))),
     }
 }
 
-async fn certified(order: &mut Order) -> Result<Had, Error> {
+async fn complete(order: &mut Order) -> Result<IssuedCertificate, Error> {
     let mut hosts = order.authorizations();
     while let Some(host) = hosts.next().await {
         let mut host = host?;
         if host.status == AuthorizationStatus::Pending {
-            let mut question = host.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("HTTP-01"))?;
-            question.set_ready().await?;
+            let mut challenge = host.challenge(ChallengeType::Http01).ok_or(Error::Unsupported("HTTP-01"))?;
+            challenge.set_ready().await?;
         }
     }
-    if order.poll_ready(&PATIENCE).await? != OrderStatus::Ready {
+    if order.poll_ready(&POLL_POLICY).await? != OrderStatus::Ready {
         return Err(Error::Str("the CA rejected the order"));
     }
     let key = order.finalize().await?;
-    Ok(Had { certificate: order.poll_certificate(&PATIENCE).await?, key })
+    Ok(IssuedCertificate { certificate: order.poll_certificate(&POLL_POLICY).await?, key })
 }
 
 /// Returns the first challenge error among the order's authorizations.
-async fn refused(order: &mut Order) -> Option<Problem> {
+async fn first_challenge_error(order: &mut Order) -> Option<Problem> {
     let mut hosts = order.authorizations();
     while let Some(Ok(mut host)) = hosts.next().await {
         let state = host.refresh().await.ok()?;
-        if let Some(problem) = state.challenges.iter().find_map(|question| question.error.clone()) {
+        if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.clone()) {
             return Some(problem);
         }
     }
@@ -75,22 +77,22 @@ async fn refused(order: &mut Order) -> Option<Problem> {
 }
 
 /// Converts an ACME error to a message with a suggested fix.
-pub(super) fn trouble(error: &Error) -> Trouble {
+pub(super) fn from_acme_error(error: &Error) -> IssueError {
     match error {
-        Error::Api(problem) => told(problem),
-        Error::Timeout(_) => Trouble::new("timed out waiting for the CA"),
-        Error::Other(unheard) => Trouble { words: unheard.to_string(), pause: PAUSE_UNHEARD },
-        other => Trouble::new(other.to_string()),
+        Error::Api(problem) => from_problem(problem),
+        Error::Timeout(_) => IssueError::new("timed out waiting for the CA"),
+        Error::Other(cause) => IssueError { words: cause.to_string(), pause: BACKOFF_UNREACHABLE },
+        other => IssueError::new(other.to_string()),
     }
 }
 
-fn told(problem: &Problem) -> Trouble {
+fn from_problem(problem: &Problem) -> IssueError {
     let kind = problem.r#type.as_deref().unwrap_or_default();
     let kind = kind.rsplit(':').next().unwrap_or_default();
     let detail = problem.detail.as_deref().unwrap_or("the CA rejected the request");
     let details = problem.subproblems.iter().filter_map(|one| one.detail.as_deref());
     let detail = [detail].into_iter().chain(details).collect::<Vec<_>>().join("; ");
     let remedy = REMEDIES.iter().find(|(known, _)| *known == kind).map(|(_, remedy)| format!(": {remedy}"));
-    let pause = if kind == "rateLimited" { PAUSE_LIMITED } else { PAUSE };
-    Trouble { words: format!("{detail} ({kind}){}", remedy.unwrap_or_default()), pause }
+    let pause = if kind == "rateLimited" { BACKOFF_RATE_LIMITED } else { BACKOFF };
+    IssueError { words: format!("{detail} ({kind}){}", remedy.unwrap_or_default()), pause }
 }

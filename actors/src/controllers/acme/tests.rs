@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use container_runtime::Http;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
@@ -14,41 +15,40 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use instant_acme::NewAccount;
 use rcgen::{BasicConstraints, CertificateParams, CertificateSigningRequestParams, IsCa, Issuer, KeyPair};
-use runtime::Http;
 use tokio::net::TcpListener;
 
 use super::*;
 
 /// The fake CA's state for the current order.
 #[derive(Default)]
-struct Known {
+struct OrderState {
     hosts: Vec<String>,
-    answered: bool,
+    challenge_ready: bool,
     certificate: Option<String>,
 }
 
-struct Authority {
+struct FakeCa {
     url: String,
-    known: Mutex<Known>,
+    current: Mutex<OrderState>,
 }
 
-impl Authority {
+impl FakeCa {
     async fn start() -> Arc<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let authority = Arc::new(Self { url, known: Mutex::default() });
+        let authority = Arc::new(Self { url, current: Mutex::default() });
         let serving = authority.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await as std::io::Result<(_, SocketAddr)> {
                 let serving = serving.clone();
-                let serve = service_fn(move |request| serving.clone().answer(request));
+                let serve = service_fn(move |request| serving.clone().handle(request));
                 tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), serve));
             }
         });
         authority
     }
 
-    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+    async fn handle(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
         let path = request.uri().path().to_owned();
         let body = request.into_body().collect().await.unwrap().to_bytes();
         let signed: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -57,71 +57,71 @@ impl Authority {
             let head: Value = serde_json::from_slice(&part("protected")).unwrap();
             assert_eq!((&head["url"], &head["nonce"]), (&format!("{}{path}", self.url).into(), &"n".into()));
         }
-        let asked: Value = serde_json::from_slice(&part("payload")).unwrap_or_default();
-        let (status, body) = self.say(&path, &asked);
-        let answer = Response::builder().status(status).header("replay-nonce", "n");
-        Ok(answer.header("location", format!("{}/order", self.url)).body(Full::from(body)).unwrap())
+        let payload: Value = serde_json::from_slice(&part("payload")).unwrap_or_default();
+        let (status, body) = self.respond(&path, &payload);
+        let response = Response::builder().status(status).header("replay-nonce", "n");
+        Ok(response.header("location", format!("{}/order", self.url)).body(Full::from(body)).unwrap())
     }
 
-    fn say(&self, path: &str, asked: &Value) -> (u16, String) {
-        let (url, mut known) = (|path: &str| format!("{}/{path}", self.url), self.known.lock());
+    fn respond(&self, path: &str, payload: &Value) -> (u16, String) {
+        let (url, mut current) = (|path: &str| format!("{}/{path}", self.url), self.current.lock());
         let problem = |kind: &str, detail: &str| json!({ "type": format!("urn:ietf:params:acme:error:{kind}"), "detail": detail });
-        let lost = known.hosts.iter().any(|host| host.starts_with("lost"));
-        let question = |host: &String| {
-            let mut question = json!({ "type": "http-01", "url": url("question"), "token": "t", "status": "pending" });
-            if known.answered && host.starts_with("lost") {
-                question["error"] = problem("dns", &format!("no address for {host}"));
+        let lost = current.hosts.iter().any(|host| host.starts_with("lost"));
+        let challenge = |host: &String| {
+            let mut challenge = json!({ "type": "http-01", "url": url("question"), "token": "t", "status": "pending" });
+            if current.challenge_ready && host.starts_with("lost") {
+                challenge["error"] = problem("dns", &format!("no address for {host}"));
             }
-            let status = match (known.answered, lost) {
+            let status = match (current.challenge_ready, lost) {
                 (false, _) => "pending",
                 (true, false) => "valid",
                 (true, true) => "invalid",
             };
-            json!({ "identifier": { "type": "dns", "value": host }, "status": status, "challenges": [question] })
+            json!({ "identifier": { "type": "dns", "value": host }, "status": status, "challenges": [challenge] })
         };
-        let order = |known: &Known| {
-            let status = match (known.answered, lost, &known.certificate) {
+        let order = |current: &OrderState| {
+            let status = match (current.challenge_ready, lost, &current.certificate) {
                 (false, ..) => "pending",
                 (_, true, _) => "invalid",
                 (.., None) => "ready",
                 (.., Some(_)) => "valid",
             };
-            let hosts = (0..known.hosts.len()).map(|at| url(&format!("host/{at}"))).collect::<Vec<_>>();
+            let hosts = (0..current.hosts.len()).map(|at| url(&format!("host/{at}"))).collect::<Vec<_>>();
             json!({ "status": status, "authorizations": hosts, "finalize": url("finalize"), "certificate": url("certificate") })
         };
-        let said = match path {
+        let body = match path {
             "/directory" => {
                 json!({ "newNonce": url("nonce"), "newAccount": url("account"), "newOrder": url("new"), "revokeCert": url("x") })
             }
-            "/account" if asked["termsOfServiceAgreed"] == true => {
+            "/account" if payload["termsOfServiceAgreed"] == true => {
                 return (201, json!({ "status": "valid" }).to_string());
             }
-            "/new" if asked["identifiers"][0]["value"] == "often.test" => {
+            "/new" if payload["identifiers"][0]["value"] == "often.test" => {
                 return (429, problem("rateLimited", "too many").to_string());
             }
             "/new" => {
-                let hosts = asked["identifiers"].as_array().unwrap().iter();
+                let hosts = payload["identifiers"].as_array().unwrap().iter();
                 let hosts = hosts.map(|one| one["value"].as_str().unwrap().to_owned()).collect();
-                *known = Known { hosts, ..Known::default() };
-                return (201, order(&known).to_string());
+                *current = OrderState { hosts, ..OrderState::default() };
+                return (201, order(&current).to_string());
             }
-            "/order" => order(&known),
+            "/order" => order(&current),
             "/question" => {
-                known.answered = true;
+                current.challenge_ready = true;
                 json!({ "type": "http-01", "url": url("question"), "token": "t", "status": "processing" })
             }
             "/finalize" => {
-                known.certificate = Some(sign(asked["csr"].as_str().unwrap()));
-                order(&known)
+                current.certificate = Some(sign(payload["csr"].as_str().unwrap()));
+                order(&current)
             }
-            "/certificate" => return (200, known.certificate.clone().unwrap()),
+            "/certificate" => return (200, current.certificate.clone().unwrap()),
             "/nonce" => Value::Null,
             host => {
                 let at: usize = host.strip_prefix("/host/").unwrap().parse().unwrap();
-                question(&known.hosts[at])
+                challenge(&current.hosts[at])
             }
         };
-        (200, said.to_string())
+        (200, body.to_string())
     }
 }
 
@@ -135,8 +135,8 @@ fn sign(request: &str) -> String {
 
 #[tokio::test]
 async fn order_returns_certificate_or_explains_failure() {
-    let authority = Authority::start().await;
-    let asking = Box::new(account::Asking(Arc::new(Http::trusting("").unwrap())));
+    let authority = FakeCa::start().await;
+    let asking = Box::new(account::AcmeHttpClient(Arc::new(Http::trusting("").unwrap())));
     let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
     let made = Account::builder_with_http(asking).create(&new, format!("{}/directory", authority.url), None).await;
     let (account, _) = made.unwrap();
@@ -150,8 +150,12 @@ async fn order_returns_certificate_or_explains_failure() {
     assert!(matches!(acme::due(&secret, &hosts, "x", "2026-12-01T00:00:00Z".parse().unwrap()), Due::At(_)), "{had:?}");
     assert!(had.key.starts_with("-----BEGIN PRIVATE KEY-----"));
     for (hosts, words, pause) in [
-        (&["a.test", "lost.test"][..], "no address for lost.test (dns): point the host's DNS record at the nodes", PAUSE),
-        (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", PAUSE_LIMITED),
+        (
+            &["a.test", "lost.test"][..],
+            "no address for lost.test (dns): point the host's DNS record at the nodes",
+            BACKOFF,
+        ),
+        (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", BACKOFF_RATE_LIMITED),
     ] {
         let trouble = order(hosts).await.unwrap_err();
         assert!(trouble.words.starts_with(words) && trouble.pause == pause, "{trouble:?}");

@@ -2,20 +2,20 @@
 
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Exit, LogOptions, Place, Process, Size, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, LogOptions, Process, Seat, Size, StreamError};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
 use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 
-use super::wire::{Answer, FRAME_BYTES_MAX, Part, Question};
-use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
+use super::wire::{FRAME_BYTES_MAX, FrameType, StreamRequest, StreamResponse};
 
 /// Timeout for the node's response, including starting a command.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Buffer size of each stream.
 const STREAM_BYTES: usize = 64 << 10;
@@ -24,32 +24,37 @@ const STREAM_BYTES: usize = 64 << 10;
 const SIZES_MAX: usize = 4;
 
 /// Sends a request and returns the channel that carries the stream.
-async fn ask(dial: &impl Dial, node: NodeId, method: Method, question: Question) -> Result<Channel, StreamError> {
-    let name = question.place.node.clone();
+async fn open_stream(
+    dial: &impl Dial,
+    node: NodeId,
+    method: Method,
+    request: StreamRequest,
+) -> Result<Channel, StreamError> {
+    let name = request.place.node.clone();
     let unreachable = |error: &dyn std::fmt::Display| StreamError::Unreachable(format!("node {name:?}: {error}"));
-    let asking = async {
+    let exchange = async {
         let opened = dial.open(node, Protocol::Rpc, method).await;
         let mut channel = opened.map_err(|error| unreachable(&error))?;
-        let question = serde_json::to_vec(&question).map_err(|error| unreachable(&error))?;
-        channel.send(&question).await.map_err(|error| unreachable(&error))?;
-        let answer = channel.receive().await.map_err(|error| unreachable(&error))?;
-        let answer = answer.ok_or_else(|| unreachable(&"it does not serve streams"))?;
-        let answer: Answer = serde_json::from_slice(&answer).map_err(|error| unreachable(&error))?;
-        answer.map(|()| channel)
+        let request = serde_json::to_vec(&request).map_err(|error| unreachable(&error))?;
+        channel.send(&request).await.map_err(|error| unreachable(&error))?;
+        let response = channel.receive().await.map_err(|error| unreachable(&error))?;
+        let response = response.ok_or_else(|| unreachable(&"it does not serve streams"))?;
+        let response: StreamResponse = serde_json::from_slice(&response).map_err(|error| unreachable(&error))?;
+        response.map(|()| channel)
     };
-    let answered = timeout(ANSWER_TIMEOUT, asking).await;
-    answered.map_err(|_| unreachable(&format_args!("no response within {ANSWER_TIMEOUT:?}")))?
+    let result = timeout(RESPONSE_TIMEOUT, exchange).await;
+    result.map_err(|_| unreachable(&format_args!("no response within {RESPONSE_TIMEOUT:?}")))?
 }
 
 /// See [`apiserver::streams::Kubelets::logs`].
 pub(super) async fn logs(
     dial: &impl Dial,
     node: NodeId,
-    place: &Place,
+    place: &Seat,
     options: &LogOptions,
 ) -> Result<BoxStream<'static, Bytes>, StreamError> {
-    let question = Question { place: place.clone(), log: options.clone(), ..Question::default() };
-    let channel = ask(dial, node, LOGS, question).await?;
+    let request = StreamRequest { place: place.clone(), log: options.clone(), ..StreamRequest::default() };
+    let channel = open_stream(dial, node, LOGS, request).await?;
     // Keep both directions open: the node stops when our side closes.
     Ok(stream::unfold(channel, |mut channel| async move {
         let part = channel.receive_within(FRAME_BYTES_MAX).await.ok().flatten()?;
@@ -62,7 +67,7 @@ pub(super) async fn logs(
 pub(super) async fn exec(
     dial: &impl Dial,
     node: NodeId,
-    place: &Place,
+    place: &Seat,
     command: &Command,
 ) -> Result<Process, StreamError> {
     run(dial, node, EXEC, place, command).await
@@ -72,7 +77,7 @@ pub(super) async fn exec(
 pub(super) async fn attach(
     dial: &impl Dial,
     node: NodeId,
-    place: &Place,
+    place: &Seat,
     command: &Command,
 ) -> Result<Process, StreamError> {
     run(dial, node, ATTACH, place, command).await
@@ -82,11 +87,11 @@ pub(super) async fn attach(
 pub(super) async fn port_forward(
     dial: &impl Dial,
     node: NodeId,
-    place: &Place,
+    place: &Seat,
     port: u16,
 ) -> Result<Box<dyn Duplex>, StreamError> {
-    let question = Question { place: place.clone(), port, ..Question::default() };
-    let (reader, writer) = ask(dial, node, PORT_FORWARD, question).await?.into_raw();
+    let request = StreamRequest { place: place.clone(), port, ..StreamRequest::default() };
+    let (reader, writer) = open_stream(dial, node, PORT_FORWARD, request).await?.into_raw();
     Ok(Box::new(tokio::io::join(reader, writer)))
 }
 
@@ -94,11 +99,11 @@ async fn run(
     dial: &impl Dial,
     node: NodeId,
     method: Method,
-    place: &Place,
+    place: &Seat,
     command: &Command,
 ) -> Result<Process, StreamError> {
-    let question = Question { place: place.clone(), command: command.clone(), ..Question::default() };
-    let channel = ask(dial, node, method, question).await?;
+    let request = StreamRequest { place: place.clone(), command: command.clone(), ..StreamRequest::default() };
+    let channel = open_stream(dial, node, method, request).await?;
     let (stdin, input) = tokio::io::duplex(STREAM_BYTES);
     let (stdout, output) = tokio::io::duplex(STREAM_BYTES);
     let (stderr, errors) = tokio::io::duplex(STREAM_BYTES);
@@ -140,9 +145,9 @@ async fn send(mut to: net_cluster::channel::Sender, input: Option<DuplexStream>,
                 if read == 0 {
                     input = None;
                 }
-                Part::Stdin.frame(&buffer[..read])
+                FrameType::Stdin.frame(&buffer[..read])
             }
-            Some(size) = sizes.recv() => Part::Resize.frame(&serde_json::to_vec(&size).unwrap_or_default()),
+            Some(size) = sizes.recv() => FrameType::Resize.frame(&serde_json::to_vec(&size).unwrap_or_default()),
         };
         if to.send(&frame).await.is_err() {
             // Keep receiving what the node has already sent.
@@ -162,10 +167,10 @@ async fn read(input: &mut Option<DuplexStream>, buffer: &mut [u8]) -> usize {
 async fn receive(mut from: net_cluster::channel::Receiver, mut output: DuplexStream, mut errors: DuplexStream) -> Exit {
     while let Ok(Some(frame)) = from.receive().await {
         // Ignore write errors from a reader that has gone away.
-        match Part::of(&frame) {
-            Some((Part::Stdout, bytes)) => drop(output.write_all(bytes).await),
-            Some((Part::Stderr, bytes)) => drop(errors.write_all(bytes).await),
-            Some((Part::Exit, exit)) => return serde_json::from_slice(exit).unwrap_or_else(|_| lost()),
+        match FrameType::of(&frame) {
+            Some((FrameType::Stdout, bytes)) => drop(output.write_all(bytes).await),
+            Some((FrameType::Stderr, bytes)) => drop(errors.write_all(bytes).await),
+            Some((FrameType::Exit, exit)) => return serde_json::from_slice(exit).unwrap_or_else(|_| lost()),
             _ => {}
         }
     }

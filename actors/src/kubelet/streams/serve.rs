@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use apiserver::streams::{Exit, Process, Size};
 use futures::StreamExt;
+use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
 use net_cluster::{Channel, Method};
+use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use super::wire::{Answer, FRAME_BYTES_MAX, Part, QUESTION_BYTES_MAX, Question};
-use crate::context::local::Local;
-use net_cluster::calls::{ATTACH, EXEC, LOGS, PORT_FORWARD};
-use supervisor::Error;
+use super::wire::{FRAME_BYTES_MAX, FrameType, MAX_REQUEST_BYTES, StreamRequest, StreamResponse};
+use crate::context::pod_streams::LocalStreams;
 
 /// Timeout for receiving the request.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Frames queued for sending.
 const QUEUE: usize = 4;
@@ -24,14 +24,14 @@ const QUEUE: usize = 4;
 ///
 /// # Errors
 /// Fails if the channel fails or carries no valid request.
-pub async fn serve(local: &Local, method: Method, mut channel: Channel) -> Result<(), Error> {
-    let question = timeout(QUESTION_TIMEOUT, channel.receive_within(QUESTION_BYTES_MAX)).await??;
-    let question: Question = serde_json::from_slice(&question.ok_or("no request received")?)?;
-    let Question { place, log, command, port } = &question;
+pub async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -> Result<(), Error> {
+    let request = timeout(REQUEST_TIMEOUT, channel.receive_within(MAX_REQUEST_BYTES)).await??;
+    let request: StreamRequest = serde_json::from_slice(&request.ok_or("no request received")?)?;
+    let StreamRequest { place, log, command, port } = &request;
     match method {
         LOGS => match local.logs(place, log).await {
-            Ok(log) => send_log(agreed(channel).await?, log).await,
-            Err(error) => refuse(channel, Err(error)).await,
+            Ok(log) => send_log(accept(channel).await?, log).await,
+            Err(error) => reject(channel, Err(error)).await,
         },
         EXEC | ATTACH => {
             let started = match method {
@@ -39,31 +39,31 @@ pub async fn serve(local: &Local, method: Method, mut channel: Channel) -> Resul
                 _ => local.attach(place, command).await,
             };
             match started {
-                Ok(process) => carry(agreed(channel).await?, process).await,
-                Err(error) => refuse(channel, Err(error)).await,
+                Ok(process) => relay(accept(channel).await?, process).await,
+                Err(error) => reject(channel, Err(error)).await,
             }
         }
         PORT_FORWARD => match local.port_forward(place, *port).await {
             Ok(mut connection) => {
-                let (reader, writer) = agreed(channel).await?.into_raw();
+                let (reader, writer) = accept(channel).await?.into_raw();
                 let mut raw = tokio::io::join(reader, writer);
                 tokio::io::copy_bidirectional(&mut raw, &mut connection).await?;
                 Ok(())
             }
-            Err(error) => refuse(channel, Err(error)).await,
+            Err(error) => reject(channel, Err(error)).await,
         },
         _ => Err("no such stream".into()),
     }
 }
 
-async fn agreed(mut channel: Channel) -> Result<Channel, Error> {
-    let answer: Answer = Ok(());
-    channel.send(&serde_json::to_vec(&answer)?).await?;
+async fn accept(mut channel: Channel) -> Result<Channel, Error> {
+    let response: StreamResponse = Ok(());
+    channel.send(&serde_json::to_vec(&response)?).await?;
     Ok(channel)
 }
 
-async fn refuse(mut channel: Channel, answer: Answer) -> Result<(), Error> {
-    channel.send(&serde_json::to_vec(&answer)?).await?;
+async fn reject(mut channel: Channel, response: StreamResponse) -> Result<(), Error> {
+    channel.send(&serde_json::to_vec(&response)?).await?;
     Ok(channel.finish().await?)
 }
 
@@ -85,13 +85,14 @@ async fn send_log(channel: Channel, mut log: futures::stream::BoxStream<'static,
 }
 
 /// Relays a command's streams until it exits or the client disconnects.
-async fn carry(channel: Channel, process: Process) -> Result<(), Error> {
+async fn relay(channel: Channel, process: Process) -> Result<(), Error> {
     let Process { mut stdin, stdout, stderr, resize, exit } = process;
     let (mut receiver, mut sender) = channel.split();
     let (frames, mut waiting) = mpsc::channel::<Vec<u8>>(QUEUE);
     let running = async {
-        let (_, _, exit) = tokio::join!(copy(Part::Stdout, stdout, &frames), copy(Part::Stderr, stderr, &frames), exit);
-        let _ = frames.send(Part::Exit.frame(&serde_json::to_vec::<Exit>(&exit).unwrap_or_default())).await;
+        let (_, _, exit) =
+            tokio::join!(copy(FrameType::Stdout, stdout, &frames), copy(FrameType::Stderr, stderr, &frames), exit);
+        let _ = frames.send(FrameType::Exit.frame(&serde_json::to_vec::<Exit>(&exit).unwrap_or_default())).await;
         drop(frames);
     };
     let sending = async {
@@ -102,20 +103,20 @@ async fn carry(channel: Channel, process: Process) -> Result<(), Error> {
     };
     let receiving = async {
         while let Some(frame) = receiver.receive().await? {
-            match Part::of(&frame) {
-                Some((Part::Stdin, [])) => {
+            match FrameType::of(&frame) {
+                Some((FrameType::Stdin, [])) => {
                     if let Some(mut input) = stdin.take() {
                         let _ = input.shutdown().await;
                     }
                 }
-                Some((Part::Stdin, bytes)) => {
+                Some((FrameType::Stdin, bytes)) => {
                     let Some(input) = &mut stdin else { continue };
                     // A process that has closed its stdin may still produce output.
                     if input.write_all(bytes).await.is_err() || input.flush().await.is_err() {
                         stdin = None;
                     }
                 }
-                Some((Part::Resize, size)) => {
+                Some((FrameType::Resize, size)) => {
                     let size: Size = serde_json::from_slice(size)?;
                     // If the queue is full, drop this resize. Another one will follow.
                     let _ = resize.try_send(size);
@@ -127,11 +128,11 @@ async fn carry(channel: Channel, process: Process) -> Result<(), Error> {
     };
     tokio::select! {
         (sent, ()) = async { tokio::join!(sending, running) } => sent,
-        gone = receiving => gone,
+        result = receiving => result,
     }
 }
 
-async fn copy(part: Part, from: Option<Box<dyn AsyncRead + Send + Unpin>>, frames: &mpsc::Sender<Vec<u8>>) {
+async fn copy(part: FrameType, from: Option<Box<dyn AsyncRead + Send + Unpin>>, frames: &mpsc::Sender<Vec<u8>>) {
     let Some(mut from) = from else { return };
     let mut buffer = vec![0; FRAME_BYTES_MAX];
     loop {

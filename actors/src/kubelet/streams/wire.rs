@@ -3,14 +3,14 @@
 
 use std::ops::RangeInclusive;
 
-use apiserver::streams::{Command, LogOptions, Place, StreamError};
+use apiserver::streams::{Command, LogOptions, Seat, StreamError};
 use serde::{Deserialize, Serialize};
 
 /// The RPC methods of this protocol.
 pub const METHODS: RangeInclusive<u16> = 0x200..=0x203;
 
 /// Maximum request size in bytes. A command may be as long as the system allows, with 128 KiB per argument.
-pub(super) const QUESTION_BYTES_MAX: usize = 2 << 20;
+pub(super) const MAX_REQUEST_BYTES: usize = 2 << 20;
 
 /// Maximum size of a stream frame, in bytes.
 pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
@@ -18,19 +18,19 @@ pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 /// A stream request. The method determines which fields apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Question {
-    pub(super) place: Place,
+pub(super) struct StreamRequest {
+    pub(super) place: Seat,
     pub(super) log: LogOptions,
     pub(super) command: Command,
     pub(super) port: u16,
 }
 
 /// The response. On success, the stream follows.
-pub(super) type Answer = Result<(), StreamError>;
+pub(super) type StreamResponse = Result<(), StreamError>;
 
 /// The type of an exec or attach frame. The numbers match the channels of the Kubernetes streaming protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum FrameType {
     /// Standard input. An empty frame closes it.
     Stdin,
     /// Standard output.
@@ -43,7 +43,7 @@ pub(super) enum Part {
     Resize,
 }
 
-impl Part {
+impl FrameType {
     const ALL: [Self; 5] = [Self::Stdin, Self::Stdout, Self::Stderr, Self::Exit, Self::Resize];
 
     /// Encodes a frame of this type.
@@ -67,23 +67,23 @@ mod tests {
 
     #[test]
     fn stored_sample_round_trips() {
-        let question: Question = serde_json::from_str(SAMPLE).expect("a valid request");
-        assert_eq!((question.port, question.log.tail), (80, Some(5)));
-        assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
-        let place = Place { address: "10.0.0.1".into(), ..Place::default() };
-        let addressed = serde_json::to_string(&Question { place, ..Question::default() }).expect("JSON");
+        let request: StreamRequest = serde_json::from_str(SAMPLE).expect("a valid request");
+        assert_eq!((request.port, request.log.tail), (80, Some(5)));
+        assert_eq!(serde_json::to_string(&request).expect("JSON"), SAMPLE);
+        let place = Seat { address: "10.0.0.1".into(), ..Seat::default() };
+        let addressed = serde_json::to_string(&StreamRequest { place, ..StreamRequest::default() }).expect("JSON");
         assert!(addressed.contains(r#""container":"","address":"10.0.0.1"}"#), "{addressed}");
-        let answer: Answer = Err(StreamError::NoContainer("c".into()));
+        let answer: StreamResponse = Err(StreamError::NoContainer("c".into()));
         assert_eq!(serde_json::to_string(&answer).expect("JSON"), r#"{"Err":{"NoContainer":"c"}}"#);
     }
 
     #[test]
     fn frame_type_numbers_are_stable() {
-        for (number, part) in Part::ALL.into_iter().enumerate() {
+        for (number, part) in FrameType::ALL.into_iter().enumerate() {
             assert_eq!(usize::from(part.frame(b"x")[0]), number);
-            assert_eq!(Part::of(&part.frame(b"x")), Some((part, &b"x"[..])));
+            assert_eq!(FrameType::of(&part.frame(b"x")), Some((part, &b"x"[..])));
         }
-        assert_eq!(Part::of(&[9, 1]), None);
-        assert_eq!(Part::of(&[]), None);
+        assert_eq!(FrameType::of(&[9, 1]), None);
+        assert_eq!(FrameType::of(&[]), None);
     }
 }

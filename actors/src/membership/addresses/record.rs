@@ -61,7 +61,7 @@ pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<Own
 /// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
 async fn request(context: &Context, own: &OwnAddresses) -> Result<Verdict, Error> {
     let mut voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
-    voters.sort_by_cached_key(|id| (*id != context.id(), context.liveness.silence(*id).is_some()));
+    voters.sort_by_cached_key(|id| (*id != context.id(), context.liveness.unreachable_for(*id).is_some()));
     let mut last = Err("no voter is known".into());
     for voter in voters {
         let outcome = timeout(REQUEST_TIMEOUT, request_from(context, voter, own)).await;
@@ -97,11 +97,11 @@ async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> R
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
-pub(crate) async fn set(context: &Context, id: NodeId, wanted: Addresses) -> Result<Verdict, Error> {
-    if wanted.control.is_empty() {
+pub(crate) async fn set(context: &Context, id: NodeId, requested: Addresses) -> Result<Verdict, Error> {
+    if requested.control.is_empty() {
         return Ok(Err("a member needs a control address".into()));
     }
-    update(context, id, |_| wanted).await
+    update(context, id, |_| requested).await
 }
 
 /// Handles [`ANNOUNCE`] on a voter.
@@ -119,10 +119,10 @@ async fn update(context: &Context, id: NodeId, change: impl FnOnce(Addresses) ->
     let member: Member = member::decode(record).ok_or("its record is unreadable")?;
     let feed = context.feed_of(&view).ok_or("the cluster does not exist yet")?;
     let others: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).filter(|other| other.id != id).collect();
-    let (recorded, wanted) = (Addresses::of(&member), change(Addresses::of(&member)));
-    let (new, verdict) = match addresses::validate(&member, &wanted, &others, &reserved(&feed)) {
-        Ok(()) => (wanted, Ok(())),
-        Err(error @ AddressError::Taken(..)) => (recorded.retained_in(&wanted), Err(error.to_string())),
+    let (recorded, requested) = (Addresses::of(&member), change(Addresses::of(&member)));
+    let (new, verdict) = match addresses::validate(&member, &requested, &others, &reserved(&feed)) {
+        Ok(()) => (requested, Ok(())),
+        Err(error @ AddressError::Taken(..)) => (recorded.retained_in(&requested), Err(error.to_string())),
         Err(error) => return Ok(Err(error.to_string())),
     };
     if let Err(reason) = context.endpoint.verify_addresses(id, &addresses::needing_proof(&member, &new)).await {

@@ -103,7 +103,7 @@ fn dependants(context: &Context) -> BTreeSet<NodeId> {
 fn unreachable_voters(context: &Context) -> Vec<NodeId> {
     let peers = context.peers.load();
     let voters = peers.voters().map(|voter| voter.id);
-    voters.filter(|id| *id != context.id() && context.liveness.silence(*id).is_some()).collect()
+    voters.filter(|id| *id != context.id() && context.liveness.unreachable_for(*id).is_some()).collect()
 }
 
 /// The members to call in one round, voters first.

@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use supervisor::Error;
 
-use crate::home::{Home, MEMBERSHIP};
+use crate::data_dir::{DataDir, MEMBERSHIP};
 
 /// A JSON list in the data directory, oldest first.
 const FILE: &str = "local-addresses.json";
@@ -15,12 +15,12 @@ const FILE: &str = "local-addresses.json";
 const ADDRESSES_MAX: usize = 16;
 
 /// An unreadable file counts as empty, so the node keeps its recorded address.
-pub(super) fn load(home: &Home) -> Vec<IpAddr> {
+pub(super) fn load(home: &DataDir) -> Vec<IpAddr> {
     home.read(FILE).ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
 }
 
 /// Adds addresses that are on an interface now. Blocks while it writes, which it does only for a new address.
-pub(super) fn add(home: &Home, local: &[IpAddr]) -> Result<(), Error> {
+pub(super) fn add(home: &DataDir, local: &[IpAddr]) -> Result<(), Error> {
     let mut all = load(home);
     // After `mesh leave` the data directory must stay empty.
     if local.iter().all(|ip| all.contains(ip)) || !home.path(MEMBERSHIP).exists() {

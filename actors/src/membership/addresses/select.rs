@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use membership::addresses::{AddressPolicy, Addresses};
 
 use crate::config::Config;
-use crate::home::Home;
+use crate::data_dir::DataDir;
 
 /// An address that only the default route leads to (RFC 5737).
 const OUTSIDE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
@@ -20,7 +20,7 @@ pub(super) trait HostNetwork {
 }
 
 /// The real machine.
-pub(super) struct Kernel<'a>(pub(super) &'a Home);
+pub(super) struct Kernel<'a>(pub(super) &'a DataDir);
 
 impl HostNetwork for Kernel<'_> {
     fn is_local(&self, ip: IpAddr) -> bool {

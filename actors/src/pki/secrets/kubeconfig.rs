@@ -14,7 +14,7 @@ const ADMIN_GROUP: &str = "system:masters";
 
 /// The identity that a kubeconfig grants.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct KubeconfigUser {
     /// User name.
     pub user: String,
     /// Groups.
@@ -23,7 +23,7 @@ pub struct Holder {
     pub validity: Duration,
 }
 
-impl Holder {
+impl KubeconfigUser {
     /// Returns the cluster administrator, valid for one year.
     pub fn administrator() -> Self {
         Self { user: ADMIN_USER.into(), groups: vec![ADMIN_GROUP.into()], validity: CERTIFICATE_VALIDITY }
@@ -49,7 +49,7 @@ impl Secrets {
         &self,
         server: &str,
         others: &[(String, String)],
-        holder: &Holder,
+        holder: &KubeconfigUser,
         now: SystemTime,
     ) -> Result<String, SecretsError> {
         let profile = Profile::Client { user: holder.user.clone(), groups: holder.groups.clone() };
@@ -84,7 +84,7 @@ fn base64(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn kubeconfig(holder: &Holder) -> String {
+    fn kubeconfig(holder: &KubeconfigUser) -> String {
         let secrets = Secrets::create("c", SystemTime::now()).unwrap();
         let others = [("n2".to_owned(), "https://127.0.0.2:6443".to_owned())];
         secrets.kubeconfig("https://127.0.0.1:6443", &others, holder, SystemTime::now()).unwrap()
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn kubeconfig_has_required_fields() {
-        let text = kubeconfig(&Holder::administrator());
+        let text = kubeconfig(&KubeconfigUser::administrator());
         for part in [
             "server: https://127.0.0.1:6443",
             "client-key-data: LS0tLS1CRUdJTiB",
@@ -107,7 +107,8 @@ mod tests {
 
     #[test]
     fn kubeconfig_names_its_user() {
-        let holder = Holder { user: "ann:#'".into(), groups: vec!["dev".into()], ..Holder::administrator() };
+        let holder =
+            KubeconfigUser { user: "ann:#'".into(), groups: vec!["dev".into()], ..KubeconfigUser::administrator() };
         assert!(kubeconfig(&holder).contains("- name: \"ann:#'@mesh\"\n"));
     }
 }

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use api::kinds::read::{items, text};
-use ingress::Place;
+use ingress_proxy::UpstreamEndpoint;
+use ingress_routes::source::BackendProtocol;
+use ingress_routes::{Name, Port};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::choose::{Candidate, Choice, Policy, choose};
 use net_pod::services::{Protocol, Slice, Topology};
-use routing::source::Speaks;
-use routing::{Name, Port};
 use serde_json::Value;
 use tracing::warn;
 
-use crate::proxy::knowledge::Knowledge;
+use crate::proxy::state::DataPlaneState;
 
 /// The Services and EndpointSlices behind the routes.
 #[derive(Default)]
@@ -27,23 +27,23 @@ pub(super) struct Backends {
 struct ServicePort {
     name: String,
     number: u16,
-    speaks: Option<Speaks>,
+    protocol: Option<BackendProtocol>,
 }
 
 impl Backends {
     /// Sets the Services to track. Returns whether the set changed.
-    pub(super) fn want(&mut self, wanted: BTreeSet<Name>, knowledge: &Knowledge) -> bool {
+    pub(super) fn set_services(&mut self, referenced: BTreeSet<Name>, state: &DataPlaneState) -> bool {
         let before: BTreeSet<Name> = self.services.keys().cloned().collect();
-        if before == wanted {
+        if before == referenced {
             return false;
         }
-        self.services.retain(|name, _| wanted.contains(name));
-        let new: Vec<Name> = wanted.difference(&before).cloned().collect();
+        self.services.retain(|name, _| referenced.contains(name));
+        let new: Vec<Name> = referenced.difference(&before).cloned().collect();
         let namespaces: BTreeSet<&str> = new.iter().map(|name| name.namespace.as_str()).collect();
         self.services.extend(new.iter().map(|name| (name.clone(), Vec::new())));
         for namespace in namespaces {
             for kind in [ObjectKind::Service, ObjectKind::EndpointSlice] {
-                knowledge.objects(kind, namespace).iter().for_each(|(object, json)| _ = self.take(object, Some(json)));
+                state.objects(kind, namespace).iter().for_each(|(object, json)| _ = self.update(object, Some(json)));
             }
         }
         let services = &self.services;
@@ -52,7 +52,7 @@ impl Backends {
     }
 
     /// Applies a change to a Service or EndpointSlice. Returns whether it affects a route.
-    pub(super) fn take(&mut self, object: &ObjectRef, json: Option<&[u8]>) -> bool {
+    pub(super) fn update(&mut self, object: &ObjectRef, json: Option<&[u8]>) -> bool {
         if self.services.is_empty() {
             return false;
         }
@@ -67,31 +67,33 @@ impl Backends {
             warn!(%error, name = object.name, "failed to parse an EndpointSlice; ignoring its endpoints");
             None
         });
-        let wanted = |slice: &Slice| self.services.contains_key(&Name::new(&object.namespace, &slice.service));
-        let slice = slice.filter(wanted);
+        let is_tracked = |slice: &Slice| self.services.contains_key(&Name::new(&object.namespace, &slice.service));
+        let slice = slice.filter(is_tracked);
         let concerned = known || slice.is_some();
         self.slices.extend(slice.map(|slice| (object.clone(), slice)));
         concerned
     }
 
     /// Returns the endpoints of each Service port, by port number and by port name.
-    pub(super) fn places(&self, around: &Topology) -> BTreeMap<(Name, Port), Vec<Place>> {
+    pub(super) fn resolve(&self, topology: &Topology) -> BTreeMap<(Name, Port), Vec<UpstreamEndpoint>> {
         let mut slices: BTreeMap<Name, Vec<&Slice>> = BTreeMap::new();
         for (object, slice) in &self.slices {
             slices.entry(Name::new(&object.namespace, &slice.service)).or_default().push(slice);
         }
-        let mut places = BTreeMap::new();
+        let mut resolved = BTreeMap::new();
         for (service, ports) in &self.services {
             let slices = slices.get(service).map(Vec::as_slice).unwrap_or_default();
             for port in ports {
-                let endpoints = endpoints(slices, &port.name, around);
-                let found: Vec<_> =
-                    endpoints.into_iter().map(|address| Place { address, speaks: port.speaks }).collect();
-                places.insert((service.clone(), Port::Name(port.name.clone())), found.clone());
-                places.insert((service.clone(), Port::Number(port.number)), found);
+                let endpoints = endpoints(slices, &port.name, topology);
+                let found: Vec<_> = endpoints
+                    .into_iter()
+                    .map(|address| UpstreamEndpoint { address, protocol: port.protocol })
+                    .collect();
+                resolved.insert((service.clone(), Port::Name(port.name.clone())), found.clone());
+                resolved.insert((service.clone(), Port::Number(port.number)), found);
             }
         }
-        places
+        resolved
     }
 }
 
@@ -105,9 +107,9 @@ fn ports_of(json: &[u8]) -> Vec<ServicePort> {
     let port = |port: &Value| ServicePort {
         name: text(port, "/name").to_owned(),
         number: port.get("port").and_then(Value::as_u64).and_then(|port| port.try_into().ok()).unwrap_or_default(),
-        speaks: match text(port, "/appProtocol") {
-            "kubernetes.io/h2c" => Some(Speaks::H2c),
-            "https" | "HTTPS" | "kubernetes.io/wss" => Some(Speaks::Https),
+        protocol: match text(port, "/appProtocol") {
+            "kubernetes.io/h2c" => Some(BackendProtocol::H2c),
+            "https" | "HTTPS" | "kubernetes.io/wss" => Some(BackendProtocol::Https),
             _ => None,
         },
     };
@@ -116,7 +118,7 @@ fn ports_of(json: &[u8]) -> Vec<ServicePort> {
 
 /// Selects endpoints as for a cluster IP. It uses only the IP family with more endpoints, so that each pod appears
 /// once.
-fn endpoints(slices: &[&Slice], port: &str, around: &Topology) -> Vec<SocketAddr> {
+fn endpoints(slices: &[&Slice], port: &str, topology: &Topology) -> Vec<SocketAddr> {
     let mut families: [Vec<Candidate<'_>>; 2] = Default::default();
     for slice in slices {
         let fits = |one: &&net_pod::services::objects::SlicePort| {
@@ -128,10 +130,10 @@ fn endpoints(slices: &[&Slice], port: &str, around: &Topology) -> Vec<SocketAddr
             families[family].push((SocketAddr::new(endpoint.address, number), endpoint));
         }
     }
-    let [four, six] = families;
-    let candidates = if six.len() > four.len() { six } else { four };
-    match choose(&candidates, Policy::Cluster, around) {
+    let [v4, v6] = families;
+    let candidates = if v6.len() > v4.len() { v6 } else { v4 };
+    match choose(&candidates, Policy::Cluster, topology) {
         Choice::Endpoints(all) => all,
-        Choice::Nowhere | Choice::NotHere => Vec::new(),
+        Choice::NoEndpoints | Choice::NoLocalEndpoints => Vec::new(),
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ingress_routes::claims::{Claim, Grant};
+use ingress_routes::registry::Registry;
 use membership::member::{decode, put};
-use routing::claims::{Claim, Grant};
-use routing::registry::Registry;
 use store::{Guard, Key, Op, Record};
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -53,7 +53,9 @@ impl ClaimWriter {
             // A failed precondition means that an earlier write has not been read back yet, or that another node is the
             // leader.
             match written.unwrap_or_else(|late| Err(late.into())) {
-                Err(error) if !error.is::<crate::context::NotWritten>() => warn!(%error, "failed to store host claims"),
+                Err(error) if !error.is::<crate::context::WriteRejected>() => {
+                    warn!(%error, "failed to store host claims")
+                }
                 _ => {}
             }
         }
@@ -78,8 +80,8 @@ impl ClaimWriter {
 
 #[cfg(test)]
 mod tests {
-    use routing::claims::{Claimant, Sharing};
-    use routing::{Name, Source};
+    use ingress_routes::claims::{Claimant, Sharing};
+    use ingress_routes::{Name, Source};
 
     use super::*;
 
@@ -91,7 +93,7 @@ mod tests {
     fn enforces_ownership_only_after_existing_claims_are_stored() {
         let (mut registry, mut writer) = (Registry::default(), ClaimWriter::default());
         let claims = (0..=BATCH).map(|number| (claim(number), Grant::default())).collect();
-        let object = routing::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
+        let object = ingress_routes::gateway::Key { plural: "ingresses", name: Name::new("a", "web") };
         registry.set(object, Some(Source { claims, ..Source::default() }), 1);
         for (count, is_last) in [(BATCH, false), (2, true)] {
             registry.resolve();

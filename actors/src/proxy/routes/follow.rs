@@ -10,12 +10,11 @@ use supervisor::Error;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::wire::Told;
-use crate::context::Context;
-use crate::context::Published;
+use super::wire::RouteUpdate;
+use crate::context::{Context, Published};
 
 /// Timeout for each step of the initial sync.
-const PATIENCE: Duration = Duration::from_secs(15);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Follows each voter in turn until its stream fails. The last received routes stay in effect.
 pub(super) async fn run(context: &Context) -> Result<(), Error> {
@@ -24,26 +23,26 @@ pub(super) async fn run(context: &Context) -> Result<(), Error> {
         members.voters().filter(|peer| peer.id != context.id()).map(|peer| peer.id).collect()
     };
     for voter in voters {
-        if let Err(error) = hear(context, voter).await {
+        if let Err(error) = follow_voter(context, voter).await {
             debug!(%voter, %error, "the route stream ended");
         }
     }
     Ok(())
 }
 
-async fn hear(context: &Context, voter: NodeId) -> Result<(), Error> {
-    let mut channel = timeout(PATIENCE, context.endpoint.open(voter, Protocol::Rpc, ROUTES)).await??;
+async fn follow_voter(context: &Context, voter: NodeId) -> Result<(), Error> {
+    let mut channel = timeout(SYNC_TIMEOUT, context.endpoint.open(voter, Protocol::Rpc, ROUTES)).await??;
     let mut published = Published::new();
     channel.send(b"{}").await?;
-    let mut whole = false;
+    let mut synced = false;
     loop {
-        let frame = match whole {
+        let frame = match synced {
             true => channel.receive().await?,
-            false => timeout(PATIENCE, channel.receive()).await??,
+            false => timeout(SYNC_TIMEOUT, channel.receive()).await??,
         };
-        let told: Told = serde_json::from_slice(&frame.ok_or("the voter closed the stream")?)?;
-        whole = told.apply(&mut published);
-        if whole {
+        let update: RouteUpdate = serde_json::from_slice(&frame.ok_or("the voter closed the stream")?)?;
+        synced = update.apply(&mut published);
+        if synced {
             context.routes.send_replace(Some(Arc::new(published.clone())));
         }
     }

@@ -16,25 +16,26 @@ use store::{Event, Record, View};
 /// The currently published policies.
 #[derive(Debug, Default)]
 pub(super) struct Policies {
-    told: BTreeSet<ObjectRef>,
+    published: BTreeSet<ObjectRef>,
     /// Whether any policy selects nodes by label.
-    name_nodes: bool,
+    selects_nodes: bool,
 }
 
 impl Policies {
     /// Returns whether an event may change the published policies.
-    pub(super) fn is_concerned(&self, parts: &Parts<'_>, event: &Event) -> bool {
-        let is_node = self.name_nodes && parts.group.is_empty() && parts.plural == NODE.plural;
-        parts.group == cluster::GROUP || (is_node && looked_at(&event.old) != looked_at(&event.new))
+    pub(super) fn is_affected_by(&self, parts: &Parts<'_>, event: &Event) -> bool {
+        let is_node = self.selects_nodes && parts.group.is_empty() && parts.plural == NODE.plural;
+        parts.group == cluster::GROUP || (is_node && policy_inputs(&event.old) != policy_inputs(&event.new))
     }
 
     /// Reads all policies, and also returns the previously published set.
     pub(super) fn read(&mut self, view: &View) -> (BTreeMap<ObjectRef, Vec<u8>>, BTreeSet<ObjectRef>) {
         let prefix = format!("{}/", cluster::GROUP);
         let records = view.range(&prefix, None);
-        let mut policies: Vec<Value> = records.filter_map(|record| cluster::told(&object::decode(record))).collect();
-        self.name_nodes = policies.iter().any(cluster::names_nodes);
-        if self.name_nodes {
+        let mut policies: Vec<Value> =
+            records.filter_map(|record| cluster::for_nodes(&object::decode(record))).collect();
+        self.selects_nodes = policies.iter().any(cluster::names_nodes);
+        if self.selects_nodes {
             let prefix = object::prefix(&NODE, "");
             let nodes: Vec<Value> = view.range(&prefix, None).map(|record| object::decode(record)).collect();
             policies.iter_mut().for_each(|policy| cluster::resolve_nodes(policy, &nodes));
@@ -45,13 +46,13 @@ impl Policies {
             (object, policy.to_string().into_bytes())
         });
         let now: BTreeMap<_, _> = now.collect();
-        let before = std::mem::replace(&mut self.told, now.keys().cloned().collect());
+        let before = std::mem::replace(&mut self.published, now.keys().cloned().collect());
         (now, before)
     }
 }
 
 /// Returns the parts of a Node that policies depend on.
-fn looked_at(record: &Option<Arc<Record>>) -> Option<(Value, Value)> {
+fn policy_inputs(record: &Option<Arc<Record>>) -> Option<(Value, Value)> {
     let node = record.as_ref().map(|record| object::decode(record))?;
     Some((node["metadata"]["labels"].clone(), node["status"]["addresses"].clone()))
 }

@@ -4,24 +4,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::catalog::Catalog;
-use api::kinds::{
-    ingress::INGRESS, ingress_class::INGRESS_CLASS, namespace::NAMESPACE, node::NODE, secret::SECRET, service::SERVICE,
-};
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::INGRESS_CLASS;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::node::NODE;
+use api::kinds::secret::SECRET;
+use api::kinds::service::SERVICE;
 use apiserver::object;
 use controllers::gateway::key;
 use futures::StreamExt;
 use futures::stream::select_all;
+use ingress_routes::gateway::{GROUP, PLURALS};
 use network_policy::cluster;
-use routing::gateway::{GROUP, PLURALS};
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
 
 use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
-use super::reader::{Changed, Reader, sharing_key};
+use super::reader::{PendingChanges, RouteReader, sharing_key};
 use super::workers;
 use crate::context::Context;
 use crate::controllers::Queues;
-use crate::controllers::snapshot::{Decoded, Snapshot};
+use crate::controllers::snapshot::{ObjectCache, Snapshot};
 
 /// Capacity of the decoded object cache. A change affects few objects.
 const DECODED_BYTES: usize = 1 << 20;
@@ -40,21 +43,21 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
     let prefixes = kinds.into_iter().chain(groups).chain(own).chain([object::prefix(&NODE, ""), sharing_key()]);
     let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
-    let mut news = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
-    let (mut reader, objects) = (Reader::default(), Decoded::new(DECODED_BYTES));
-    let (mut changed, mut writer) = (Changed::all(&view), ClaimWriter::default());
+    let mut changes = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
+    let (mut reader, objects) = (RouteReader::default(), ObjectCache::new(DECODED_BYTES));
+    let (mut changed, mut writer) = (PendingChanges::all(&view), ClaimWriter::default());
     loop {
         if !changed.is_empty() {
-            tell(context, queues, &mut reader, &objects, &view, std::mem::take(&mut changed));
+            publish(context, queues, &mut reader, &objects, &view, std::mem::take(&mut changed));
         }
         // Until the API server has loaded the Gateway API's kinds, the claims of their objects are unknown.
         let is_pending = knows_all_kinds(&view, &defined) && writer.write(context, &reader.registry).await;
         tokio::select! {
             () = tokio::time::sleep(CLAIMS_PERIOD), if is_pending => {}
-            batch = news.next() => {
+            batch = changes.next() => {
                 let Some(batch) = batch else { return Err("the watches ended".into()) };
                 let batch = batch?;
-                batch.iter().for_each(|event| reader.note(event, &mut changed));
+                batch.iter().for_each(|event| reader.on_event(event, &mut changed));
                 if let Some(last) = batch.last().filter(|_| !changed.is_empty()) {
                     // Watches are notified before views are updated.
                     view = context.raft.read(Freshness::AtLeast(last.revision)).await?;
@@ -67,7 +70,7 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
                     // Objects that were skipped may now be of a known kind.
                     defined = now;
                     view = context.view().await?;
-                    (reader, changed) = (Reader::default(), Changed::all(&view));
+                    (reader, changed) = (RouteReader::default(), PendingChanges::all(&view));
                 }
             }
         }
@@ -84,30 +87,37 @@ fn knows_all_kinds(view: &View, defined: &[&str]) -> bool {
     PLURALS.iter().all(|plural| defined.contains(plural) || is_unused(plural))
 }
 
-fn tell(context: &Context, queues: &Queues, reader: &mut Reader, objects: &Decoded, view: &View, changed: Changed) {
+fn publish(
+    context: &Context,
+    queues: &Queues,
+    reader: &mut RouteReader,
+    objects: &ObjectCache,
+    view: &View,
+    changed: PendingChanges,
+) {
     if changed.workers {
         let excluded = context.members(view).into_iter().filter(|member| !workers::may_serve(view, member));
         reader.exclude(excluded.map(|member| member.name.clone()).collect());
     }
-    let said = reader.read(view, &Snapshot::new(view.clone(), context, objects, None), changed);
+    let status_changed = reader.read(view, &Snapshot::new(view.clone(), context, objects, None), changed);
     // Subscribers wait only for the excluded nodes to change.
-    let other_nodes = context.judge.send_if_modified(|known| {
-        let news = known.findings.excluded_nodes != reader.judge.findings.excluded_nodes;
-        known.clone_from(&reader.judge);
-        news
+    let other_nodes = context.gateway_evaluator.send_if_modified(|known| {
+        let is_changed = known.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;
+        known.clone_from(&reader.evaluator);
+        is_changed
     });
-    context.wanted.send_if_modified(|known| {
-        let news = *known != reader.wanted;
-        known.clone_from(&reader.wanted);
-        news
+    context.requested_certificates.send_if_modified(|known| {
+        let is_changed = *known != reader.requested;
+        known.clone_from(&reader.requested);
+        is_changed
     });
     context.routes.send_if_modified(|known| {
-        let news = known.as_ref().is_none_or(|known| !known.ptr_eq(&reader.published));
+        let is_changed = known.as_ref().is_none_or(|known| !known.ptr_eq(&reader.published));
         *known = Some(Arc::new(reader.published.clone()));
-        news
+        is_changed
     });
     // Enqueue status updates, which the leader writes.
-    for one in said {
+    for one in status_changed {
         match one.plural == INGRESS.plural {
             true => queues.refresh("ingress", controllers::Key::new(one.name.namespace, one.name.name)),
             false => queues.refresh("gateway", key(one.plural, &one.name)),

@@ -5,21 +5,24 @@ use std::collections::BTreeSet;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
-use api::kinds::{
-    Kind, config_map::CONFIG_MAP, ingress::INGRESS, ingress_class::INGRESS_CLASS, node::NODE, read::text,
-    secret::SECRET, secret::decoded as part_of,
-};
+use api::kinds::Kind;
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::INGRESS_CLASS;
+use api::kinds::node::NODE;
+use api::kinds::read::text;
+use api::kinds::secret::{SECRET, decoded as part_of};
 use api::meta;
 use apiserver::object;
 use controllers::View as _;
-use controllers::gateway::{Seen, looked_at};
+use controllers::gateway::{GatewayView, relevant_state};
+use ingress_routes::acme::{self, DesiredCertificates};
+use ingress_routes::claims::{self as sharing, Claim, Sharing};
+use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
+use ingress_routes::registry::{Registry, Rejection};
+use ingress_routes::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
-use routing::acme::{self, Wishes};
-use routing::claims::{self as sharing, Claim, Sharing};
-use routing::gateway::{GROUP, Judge, Key};
-use routing::registry::{Registry, Rejection};
-use routing::{Name, Source, ingress};
 use serde_json::{Value, json};
 use store::{Event, Record, View};
 use tracing::warn;
@@ -27,16 +30,13 @@ use tracing::warn;
 use super::claims::{self, CLAIMS, ENFORCED};
 use super::policies::Policies;
 use super::{ExcludedNodes, workers};
-use crate::context::Published;
+use crate::context::{Published, Wanted};
+use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
-use crate::{
-    context::Wanted,
-    controllers::acme::{ACCOUNT, NAMESPACE},
-};
 
 /// The objects to reread.
 #[derive(Debug, Default)]
-pub(super) struct Changed {
+pub(super) struct PendingChanges {
     ingresses: BTreeSet<Name>,
     classes: bool,
     policies: bool,
@@ -49,7 +49,7 @@ pub(super) struct Changed {
     pub(super) workers: bool,
 }
 
-impl Changed {
+impl PendingChanges {
     /// Marks everything as changed.
     pub(super) fn all(view: &View) -> Self {
         let mut all = Self { classes: true, policies: true, ownership: true, workers: true, ..Self::default() };
@@ -68,13 +68,13 @@ impl Changed {
 
 /// The derived ingress configuration and its dependency indexes.
 #[derive(Debug, Default)]
-pub(super) struct Reader {
+pub(super) struct RouteReader {
     /// The objects sent to all nodes.
     pub(super) published: Published,
     /// Evaluates Gateways and their routes.
-    pub(super) judge: Judge,
+    pub(super) evaluator: GatewayEvaluator,
     /// The requested ACME certificates.
-    pub(super) wanted: Arc<Wanted>,
+    pub(super) requested: Arc<Wanted>,
     /// Host ownership and the memory budget of regular expressions.
     pub(super) registry: Registry,
     /// The revision that was read last.
@@ -84,13 +84,13 @@ pub(super) struct Reader {
     /// The Secrets that each object refers to. `named_by` is the reverse index.
     names: BTreeMap<ObjectRef, BTreeSet<Name>>,
     named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
-    wishes: BTreeMap<ObjectRef, Wishes>,
+    acme_requests: BTreeMap<ObjectRef, DesiredCertificates>,
     policies: Policies,
 }
 
-impl Reader {
+impl RouteReader {
     /// Records what an event may affect. Most Secrets are not certificates of any route.
-    pub(super) fn note(&self, event: &Event, changed: &mut Changed) {
+    pub(super) fn on_event(&self, event: &Event, changed: &mut PendingChanges) {
         let subject = event.subject();
         if subject.key.starts_with(CLAIMS) {
             changed.claims.extend(claims::read(subject).map(|(claim, _)| (subject.key.clone(), claim)));
@@ -100,25 +100,28 @@ impl Reader {
         changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
         let Some(parts) = api::key::parse(&subject.key) else { return };
         changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
-        if self.policies.is_concerned(&parts, event) {
+        if self.policies.is_affected_by(&parts, event) {
             changed.policies = true;
         } else if parts.plural == INGRESS_CLASS.plural {
             changed.classes = true;
         } else if parts.plural == INGRESS.plural {
             changed.ingresses.insert(Name::new(parts.namespace, parts.name));
         } else if let Some(key) = Key::new(parts.plural, parts.namespace, parts.name) {
-            let looked_at = |record: &Option<Arc<Record>>| record.as_ref().map(|one| looked_at(&object::decode(one)));
+            let looked_at =
+                |record: &Option<Arc<Record>>| record.as_ref().map(|one| relevant_state(&object::decode(one)));
             let is_named =
                 key.plural == SECRET.plural && (self.named_by.contains_key(&key.name) || is_account(&key.name));
-            let is_judged = || self.judge.is_concerned(&key);
-            if is_named || (is_judged() && (parts.group == GROUP || looked_at(&event.old) != looked_at(&event.new))) {
+            let affects_gateways = || self.evaluator.is_relevant(&key);
+            if is_named
+                || (affects_gateways() && (parts.group == GROUP || looked_at(&event.old) != looked_at(&event.new)))
+            {
                 changed.others.insert(key);
             }
         }
     }
 
     /// Rereads the changed objects. Returns those whose status may have changed.
-    pub(super) fn read(&mut self, view: &View, snapshot: &Snapshot<'_>, mut changed: Changed) -> BTreeSet<Key> {
+    pub(super) fn read(&mut self, view: &View, snapshot: &Snapshot<'_>, mut changed: PendingChanges) -> BTreeSet<Key> {
         if changed.classes && self.read_classes(view) {
             let prefix = object::prefix(&INGRESS, "");
             let all = view.range(&prefix, None).filter_map(|one| api::key::parse(&one.key));
@@ -129,17 +132,17 @@ impl Reader {
         for name in changed.ingresses {
             let ingress = snapshot.get(&INGRESS, &name.namespace, &name.name);
             let read = ingress.filter(|one| self.classes.contains(ingress::class(one))).map(|one| read(&one));
-            let (source, named, wishes) = read.unwrap_or_default();
-            self.set(route(INGRESS.plural, &name), named, wishes, &mut secrets);
+            let (source, named, acme_requests) = read.unwrap_or_default();
+            self.set(route(INGRESS.plural, &name), named, acme_requests, &mut secrets);
             self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
         }
-        let mut said = self.judge.update(&Seen(snapshot), changed.others);
-        for key in &said {
+        let mut status_changed = self.evaluator.update(&GatewayView(snapshot), changed.others);
+        for key in &status_changed {
             let gateway =
-                Some(key).filter(|key| key.plural == "gateways").and_then(|key| self.judge.gateway(&key.name));
-            let (named, wishes) = gateway.map(|(one, named)| (named, acme::of_gateway(one))).unwrap_or_default();
-            self.set(route(key.plural, &key.name), named, wishes, &mut secrets);
-            self.register(view, GROUP, key.clone(), self.judge.source(key));
+                Some(key).filter(|key| key.plural == "gateways").and_then(|key| self.evaluator.gateway(&key.name));
+            let (named, acme_requests) = gateway.map(|(one, named)| (named, acme::of_gateway(one))).unwrap_or_default();
+            self.set(route(key.plural, &key.name), named, acme_requests, &mut secrets);
+            self.register(view, GROUP, key.clone(), self.evaluator.source(key));
         }
         if changed.ownership {
             self.read_ownership(view);
@@ -150,23 +153,23 @@ impl Reader {
         }
         self.revision = view.revision().0;
         let resolved = self.registry.resolve();
-        let has_wishes = resolved.iter().any(|key| self.wishes.contains_key(&route(key.plural, &key.name)));
-        said.extend(resolved.into_iter().filter(|key| self.publish_allowed(key)));
+        let has_requests = resolved.iter().any(|key| self.acme_requests.contains_key(&route(key.plural, &key.name)));
+        status_changed.extend(resolved.into_iter().filter(|key| self.publish_allowed(key)));
         if changed.policies {
             let (now, before) = self.policies.read(view);
-            before.iter().filter(|object| !now.contains_key(object)).for_each(|gone| self.publish(gone, None));
+            before.iter().filter(|object| !now.contains_key(object)).for_each(|removed| self.publish(removed, None));
             now.into_iter().for_each(|(object, json)| self.publish(&object, Some(json)));
         }
-        if !secrets.is_empty() || has_wishes {
-            secrets.iter().for_each(|secret| self.certify(view, secret));
-            self.answer(view);
+        if !secrets.is_empty() || has_requests {
+            secrets.iter().for_each(|secret| self.publish_certificate(view, secret));
+            self.update_acme(view);
         }
-        said
+        status_changed
     }
 
     /// Sets the workers that may not serve.
     pub(super) fn exclude(&mut self, excluded_nodes: BTreeSet<String>) {
-        self.judge.findings.excluded_nodes = excluded_nodes.iter().cloned().collect();
+        self.evaluator.findings.excluded_nodes = excluded_nodes.iter().cloned().collect();
         let list = (!excluded_nodes.is_empty()).then_some(ExcludedNodes { excluded_nodes });
         self.publish(&ExcludedNodes::object(), list.map(|list| serde_json::to_vec(&list).unwrap_or_default()));
     }
@@ -197,7 +200,7 @@ impl Reader {
         let json = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
         self.publish(&route(key.plural, &key.name), json);
         let rejection = rejection.filter(|rejection| *rejection != Rejection::default());
-        let rejections = &mut self.judge.findings.rejections;
+        let rejections = &mut self.evaluator.findings.rejections;
         let before = match rejection.clone() {
             Some(rejection) => rejections.insert(key.clone(), rejection),
             None => rejections.remove(key),
@@ -211,36 +214,42 @@ impl Reader {
         let classes = view.range(&prefix, None).map(|record| object::decode(record));
         let ours = classes.filter(|class| text(class, "/spec/controller") == ingress::CONTROLLER);
         let ours: BTreeSet<String> = ours.map(|class| meta::name(&class).to_owned()).collect();
-        let news = self.classes != ours;
+        let is_changed = self.classes != ours;
         self.classes = ours;
-        news
+        is_changed
     }
 
     /// Sets the Secrets and ACME certificates that one object requests. Adds the affected Secrets to `secrets`.
-    fn set(&mut self, who: ObjectRef, mut named: BTreeSet<Name>, wishes: Wishes, secrets: &mut BTreeSet<Name>) {
-        named.extend(wishes.keys().cloned());
-        let before = self.names.remove(&who).unwrap_or_default();
-        for gone in before.difference(&named) {
-            if let Entry::Occupied(mut all) = self.named_by.entry(gone.clone()) {
-                all.get_mut().remove(&who);
+    fn set(
+        &mut self,
+        owner: ObjectRef,
+        mut named: BTreeSet<Name>,
+        acme_requests: DesiredCertificates,
+        secrets: &mut BTreeSet<Name>,
+    ) {
+        named.extend(acme_requests.keys().cloned());
+        let before = self.names.remove(&owner).unwrap_or_default();
+        for removed in before.difference(&named) {
+            if let Entry::Occupied(mut all) = self.named_by.entry(removed.clone()) {
+                all.get_mut().remove(&owner);
                 if all.get().is_empty() {
                     all.remove();
                 }
             }
         }
         for new in named.difference(&before) {
-            self.named_by.entry(new.clone()).or_default().insert(who.clone());
+            self.named_by.entry(new.clone()).or_default().insert(owner.clone());
         }
         secrets.extend(before.symmetric_difference(&named).cloned());
-        let wished = self.wishes.remove(&who).unwrap_or_default();
-        if wished != wishes {
-            secrets.extend(wished.into_keys().chain(wishes.keys().cloned()));
+        let previous = self.acme_requests.remove(&owner).unwrap_or_default();
+        if previous != acme_requests {
+            secrets.extend(previous.into_keys().chain(acme_requests.keys().cloned()));
         }
         if !named.is_empty() {
-            self.names.insert(who.clone(), named);
+            self.names.insert(owner.clone(), named);
         }
-        if !wishes.is_empty() {
-            self.wishes.insert(who, wishes);
+        if !acme_requests.is_empty() {
+            self.acme_requests.insert(owner, acme_requests);
         }
     }
 
@@ -254,7 +263,7 @@ impl Reader {
         }
     }
 
-    fn certify(&mut self, view: &View, secret: &Name) {
+    fn publish_certificate(&mut self, view: &View, secret: &Name) {
         let object =
             ObjectRef { kind: ObjectKind::Certificate, namespace: secret.namespace.clone(), name: secret.name.clone() };
         let record = self.named_by.get(secret).and_then(|_| of(view, &SECRET, secret));
@@ -262,25 +271,25 @@ impl Reader {
     }
 
     /// Updates the ACME challenge route and the set of certificates to request.
-    fn answer(&mut self, view: &View) {
-        let mut all = Wishes::new();
-        self.wishes.values().for_each(|wishes| acme::join(&mut all, wishes.clone()));
-        for (secret, wish) in &mut all {
-            let foreign = wish.hosts.iter().filter(|host| !self.registry.holds(&secret.namespace, host));
-            wish.foreign = foreign.cloned().collect();
+    fn update_acme(&mut self, view: &View) {
+        let mut all = DesiredCertificates::new();
+        self.acme_requests.values().for_each(|acme_requests| acme::merge(&mut all, acme_requests.clone()));
+        for (secret, request) in &mut all {
+            let foreign = request.hosts.iter().filter(|host| !self.registry.holds(&secret.namespace, host));
+            request.foreign = foreign.cloned().collect();
         }
         let account = of(view, &SECRET, &Name::new(NAMESPACE, ACCOUNT)).filter(|_| !all.is_empty());
         let thumbprint = account.and_then(|record| part_of(&object::decode(record), "thumbprint")).unwrap_or_default();
-        let hosts = all.values().flat_map(|wish| wish.hosts.difference(&wish.foreign).cloned()).collect();
-        let source = acme::answers(&String::from_utf8_lossy(&thumbprint), hosts);
+        let hosts = all.values().flat_map(|request| request.hosts.difference(&request.foreign).cloned()).collect();
+        let source = acme::challenge_source(&String::from_utf8_lossy(&thumbprint), hosts);
         let source = source.map(|source| serde_json::to_vec(&source).unwrap_or_default());
         self.publish(&route("acme", &Name::new(NAMESPACE, "answers")), source);
         let written = |secret: &Name| of(view, &SECRET, secret).map(|record| record.modified);
-        let wanted = all.into_iter().map(|(secret, wish)| {
+        let requested = all.into_iter().map(|(secret, request)| {
             let written = written(&secret);
-            (secret, (wish, written))
+            (secret, (request, written))
         });
-        self.wanted = Arc::new(wanted.collect());
+        self.requested = Arc::new(requested.collect());
     }
 }
 
@@ -304,7 +313,7 @@ fn route(plural: &str, name: &Name) -> ObjectRef {
 }
 
 /// Returns an Ingress's routes, the Secrets that it refers to and the ACME certificates that it requests.
-fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, Wishes) {
+fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, DesiredCertificates) {
     let reading = ingress::read(object);
     // A canary is not served at all.
     if reading.source.listeners.is_empty() {

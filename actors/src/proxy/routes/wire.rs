@@ -11,14 +11,13 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
 use super::{ExcludedNodes, changes, workers};
-use crate::context::Context;
-use crate::context::Published;
+use crate::context::{Context, Published};
 
 /// Approximate frame size in bytes. A single larger object exceeds it.
 const FRAME_BYTES: usize = 256 << 10;
 
 /// Maximum request size in bytes. The request has no fields yet.
-const QUESTION_BYTES: usize = 1 << 10;
+const MAX_REQUEST_BYTES: usize = 1 << 10;
 
 const KINDS: &[(&str, ObjectKind)] = &[
     ("route", ObjectKind::Route),
@@ -29,7 +28,7 @@ const KINDS: &[(&str, ObjectKind)] = &[
 /// A batch of changes.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(super) struct Told {
+pub(super) struct RouteUpdate {
     changes: Vec<Change>,
     /// Whether the receiver's state is complete after this frame.
     whole: bool,
@@ -55,23 +54,23 @@ pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> R
     if context.api.borrow().is_none() {
         return Err("this node does not serve the API".into());
     }
-    channel.receive_within(QUESTION_BYTES).await?.ok_or("no request received")?;
-    let (mut asker, mut sender) = channel.split();
-    let (mut routes, mut excluded) = (context.routes.subscribe(), context.judge.subscribe());
+    channel.receive_within(MAX_REQUEST_BYTES).await?.ok_or("no request received")?;
+    let (mut receiver, mut sender) = channel.split();
+    let (mut routes, mut excluded) = (context.routes.subscribe(), context.gateway_evaluator.subscribe());
     let mut known = Arc::new(Published::new());
     loop {
         let newest = routes.wait_for(Option::is_some).await?.clone().unwrap_or_default();
         let view = context.view().await?;
         let member = member::member(&view, id).ok_or("the caller is not a member")?;
         let newest = if workers::may_serve(&view, &member) { newest } else { Arc::new(without_ingress(&newest)) };
-        for told in differences(&known, &newest) {
-            sender.send(&serde_json::to_vec(&told)?).await?;
+        for update in differences(&known, &newest) {
+            sender.send(&serde_json::to_vec(&update)?).await?;
         }
         known = newest;
         tokio::select! {
             changed = routes.changed() => changed?,
             changed = excluded.changed() => changed?,
-            _ = asker.receive() => return Ok(()),
+            _ = receiver.receive() => return Ok(()),
         }
     }
 }
@@ -85,8 +84,8 @@ fn without_ingress(all: &Published) -> Published {
 }
 
 /// Splits the changes from `old` to `new` into frames of bounded size.
-fn differences(old: &Published, new: &Published) -> Vec<Told> {
-    let (mut all, mut frame, mut bytes) = (Vec::new(), Told::default(), 0);
+fn differences(old: &Published, new: &Published) -> Vec<RouteUpdate> {
+    let (mut all, mut frame, mut bytes) = (Vec::new(), RouteUpdate::default(), 0);
     for (object, json) in changes(old, new) {
         let Some((kind, _)) = KINDS.iter().find(|(_, kind)| *kind == object.kind) else { continue };
         let value = json.map(|json| String::from_utf8_lossy(json).into_owned());
@@ -103,7 +102,7 @@ fn differences(old: &Published, new: &Published) -> Vec<Told> {
     all
 }
 
-impl Told {
+impl RouteUpdate {
     /// Applies the changes. Returns whether the state is now complete.
     pub(super) fn apply(self, published: &mut Published) -> bool {
         for Change { kind, namespace, name, value } in self.changes {
@@ -137,7 +136,7 @@ mod tests {
             let frames = differences(&known, &state);
             let last = frames.len() - 1;
             for (at, frame) in frames.into_iter().enumerate() {
-                let frame: Told = serde_json::from_slice(&serde_json::to_vec(&frame).unwrap()).unwrap();
+                let frame: RouteUpdate = serde_json::from_slice(&serde_json::to_vec(&frame).unwrap()).unwrap();
                 assert_eq!(frame.apply(&mut known), at == last);
             }
             assert_eq!(known, state);
@@ -151,6 +150,6 @@ mod tests {
         assert_eq!(serde_json::to_string(frame).unwrap(), sample);
         let later = r#"{"changes":[{"kind":"dance","name":"a","value":"1"}],"whole":true,"more":1}"#;
         let mut known = Published::new();
-        assert!(serde_json::from_str::<Told>(later).unwrap().apply(&mut known) && known.is_empty());
+        assert!(serde_json::from_str::<RouteUpdate>(later).unwrap().apply(&mut known) && known.is_empty());
     }
 }

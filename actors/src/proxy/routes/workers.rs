@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::kinds::node::NODE;
 use apiserver::object;
 use membership::{Member, VoterPreference, keys};
-use net_pod::announce::Wanted;
+use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use serde::{Deserialize, Serialize};
@@ -33,8 +33,13 @@ impl ExcludedNodes {
     }
 
     /// Keeps these workers from announcing the addresses of Gateways, whose traffic they would drop. `nodes` are all nodes.
-    pub(crate) fn restrict(&self, wanted: &mut [Wanted], gateways: &BTreeSet<IpAddr>, nodes: &BTreeSet<String>) {
-        for one in wanted.iter_mut().filter(|one| gateways.contains(&one.address)) {
+    pub(crate) fn restrict(
+        &self,
+        announced: &mut [ServiceAddress],
+        gateways: &BTreeSet<IpAddr>,
+        nodes: &BTreeSet<String>,
+    ) {
+        for one in announced.iter_mut().filter(|one| gateways.contains(&one.address)) {
             one.nodes = Some(one.nodes.as_ref().unwrap_or(nodes) - &self.excluded_nodes);
         }
     }
@@ -78,11 +83,11 @@ mod tests {
     #[test]
     fn excluded_worker_announces_no_gateway_address() {
         let json = r#"{"excludedNodes":["w"]}"#;
-        assert_eq!(routing::Source::decode(json.as_bytes()).unwrap(), routing::Source::default());
-        let mut wanted = [1, 2].map(|last| Wanted { address: [192, 0, 2, last].into(), nodes: None });
-        let (gateways, nodes) = ([wanted[0].address].into(), ["a".into(), "w".into()].into());
-        serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut wanted, &gateways, &nodes);
-        assert_eq!(wanted.map(|one| one.nodes), [Some(["a".into()].into()), None]);
+        assert_eq!(ingress_routes::Source::decode(json.as_bytes()).unwrap(), ingress_routes::Source::default());
+        let mut announced = [1, 2].map(|last| ServiceAddress { address: [192, 0, 2, last].into(), nodes: None });
+        let (gateways, nodes) = ([announced[0].address].into(), ["a".into(), "w".into()].into());
+        serde_json::from_str::<ExcludedNodes>(json).unwrap().restrict(&mut announced, &gateways, &nodes);
+        assert_eq!(announced.map(|one| one.nodes), [Some(["a".into()].into()), None]);
     }
 
     #[test]

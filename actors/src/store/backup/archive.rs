@@ -10,7 +10,7 @@ use ring::digest::{Context as Digest, SHA256, SHA256_OUTPUT_LEN};
 use serde::{Deserialize, Serialize};
 use store::wire::CHUNK_LIMIT_BYTES;
 
-use crate::home::KeyBytes;
+use crate::data_dir::KeyBytes;
 
 /// The first bytes of every backup.
 const MAGIC: &[u8; 8] = b"meshback";
@@ -56,14 +56,16 @@ pub enum ArchiveError {
     Io(#[from] io::Error),
     /// The file is not a backup.
     #[error("it is not a backup: specify a file written by `mesh backup`")]
-    Foreign,
+    NotABackup,
     /// The format version is from a newer release.
-    #[error("it has format version {0}, but this release reads up to {VERSION}: restore it with the release that \
-     wrote it")]
+    #[error(
+        "it has format version {0}, but this release reads up to {VERSION}: restore it with the release that \
+     wrote it"
+    )]
     Newer(u32),
     /// The file is truncated.
     #[error("it is truncated after {0} bytes: copy it again, or take another backup")]
-    CutOff(u64),
+    Truncated(u64),
     /// The file is corrupted.
     #[error("it is corrupted before byte {at} ({why}): copy it again, or take another backup")]
     Damaged {
@@ -108,10 +110,10 @@ fn frame(bytes: &[u8]) -> io::Result<Vec<u8>> {
 /// See [`ArchiveError`].
 pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) -> Result<Header, ArchiveError> {
     let mut source = Source { from, at: 0, digest: Digest::new(&SHA256) };
-    if source.exactly(MAGIC.len())? != MAGIC {
-        return Err(ArchiveError::Foreign);
+    if source.read_bytes(MAGIC.len())? != MAGIC {
+        return Err(ArchiveError::NotABackup);
     }
-    match source.number()? {
+    match source.read_u32()? {
         VERSION => {}
         other => return Err(ArchiveError::Newer(other)),
     }
@@ -121,7 +123,7 @@ pub fn read(from: impl Read, mut take: impl FnMut(&[u8]) -> Result<(), String>) 
         take(&chunk).map_err(|why| source.damaged(&why))?;
     }
     let expected = source.digest.clone().finish();
-    if source.exactly(SHA256_OUTPUT_LEN)? != expected.as_ref() {
+    if source.read_bytes(SHA256_OUTPUT_LEN)? != expected.as_ref() {
         return Err(source.damaged("checksum mismatch"));
     }
     match source.from.read(&mut [0])? {
@@ -139,25 +141,25 @@ struct Source<R> {
 
 impl<R: Read> Source<R> {
     /// Reads exactly `length` bytes.
-    fn exactly(&mut self, length: usize) -> Result<Vec<u8>, ArchiveError> {
+    fn read_bytes(&mut self, length: usize) -> Result<Vec<u8>, ArchiveError> {
         let mut bytes = Vec::new();
         self.from.by_ref().take(length as u64).read_to_end(&mut bytes)?;
         self.at += bytes.len() as u64;
         self.digest.update(&bytes);
-        if bytes.len() < length { Err(ArchiveError::CutOff(self.at)) } else { Ok(bytes) }
+        if bytes.len() < length { Err(ArchiveError::Truncated(self.at)) } else { Ok(bytes) }
     }
 
-    fn number(&mut self) -> Result<u32, ArchiveError> {
-        let bytes = self.exactly(size_of::<u32>())?;
+    fn read_u32(&mut self) -> Result<u32, ArchiveError> {
+        let bytes = self.read_bytes(size_of::<u32>())?;
         Ok(bytes.iter().rev().fold(0, |number, byte| number << 8 | u32::from(*byte)))
     }
 
     /// Reads the next frame, or returns `None` at the end marker.
     fn frame(&mut self, limit: usize) -> Result<Option<Vec<u8>>, ArchiveError> {
-        match self.number()? as usize {
+        match self.read_u32()? as usize {
             0 => Ok(None),
             length if length > limit => Err(self.damaged(&format!("a frame of {length} bytes exceeds the limit"))),
-            length => self.exactly(length).map(Some),
+            length => self.read_bytes(length).map(Some),
         }
     }
 

@@ -6,14 +6,11 @@
 
 use serde_json::Value;
 
-use crate::{
-    facts::Type,
-    managed::{Entry, Set, Writer, fields_of, walk},
-    meta,
-    object_meta::ANNOTATIONS_MAX,
-    schema::Node,
-    strict,
-};
+use crate::managed::{Entry, Set, Writer, fields_of, walk};
+use crate::object_meta::ANNOTATIONS_MAX;
+use crate::schema::Node;
+use crate::type_info::Type;
+use crate::{meta, strict};
 
 /// kubectl's default field manager for server-side apply. Using another name opts out.
 const KUBECTL: &str = "kubectl";
@@ -22,7 +19,7 @@ const KUBECTL: &str = "kubectl";
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 
 /// Drops conflicts on fields that client-side `kubectl apply` set and that have not changed since.
-pub(super) fn settle<'e>(
+pub(super) fn filter_conflicts<'e>(
     conflicts: Vec<(&'e Entry, Set)>,
     live: &Value,
     ty: &'static Type,
@@ -31,13 +28,13 @@ pub(super) fn settle<'e>(
     if conflicts.is_empty() || writer.manager != KUBECTL {
         return conflicts;
     }
-    let Some(said) = still_said(live, ty, writer) else { return conflicts };
-    let left = conflicts.into_iter().map(|(entry, shared)| (entry, shared.difference(&said)));
+    let Some(applied) = unchanged_fields(live, ty, writer) else { return conflicts };
+    let left = conflicts.into_iter().map(|(entry, shared)| (entry, shared.difference(&applied)));
     left.filter(|(_, shared)| !shared.is_empty()).collect()
 }
 
 /// Returns the fields of the last applied configuration that still have the applied values.
-fn still_said(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Option<Set> {
+fn unchanged_fields(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Option<Set> {
     let (mut last, _) = strict::parse(meta::annotation(live, LAST_APPLIED)?.as_bytes()).ok()?;
     strict::conform(&mut last, Some(ty)).ok()?;
     if meta::api_version(&last) != writer.api_version {
@@ -54,12 +51,12 @@ pub(super) fn record(object: &mut Value, config: &Value, writer: &Writer<'_>) {
     if writer.manager != KUBECTL || !known {
         return;
     }
-    let mut said = config.clone();
-    if let Some(annotations) = annotations(&mut said) {
+    let mut applied = config.clone();
+    if let Some(annotations) = annotations(&mut applied) {
         annotations.remove(LAST_APPLIED);
     }
     let Some(annotations) = annotations(object) else { return };
-    annotations.insert(LAST_APPLIED.to_owned(), format!("{said}\n").into());
+    annotations.insert(LAST_APPLIED.to_owned(), format!("{applied}\n").into());
     let bytes = annotations.iter().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len));
     if bytes.sum::<usize>() > ANNOTATIONS_MAX {
         annotations.remove(LAST_APPLIED);

@@ -7,10 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde_json::{Map, Value};
 
 use super::is_granular;
-use crate::{
-    managed::walk::{element, group},
-    schema::{Kind, Node},
-};
+use crate::managed::walk::{element, group};
+use crate::schema::{Kind, Node};
 
 /// Merges two values; the configuration wins. Returns `None` only if both are absent.
 pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Node) -> Option<Value> {

@@ -3,14 +3,14 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 const fn by(manager: &'static str) -> Writer<'static> {
     Writer { manager, api_version: "v1", subresource: "", time: "2026-01-01T00:00:00Z", ignored: &["status"] }
 }
 
 fn ty(kind: &str) -> &'static Type {
-    facts::of_kind("", "v1", kind).expect("built in")
+    type_info::of_kind("", "v1", kind).expect("built in")
 }
 
 fn config_map(data: &Value) -> Value {

@@ -8,13 +8,11 @@ use std::cell::Cell;
 use serde_json::{Map, json};
 
 use super::*;
-use crate::{
-    apply,
-    facts::{self, Shape, Type},
-    kinds::{Ctx, KINDS, Kind, pod::POD},
-    managed::{self, Writer},
-    patch,
-};
+use crate::kinds::pod::POD;
+use crate::kinds::{Ctx, KINDS, Kind};
+use crate::managed::{self, Writer};
+use crate::type_info::{self, Shape, Type};
+use crate::{apply, patch};
 
 thread_local! {
     pub(super) static READS: Cell<usize> = const { Cell::new(0) };
@@ -85,7 +83,7 @@ impl Generator {
 }
 
 fn generate(kind: &Kind, seed: u64, items: usize) -> Value {
-    let ty = facts::ty(kind.type_name).expect("every kind has a type");
+    let ty = type_info::ty(kind.type_name).expect("every kind has a type");
     Generator { seed, items }.object(ty, 0, 10)
 }
 
@@ -102,7 +100,7 @@ fn write(kind: &Kind, mut object: Value) {
     (kind.hooks.validate_update)(&new, &object, &mut Errors::new());
     for sub in kind.subresources.iter().filter(|sub| sub.type_name == kind.type_name) {
         (sub.prepare_update)(&mut new, &object);
-        kind.hooks.validate_part.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
+        kind.hooks.validate_subresource.inspect(|validate| validate(sub.name, &new, &object, &mut Errors::new()));
     }
     kind.columns.iter().for_each(|column| _ = (column.cell)(&object, ctx.now));
 }

@@ -56,8 +56,9 @@ fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
     } else if !group.contains('.') {
         errors.invalid(&path, group, "should be a domain with at least one dot");
     }
-    let is_theirs = ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
-    if is_theirs && meta::annotation(definition, APPROVAL).is_none_or(str::is_empty) {
+    let is_protected =
+        ["k8s.io", "kubernetes.io"].iter().any(|own| group == *own || group.ends_with(&format!(".{own}")));
+    if is_protected && meta::annotation(definition, APPROVAL).is_none_or(str::is_empty) {
         let why = format!(
             "protected groups must have approval annotation {APPROVAL:?}, see https://github.com/kubernetes/enhancements/pull/1111"
         );
@@ -116,7 +117,7 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
     let (strategy, allowed) = (text(conversion, "/strategy"), ["None", "Webhook"]);
     let client = conversion.pointer("/webhook/clientConfig").filter(|client| client.is_object());
     let (at, reviews) = (path.child("webhookClientConfig"), path.child("conversionReviewVersions"));
-    let spoken = items(conversion, "/webhook/conversionReviewVersions");
+    let review_versions = items(conversion, "/webhook/conversionReviewVersions");
     match (strategy, client) {
         ("Webhook", None) => errors.required(&at, "required when strategy is set to Webhook"),
         ("Webhook", Some(client)) => {
@@ -126,14 +127,14 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
         ("None", _) => {
             const WHY: &str = "should not be set when strategy is not set to Webhook";
             _ = client.is_some().then(|| errors.forbidden(&at, WHY));
-            _ = (!spoken.is_empty()).then(|| errors.forbidden(&reviews, WHY));
+            _ = (!review_versions.is_empty()).then(|| errors.forbidden(&reviews, WHY));
         }
         _ => errors.not_supported(&path.child("strategy"), strategy, &allowed),
     }
-    if strategy == "Webhook" && spoken.is_empty() {
+    if strategy == "Webhook" && review_versions.is_empty() {
         errors.required(&reviews, "");
-    } else if strategy == "Webhook" && !spoken.iter().any(|one| one == "v1" || one == "v1beta1") {
-        errors.invalid(&reviews, Value::from(spoken), "must include at least one of v1, v1beta1");
+    } else if strategy == "Webhook" && !review_versions.iter().any(|one| one == "v1" || one == "v1beta1") {
+        errors.invalid(&reviews, Value::from(review_versions), "must include at least one of v1, v1beta1");
     }
 }
 

@@ -5,10 +5,8 @@
 
 use serde_json::Value;
 
-use crate::{
-    catalog::rank,
-    kinds::read::{is_true, items, text},
-};
+use crate::catalog::rank;
+use crate::kinds::read::{is_true, items, text};
 
 /// Returns the CRD's `deprecationWarning`, or a default that names the highest-priority newer version that is served
 /// and not deprecated.
@@ -22,8 +20,8 @@ pub(super) fn warning(definition: &Value, version: &Value) -> Option<String> {
     }
     let (group, kind) = (text(definition, "/spec/group"), text(definition, "/spec/names/kind"));
     let name = text(version, "/name");
-    let stays = |other: &&Value| is_true(other, "/served") && !is_true(other, "/deprecated");
-    let others = items(definition, "/spec/versions").iter().filter(stays).map(|other| text(other, "/name"));
+    let is_current = |other: &&Value| is_true(other, "/served") && !is_true(other, "/deprecated");
+    let others = items(definition, "/spec/versions").iter().filter(is_current).map(|other| text(other, "/name"));
     let successor = others.filter(|other| rank(other) > rank(name)).max_by_key(|other| rank(other));
     let instead = successor.map(|other| format!("; use {group}/{other} {kind}")).unwrap_or_default();
     Some(format!("{group}/{name} {kind} is deprecated{instead}"))
@@ -41,10 +39,10 @@ mod tests {
         let versions =
             [version("v1alpha1", true), version("v1beta1", false), version("v1", false), version("v2", true)];
         let definition = json!({ "spec": { "group": "a.b", "names": { "kind": "Foo" }, "versions": versions } });
-        let told = versions.map(|version| warning(&definition, &version));
+        let message = versions.map(|version| warning(&definition, &version));
         let expect =
             [Some("a.b/v1alpha1 Foo is deprecated; use a.b/v1 Foo"), None, None, Some("a.b/v2 Foo is deprecated")];
-        assert_eq!(told.each_ref().map(Option::as_deref), expect);
+        assert_eq!(message.each_ref().map(Option::as_deref), expect);
         let own = json!({ "name": "v1", "deprecated": true, "deprecationWarning": "gone soon" });
         assert_eq!(warning(&definition, &own).as_deref(), Some("gone soon"));
     }

@@ -8,6 +8,6 @@ use super::path::JsonPath;
 pub fn json_path(text: &str) {
     let object = json!({ "spec": { "size": 3 }, "status": { "conditions": [{ "type": "Ready", "status": "True" }] }, "a": { "b.c": [{ "d": [1] }] } });
     for shown in ["string", "integer", "date"] {
-        _ = JsonPath::read(text).cell(&object, shown, jiff::Timestamp::UNIX_EPOCH);
+        _ = JsonPath::parse(text).cell(&object, shown, jiff::Timestamp::UNIX_EPOCH);
     }
 }

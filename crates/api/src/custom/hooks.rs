@@ -11,8 +11,12 @@ use crate::meta;
 pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
     let own = Hooks { custom: Some(custom), unconditional_update: false, ..Hooks::NONE };
     match has_status {
-        true => Hooks { prepare_create: new_without_status, prepare_update: kept_status, ..own },
-        false => Hooks { prepare_create: |object, _| meta::set_generation(object, 1), prepare_update: changed, ..own },
+        true => Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..own },
+        false => Hooks {
+            prepare_create: |object, _| meta::set_generation(object, 1),
+            prepare_update: bump_generation,
+            ..own
+        },
     }
 }
 
@@ -23,21 +27,21 @@ fn new_without_status(object: &mut Value, _: &crate::kinds::Ctx) {
     }
 }
 
-fn kept_status(new: &mut Value, old: &Value) {
+fn preserve_status(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
-    changed(new, old);
+    bump_generation(new, old);
 }
 
 /// Increments the generation if anything outside `metadata` changed.
-pub(super) fn changed(new: &mut Value, old: &Value) {
-    let said = |object: &Value| {
+pub(super) fn bump_generation(new: &mut Value, old: &Value) {
+    let content = |object: &Value| {
         let fields = object.as_object().into_iter().flatten();
         fields
             .filter(|(name, _)| *name != "metadata")
             .map(|(name, value)| (name.clone(), value.clone()))
             .collect::<Vec<_>>()
     };
-    if said(new) != said(old) {
+    if content(new) != content(old) {
         meta::set_generation(new, meta::generation(old) + 1);
     }
 }

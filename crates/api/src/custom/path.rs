@@ -26,7 +26,7 @@ enum Step {
 
 impl JsonPath {
     /// Parses a path. An invalid path matches nothing.
-    pub(super) fn read(text: &str) -> Self {
+    pub(super) fn parse(text: &str) -> Self {
         steps(text.trim()).map(Self).unwrap_or_else(|| Self(vec![Step::Field(String::new()), Step::All]))
     }
 
@@ -39,10 +39,10 @@ impl JsonPath {
     }
 
     /// Evaluates the path and formats the result as a Table cell of the given column type.
-    pub(super) fn cell(&self, object: &Value, shown: &str, now: Timestamp) -> Value {
+    pub(super) fn cell(&self, object: &Value, column_type: &str, now: Timestamp) -> Value {
         let found = self.all(object);
         let Some(first) = found.first().filter(|value| !value.is_null()) else { return Value::Null };
-        match shown {
+        match column_type {
             "integer" => {
                 first.as_i64().or_else(|| first.as_f64().map(|number| number as i64)).map_or(Value::Null, Value::from)
             }
@@ -71,8 +71,8 @@ impl Step {
                 Value::Object(fields) => fields.values().collect(),
                 _ => items().iter().collect(),
             },
-            Self::Where(path, wanted) => {
-                let is = |item: &&Value| path.all(item).iter().any(|found| plain(found) == *wanted);
+            Self::Where(path, expected) => {
+                let is = |item: &&Value| path.all(item).iter().any(|found| plain(found) == *expected);
                 items().iter().filter(is).collect()
             }
         }
@@ -140,8 +140,8 @@ fn bracket(inside: &str) -> Option<Step> {
         return Some(Step::All);
     }
     if let Some(filter) = inside.strip_prefix("?(").and_then(|text| text.strip_suffix(')')) {
-        let (path, wanted) = filter.split_once("==")?;
-        return Some(Step::Where(JsonPath(steps(path.trim().strip_prefix('@')?)?), unquoted(wanted)));
+        let (path, expected) = filter.split_once("==")?;
+        return Some(Step::Where(JsonPath(steps(path.trim().strip_prefix('@')?)?), unquoted(expected)));
     }
     if let Ok(index) = inside.parse::<i64>() {
         let size = usize::try_from(index.unsigned_abs()).ok()?;
@@ -164,7 +164,7 @@ mod tests {
             "status": { "conditions": [{ "type": "Other", "status": "False" }, { "type": "Ready", "status": "True" }] },
         });
         let now = Timestamp::UNIX_EPOCH;
-        for (path, shown, expect) in [
+        for (path, column_type, expect) in [
             (".spec.size", "integer", json!(3)),
             (".spec.size", "string", json!("3")),
             (".spec.on", "boolean", json!(true)),
@@ -180,7 +180,7 @@ mod tests {
             ("spec.size", "integer", json!(null)),
             (".spec.hosts[", "string", json!(null)),
         ] {
-            assert_eq!(JsonPath::read(path).cell(&object, shown, now), expect, "{path}");
+            assert_eq!(JsonPath::parse(path).cell(&object, column_type, now), expect, "{path}");
         }
     }
 }

@@ -5,9 +5,10 @@
 
 use serde_json::{Map, Value};
 
-use super::{OBJECT_META, schema::Schema};
-use crate::facts;
-use crate::strict::{COMPLAINTS_MAX, DecodeError, conform_within, unknown};
+use super::OBJECT_META;
+use super::schema::Schema;
+use crate::strict::{DecodeError, FIELD_WARNINGS_MAX, conform_within, unknown};
+use crate::type_info;
 
 /// Fields that every resource has, whether or not the schema lists them.
 const IMPLIED: [&str; 3] = ["apiVersion", "kind", "metadata"];
@@ -20,20 +21,20 @@ pub(super) const DEFAULTS_MAX: usize = 3 << 19;
 ///
 /// # Errors
 /// Fails if the value is not an object or its metadata has the wrong type.
-pub(super) fn whole(object: &mut Value, schema: &Schema) -> Result<Vec<String>, DecodeError> {
+pub(super) fn resource(object: &mut Value, schema: &Schema) -> Result<Vec<String>, DecodeError> {
     let Value::Object(fields) = object else {
         return Err(DecodeError::Type(
             "json: cannot unmarshal into Go value of type map[string]interface {}".to_owned(),
         ));
     };
-    let mut pruning = Pruning { path: Vec::new(), complaints: Vec::new() };
+    let mut pruning = Pruning { path: Vec::new(), warnings: Vec::new() };
     pruning.object(fields, schema, true)?;
-    Ok(pruning.complaints)
+    Ok(pruning.warnings)
 }
 
 struct Pruning {
     path: Vec<String>,
-    complaints: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Pruning {
@@ -53,11 +54,16 @@ impl Pruning {
         }
     }
 
-    fn object(&mut self, fields: &mut Map<String, Value>, schema: &Schema, is_whole: bool) -> Result<(), DecodeError> {
+    fn object(
+        &mut self,
+        fields: &mut Map<String, Value>,
+        schema: &Schema,
+        is_resource: bool,
+    ) -> Result<(), DecodeError> {
         let mut outcome = Ok(());
         fields.retain(|name, value| {
-            let stays = if outcome.is_ok() { self.field(name, value, schema, is_whole) } else { Ok(true) };
-            stays.unwrap_or_else(|error| {
+            let keep = if outcome.is_ok() { self.field(name, value, schema, is_resource) } else { Ok(true) };
+            keep.unwrap_or_else(|error| {
                 outcome = Err(error);
                 true
             })
@@ -66,25 +72,25 @@ impl Pruning {
     }
 
     /// Prunes inside a field and returns whether to keep the field.
-    fn field(&mut self, name: &str, value: &mut Value, owner: &Schema, is_whole: bool) -> Result<bool, DecodeError> {
-        let implied = is_whole && IMPLIED.contains(&name);
+    fn field(&mut self, name: &str, value: &mut Value, owner: &Schema, is_resource: bool) -> Result<bool, DecodeError> {
+        let implied = is_resource && IMPLIED.contains(&name);
         let known = owner.of(name);
-        let stays = implied || known.is_some() || owner.preserve;
-        if stays && !value.is_object() && !value.is_array() && name != "metadata" {
+        let keep = implied || known.is_some() || owner.preserve;
+        if keep && !value.is_object() && !value.is_array() && name != "metadata" {
             return Ok(true);
         }
         self.path.push(name.to_owned());
         match known {
             _ if implied && name == "metadata" => {
-                self.complaints.extend(conform_within(value, facts::ty(OBJECT_META), &self.path)?);
-                self.complaints.truncate(COMPLAINTS_MAX);
+                self.warnings.extend(conform_within(value, type_info::ty(OBJECT_META), &self.path)?);
+                self.warnings.truncate(FIELD_WARNINGS_MAX);
             }
             Some(schema) if !implied => self.value(value, schema)?,
-            _ if !stays && self.complaints.len() < COMPLAINTS_MAX => self.complaints.push(unknown(&self.path)),
+            _ if !keep && self.warnings.len() < FIELD_WARNINGS_MAX => self.warnings.push(unknown(&self.path)),
             _ => {}
         }
         self.path.pop();
-        Ok(stays)
+        Ok(keep)
     }
 }
 

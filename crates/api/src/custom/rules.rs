@@ -3,14 +3,15 @@
 //! Rules run only if the object has no blocking schema errors. For an unchanged value, only transition rules run. See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>.
 
-use rules::{Datum, Seen, Steps, names::escaped};
+use api_cel::names::escaped;
+use api_cel::{Datum, FieldUsage, Steps};
 use serde_json::Value;
 
-use super::schema::{Is, Schema};
+use super::schema::{JsonType, Schema};
 use super::validation::Validation;
 use super::values::OldItems;
-use crate::facts::ListKind;
 use crate::field::{Error, Errors, Kind, Path};
+use crate::type_info::ListKind;
 
 /// Cost units that all rules of one object may use together, as upstream.
 const STEPS: i64 = 10_000_000;
@@ -37,7 +38,7 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
     let steps = Steps::new(STEPS);
     walk(object, old, schema, None, &steps, errors);
     if steps.is_exhausted() {
-        errors.invalid(&Path::new("<nil>"), schema.is.name(), OVER_BUDGET);
+        errors.invalid(&Path::new("<nil>"), schema.json_type.name(), OVER_BUDGET);
     }
 }
 
@@ -54,18 +55,18 @@ fn walk(
     }
     if let Some(validations) = schema.validations.as_deref() {
         let (old, same) = (old.filter(|old| !old.is_null()), old == Some(value));
-        let is_due = |one: &&Validation| match one.names_old() {
+        let is_due = |one: &&Validation| match one.is_transition() {
             true => old.is_some() || one.is_optional(),
             false => !same,
         };
         steps.spend(validations.all.len() as u64);
         let due: Vec<_> = validations.all.iter().filter(is_due).collect();
         if !due.is_empty() {
-            let see = |value| datum(value, schema, at.is_none(), &validations.seen, steps);
+            let see = |value| datum(value, schema, at.is_none(), &validations.usage, steps);
             let this = see(value);
             let before = old.filter(|_| due.iter().any(|one| one.uses_old())).map(see);
             for one in due {
-                one.ask((&this, before.as_ref()), steps, schema.is.name(), at, errors);
+                one.evaluate((&this, before.as_ref()), steps, schema.json_type.name(), at, errors);
             }
         }
     }
@@ -96,7 +97,7 @@ fn walk(
 }
 
 /// Converts JSON to a CEL value according to its schema. Only the fields that the rules read are converted.
-fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &Steps) -> Datum {
+fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, steps: &Steps) -> Datum {
     // A value is converted once for each enclosing schema that has rules.
     let cost = value.as_str().map_or(0, |text| text.len() / 64) + value.as_object().map_or(0, |fields| fields.len());
     if !steps.spend(1 + cost as u64) {
@@ -105,8 +106,8 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &St
     match value {
         Value::Null => Datum::NULL,
         Value::Bool(is) => Datum::bool(*is),
-        Value::Number(number) => match (schema.is, number.as_i64()) {
-            (Is::Number, _) | (_, None) => Datum::double(number.as_f64().unwrap_or_default()),
+        Value::Number(number) => match (schema.json_type, number.as_i64()) {
+            (JsonType::Number, _) | (_, None) => Datum::double(number.as_f64().unwrap_or_default()),
             (_, Some(number)) => Datum::int(number),
         },
         Value::String(text) => {
@@ -135,8 +136,8 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &St
             let entries = present.filter_map(|(name, value)| {
                 let name_in_rules = if is_map { name.clone() } else { escaped(name) };
                 let seen = seen.below(&name_in_rules)?;
-                let value = match is_whole && name == "metadata" {
-                    true => names_of(value),
+                let value = match is_resource && name == "metadata" {
+                    true => metadata_names(value),
                     false => datum(value, schema.of(name).unwrap_or(&free), false, seen, steps),
                 };
                 Some((name_in_rules, value))
@@ -147,7 +148,7 @@ fn datum(value: &Value, schema: &Schema, is_whole: bool, seen: &Seen, steps: &St
 }
 
 /// Converts `metadata`, of which rules can see only `name` and `generateName`.
-fn names_of(metadata: &Value) -> Datum {
+fn metadata_names(metadata: &Value) -> Datum {
     let known = ["name", "generateName"].into_iter().filter_map(|field| {
         let name = metadata.get(field).and_then(Value::as_str)?;
         Some((field.to_owned(), Datum::text(name)))
@@ -161,7 +162,7 @@ mod tests {
 
     use super::*;
 
-    fn told(schema: &Value, object: &Value, old: Option<&Value>) -> Vec<String> {
+    fn error_messages(schema: &Value, object: &Value, old: Option<&Value>) -> Vec<String> {
         let mut errors = Errors::new();
         check(object, old, &Schema::read(schema), &mut errors);
         errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect()
@@ -184,18 +185,18 @@ mod tests {
         } } });
         let object =
             |replicas: i64, max: i64, word: &str| json!({ "spec": { "replicas": replicas, "max": max, "a-b": word } });
-        assert!(told(&schema, &object(1, 2, "y"), None).is_empty());
-        assert_eq!(told(&schema, &object(3, 2, "y"), None), [r#"spec: Invalid value: "object": too many"#]);
-        let smaller = told(&schema, &object(1, 2, "y"), Some(&object(1, 3, "y")));
+        assert!(error_messages(&schema, &object(1, 2, "y"), None).is_empty());
+        assert_eq!(error_messages(&schema, &object(3, 2, "y"), None), [r#"spec: Invalid value: "object": too many"#]);
+        let smaller = error_messages(&schema, &object(1, 2, "y"), Some(&object(1, 3, "y")));
         assert_eq!(smaller, [r#"spec: Invalid value: "object": not below 3"#]);
         assert_eq!(
-            told(&schema, &object(1, 2, "x"), None),
+            error_messages(&schema, &object(1, 2, "x"), None),
             ["spec.a-b: Forbidden: failed rule: self.a__dash__b != 'x'"]
         );
         let mut late = object(1, 2, "y");
         late["spec"]["from"] = "2027-01-01T00:00:00Z".into();
-        assert_eq!(told(&schema, &late, None).len(), 1);
-        assert!(told(&schema, &late, Some(&late)).is_empty(), "an unchanged value is not revalidated");
+        assert_eq!(error_messages(&schema, &late, None).len(), 1);
+        assert!(error_messages(&schema, &late, Some(&late)).is_empty(), "an unchanged value is not revalidated");
     }
 
     #[test]
@@ -211,14 +212,14 @@ mod tests {
         let schema = json!({ "type": "object", "x-kubernetes-validations": rules.map(|rule| json!({ "rule": rule })),
             "properties": { "a": text, "namespace": text, "nothing": text, "set": set } });
         let object = json!({ "namespace": "äöü", "nothing": null, "set": [1, 2] });
-        assert_eq!(told(&schema, &object, Some(&json!({ "set": [2, 1] }))), [""; 0]);
-        assert_eq!(told(&schema, &object, Some(&json!({ "set": [2, 3] }))).len(), 1);
+        assert_eq!(error_messages(&schema, &object, Some(&json!({ "set": [2, 1] }))), [""; 0]);
+        assert_eq!(error_messages(&schema, &object, Some(&json!({ "set": [2, 3] }))).len(), 1);
     }
 
     #[test]
     fn a_stored_rule_that_cannot_be_parsed_rejects_the_object() {
         let schema = json!({ "type": "object", "x-kubernetes-validations": [{ "rule": "a b" }] });
-        assert!(told(&schema, &json!({}), None)[0].contains("compilation failed"));
+        assert!(error_messages(&schema, &json!({}), None)[0].contains("compilation failed"));
     }
 
     #[test]
@@ -227,7 +228,10 @@ mod tests {
             json!({ "type": "string", "x-kubernetes-validations": [{ "rule": "self.replace('a', self) != ''" }] });
         let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
         let object = |count| json!({ "all": vec!["a".repeat(2000); count] });
-        assert_eq!(told(&schema, &object(20), None), [""; 0]);
-        assert_eq!(told(&schema, &object(100), None), [format!(r#"<nil>: Invalid value: "object": {OVER_BUDGET}"#)]);
+        assert_eq!(error_messages(&schema, &object(20), None), [""; 0]);
+        assert_eq!(
+            error_messages(&schema, &object(100), None),
+            [format!(r#"<nil>: Invalid value: "object": {OVER_BUDGET}"#)]
+        );
     }
 }

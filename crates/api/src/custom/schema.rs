@@ -8,14 +8,14 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::keep;
+use super::leak_str;
 use super::validation::{self, Validations};
 use crate::bounds;
-use crate::facts::ListKind;
 use crate::kinds::read::{is_true, items, text};
+use crate::type_info::ListKind;
 
 /// The schema keywords that [`Constraints`] holds.
-const RULES: &[&str] = &[
+const CONSTRAINT_KEYWORDS: &[&str] = &[
     "required",
     "enum",
     "minimum",
@@ -38,7 +38,7 @@ const RULES: &[&str] = &[
 /// The schema of one value.
 #[derive(Debug, Default)]
 pub(super) struct Schema {
-    pub(super) is: Is,
+    pub(super) json_type: JsonType,
     pub(super) nullable: bool,
     /// `x-kubernetes-preserve-unknown-fields`.
     pub(super) preserve: bool,
@@ -58,12 +58,12 @@ pub(super) struct Schema {
     /// Whether this schema or a nested one has CEL rules.
     pub(super) has_rules: bool,
     /// Boxed because most fields have none.
-    rules: Option<Box<Rules>>,
+    rules: Option<Box<Constraints>>,
 }
 
 /// The JSON type that a schema requires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Is {
+pub(super) enum JsonType {
     #[default]
     Anything,
     Object,
@@ -77,16 +77,16 @@ pub(super) enum Is {
 
 /// Constraints on a value beyond its type.
 #[derive(Debug, Default)]
-pub(super) struct Rules {
+pub(super) struct Constraints {
     pub(super) required: Vec<String>,
     pub(super) allowed: Vec<Value>,
     /// The bound and whether it is exclusive.
-    pub(super) least: Option<(f64, bool)>,
-    pub(super) most: Option<(f64, bool)>,
+    pub(super) minimum: Option<(f64, bool)>,
+    pub(super) maximum: Option<(f64, bool)>,
     pub(super) multiple_of: Option<f64>,
     /// In characters, items or properties.
-    pub(super) shortest: Option<usize>,
-    pub(super) longest: Option<usize>,
+    pub(super) min_size: Option<usize>,
+    pub(super) max_size: Option<usize>,
     /// Compiled on use, through a bounded cache: a definition can have thousands.
     pub(super) pattern: Option<String>,
     pub(super) format: String,
@@ -110,30 +110,33 @@ impl Schema {
         found.ok().map(|at| &self.properties[at].1)
     }
 
-    pub(super) fn rules(&self) -> &Rules {
-        static NONE: LazyLock<Rules> = LazyLock::new(Rules::default);
+    pub(super) fn rules(&self) -> &Constraints {
+        static NONE: LazyLock<Constraints> = LazyLock::new(Constraints::default);
         self.rules.as_deref().unwrap_or(&NONE)
     }
 
-    pub(super) fn read(written: &Value) -> Self {
-        let boxed = |field: &str| written.get(field).filter(|one| one.is_object()).map(|one| Box::new(Self::read(one)));
-        let properties = written.get("properties").and_then(Value::as_object).into_iter().flatten();
-        let free = written.get("additionalProperties") == Some(&Value::Bool(true));
+    pub(super) fn read(raw: &Value) -> Self {
+        let boxed = |field: &str| raw.get(field).filter(|one| one.is_object()).map(|one| Box::new(Self::read(one)));
+        let properties = raw.get("properties").and_then(Value::as_object).into_iter().flatten();
+        let free = raw.get("additionalProperties") == Some(&Value::Bool(true));
         let mut schema = Self {
-            is: Is::read(written),
-            nullable: is_true(written, "/nullable"),
-            preserve: is_true(written, "/x-kubernetes-preserve-unknown-fields"),
-            embedded: is_true(written, "/x-kubernetes-embedded-resource"),
+            json_type: JsonType::read(raw),
+            nullable: is_true(raw, "/nullable"),
+            preserve: is_true(raw, "/x-kubernetes-preserve-unknown-fields"),
+            embedded: is_true(raw, "/x-kubernetes-embedded-resource"),
             // Sorted, because JSON maps iterate in key order.
-            properties: properties.map(|(name, one)| (keep(name), Self::read(one))).collect(),
+            properties: properties.map(|(name, one)| (leak_str(name), Self::read(one))).collect(),
             additional: boxed("additionalProperties")
                 .or_else(|| free.then(|| Box::new(Self { preserve: true, ..Self::default() }))),
             items: boxed("items"),
-            default: written.get("default").cloned().map(Box::new),
-            list: list(written),
-            atomic: text(written, "/x-kubernetes-map-type") == "atomic",
-            rules: RULES.iter().any(|word| written.get(*word).is_some()).then(|| Box::new(Rules::read(written))),
-            validations: validation::read(written).map(Box::new),
+            default: raw.get("default").cloned().map(Box::new),
+            list: list(raw),
+            atomic: text(raw, "/x-kubernetes-map-type") == "atomic",
+            rules: CONSTRAINT_KEYWORDS
+                .iter()
+                .any(|word| raw.get(*word).is_some())
+                .then(|| Box::new(Constraints::read(raw))),
+            validations: validation::read(raw).map(Box::new),
             has_rules: false,
             defaulted: Box::default(),
         };
@@ -148,12 +151,12 @@ impl Schema {
     }
 }
 
-impl Is {
-    fn read(written: &Value) -> Self {
-        if is_true(written, "/x-kubernetes-int-or-string") {
+impl JsonType {
+    fn read(raw: &Value) -> Self {
+        if is_true(raw, "/x-kubernetes-int-or-string") {
             return Self::IntOrString;
         }
-        match text(written, "/type") {
+        match text(raw, "/type") {
             "object" => Self::Object,
             "array" => Self::Array,
             "string" => Self::String,
@@ -179,41 +182,41 @@ impl Is {
     }
 }
 
-fn list(written: &Value) -> ListKind {
-    match text(written, "/x-kubernetes-list-type") {
+fn list(raw: &Value) -> ListKind {
+    match text(raw, "/x-kubernetes-list-type") {
         "set" => ListKind::Set,
         "atomic" => ListKind::Atomic,
         "map" => {
-            let keys = items(written, "/x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
+            let keys = items(raw, "/x-kubernetes-list-map-keys").iter().filter_map(Value::as_str);
             let mut seen = BTreeSet::new();
-            ListKind::Map(keys.filter(|key| seen.insert(*key)).map(keep).collect())
+            ListKind::Map(keys.filter(|key| seen.insert(*key)).map(leak_str).collect())
         }
         _ => ListKind::Unmarked,
     }
 }
 
-impl Rules {
-    fn read(written: &Value) -> Self {
-        let number = |field: &str| written.get(field).and_then(Value::as_f64);
-        let size = |fields: [&str; 3]| fields.iter().find_map(|field| written.get(*field)?.as_u64()?.try_into().ok());
-        let all = |field: &str| written.get(field).and_then(Value::as_array).into_iter().flatten().map(Schema::read);
-        let bound = |field: &str, exclusive: &str| Some((number(field)?, written.get(exclusive) == Some(&true.into())));
-        let required = written.get("required").and_then(Value::as_array).into_iter().flatten();
+impl Constraints {
+    fn read(raw: &Value) -> Self {
+        let number = |field: &str| raw.get(field).and_then(Value::as_f64);
+        let size = |fields: [&str; 3]| fields.iter().find_map(|field| raw.get(*field)?.as_u64()?.try_into().ok());
+        let all = |field: &str| raw.get(field).and_then(Value::as_array).into_iter().flatten().map(Schema::read);
+        let bound = |field: &str, exclusive: &str| Some((number(field)?, raw.get(exclusive) == Some(&true.into())));
+        let required = raw.get("required").and_then(Value::as_array).into_iter().flatten();
         Self {
-            cost: (bounds::steps(&written["required"]) + bounds::steps(&written["enum"]) / 4) as u64,
+            cost: (bounds::steps(&raw["required"]) + bounds::steps(&raw["enum"]) / 4) as u64,
             required: required.filter_map(Value::as_str).map(str::to_owned).collect(),
-            allowed: written.get("enum").and_then(Value::as_array).cloned().unwrap_or_default(),
-            least: bound("minimum", "exclusiveMinimum"),
-            most: bound("maximum", "exclusiveMaximum"),
+            allowed: raw.get("enum").and_then(Value::as_array).cloned().unwrap_or_default(),
+            minimum: bound("minimum", "exclusiveMinimum"),
+            maximum: bound("maximum", "exclusiveMaximum"),
             multiple_of: number("multipleOf"),
-            shortest: size(["minLength", "minItems", "minProperties"]),
-            longest: size(["maxLength", "maxItems", "maxProperties"]),
-            pattern: written.get("pattern").and_then(Value::as_str).map(str::to_owned),
-            format: text(written, "/format").to_owned(),
+            min_size: size(["minLength", "minItems", "minProperties"]),
+            max_size: size(["maxLength", "maxItems", "maxProperties"]),
+            pattern: raw.get("pattern").and_then(Value::as_str).map(str::to_owned),
+            format: text(raw, "/format").to_owned(),
             all_of: all("allOf").collect(),
             any_of: all("anyOf").collect(),
             one_of: all("oneOf").collect(),
-            not: written.get("not").filter(|one| one.is_object()).map(|one| Box::new(Schema::read(one))),
+            not: raw.get("not").filter(|one| one.is_object()).map(|one| Box::new(Schema::read(one))),
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use rules::Steps;
+use api_cel::Steps;
 use serde_json::Value;
 
 use super::schema::Schema;
@@ -62,7 +62,7 @@ pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut E
     }
 }
 
-fn level(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
+fn level(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     let (kind, flag) = (text(schema, "/type"), |name: &str| schema.get(name) == Some(&Value::Bool(true)));
     for name in UNSUPPORTED.iter().filter(|name| schema.get(**name).is_some()) {
         errors.forbidden(&at.child(name), format!("{name} is not supported"));
@@ -83,7 +83,7 @@ fn level(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
     }
     if let Some(free) = schema.get("additionalProperties") {
         let path = at.child("additionalProperties");
-        if place == Level::Root {
+        if position == Level::Root {
             errors.forbidden(&path, "must not be used at the root");
         }
         if properties.is_some_and(|all| !all.is_empty()) && *free != Value::Bool(true) {
@@ -93,21 +93,21 @@ fn level(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
             level(free, Level::Field, &path, errors);
         }
     }
-    typed(schema, place, at, errors);
+    typed(schema, position, at, errors);
     lists(schema, at, errors);
     nested_all(schema, schema, at, errors);
     pattern(schema, at, errors);
 }
 
 fn pattern(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
-    if let Some(Err(why)) = schema.get("pattern").and_then(Value::as_str).map(rules::regexp::validate) {
+    if let Some(Err(why)) = schema.get("pattern").and_then(Value::as_str).map(api_cel::regexp::validate) {
         let why = format!("must be a valid regular expression, but isn't: {why}");
         errors.invalid(&at.child("pattern"), text(schema, "/pattern"), why);
     }
 }
 
 /// Checks that a schema has a type, and that the root and embedded resources are objects.
-fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
+fn typed(schema: &Value, position: Level, at: &Path<'_>, errors: &mut Errors) {
     let (kind, flag) = (text(schema, "/type"), |name: &str| schema.get(name) == Some(&Value::Bool(true)));
     let (free, either) = (flag("x-kubernetes-preserve-unknown-fields"), flag("x-kubernetes-int-or-string"));
     let (embedded, path) = (flag("x-kubernetes-embedded-resource"), at.child("type"));
@@ -116,13 +116,13 @@ fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
             "must not be empty if x-kubernetes-embedded-resource is true without x-kubernetes-preserve-unknown-fields";
         errors.required(&at.child("properties"), why);
     }
-    let said = |name: &str| schema.pointer(&format!("/properties/{name}/type")).and_then(Value::as_str);
+    let property_type = |name: &str| schema.pointer(&format!("/properties/{name}/type")).and_then(Value::as_str);
     match kind {
         "" if embedded => errors.required(&path, "must be object if x-kubernetes-embedded-resource is true"),
         "" if either || free => {}
         "" => errors.required(
             &path,
-            match place {
+            match position {
                 Level::Root => "must not be empty at the root",
                 Level::Item => "must not be empty for specified array items",
                 Level::Field => "must not be empty for specified object fields",
@@ -131,7 +131,7 @@ fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
         other if embedded && other != "object" => {
             errors.invalid(&path, other, "must be object if x-kubernetes-embedded-resource is true");
         }
-        other if place == Level::Root && other != "object" => {
+        other if position == Level::Root && other != "object" => {
             errors.invalid(&path, other, "must be object at the root")
         }
         _ => {}
@@ -140,17 +140,17 @@ fn typed(schema: &Value, place: Level, at: &Path<'_>, errors: &mut Errors) {
         let path = at.child("x-kubernetes-preserve-unknown-fields");
         errors.invalid(&path, true, "must be false if x-kubernetes-int-or-string is true");
     }
-    if place != Level::Root && !embedded {
+    if position != Level::Root && !embedded {
         return;
     }
-    for (name, wanted) in [("kind", "string"), ("apiVersion", "string"), ("metadata", "object")] {
-        if let Some(found) = said(name).filter(|found| *found != wanted) {
+    for (name, expected) in [("kind", "string"), ("apiVersion", "string"), ("metadata", "object")] {
+        if let Some(found) = property_type(name).filter(|found| *found != expected) {
             let path = at.child("properties");
-            errors.invalid(&path.key(name).child("type"), found, format!("must be {wanted}"));
+            errors.invalid(&path.key(name).child("type"), found, format!("must be {expected}"));
         }
     }
     let metadata = schema.pointer("/properties/metadata/properties").and_then(Value::as_object);
-    if place == Level::Root
+    if position == Level::Root
         && metadata.is_some_and(|all| all.keys().any(|name| !["name", "generateName"].contains(&name.as_str())))
     {
         let why = "must not specify anything other than name and generateName, but metadata is implicitly specified";
@@ -233,9 +233,9 @@ fn is_int_or_string(schema: &Value, outside: &Value) -> bool {
 }
 
 fn nested(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Errors) {
-    let said = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != "";
+    let is_set = |value: &Value| !matches!(value, Value::Null | Value::Bool(false)) && value != "";
     for (name, why) in NOT_NESTED {
-        if schema.get(*name).is_some_and(said) {
+        if schema.get(*name).is_some_and(is_set) {
             errors.forbidden(&at.child(name), *why);
         }
     }

@@ -72,8 +72,8 @@ fn prunes_unknown_fields_and_applies_defaults() {
         let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
         let complaints = kind().conform(&mut object).unwrap();
         kind().default(&mut object);
-        let told: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
-        assert_eq!((&object["spec"], complaints), (&expect, told));
+        let messages: Vec<String> = unknown.iter().map(|path| format!("unknown field \"{path}\"")).collect();
+        assert_eq!((&object["spec"], complaints), (&expect, messages));
     };
     check(json!({}), json!({ "size": 1 }), &[]);
     check(json!({ "size": 3, "other": 1 }), json!({ "size": 3 }), &["spec.other"]);
@@ -92,8 +92,8 @@ fn rejects_invalid_values_with_upstream_messages() {
     let check = |spec: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         kind().validate(&json!({ "spec": spec }), None, &mut errors);
-        let told: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
-        assert_eq!(told, expect);
+        let messages: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
+        assert_eq!(messages, expect);
     };
     check(json!({ "cronSpec": "* *", "port": "http" }), &[]);
     check(json!({}), &["spec.cronSpec: Required value"]);
@@ -147,9 +147,9 @@ fn rejects_non_structural_schema() {
     let check = |schema: Value, expect: &[&str]| {
         let mut errors = Errors::new();
         CUSTOM_RESOURCE_DEFINITION.validate(&definition(&schema), None, &mut errors);
-        let told: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
+        let messages: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
         let at = "spec.validation.openAPIV3Schema";
-        assert_eq!(told, expect.iter().map(|one| format!("{at}.{one}")).collect::<Vec<_>>());
+        assert_eq!(messages, expect.iter().map(|one| format!("{at}.{one}")).collect::<Vec<_>>());
     };
     check(crontab(), &[]);
     check(json!({}), &["type: Required value: must not be empty at the root"]);

@@ -6,13 +6,13 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use rules::Steps;
+use api_cel::Steps;
 use serde_json::Value;
 
 use super::prune::DEFAULTS_MAX;
-use super::schema::{Is, Schema};
-use crate::facts::ListKind;
+use super::schema::{JsonType, Schema};
 use crate::field::{Error, Errors, Path};
+use crate::type_info::ListKind;
 use crate::{bounds, gotext, meta, names};
 
 /// Cost units for checking one object against its schema. `allOf`, `anyOf`, `oneOf`, `enum` and `pattern` multiply the size of
@@ -83,10 +83,14 @@ fn walk(
     if is_skipped || old == Some(value) || !progress.steps.spend(cost(value, schema)) {
         return;
     }
-    if !fits(value, schema.is) {
+    if !has_type(value, schema.json_type) {
         if let Some(at) = at {
-            let (found, wanted) = (name(value), schema.is.name());
-            errors.type_invalid(at, found, format!("{at} in body must be of type {wanted}: {}", gotext::quote(found)));
+            let (found, expected) = (name(value), schema.json_type.name());
+            errors.type_invalid(
+                at,
+                found,
+                format!("{at} in body must be of type {expected}: {}", gotext::quote(found)),
+            );
         }
         return;
     }
@@ -170,21 +174,21 @@ fn below<'a>(at: Option<&'a Path<'a>>, name: &'a str) -> Path<'a> {
     at.map_or_else(|| Path::new(name), |at| at.child(name))
 }
 
-fn fits(value: &Value, is: Is) -> bool {
+fn has_type(value: &Value, is: JsonType) -> bool {
     match is {
-        Is::Anything => true,
-        Is::Object => value.is_object(),
-        Is::Array => value.is_array(),
-        Is::String => value.is_string(),
-        Is::Integer => is_whole(value),
-        Is::Number => value.is_number(),
-        Is::Boolean => value.is_boolean(),
-        Is::IntOrString => value.is_string() || is_whole(value),
+        JsonType::Anything => true,
+        JsonType::Object => value.is_object(),
+        JsonType::Array => value.is_array(),
+        JsonType::String => value.is_string(),
+        JsonType::Integer => is_integer(value),
+        JsonType::Number => value.is_number(),
+        JsonType::Boolean => value.is_boolean(),
+        JsonType::IntOrString => value.is_string() || is_integer(value),
     }
 }
 
 /// Returns whether a number is an integer. `1.0` counts as one.
-fn is_whole(value: &Value) -> bool {
+fn is_integer(value: &Value) -> bool {
     value.is_i64() || value.is_u64() || value.as_f64().is_some_and(|number| number.fract() == 0.0)
 }
 
@@ -192,7 +196,7 @@ fn name(value: &Value) -> &'static str {
     match value {
         Value::Null => "null",
         Value::Bool(_) => "boolean",
-        Value::Number(_) if is_whole(value) => "integer",
+        Value::Number(_) if is_integer(value) => "integer",
         Value::Number(_) => "number",
         Value::String(_) => "string",
         Value::Array(_) => "array",
@@ -212,12 +216,12 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
     match value {
         Value::Number(number) => {
             let number = number.as_f64().unwrap_or_default();
-            match rules.most {
+            match rules.maximum {
                 Some((most, true)) if number >= most => wrong(format!("should be less than {most}")),
                 Some((most, false)) if number > most => wrong(format!("should be less than or equal to {most}")),
                 _ => {}
             }
-            match rules.least {
+            match rules.minimum {
                 Some((least, true)) if number <= least => wrong(format!("should be greater than {least}")),
                 Some((least, false)) if number < least => {
                     wrong(format!("should be greater than or equal to {least}"));
@@ -230,8 +234,8 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
         }
         Value::String(text) => {
             let length = text.chars().count();
-            if rules.shortest.is_some_and(|shortest| length < shortest) {
-                wrong(format!("should be at least {} chars long", rules.shortest.unwrap_or_default()));
+            if rules.min_size.is_some_and(|shortest| length < shortest) {
+                wrong(format!("should be at least {} chars long", rules.min_size.unwrap_or_default()));
             }
             if let Some(pattern) = &rules.pattern {
                 match steps.is_match(pattern, text) {
@@ -244,7 +248,7 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
             if !is_of_format(text, &rules.format) {
                 wrong(format!("must be of type {}: {}", rules.format, gotext::quote(text)));
             }
-            if let Some(longest) = rules.longest.filter(|longest| length > *longest) {
+            if let Some(longest) = rules.max_size.filter(|longest| length > *longest) {
                 errors.too_long(at, longest);
             }
         }
@@ -255,10 +259,10 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
 }
 
 fn size(count: usize, what: &str, schema: &Schema, at: &Path<'_>, value: &Value, errors: &mut Errors) {
-    if let Some(longest) = schema.rules().longest.filter(|longest| count > *longest) {
+    if let Some(longest) = schema.rules().max_size.filter(|longest| count > *longest) {
         errors.too_many(at, count, longest);
     }
-    if let Some(shortest) = schema.rules().shortest.filter(|shortest| count < *shortest) {
+    if let Some(shortest) = schema.rules().min_size.filter(|shortest| count < *shortest) {
         errors.invalid(at, value.clone(), format!("{at} in body should have at least {shortest} {what}"));
     }
 }
@@ -338,7 +342,8 @@ fn is_of_format(text: &str, format: &str) -> bool {
             (lengths == [8, 4, 4, 4, 12] || lengths == [32]) && text.split('-').all(hex)
         }
         "byte" => {
-            use base64::{Engine as _, engine::general_purpose::STANDARD};
+            use base64::Engine as _;
+            use base64::engine::general_purpose::STANDARD;
             STANDARD.decode(text).is_ok()
         }
         "uri" => text.split_once(':').is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.is_empty()),

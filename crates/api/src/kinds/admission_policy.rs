@@ -5,16 +5,14 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, Storage,
-    columns::{AGE, NAME},
-    read::{carry_over, child, items, text},
-    webhook_configuration::GROUP,
-    workload::{self, fill, number, status},
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, child, items, text};
+use super::webhook_configuration::GROUP;
+use super::workload::{self, fill, number, status};
+use super::{Column, Ctx, Hooks, Kind, Storage};
 use crate::meta;
 
-mod types;
+mod type_check;
 mod validate;
 
 /// ValidatingAdmissionPolicy of admissionregistration.k8s.io/v1.
@@ -32,7 +30,9 @@ pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
     storage: Some(Storage { prefix: "admissionregistration.k8s.io/validatingadmissionpolicies", other: None }),
     columns: &[
         NAME,
-        number("Validations", "The number of validations.", |policy, _| items(policy, "/spec/validations").len().into()),
+        number("Validations", "The number of validations.", |policy, _| {
+            items(policy, "/spec/validations").len().into()
+        }),
         PARAM_KIND,
         AGE,
     ],
@@ -124,7 +124,9 @@ const PARAM_KIND: Column = Column::text("ParamKind", "The kind of the policy's p
 
 const BINDING: &[Column] = &[
     NAME,
-    Column::text("PolicyName", "The name of the bound policy.", 0, |binding, _| text(binding, "/spec/policyName").into()),
+    Column::text("PolicyName", "The name of the bound policy.", 0, |binding, _| {
+        text(binding, "/spec/policyName").into()
+    }),
     Column::text("ParamRef", "The parameter resource.", 0, |binding, _| {
         let reference = binding.pointer("/spec/paramRef").filter(|reference| reference.is_object());
         reference.map_or_else(
@@ -159,12 +161,12 @@ fn default_resources(resources: &mut Value) {
 }
 
 fn prepare_create(policy: &mut Value, _: &Ctx) {
-    workload::prepare_create(policy, json!({ "observedGeneration": 1, "typeChecking": types::warnings(policy) }));
+    workload::prepare_create(policy, json!({ "observedGeneration": 1, "typeChecking": type_check::warnings(policy) }));
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
-    let (generation, types) = (meta::generation(new), types::warnings(new));
+    let (generation, types) = (meta::generation(new), type_check::warnings(new));
     if let Some(status) = child(new, "status") {
         status.insert("observedGeneration".to_owned(), generation.into());
         status.insert("typeChecking".to_owned(), types);

@@ -4,18 +4,13 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, NameRule, Storage,
-    columns::{AGE, NAME},
-    port::check_number,
-    read::{carry_over, is_true, text},
-    workload::{count, prepare_update, status},
-};
-use crate::{
-    condition,
-    field::{Errors, Path},
-    meta, names,
-};
+use super::columns::{AGE, NAME};
+use super::port::check_number;
+use super::read::{carry_over, is_true, text};
+use super::workload::{count, prepare_update, status};
+use super::{Column, Ctx, Hooks, Kind, NameRule, Storage};
+use crate::field::{Errors, Path};
+use crate::{condition, meta, names};
 
 /// APIService of apiregistration.k8s.io/v1.
 pub static API_SERVICE: Kind = Kind {
@@ -37,9 +32,11 @@ pub static API_SERVICE: Kind = Kind {
     storage: Some(Storage { prefix: "apiregistration.k8s.io/apiservices", other: None }),
     columns: &[
         NAME,
-        Column::text("Service", "The Service that serves this API, or Local.", 0, |one, _| match text(one, "/spec/service/name") {
-            "" => "Local".into(),
-            name => format!("{}/{name}", text(one, "/spec/service/namespace")).into(),
+        Column::text("Service", "The Service that serves this API, or Local.", 0, |one, _| {
+            match text(one, "/spec/service/name") {
+                "" => "Local".into(),
+                name => format!("{}/{name}", text(one, "/spec/service/namespace")).into(),
+            }
         }),
         Column::text("Available", "Whether the API is available.", 0, |one, _| available(one).into()),
         AGE,
@@ -112,15 +109,15 @@ fn validate(one: &Value, errors: &mut Errors) {
             errors.invalid(&SPEC.child(field), number, format!("must be positive and less than {most}"));
         }
     }
-    let (bundle, blind) = (text(one, "/spec/caBundle"), is_true(one, "/spec/insecureSkipTLSVerify"));
+    let (bundle, skip_verify) = (text(one, "/spec/caBundle"), is_true(one, "/spec/insecureSkipTLSVerify"));
     match one.pointer("/spec/service").filter(|service| service.is_object()) {
-        Some(service) => remote(service, !bundle.is_empty() && blind, errors),
+        Some(service) => remote(service, !bundle.is_empty() && skip_verify, errors),
         None => {
             if !bundle.is_empty() {
                 let bytes = format!("{} bytes", super::read::base64_length(&bundle.into()));
                 errors.invalid(&SPEC.child("caBundle"), bytes, "local APIServices may not have a caBundle");
             }
-            if blind {
+            if skip_verify {
                 let why = "local APIServices may not have insecureSkipTLSVerify";
                 errors.invalid(&SPEC.child("insecureSkipTLSVerify"), true, why);
             }
@@ -152,8 +149,8 @@ mod tests {
             default(&mut one);
             let mut errors = Errors::new();
             validate(&one, &mut errors);
-            let told: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
-            assert_eq!(told, expect);
+            let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
+            assert_eq!(messages, expect);
         };
         let spec = |service: Value| {
             json!({ "group": "metrics.k8s.io", "version": "v1beta1", "groupPriorityMinimum": 100, "versionPriority": 100,

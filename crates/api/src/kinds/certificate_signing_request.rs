@@ -4,12 +4,10 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource,
-    columns::{AGE, NAME, NONE, human_duration},
-    read::{carry_over, child, indexed, items, text},
-    workload::status,
-};
+use super::columns::{AGE, NAME, NONE, human_duration};
+use super::read::{carry_over, child, indexed, items, text};
+use super::workload::status;
+use super::{Column, Ctx, Hooks, Kind, NameRule, SelectableField, Storage, Subresource};
 use crate::meta;
 
 mod request;
@@ -56,7 +54,7 @@ pub static CERTIFICATE_SIGNING_REQUEST: Kind = Kind {
         stamp,
         validate: validate::whole,
         validate_update: |new, old, errors| validate::part("", new, old, errors),
-        validate_part: Some(validate::part),
+        validate_subresource: Some(validate::part),
         ..Hooks::NONE
     },
     ..Kind::STORED
@@ -72,12 +70,12 @@ pub const DECIDED: [&str; 3] = ["Approved", "Denied", "Failed"];
 
 /// Returns whether the request has a condition of this type.
 #[must_use]
-pub fn is(one: &Value, condition: &str) -> bool {
+pub fn has_condition(one: &Value, condition: &str) -> bool {
     items(one, "/status/conditions").iter().any(|known| text(known, "/type") == condition)
 }
 
 fn state(one: &Value) -> String {
-    let mut all: Vec<&str> = DECIDED.into_iter().filter(|condition| is(one, condition)).collect();
+    let mut all: Vec<&str> = DECIDED.into_iter().filter(|condition| has_condition(one, condition)).collect();
     if all.is_empty() {
         all.push("Pending");
     }

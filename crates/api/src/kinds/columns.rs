@@ -5,7 +5,8 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{Column, read::text};
+use super::Column;
+use super::read::text;
 
 /// The cell for a missing timestamp.
 pub const UNKNOWN: &str = "<unknown>";
@@ -103,18 +104,18 @@ pub fn human_duration(millis: i64) -> String {
         ..-1 => "<invalid>".to_owned(),
         -1 => "0s".to_owned(),
         0..120 => format!("{seconds}s"),
-        _ if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        _ if minutes < 10 => two_units(minutes, "m", seconds % 60, "s"),
         _ if minutes < 180 => format!("{minutes}m"),
-        _ if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        _ if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         _ if hours < 48 => format!("{hours}h"),
-        _ if hours < 24 * 8 => two(days, "d", hours % 24, "h"),
+        _ if hours < 24 * 8 => two_units(days, "d", hours % 24, "h"),
         _ if hours < 24 * 365 * 2 => format!("{days}d"),
-        _ if hours < 24 * 365 * 8 => two(years, "y", days % 365, "d"),
+        _ if hours < 24 * 365 * 8 => two_units(years, "y", days % 365, "d"),
         _ => format!("{years}y"),
     }
 }
 
-fn two(major: i64, major_unit: &str, minor: i64, minor_unit: &str) -> String {
+fn two_units(major: i64, major_unit: &str, minor: i64, minor_unit: &str) -> String {
     match minor {
         0 => format!("{major}{major_unit}"),
         _ => format!("{major}{major_unit}{minor}{minor_unit}"),

@@ -5,7 +5,9 @@
 
 use serde_json::{Value, json};
 
-use super::{Column, Kind, columns::NAME, read::items};
+use super::columns::NAME;
+use super::read::items;
+use super::{Column, Kind};
 
 /// Core v1 ComponentStatus.
 pub static COMPONENT_STATUS: Kind = Kind {

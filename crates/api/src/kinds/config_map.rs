@@ -2,16 +2,11 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    names,
-};
-
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    read::{base64_length, entries, immutable_fields},
-};
+use super::columns::{AGE, NAME};
+use super::read::{base64_length, entries, immutable_fields};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Core v1 ConfigMap.
 pub static CONFIG_MAP: Kind = Kind {

@@ -4,16 +4,12 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE},
-    read::text,
-    workload::{NOT_NEGATIVE, count},
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::columns::{AGE, NAME, NONE};
+use super::read::text;
+use super::workload::{NOT_NEGATIVE, count};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// ControllerRevision of apps/v1.
 pub static CONTROLLER_REVISION: Kind = Kind {
@@ -82,8 +78,8 @@ mod tests {
             let mut errors = Errors::new();
             validate(&new, &mut errors);
             validate_update(&new, &old, &mut errors);
-            let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-            assert_eq!(told, expect);
+            let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+            assert_eq!(messages, expect);
         };
         check(json!({ "data": { "spec": {} }, "revision": 7 }), &[]);
         let immutable = "data: Invalid value: {\"spec\":{\"a\":1}}: field is immutable";

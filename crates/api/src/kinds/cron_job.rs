@@ -4,19 +4,13 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cron::{self, Schedule},
-    field::{Errors, Kind as Fault},
-    meta,
-};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE, age},
-    job,
-    read::{carry_over, is_true, items, text},
-    workload::{self, SPEC, fill, not_negative, number},
-};
+use super::columns::{AGE, NAME, NONE, age};
+use super::read::{carry_over, is_true, items, text};
+use super::workload::{self, SPEC, fill, not_negative, number};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, job};
+use crate::cron::{self, Schedule};
+use crate::field::{Errors, Kind as Fault};
+use crate::meta;
 
 #[cfg(test)]
 mod tests;
@@ -46,13 +40,13 @@ pub static CRON_JOB: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate,
         validate_update,
-        validate_part: Some(|part, new, old, errors| {
+        validate_subresource: Some(|part, new, old, errors| {
             if part != "status" {
                 validate_update(new, old, errors);
             }
         }),
         warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
@@ -74,7 +68,9 @@ const CONCURRENCY: &[&str] = &["Allow", "Forbid", "Replace"];
 const COLUMNS: &[Column] = &[
     NAME,
     Column::text("Schedule", "The cron schedule.", 0, |object, _| text(object, "/spec/schedule").into()),
-    Column::text("Timezone", "The time zone of the schedule.", 0, |object, _| or_none(text(object, "/spec/timeZone")).into()),
+    Column::text("Timezone", "The time zone of the schedule.", 0, |object, _| {
+        or_none(text(object, "/spec/timeZone")).into()
+    }),
     Column::flag("Suspend", "Whether Job creation is suspended.", |object, _| suspended(object).into()),
     number("Active", "The number of running Jobs.", |object, _| items(object, "/status/active").len().into()),
     Column::text("Last Schedule", "Time since the last Job was due.", 0, |object, now| {
@@ -213,10 +209,10 @@ fn template(object: &Value, errors: &mut Errors) {
 }
 
 fn warnings(object: &Value) -> Vec<String> {
-    let mut told = job::name_warnings(object);
+    let mut messages = job::name_warnings(object);
     let path = SPEC.child("jobTemplate");
     if let Some(spec) = object.pointer("/spec/jobTemplate/spec") {
-        job::spec_warnings(spec, &path.child("spec"), &mut told);
+        job::spec_warnings(spec, &path.child("spec"), &mut messages);
     }
-    told
+    messages
 }

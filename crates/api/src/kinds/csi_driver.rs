@@ -6,16 +6,12 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, Storage,
-    columns::{AGE, NAME},
-    read::{is_true, items, text},
-    workload::{fill, prepare_update},
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::columns::{AGE, NAME};
+use super::read::{is_true, items, text};
+use super::workload::{fill, prepare_update};
+use super::{Column, Ctx, Hooks, Kind, Storage};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// CSIDriver of storage.k8s.io/v1.
 pub static CSI_DRIVER: Kind = Kind {
@@ -50,11 +46,16 @@ const COLUMNS: &[Column] = &[
     Column::flag("StorageCapacity", "Whether the driver reports storage capacity.", |driver, _| {
         is_true(driver, "/spec/storageCapacity").into()
     }),
-    Column::text("TokenRequests", "Audiences of the service account tokens that the driver receives.", 0, |driver, _| {
-        let audiences: Vec<&str> =
-            items(driver, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")).collect();
-        if audiences.is_empty() { "<unset>".into() } else { audiences.join(",").into() }
-    }),
+    Column::text(
+        "TokenRequests",
+        "Audiences of the service account tokens that the driver receives.",
+        0,
+        |driver, _| {
+            let audiences: Vec<&str> =
+                items(driver, "/spec/tokenRequests").iter().map(|one| text(one, "/audience")).collect();
+            if audiences.is_empty() { "<unset>".into() } else { audiences.join(",").into() }
+        },
+    ),
     Column::flag("RequiresRepublish", "Whether NodePublishVolume is called periodically.", |driver, _| {
         is_true(driver, "/spec/requiresRepublish").into()
     }),
@@ -125,9 +126,10 @@ fn tokens(requests: &[Value], errors: &mut Errors) {
 
 /// The misspelled path `attachedRequired` matches upstream.
 fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
-    for (field, told) in [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")] {
+    for (field, reported) in [("attachRequired", "attachedRequired"), ("volumeLifecycleModes", "volumeLifecycleModes")]
+    {
         if new["spec"].get(field) != old["spec"].get(field) {
-            errors.invalid(&SPEC.child(told), new["spec"][field].clone(), "field is immutable");
+            errors.invalid(&SPEC.child(reported), new["spec"][field].clone(), "field is immutable");
         }
     }
 }

@@ -6,17 +6,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{
-    Hooks, Kind, Storage,
-    columns::{AGE, NAME},
-    pod::validate::remote::driver,
-    read::{items, text},
-    workload::number,
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use super::columns::{AGE, NAME};
+use super::pod::validate::remote::driver;
+use super::read::{items, text};
+use super::workload::number;
+use super::{Hooks, Kind, Storage};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// CSINode of storage.k8s.io/v1.
 pub static CSI_NODE: Kind = Kind {
@@ -29,7 +25,9 @@ pub static CSI_NODE: Kind = Kind {
     storage: Some(Storage { prefix: "storage.k8s.io/csinodes", other: None }),
     columns: &[
         NAME,
-        number("Drivers", "The number of CSI drivers on the node.", |node, _| items(node, "/spec/drivers").len().into()),
+        number("Drivers", "The number of CSI drivers on the node.", |node, _| {
+            items(node, "/spec/drivers").len().into()
+        }),
         AGE,
     ],
     hooks: Hooks { validate, validate_update, unconditional_update: false, ..Hooks::NONE },

@@ -4,16 +4,11 @@
 
 use serde_json::Value;
 
-use super::{
-    Hooks, Kind, Storage, columns,
-    read::{immutable_fields, text},
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-    quantity::Quantity,
-    selector,
-};
+use super::read::{immutable_fields, text};
+use super::{Hooks, Kind, Storage, columns};
+use crate::field::{Errors, Path};
+use crate::quantity::Quantity;
+use crate::{names, selector};
 
 /// CSIStorageCapacity of storage.k8s.io/v1.
 pub static CSI_STORAGE_CAPACITY: Kind = Kind {

@@ -6,13 +6,9 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{
-    ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage,
-    api_service::name_of,
-    columns,
-    read::{child, is_true, items, owner_uids, text},
-    workload,
-};
+use super::api_service::name_of;
+use super::read::{child, is_true, items, owner_uids, text};
+use super::{ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage, columns, workload};
 use crate::custom::definition;
 
 /// The index of CRDs by group version, in the form of an APIService name: `v1.example.com`.
@@ -52,7 +48,7 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         prepare_update,
         validate: definition::check,
         validate_update: definition::check_update,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         cleanup: definition::FINALIZER,
         unconditional_update: false,
         ..Hooks::NONE

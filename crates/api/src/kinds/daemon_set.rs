@@ -2,13 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, pairs},
-    read::{carry_over, child, text},
-    workload::{self, CONTAINERS, IMAGES, PodWords, SELECTOR, SPEC, count, fill, not_negative, number, percent},
+use super::columns::{AGE, NAME, pairs};
+use super::read::{carry_over, child, text};
+use super::workload::{
+    self, CONTAINERS, IMAGES, SELECTOR, SPEC, SelectorMessages, count, fill, not_negative, number, percent,
 };
-use crate::{field::Errors, meta};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::Errors;
+use crate::meta;
 
 /// DaemonSet of apps/v1.
 pub static DAEMON_SET: Kind = Kind {
@@ -34,10 +35,10 @@ pub static DAEMON_SET: Kind = Kind {
         prepare_create,
         prepare_update,
         validate,
-        validate_update: workload::validate_selector_stays,
-        validate_part: Some(validate_part),
+        validate_update: workload::validate_selector_unchanged,
+        validate_subresource: Some(validate_part),
         warnings: workload::warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
@@ -97,10 +98,10 @@ fn default(object: &mut Value) {
 }
 
 fn prepare_create(object: &mut Value, _: &Ctx) {
-    let nobody = json!({
+    let empty_status = json!({
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
     });
-    workload::prepare_create(object, nobody);
+    workload::prepare_create(object, empty_status);
     let templates = template_generation(object).max(1);
     set_template_generation(object, templates);
 }
@@ -129,11 +130,11 @@ fn set_template_generation(object: &mut Value, number: i64) {
     }
 }
 
-const WORDS: PodWords =
-    PodWords { required: false, empty: "empty selector is invalid for daemonset", unreadable: None, kind: KIND };
+const SELECTOR_MESSAGES: SelectorMessages =
+    SelectorMessages { required: false, empty: "empty selector is invalid for daemonset", invalid: None, kind: KIND };
 
 fn validate(object: &Value, errors: &mut Errors) {
-    workload::validate_pods(object, &WORDS, errors);
+    workload::validate_pods(object, &SELECTOR_MESSAGES, errors);
     not_negative(object, &SPEC, "minReadySeconds", errors);
     validate_strategy(object, errors);
     not_negative(object, &SPEC, "revisionHistoryLimit", errors);
@@ -157,7 +158,7 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
     let value = |field: &str| rolling.get(field).unwrap_or(&nothing);
     let fields = ["maxUnavailable", "maxSurge"];
     fields.iter().for_each(|field| percent::validate(value(field), &at.child(field), errors));
-    fields.iter().for_each(|field| percent::validate_at_most_all(value(field), &at.child(field), errors));
+    fields.iter().for_each(|field| percent::validate_at_most_100(value(field), &at.child(field), errors));
     match fields.map(|field| percent::plain(value(field)) != 0) {
         [true, true] => {
             let why = "may not be set when maxUnavailable is non-zero";
@@ -170,7 +171,7 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
 
 fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
-        return workload::validate_selector_stays(new, old, errors);
+        return workload::validate_selector_unchanged(new, old, errors);
     }
     const COUNTS: &[&str] = &[
         "currentNumberScheduled",

@@ -2,14 +2,12 @@
 
 use serde_json::{Value, json};
 
-use crate::{field::Errors, meta};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::{carry_over, child, text},
-    workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, percent, scale},
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, child, text};
+use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, percent, scale};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
+use crate::field::Errors;
+use crate::meta;
 
 /// Deployment of apps/v1.
 pub static DEPLOYMENT: Kind = Kind {
@@ -23,7 +21,7 @@ pub static DEPLOYMENT: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: PARTS,
+    subresources: SUBRESOURCES,
     type_name: TYPE,
     storage: Some(Storage { prefix: "apps/deployments", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -35,17 +33,18 @@ pub static DEPLOYMENT: Kind = Kind {
         prepare_create,
         prepare_update,
         validate,
-        validate_update: workload::validate_selector_stays,
-        validate_part: Some(validate_part),
+        validate_update: workload::validate_selector_unchanged,
+        validate_subresource: Some(validate_part),
         warnings: workload::warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
 
 const TYPE: &str = "io.k8s.api.apps.v1.Deployment";
 
-const PARTS: &[Subresource] = &[scale::part(prepare_update), workload::status("Deployment", TYPE, prepare_status)];
+const SUBRESOURCES: &[Subresource] =
+    &[scale::subresource(prepare_update), workload::status("Deployment", TYPE, prepare_status)];
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -68,7 +67,7 @@ const COLUMNS: &[Column] = &[
 const STRATEGIES: &[&str] = &["Recreate", "RollingUpdate"];
 
 /// Default `maxSurge` and `maxUnavailable`.
-const SHARE: &str = "25%";
+const DEFAULT_ROLLING_PERCENT: &str = "25%";
 
 /// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
@@ -92,8 +91,8 @@ fn default(object: &mut Value) {
     }
     let Some(strategy) = object.pointer_mut("/spec/strategy") else { return };
     if let Some(rolling) = child(strategy, "rollingUpdate") {
-        rolling.entry("maxUnavailable").or_insert_with(|| SHARE.into());
-        rolling.entry("maxSurge").or_insert_with(|| SHARE.into());
+        rolling.entry("maxUnavailable").or_insert_with(|| DEFAULT_ROLLING_PERCENT.into());
+        rolling.entry("maxSurge").or_insert_with(|| DEFAULT_ROLLING_PERCENT.into());
     }
 }
 
@@ -158,12 +157,12 @@ fn validate_rolling(rolling: &Value, errors: &mut Errors) {
         let why = "may not be 0 when `maxSurge` is 0";
         errors.invalid(&at.child("maxUnavailable"), unavailable.clone(), why);
     }
-    percent::validate_at_most_all(unavailable, &at.child("maxUnavailable"), errors);
+    percent::validate_at_most_100(unavailable, &at.child("maxUnavailable"), errors);
 }
 
 fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     if part != "status" {
-        return workload::validate_selector_stays(new, old, errors);
+        return workload::validate_selector_unchanged(new, old, errors);
     }
     const COUNTS: &[&str] = &[
         "observedGeneration",

@@ -5,21 +5,15 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use rules::{
-    EXPRESSION_COST_MAX, Type,
-    types::{Fields, Object},
-};
+use api_cel::types::{Fields, Object};
+use api_cel::{EXPRESSION_COST_MAX, Type};
 use serde_json::Value;
 
-use super::{
-    pod::validate::remote::driver,
-    read::{items, text},
-};
-use crate::{
-    expression::{self, Wanted},
-    field::{Errors, Path},
-    names,
-};
+use super::pod::validate::remote::driver;
+use super::read::{items, text};
+use crate::expression::{self, ExpectedType};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Maximum length of the lists in a class, claim or request.
 pub(super) const LIST_MAX: usize = 32;
@@ -91,18 +85,18 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
             errors.required(&path, "");
             continue;
         };
-        let (path, written) = (path.child("expression"), text(cel, "/expression"));
-        if written.len() > TEXT_MAX {
+        let (path, source) = (path.child("expression"), text(cel, "/expression"));
+        if source.len() > TEXT_MAX {
             errors.too_long(&path, TEXT_MAX);
             continue;
         }
-        match expression::check(written, &[("device", Type::Object(Object::Other(&Device)))], Wanted::Any) {
+        match expression::check(source, &[("device", Type::Object(Object::Other(&Device)))], ExpectedType::Any) {
             Ok(found) if found.cost > EXPRESSION_COST_MAX => errors.forbidden(&path, expression::TOO_COMPLEX),
-            Ok(found) if matches!(found.is, Type::Any | Type::Bool) => {}
+            Ok(found) if matches!(found.ty, Type::Any | Type::Bool) => {}
             Ok(found) => {
-                errors.invalid(&path, written, format!("must evaluate to bool or the unknown type, not {}", found.is));
+                errors.invalid(&path, source, format!("must evaluate to bool or the unknown type, not {}", found.ty));
             }
-            Err(why) => errors.invalid(&path, written, why),
+            Err(why) => errors.invalid(&path, source, why),
         }
     }
 }
@@ -217,8 +211,8 @@ pub(super) fn tolerations(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates `bindingConditions` and `bindingFailureConditions`.
 pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (wanted, failed) = (items(of, "/bindingConditions"), items(of, "/bindingFailureConditions"));
-    for (field, all) in [("bindingConditions", wanted), ("bindingFailureConditions", failed)] {
+    let (required, failed) = (items(of, "/bindingConditions"), items(of, "/bindingFailureConditions"));
+    for (field, all) in [("bindingConditions", required), ("bindingFailureConditions", failed)] {
         let path = path.child(field);
         let names = || bounded(all, CONDITIONS_MAX, &path, &mut Errors::new()).iter().filter_map(Value::as_str);
         bounded(all, CONDITIONS_MAX, &path, errors);
@@ -228,16 +222,16 @@ pub(super) fn binding(of: &Value, path: &Path<'_>, errors: &mut Errors) {
         distinct(names(), &path, errors);
     }
     let list = path.child("bindingFailureConditions");
-    for (index, one) in failed.iter().enumerate().take(CONDITIONS_MAX).filter(|(_, one)| wanted.contains(one)) {
+    for (index, one) in failed.iter().enumerate().take(CONDITIONS_MAX).filter(|(_, one)| required.contains(one)) {
         errors.invalid(
             &list.index(index),
             one.clone(),
             "bindingFailureConditions must not overlap with bindingConditions",
         );
     }
-    if wanted.is_empty() != failed.is_empty() {
+    if required.is_empty() != failed.is_empty() {
         let both = ["bindingConditions", "bindingFailureConditions"];
-        let (missing, given) = if wanted.is_empty() { (both[0], both[1]) } else { (both[1], both[0]) };
+        let (missing, given) = if required.is_empty() { (both[0], both[1]) } else { (both[1], both[0]) };
         errors.invalid(&path.child(missing), Value::Null, format!("{missing} are required to use {given}"));
     }
 }

@@ -4,16 +4,12 @@
 
 use serde_json::Value;
 
-use super::{
-    Ctx, Hooks, Kind, Storage,
-    device::{LIST_MAX, configs, selectors},
-    read::items,
-    workload::prepare_update,
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
+use super::device::{LIST_MAX, configs, selectors};
+use super::read::items;
+use super::workload::prepare_update;
+use super::{Ctx, Hooks, Kind, Storage};
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 /// DeviceClass of resource.k8s.io/v1.
 pub static DEVICE_CLASS: Kind = Kind {

@@ -3,11 +3,9 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage,
-    columns::{AGE, NAME},
-    read::{items, owner_uids, text},
-};
+use super::columns::{AGE, NAME};
+use super::read::{items, owner_uids, text};
+use super::{ALL_VERBS, Column, Hooks, Index, Kind, NameRule, OWNER_INDEX, Storage};
 use crate::{address, meta};
 
 mod validate;
@@ -53,21 +51,21 @@ pub static ENDPOINT_SLICE: Kind = Kind {
         validate: validate::validate,
         validate_update: validate::validate_update,
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
 
 fn warnings(slice: &Value) -> Vec<String> {
     let names = text(slice, "/addressType") == "FQDN";
-    let mut told: Vec<String> =
+    let mut messages: Vec<String> =
         names.then(|| "spec.addressType: FQDN endpoints are deprecated".to_owned()).into_iter().collect();
     for (index, endpoint) in items(slice, "/endpoints").iter().enumerate() {
         let addresses = items(endpoint, "/addresses").iter().filter_map(Value::as_str).enumerate();
-        let odd = addresses.filter_map(|(at, one)| Some((at, address::odd(one)?)));
-        told.extend(odd.map(|(at, why)| format!("endpoints[{index}].addresses[{at}]: {why}")));
+        let odd = addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(one)?)));
+        messages.extend(odd.map(|(at, why)| format!("endpoints[{index}].addresses[{at}]: {why}")));
     }
-    told
+    messages
 }
 
 /// Increments the generation if the address type, endpoints, ports or labels changed.
@@ -96,15 +94,15 @@ fn ports(slice: &Value) -> String {
         (None, "") => "*".to_owned(),
         (None, name) => name.to_owned(),
     };
-    some(items(slice, "/ports").iter().map(port))
+    summarize(items(slice, "/ports").iter().map(port))
 }
 
 fn endpoints(slice: &Value) -> String {
     let addresses = items(slice, "/endpoints").iter().flat_map(|endpoint| items(endpoint, "/addresses"));
-    some(addresses.filter_map(Value::as_str).map(str::to_owned))
+    summarize(addresses.filter_map(Value::as_str).map(str::to_owned))
 }
 
-fn some(mut all: impl Iterator<Item = String>) -> String {
+fn summarize(mut all: impl Iterator<Item = String>) -> String {
     let shown: Vec<String> = all.by_ref().take(SHOWN).collect();
     match (shown.is_empty(), all.count()) {
         (true, _) => UNSET.to_owned(),

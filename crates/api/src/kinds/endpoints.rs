@@ -3,11 +3,9 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE},
-    read::{items, text},
-};
+use super::columns::{AGE, NAME, NONE};
+use super::read::{items, text};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 use crate::address;
 
 mod validate;
@@ -35,26 +33,25 @@ pub static ENDPOINTS: Kind = Kind {
         default,
         validate: validate::validate,
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         create_on_update: true,
         ..Hooks::NONE
     },
 };
 
-const ADDRESSES: Column =
-    Column::text("Endpoints", "The ready addresses.", 0, |object, _| addresses(object).into());
+const ADDRESSES: Column = Column::text("Endpoints", "The ready addresses.", 0, |object, _| addresses(object).into());
 
 /// Warns about non-canonical IPv6 addresses. The built-in controllers always write the canonical form.
 fn warnings(endpoints: &Value) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     for (index, subset) in items(endpoints, "/subsets").iter().enumerate() {
         for list in ["addresses", "notReadyAddresses"] {
             let addresses = items(subset, &format!("/{list}")).iter().enumerate();
-            let odd = addresses.filter_map(|(at, one)| Some((at, address::odd(text(one, "/ip"))?)));
-            told.extend(odd.map(|(at, why)| format!("subsets[{index}].{list}[{at}].ip: {why}")));
+            let odd = addresses.filter_map(|(at, one)| Some((at, address::non_canonical_warning(text(one, "/ip"))?)));
+            messages.extend(odd.map(|(at, why)| format!("subsets[{index}].{list}[{at}].ip: {why}")));
         }
     }
-    told
+    messages
 }
 
 /// Maximum number of addresses shown in the cell. The rest are counted.

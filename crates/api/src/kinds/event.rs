@@ -3,7 +3,8 @@
 
 use serde_json::{Value, json};
 
-use super::{ALL_VERBS, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage, read::text};
+use super::read::text;
+use super::{ALL_VERBS, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage};
 
 mod convert;
 mod table;
@@ -58,20 +59,26 @@ pub static EVENT: Kind = Kind {
 
 /// Upstream always serializes these fields, even if null or empty, and clients such as KubeSpawner rely on that.
 fn core_default(event: &mut Value) {
-    say(event, &[("eventTime", json!(null)), ("firstTimestamp", json!(null)), ("lastTimestamp", json!(null))]);
-    say(event, &[("source", json!({})), ("reportingComponent", json!("")), ("reportingInstance", json!(""))]);
+    insert_missing(
+        event,
+        &[("eventTime", json!(null)), ("firstTimestamp", json!(null)), ("lastTimestamp", json!(null))],
+    );
+    insert_missing(
+        event,
+        &[("source", json!({})), ("reportingComponent", json!("")), ("reportingInstance", json!(""))],
+    );
 }
 
 /// Like [`core_default`], with the field names of events.k8s.io.
 fn events_default(event: &mut Value) {
-    say(event, &[("deprecatedFirstTimestamp", json!(null)), ("deprecatedLastTimestamp", json!(null))]);
-    say(event, &[("eventTime", json!(null)), ("deprecatedSource", json!({}))]);
+    insert_missing(event, &[("deprecatedFirstTimestamp", json!(null)), ("deprecatedLastTimestamp", json!(null))]);
+    insert_missing(event, &[("eventTime", json!(null)), ("deprecatedSource", json!({}))]);
 }
 
-fn say(event: &mut Value, fields: &[(&str, Value)]) {
+fn insert_missing(event: &mut Value, fields: &[(&str, Value)]) {
     let Some(event) = event.as_object_mut() else { return };
-    for (name, nothing) in fields {
-        event.entry(*name).or_insert_with(|| nothing.clone());
+    for (name, empty) in fields {
+        event.entry(*name).or_insert_with(|| empty.clone());
     }
 }
 

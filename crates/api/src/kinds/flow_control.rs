@@ -5,17 +5,12 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, Storage,
-    columns::{AGE, NAME, NONE},
-    read::{child, text},
-    workload::{count, fill, prepare_update, status},
-};
-use crate::{
-    condition,
-    field::{Errors, Path},
-    meta,
-};
+use super::columns::{AGE, NAME, NONE};
+use super::read::{child, text};
+use super::workload::{count, fill, prepare_update, status};
+use super::{Column, Ctx, Hooks, Kind, Storage};
+use crate::field::{Errors, Path};
+use crate::{condition, meta};
 
 pub mod defaults;
 mod validate;
@@ -51,7 +46,7 @@ pub static FLOW_SCHEMA: Kind = Kind {
         prepare_update,
         validate: |schema, errors| {
             validate::schema(schema, errors);
-            fixed(schema, defaults::schema(meta::name(schema)), errors);
+            check_mandatory(schema, defaults::schema(meta::name(schema)), errors);
         },
         ..Hooks::NONE
     },
@@ -75,9 +70,12 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
     columns: &[
         NAME,
         Column::text("Type", "Limited or Exempt.", 0, |level, _| text(level, "/spec/type").into()),
-        Column::text("NominalConcurrencyShares", "The level's share of the server's concurrency limit.", 0, |level, _| {
-            number(level, "/spec/limited/nominalConcurrencyShares")
-        }),
+        Column::text(
+            "NominalConcurrencyShares",
+            "The level's share of the server's concurrency limit.",
+            0,
+            |level, _| number(level, "/spec/limited/nominalConcurrencyShares"),
+        ),
         Column::text("Queues", "The number of queues.", 0, |level, _| {
             number(level, "/spec/limited/limitResponse/queuing/queues")
         }),
@@ -97,7 +95,7 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
             validate::level(level, errors);
             // The exempt level is not fixed, because its shares may be changed.
             let expected = defaults::level(meta::name(level)).filter(|_| meta::name(level) != defaults::EXEMPT);
-            fixed(level, expected, errors);
+            check_mandatory(level, expected, errors);
         },
         ..Hooks::NONE
     },
@@ -140,16 +138,16 @@ fn default_level(level: &mut Value) {
     fields.entry("lendablePercent").or_insert_with(|| 0.into());
     let queuing = spec.pointer_mut("/limited/limitResponse/queuing").and_then(Value::as_object_mut);
     let Some(queuing) = queuing else { return };
-    for (field, usual) in [("handSize", 8), ("queues", 64), ("queueLengthLimit", 50)] {
+    for (field, default_value) in [("handSize", 8), ("queues", 64), ("queueLengthLimit", 50)] {
         let number = queuing.entry(field).or_insert(Value::Null);
         if number.is_null() || *number == 0 {
-            *number = usual.into();
+            *number = default_value.into();
         }
     }
 }
 
 /// Rejects changes to the spec of a mandatory object. These objects guarantee that every request has a priority level.
-fn fixed(object: &Value, expected: Option<Value>, errors: &mut Errors) {
+fn check_mandatory(object: &Value, expected: Option<Value>, errors: &mut Errors) {
     let Some(expected) = expected.filter(|_| defaults::is_mandatory(meta::name(object))) else { return };
     if object.get("spec") != Some(&expected["spec"]) {
         let why = format!("spec of '{}' must equal the fixed value", meta::name(object));

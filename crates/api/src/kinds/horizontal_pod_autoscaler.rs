@@ -5,12 +5,10 @@
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Kind, OtherVersion, Storage,
-    columns::{AGE, NAME, NONE, UNKNOWN},
-    read::{carry_over, child, items, plain, text},
-    workload::{count, fill, not_negative, status},
-};
+use super::columns::{AGE, NAME, NONE, UNKNOWN};
+use super::read::{carry_over, child, items, plain, text};
+use super::workload::{count, fill, not_negative, status};
+use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage};
 use crate::field::{Errors, Path};
 
 mod v1;
@@ -49,9 +47,9 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
         AGE,
     ],
     hooks: Hooks {
-        default: |one| v1::through(one, default),
-        prepare_create: |one, ctx| v1::through(one, |one| prepare_create(one, ctx)),
-        validate: |one, errors| v1::through(&mut one.clone(), |one| validate::whole(one, errors)),
+        default: |one| v1::as_v2(one, default),
+        prepare_create: |one, ctx| v1::as_v2(one, |one| prepare_create(one, ctx)),
+        validate: |one, errors| v1::as_v2(&mut one.clone(), |one| validate::autoscaler(one, errors)),
         ..HOOKS
     },
     ..BASE
@@ -83,8 +81,8 @@ const HOOKS: Hooks = Hooks {
     default,
     prepare_create,
     prepare_update,
-    validate: validate::whole,
-    validate_part: Some(|_, new, _, errors| counts(new, errors)),
+    validate: validate::autoscaler,
+    validate_subresource: Some(|_, new, _, errors| counts(new, errors)),
     ..Hooks::NONE
 };
 
@@ -106,9 +104,11 @@ const COLUMNS: &[Column] = &[
     NAME,
     Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
     Column::text("Targets", "Current and target values of the metrics.", 0, |one, _| targets(one).into()),
-    Column::text("MinPods", "The minimum number of replicas.", 0, least),
+    Column::text("MinPods", "The minimum number of replicas.", 0, min_replicas),
     Column::text("MaxPods", "The maximum number of replicas.", 0, |one, _| count(one, "/spec/maxReplicas").into()),
-    Column::text("Replicas", "The current number of replicas.", 0, |one, _| count(one, "/status/currentReplicas").into()),
+    Column::text("Replicas", "The current number of replicas.", 0, |one, _| {
+        count(one, "/status/currentReplicas").into()
+    }),
     AGE,
 ];
 
@@ -116,9 +116,9 @@ const COLUMNS: &[Column] = &[
 const SHOWN: usize = 2;
 
 /// Default target CPU utilization, in percent.
-const USUAL_UTILIZATION: i64 = 80;
+const DEFAULT_UTILIZATION: i64 = 80;
 
-fn least(one: &Value, _: Timestamp) -> Value {
+fn min_replicas(one: &Value, _: Timestamp) -> Value {
     one.pointer("/spec/minReplicas").map_or_else(|| "<unset>".into(), |number| plain(number).into())
 }
 
@@ -142,18 +142,18 @@ fn target(spec: &Value, status: Option<&Value>) -> String {
     let Some((field, _)) = SOURCES.iter().find(|(_, sort)| *sort == text(spec, "/type")) else {
         return "<unknown type>".to_owned();
     };
-    let (wanted, now) = (&spec[field]["target"], status.map(|status| &status[field]["current"]));
+    let (goal, now) = (&spec[field]["target"], status.map(|status| &status[field]["current"]));
     let of = |value: Option<&Value>, name: &str| value.and_then(|value| value.get(name)).map(plain);
     let is_resource = field.ends_with("esource");
-    let (name, unit, after) = match (of(Some(wanted), "averageValue").is_some(), is_resource) {
+    let (name, unit, after) = match (of(Some(goal), "averageValue").is_some(), is_resource) {
         (true, true) => ("averageValue", "", ""),
         (true, false) => ("averageValue", "", if *field == "pods" { "" } else { " (avg)" }),
         (false, true) => ("averageUtilization", "%", ""),
         (false, false) => ("value", "", ""),
     };
-    let told =
+    let with_unit =
         |value: Option<String>, none: &str| value.map_or_else(|| none.to_owned(), |value| format!("{value}{unit}"));
-    let pair = format!("{}/{}{after}", told(of(now, name), UNKNOWN), told(of(Some(wanted), name), "<auto>"));
+    let pair = format!("{}/{}{after}", with_unit(of(now, name), UNKNOWN), with_unit(of(Some(goal), name), "<auto>"));
     if is_resource { format!("{}: {pair}", text(&spec[field], "/name")) } else { pair }
 }
 
@@ -173,7 +173,7 @@ fn keep_spec(new: &mut Value, old: &Value) {
 fn default(one: &mut Value) {
     fill(one, "minReplicas", 1);
     if items(one, "/spec/metrics").is_empty() {
-        one["spec"]["metrics"] = json!([usage(USUAL_UTILIZATION)]);
+        one["spec"]["metrics"] = json!([cpu_metric(DEFAULT_UTILIZATION)]);
     }
     let Some(behavior) = one.pointer_mut("/spec/behavior").filter(|behavior| behavior.is_object()) else { return };
     let policy = |sort: &str, value: i64| json!({ "type": sort, "value": value, "periodSeconds": 15 });
@@ -189,7 +189,7 @@ fn default(one: &mut Value) {
 }
 
 /// Builds a CPU utilization metric.
-fn usage(percent: i64) -> Value {
+fn cpu_metric(percent: i64) -> Value {
     let target = json!({ "type": "Utilization", "averageUtilization": percent });
     json!({ "type": "Resource", "resource": { "name": "cpu", "target": target } })
 }

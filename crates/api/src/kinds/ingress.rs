@@ -6,12 +6,9 @@ mod validate;
 
 use serde_json::{Value, json};
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE, addresses},
-    read::{carry_over, items, text},
-    workload,
-};
+use super::columns::{AGE, NAME, NONE, addresses};
+use super::read::{carry_over, items, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, workload};
 use crate::meta;
 
 /// Ingress of networking.k8s.io/v1.
@@ -37,7 +34,7 @@ pub static INGRESS: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate: validate::ingress,
-        validate_part: Some(validate::status),
+        validate_subresource: Some(validate::status),
         warnings,
         ..Hooks::NONE
     },
@@ -47,11 +44,9 @@ const TYPE: &str = "io.k8s.api.networking.v1.Ingress";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Class", "The ingress class.", 0, |ingress, _| {
-        match text(ingress, "/spec/ingressClassName") {
-            "" => NONE.into(),
-            class => class.into(),
-        }
+    Column::text("Class", "The ingress class.", 0, |ingress, _| match text(ingress, "/spec/ingressClassName") {
+        "" => NONE.into(),
+        class => class.into(),
     }),
     Column::text("Hosts", "The hosts that the rules match.", 0, |ingress, _| hosts(ingress).into()),
     Column::text("Address", "The addresses of the load balancer.", 0, |ingress, _| address(ingress).into()),

@@ -4,15 +4,11 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE},
-    read::text,
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
+use super::columns::{AGE, NAME, NONE};
+use super::read::text;
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 /// IngressClass of networking.k8s.io/v1.
 pub static INGRESS_CLASS: Kind = Kind {
@@ -34,7 +30,9 @@ pub static INGRESS_CLASS: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Controller", "The controller that implements the class.", 0, |class, _| text(class, "/spec/controller").into()),
+        Column::text("Controller", "The controller that implements the class.", 0, |class, _| {
+            text(class, "/spec/controller").into()
+        }),
         Column::text("Parameters", "The resource that configures the class.", 0, |class, _| parameters(class).into()),
         AGE,
     ],
@@ -45,10 +43,10 @@ pub static INGRESS_CLASS: Kind = Kind {
 pub const DEFAULT_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 
 /// The name of the built-in IngressClass.
-pub const OWN: &str = "mesh";
+pub const BUILT_IN_CLASS: &str = "mesh";
 
 /// The controller name of the built-in IngressClass.
-pub const OWN_CONTROLLER: &str = "mesh.dev/ingress";
+pub const BUILT_IN_CONTROLLER: &str = "mesh.dev/ingress";
 
 const SPEC: Path<'static> = Path::new("spec");
 

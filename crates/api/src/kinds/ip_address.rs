@@ -6,13 +6,10 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
+use super::columns::{NAME, NONE};
+use super::read::text;
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
 use crate::field::{Errors, Path};
-
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage,
-    columns::{NAME, NONE},
-    read::text,
-};
 
 /// IPAddress of networking.k8s.io/v1.
 pub static IP_ADDRESS: Kind = Kind {
@@ -38,7 +35,8 @@ pub static IP_ADDRESS: Kind = Kind {
 
 const PARENT_FIELDS: &[SelectableField] = &[];
 
-const PARENT: Column = Column::text("ParentRef", "The object that uses the address.", 0, |address, _| parent(address).into());
+const PARENT: Column =
+    Column::text("ParentRef", "The object that uses the address.", 0, |address, _| parent(address).into());
 
 fn parent(address: &Value) -> String {
     if address.pointer("/spec/parentRef").is_none_or(Value::is_null) {

@@ -8,15 +8,13 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{condition, field::Errors, meta, names};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage,
-    columns::{AGE, NAME, human_duration},
-    pod::warnings,
-    read::{carry_over, child, text},
-    workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill},
-};
+use super::columns::{AGE, NAME, human_duration};
+use super::pod::warnings;
+use super::read::{carry_over, child, text};
+use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
+use crate::field::Errors;
+use crate::{condition, meta, names};
 
 pub mod indexes;
 mod policy;
@@ -56,9 +54,9 @@ pub static JOB: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate: validate::job,
         validate_update: update::check,
-        validate_part: Some(validate_part),
+        validate_subresource: Some(validate_part),
         warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
@@ -111,14 +109,14 @@ const COLUMNS: &[Column] = &[
 
 /// Returns whether the Job has this condition with status `True`.
 #[must_use]
-pub fn is(job: &Value, condition: &str) -> bool {
+pub fn has_condition(job: &Value, condition: &str) -> bool {
     condition::holds(job, condition)
 }
 
 /// Returns whether the Job has completed or failed.
 #[must_use]
 pub fn is_finished(job: &Value) -> bool {
-    is(job, "Complete") || is(job, "Failed")
+    has_condition(job, "Complete") || has_condition(job, "Failed")
 }
 
 /// Returns whether the completion mode is `Indexed`.
@@ -128,16 +126,16 @@ pub fn is_indexed(job: &Value) -> bool {
 }
 
 fn state(job: &Value) -> &'static str {
-    let ended = ["Complete", "Failed"].into_iter().find(|condition| is(job, condition));
-    let going = || meta::is_being_deleted(job).then_some("Terminating");
-    let other = || ["Suspended", "FailureTarget", "SuccessCriteriaMet"].into_iter().find(|one| is(job, one));
-    ended.or_else(going).or_else(other).unwrap_or("Running")
+    let ended = ["Complete", "Failed"].into_iter().find(|condition| has_condition(job, condition));
+    let terminating = || meta::is_being_deleted(job).then_some("Terminating");
+    let other = || ["Suspended", "FailureTarget", "SuccessCriteriaMet"].into_iter().find(|one| has_condition(job, one));
+    ended.or_else(terminating).or_else(other).unwrap_or("Running")
 }
 
 fn completions(job: &Value) -> String {
     let (succeeded, parallel) = (count(job, "/status/succeeded"), count(job, "/spec/parallelism"));
     match job.pointer("/spec/completions").and_then(Value::as_i64) {
-        Some(wanted) => format!("{succeeded}/{wanted}"),
+        Some(desired) => format!("{succeeded}/{desired}"),
         None if parallel > 1 => format!("{succeeded}/1 of {parallel}"),
         None => format!("{succeeded}/1"),
     }
@@ -194,7 +192,7 @@ fn label(job: &mut Value) {
 
 fn prepare_create(job: &mut Value, _: &Ctx) {
     if !super::read::is_true(job, "/spec/manualSelector") {
-        select(job);
+        generate_selector(job);
     }
     label(job);
     workload::prepare_create(job, json!({}));
@@ -202,7 +200,7 @@ fn prepare_create(job: &mut Value, _: &Ctx) {
 
 /// Generates the selector and labels that tie pods to this Job. Values set by the user are left for validation to
 /// check.
-fn select(job: &mut Value) {
+fn generate_selector(job: &mut Value) {
     let (uid, name) = (Value::from(meta::uid(job)), Value::from(meta::name(job)));
     let Some(spec) = job.get_mut("spec") else { return };
     if child(spec, "template").is_none() || child(&mut spec["template"], "metadata").is_none() {
@@ -229,10 +227,10 @@ fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 fn warnings(job: &Value) -> Vec<String> {
-    let mut told = name_warnings(job);
+    let mut messages = name_warnings(job);
     let none = Value::Null;
-    spec_warnings(job.get("spec").unwrap_or(&none), &SPEC, &mut told);
-    told
+    spec_warnings(job.get("spec").unwrap_or(&none), &SPEC, &mut messages);
+    messages
 }
 
 /// Warns if the name is not a DNS label.
@@ -240,20 +238,20 @@ pub(super) fn name_warnings(object: &Value) -> Vec<String> {
     let wrong = names::dns1123_label(meta::name(object));
     let why =
         "this is used in Pod names and hostnames, which can result in surprising behavior; a DNS label is recommended";
-    let told = || format!("metadata.name: {why}: [{}]", wrong.join(" "));
-    (!wrong.is_empty()).then(told).into_iter().collect()
+    let messages = || format!("metadata.name: {why}: [{}]", wrong.join(" "));
+    (!wrong.is_empty()).then(messages).into_iter().collect()
 }
 
 /// Adds the warnings for a Job spec at `path`.
-pub(super) fn spec_warnings(spec: &Value, path: &crate::field::Path<'_>, told: &mut Vec<String>) {
+pub(super) fn spec_warnings(spec: &Value, path: &crate::field::Path<'_>, messages: &mut Vec<String>) {
     let (completions, parallel) = (count(spec, "/completions"), count(spec, "/parallelism"));
     if text(spec, "/completionMode") == "Indexed" && completions > MANY_COMPLETIONS && parallel > MANY_PARALLEL {
-        told.push(format!(
+        messages.push(format!(
             "{path}: In Indexed Jobs with a number of completions higher than 10^5 and a parallelism higher than 10^4, \
              Kubernetes might not be able to track completedIndexes when a big number of indexes fail"
         ));
     }
     if let Some(pods) = spec.get("template") {
-        warnings::template(pods, &path.child("template"), told);
+        warnings::template(pods, &path.child("template"), messages);
     }
 }

@@ -2,16 +2,11 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    names,
-};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    read::text,
-};
+use super::columns::{AGE, NAME};
+use super::read::text;
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Lease of coordination.k8s.io/v1.
 pub static LEASE: Kind = Kind {
@@ -42,8 +37,9 @@ pub static LEASE: Kind = Kind {
     },
 };
 
-const HOLDER: Column =
-    Column::text("Holder", "The identity of the current holder.", 0, |object, _| text(object, "/spec/holderIdentity").into());
+const HOLDER: Column = Column::text("Holder", "The identity of the current holder.", 0, |object, _| {
+    text(object, "/spec/holderIdentity").into()
+});
 
 const SPEC: Path<'static> = Path::new("spec");
 

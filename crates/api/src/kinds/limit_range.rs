@@ -6,19 +6,12 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    quantity::Quantity,
-};
-
-use super::{
-    ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns,
-    pod::validate::{
-        resources::{self, NameCheck},
-        words::qualified,
-    },
-    read::{child, entries, items, text},
-};
+use super::pod::validate::primitives::qualified;
+use super::pod::validate::resources::{self, NameCheck};
+use super::read::{child, entries, items, text};
+use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns};
+use crate::field::{Errors, Path};
+use crate::quantity::Quantity;
 
 /// Core v1 LimitRange.
 pub static LIMIT_RANGE: Kind = Kind {
@@ -126,10 +119,10 @@ const ORDER: [(&str, &str, &str, &str, &str, &str); 6] = [
 
 fn amounts(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
     let amount = |part: &str| item.get(part)?.get(name).and_then(|amount| Quantity::from_json(amount).ok());
-    for (low, low_word, high, high_word, blamed, shown) in ORDER {
+    for (low, low_label, high, high_label, blamed, shown) in ORDER {
         let (Some(less), Some(more)) = (amount(low), amount(high)) else { continue };
         if less > more {
-            let why = format!("{low_word} {less} is greater than {high_word} {more}");
+            let why = format!("{low_label} {less} is greater than {high_label} {more}");
             let shown = amount(shown).map_or_else(String::new, |amount| amount.to_string());
             errors.invalid(&path.child(blamed).key(name), shown, why);
         }

@@ -2,16 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
-
-use super::{
-    Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, SelectableField, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::{carry_over, child, items, text},
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, child, items, text};
+use super::{Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, SelectableField, Storage, Subresource};
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 /// Core v1 Namespace.
 pub static NAMESPACE: Kind = Kind {
@@ -55,7 +50,8 @@ const STATUS: Subresource = Subresource {
     ..FINALIZE
 };
 
-const PHASE: Column = Column::text("Status", "The phase of the namespace.", 0, |object, _| text(object, "/status/phase").into());
+const PHASE: Column =
+    Column::text("Status", "The phase of the namespace.", 0, |object, _| text(object, "/status/phase").into());
 
 /// The finalizer that the namespace controller removes.
 pub const FINALIZER: &str = "kubernetes";

@@ -6,17 +6,12 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME, NONE},
-    port::{check_number_or_name, check_protocol},
-    read::{child, items, text},
-};
-use crate::{
-    address,
-    field::{Errors, Path},
-    meta, selector,
-};
+use super::columns::{AGE, NAME, NONE};
+use super::port::{check_number_or_name, check_protocol};
+use super::read::{child, items, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::{address, meta, selector};
 
 /// NetworkPolicy of networking.k8s.io/v1.
 pub static NETWORK_POLICY: Kind = Kind {
@@ -38,7 +33,9 @@ pub static NETWORK_POLICY: Kind = Kind {
     indexes: OWNER_INDEXES,
     columns: &[
         NAME,
-        Column::text("Pod-Selector", "The pods that the policy applies to.", 0, |policy, _| chosen(policy).into()),
+        Column::text("Pod-Selector", "The pods that the policy applies to.", 0, |policy, _| {
+            pod_selector(policy).into()
+        }),
         AGE,
     ],
     hooks: Hooks { default, prepare_create, prepare_update, validate, ..Hooks::NONE },
@@ -48,7 +45,7 @@ const SPEC: Path<'static> = Path::new("spec");
 
 const DIRECTIONS: &[&str] = &["Egress", "Ingress"];
 
-fn chosen(policy: &Value) -> String {
+fn pod_selector(policy: &Value) -> String {
     let selector = policy.pointer("/spec/podSelector").unwrap_or(&Value::Null);
     let text = selector::Labels::from_object(selector).map(|labels| labels.to_string()).unwrap_or_default();
     if text.is_empty() { NONE.to_owned() } else { text }
@@ -199,9 +196,10 @@ mod tests {
             NETWORK_POLICY.default(&mut policy);
             let mut errors = Errors::new();
             validate(&policy, &mut errors);
-            let told: Vec<String> = errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
+            let messages: Vec<String> =
+                errors.0.iter().map(|error| format!("{}: {}", error.field, error.body())).collect();
             let expect: Vec<String> = expect.iter().map(|one| format!("spec.ingress[0].{one}")).collect();
-            assert_eq!(told, expect);
+            assert_eq!(messages, expect);
         };
         let block = |except: &str| json!({ "from": [{ "ipBlock": { "cidr": "10.0.0.0/8", "except": [except] } }] });
         check(json!({}), &[]);

@@ -4,11 +4,11 @@ use serde_json::{Value, json};
 
 mod validate;
 
+use super::columns::{AGE, NAME, NONE, UNKNOWN};
+use super::read::{carry_over, entries, is_true, items, text};
 use super::{
     ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, PROXY_VERBS, STATUS_VERBS, SelectableField, Storage,
     Subresource,
-    columns::{AGE, NAME, NONE, UNKNOWN},
-    read::{carry_over, entries, is_true, items, text},
 };
 use crate::{address, condition};
 
@@ -66,7 +66,7 @@ pub static NODE: Kind = Kind {
         validate: validate::node,
         validate_update: validate::update,
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
@@ -76,13 +76,13 @@ fn warnings(node: &Value) -> Vec<String> {
         ("configSource", "the feature is removed"),
         ("externalID", "this field is deprecated, and is unused by Kubernetes"),
     ];
-    let said = old.iter().filter(|(field, _)| node.pointer(&format!("/spec/{field}")).is_some());
-    let mut told: Vec<String> = said.map(|(field, why)| format!("spec.{field}: {why}")).collect();
+    let present = old.iter().filter(|(field, _)| node.pointer(&format!("/spec/{field}")).is_some());
+    let mut messages: Vec<String> = present.map(|(field, why)| format!("spec.{field}: {why}")).collect();
     for (index, range) in items(node, "/spec/podCIDRs").iter().enumerate() {
-        let odd = address::odd_range(range.as_str().unwrap_or_default());
-        told.extend(odd.map(|why| format!("spec.podCIDRs[{index}]: {why}")));
+        let odd = address::non_canonical_cidr_warning(range.as_str().unwrap_or_default());
+        messages.extend(odd.map(|why| format!("spec.podCIDRs[{index}]: {why}")));
     }
-    told
+    messages
 }
 
 const KUBELET_VERSION: &str = "/status/nodeInfo/kubeletVersion";

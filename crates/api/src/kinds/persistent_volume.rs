@@ -2,17 +2,14 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>.
 
+use modes::{FILESYSTEM, UNSET};
 use serde_json::{Value, json};
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage,
-    columns::{AGE, NAME},
-    read::{carry_over, child, text},
-    workload,
-};
-use crate::{meta, quantity::Quantity};
-
-use modes::{FILESYSTEM, UNSET};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, child, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, workload};
+use crate::meta;
+use crate::quantity::Quantity;
 
 pub mod fit;
 pub mod index;
@@ -50,9 +47,9 @@ pub static PERSISTENT_VOLUME: Kind = Kind {
         stamp,
         validate: validate::whole,
         validate_update: validate::update,
-        validate_part: Some(|_, _, _, _| {}),
+        validate_subresource: Some(|_, _, _, _| {}),
         warnings: warnings::of,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
@@ -73,22 +70,22 @@ const COLUMNS: &[Column] = &[
     NAME,
     Column::text("Capacity", "The storage capacity.", 0, |volume, _| amount(volume, "/spec/capacity/storage").into()),
     Column::text("Access Modes", "The access modes.", 0, |volume, _| {
-        modes::shown(volume, "/spec/accessModes").into()
+        modes::abbreviations(volume, "/spec/accessModes").into()
     }),
     Column::text("Reclaim Policy", "What happens to the volume when its claim is deleted.", 0, |volume, _| {
         text(volume, "/spec/persistentVolumeReclaimPolicy").into()
     }),
     Column::text("Status", "The phase of the volume.", 0, |volume, _| phase(volume).into()),
-    Column::text("Claim", "The claim that the volume is bound to or reserved for.", 0, |volume, _| claim(volume).into()),
+    Column::text("Claim", "The claim that the volume is bound to or reserved for.", 0, |volume, _| {
+        claim(volume).into()
+    }),
     Column::text("StorageClass", "The storage class.", 0, |volume, _| fit::class(volume).unwrap_or_default().into()),
     Column::text("VolumeAttributesClass", "The volume attributes class.", 0, |volume, _| {
-        said(volume, "/spec/volumeAttributesClassName").into()
+        text_or_unset(volume, "/spec/volumeAttributesClassName").into()
     }),
     Column::text("Reason", "The reason for the current phase.", 0, |volume, _| text(volume, "/status/reason").into()),
     AGE,
-    Column::text("VolumeMode", "Filesystem or Block.", 1, |volume, _| {
-        said(volume, "/spec/volumeMode").into()
-    }),
+    Column::text("VolumeMode", "Filesystem or Block.", 1, |volume, _| text_or_unset(volume, "/spec/volumeMode").into()),
 ];
 
 /// Formats a quantity as kubectl does. A missing one is `0`.
@@ -103,7 +100,7 @@ pub(super) fn phase(object: &Value) -> &str {
 }
 
 /// Returns the string at a pointer, or [`UNSET`].
-pub(super) fn said<'a>(object: &'a Value, pointer: &str) -> &'a str {
+pub(super) fn text_or_unset<'a>(object: &'a Value, pointer: &str) -> &'a str {
     object.pointer(pointer).and_then(Value::as_str).unwrap_or(UNSET)
 }
 
@@ -133,9 +130,10 @@ fn prepare_create(volume: &mut Value, ctx: &Ctx) {
 
 /// Sets `lastPhaseTransitionTime` when the phase changes, unless the client supplied a new time.
 fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
-    let told = |volume: &Value| volume.pointer("/status/lastPhaseTransitionTime").cloned().unwrap_or_default();
+    let transition_time =
+        |volume: &Value| volume.pointer("/status/lastPhaseTransitionTime").cloned().unwrap_or_default();
     let same_phase = text(new, "/status/phase") == text(old, "/status/phase");
-    if !same_phase && (told(new).is_null() || told(new) == told(old)) {
+    if !same_phase && (transition_time(new).is_null() || transition_time(new) == transition_time(old)) {
         new["status"]["lastPhaseTransitionTime"] = meta::time(ctx.now).into();
     }
 }

@@ -4,19 +4,14 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage,
-    columns::{AGE, NAME},
-    persistent_volume::{
-        amount,
-        fit::{self, CLASS_ANNOTATION},
-        modes::{self, FILESYSTEM},
-        phase, said, warnings,
-    },
-    read::{carry_over, child, text},
-    workload,
-};
-use crate::{field::Path, quantity::Quantity};
+use super::columns::{AGE, NAME};
+use super::persistent_volume::fit::{self, CLASS_ANNOTATION};
+use super::persistent_volume::modes::{self, FILESYSTEM};
+use super::persistent_volume::{amount, phase, text_or_unset, warnings};
+use super::read::{carry_over, child, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, Storage, workload};
+use crate::field::Path;
+use crate::quantity::Quantity;
 
 pub mod index;
 
@@ -52,9 +47,9 @@ pub static PERSISTENT_VOLUME_CLAIM: Kind = Kind {
         prepare_update,
         validate: validate::whole,
         validate_update: update::whole,
-        validate_part: Some(update::status),
+        validate_subresource: Some(update::status),
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
@@ -85,16 +80,14 @@ const COLUMNS: &[Column] = &[
         of_volume(claim, || amount(claim, "/status/capacity/storage")).into()
     }),
     Column::text("Access Modes", "The access modes of the bound volume.", 0, |claim, _| {
-        of_volume(claim, || modes::shown(claim, "/status/accessModes")).into()
+        of_volume(claim, || modes::abbreviations(claim, "/status/accessModes")).into()
     }),
     Column::text("StorageClass", "The storage class.", 0, |claim, _| fit::class(claim).unwrap_or_default().into()),
     Column::text("VolumeAttributesClass", "The volume attributes class.", 0, |claim, _| {
-        said(claim, "/spec/volumeAttributesClassName").into()
+        text_or_unset(claim, "/spec/volumeAttributesClassName").into()
     }),
     AGE,
-    Column::text("VolumeMode", "Filesystem or Block.", 1, |claim, _| {
-        said(claim, "/spec/volumeMode").into()
-    }),
+    Column::text("VolumeMode", "Filesystem or Block.", 1, |claim, _| text_or_unset(claim, "/spec/volumeMode").into()),
 ];
 
 /// Returns the cell if the claim has a volume, otherwise an empty string.
@@ -166,21 +159,21 @@ fn pair_sources(spec: &mut Map<String, Value>) {
 }
 
 fn warnings(claim: &Value) -> Vec<String> {
-    let mut told = warnings::annotations(claim, &[(CLASS_ANNOTATION, "v1.8", "storageClassName")]);
+    let mut messages = warnings::annotations(claim, &[(CLASS_ANNOTATION, "v1.8", "storageClassName")]);
     let (spec, empty) = (Path::new("spec"), json!({}));
-    spec_warnings(claim.get("spec").unwrap_or(&empty), &spec, &mut told);
-    told
+    spec_warnings(claim.get("spec").unwrap_or(&empty), &spec, &mut messages);
+    messages
 }
 
 /// Adds the warnings for the spec of a claim or claim template.
-pub(super) fn spec_warnings(spec: &Value, path: &Path<'_>, told: &mut Vec<String>) {
+pub(super) fn spec_warnings(spec: &Value, path: &Path<'_>, messages: &mut Vec<String>) {
     let path = path.child("resources");
     for part in ["requests", "limits"] {
         let amount = spec.pointer(&format!("/resources/{part}/storage"));
         let amount = amount.and_then(|amount| Quantity::from_json(amount).ok());
         if let Some(amount) = amount.filter(|amount| amount.milli_value() % 1000 != 0) {
             let (path, amount) = (path.child(part), amount.to_string());
-            told.push(format!(
+            messages.push(format!(
                 "{}: fractional byte value {amount:?} is invalid, must be an integer",
                 path.key("storage")
             ));

@@ -8,12 +8,10 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{condition, field::Errors, meta};
-
-use super::{
-    ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, SelectableField, Storage,
-    read::{carry_over, items, owner_uids, text},
-};
+use super::read::{carry_over, items, owner_uids, text};
+use super::{ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, SelectableField, Storage};
+use crate::field::Errors;
+use crate::{condition, meta};
 
 pub mod amounts;
 pub mod binding;
@@ -61,10 +59,10 @@ pub static POD: Kind = Kind {
         prepare_update,
         validate,
         validate_update: update::spec,
-        validate_part: Some(update::part),
+        validate_subresource: Some(update::part),
         warnings: warnings::pod,
         // Most pod updates come from kubelets, not from users.
-        warns_again: |_, _| false,
+        warns_on_update: |_, _| false,
         grace: Some(deletion::grace),
         ..Hooks::NONE
     },

@@ -5,14 +5,12 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{condition, field::Errors, meta, selector};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    read::{carry_over, plain},
-    workload::{self, SPEC, STATUS, count, not_negative, number, percent},
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, plain};
+use super::workload::{self, SPEC, STATUS, count, not_negative, number, percent};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::Errors;
+use crate::{condition, meta, selector};
 
 /// PodDisruptionBudget of policy/v1.
 pub static POD_DISRUPTION_BUDGET: Kind = Kind {
@@ -37,7 +35,7 @@ pub static POD_DISRUPTION_BUDGET: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
-        validate_part: Some(validate_part),
+        validate_subresource: Some(validate_part),
         unconditional_update: false,
         ..Hooks::NONE
     },
@@ -47,7 +45,9 @@ const TYPE: &str = "io.k8s.api.policy.v1.PodDisruptionBudget";
 
 const COLUMNS: &[Column] = &[
     NAME,
-    Column::text("Min Available", "The minimum number of pods that must be available.", 0, |budget, _| bound(budget, "/spec/minAvailable")),
+    Column::text("Min Available", "The minimum number of pods that must be available.", 0, |budget, _| {
+        bound(budget, "/spec/minAvailable")
+    }),
     Column::text("Max Unavailable", "The maximum number of pods that may be unavailable.", 0, |budget, _| {
         bound(budget, "/spec/maxUnavailable")
     }),
@@ -125,7 +125,7 @@ fn validate(budget: &Value, errors: &mut Errors) {
     for field in ["minAvailable", "maxUnavailable"] {
         if let Some(value) = given(field) {
             percent::validate(value, &SPEC.child(field), errors);
-            percent::validate_at_most_all(value, &SPEC.child(field), errors);
+            percent::validate_at_most_100(value, &SPEC.child(field), errors);
         }
     }
     if let Some(selector) = given("selector") {
@@ -150,8 +150,8 @@ mod tests {
     fn check(spec: Value, expect: &[&str]) {
         let mut errors = Errors::new();
         validate(&json!({ "spec": spec }), &mut errors);
-        let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-        assert_eq!(told, expect);
+        let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+        assert_eq!(messages, expect);
     }
 
     #[test]

@@ -4,16 +4,12 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{NAME, NONE},
-    pod::{self, template},
-    read::{entries, items, text},
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::columns::{NAME, NONE};
+use super::pod::{self, template};
+use super::read::{entries, items, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// Core v1 PodTemplate.
 pub static POD_TEMPLATE: Kind = Kind {
@@ -45,7 +41,7 @@ pub static POD_TEMPLATE: Kind = Kind {
         prepare_update,
         validate,
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
@@ -62,9 +58,9 @@ fn labels(object: &Value) -> String {
 }
 
 fn warnings(object: &Value) -> Vec<String> {
-    let mut told = Vec::new();
-    pod::warnings::template(&object["template"], &Path::new("template"), &mut told);
-    told
+    let mut messages = Vec::new();
+    pod::warnings::template(&object["template"], &Path::new("template"), &mut messages);
+    messages
 }
 
 fn default(object: &mut Value) {

@@ -3,10 +3,8 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Highest port number.
 pub const PORT_MAX: i64 = 65_535;

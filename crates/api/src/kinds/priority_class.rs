@@ -5,16 +5,11 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    read::{is_true, text},
-};
+use super::columns::{AGE, NAME};
+use super::read::{is_true, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// scheduling.k8s.io/v1 PriorityClass.
 pub static PRIORITY_CLASS: Kind = Kind {
@@ -42,9 +37,12 @@ pub static PRIORITY_CLASS: Kind = Kind {
         },
         Column {
             r#type: "boolean",
-            ..Column::text("Global-Default", "Whether this is the default for pods without a priority class.", 0, |class, _| {
-                is_true(class, "/globalDefault").into()
-            })
+            ..Column::text(
+                "Global-Default",
+                "Whether this is the default for pods without a priority class.",
+                0,
+                |class, _| is_true(class, "/globalDefault").into(),
+            )
         },
         AGE,
         Column::text("PreemptionPolicy", "Whether pods in this class may preempt lower-priority pods.", 0, policy),
@@ -85,10 +83,10 @@ fn policy(class: &Value, _: Timestamp) -> Value {
 }
 
 fn default(class: &mut Value) {
-    let open = text(class, "/preemptionPolicy").is_empty();
+    let is_unset = text(class, "/preemptionPolicy").is_empty();
     let Some(fields) = class.as_object_mut() else { return };
     fields.entry("value").or_insert_with(|| json!(0));
-    if open {
+    if is_unset {
         fields.insert("preemptionPolicy".to_owned(), "PreemptLowerPriority".into());
     }
 }
@@ -106,8 +104,8 @@ fn validate(class: &Value, errors: &mut Errors) {
     if name.starts_with(SYSTEM_PREFIX) {
         let known = SYSTEM.iter().find(|(known, ..)| *known == name);
         let why = match known {
-            Some((_, wanted, _)) if *wanted != value(class) => {
-                format!("value of {name} PriorityClass must be {wanted}")
+            Some((_, expected, _)) if *expected != value(class) => {
+                format!("value of {name} PriorityClass must be {expected}")
             }
             Some(_) if is_true(class, "/globalDefault") => {
                 format!("globalDefault of {name} PriorityClass must be false")

@@ -3,12 +3,11 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, CREATED_AT, NAME},
-    read::{items, text},
-};
 use serde_json::Value;
+
+use super::columns::{AGE, CREATED_AT, NAME};
+use super::read::{items, text};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
 
 mod check;
 

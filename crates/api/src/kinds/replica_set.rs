@@ -2,14 +2,11 @@
 
 use serde_json::{Value, json};
 
+use super::columns::{AGE, NAME};
+use super::read::carry_over;
+use super::workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, number, scale};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource};
 use crate::field::Errors;
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::carry_over,
-    workload::{self, CONTAINERS, IMAGES, SELECTOR, SPEC, count, fill, not_negative, number, scale},
-};
 
 /// ReplicaSet of apps/v1.
 pub static REPLICA_SET: Kind = Kind {
@@ -23,7 +20,7 @@ pub static REPLICA_SET: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: PARTS,
+    subresources: SUBRESOURCES,
     type_name: TYPE,
     storage: Some(Storage { prefix: "apps/replicasets", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -40,18 +37,18 @@ pub static REPLICA_SET: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
-        validate_update: workload::validate_selector_stays,
-        validate_part: Some(validate_part),
+        validate_update: workload::validate_selector_unchanged,
+        validate_subresource: Some(validate_part),
         warnings: workload::warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
 
 const TYPE: &str = "io.k8s.api.apps.v1.ReplicaSet";
 
-const PARTS: &[Subresource] =
-    &[scale::part(workload::prepare_update), workload::status("ReplicaSet", TYPE, prepare_status)];
+const SUBRESOURCES: &[Subresource] =
+    &[scale::subresource(workload::prepare_update), workload::status("ReplicaSet", TYPE, prepare_status)];
 
 /// The columns of ReplicaSets and ReplicationControllers.
 pub(super) const COLUMNS: &[Column] = &[
@@ -89,7 +86,7 @@ fn validate(object: &Value, errors: &mut Errors) {
 fn validate_part(part: &str, new: &Value, old: &Value, errors: &mut Errors) {
     match part {
         "status" => validate_status(new, errors),
-        _ => workload::validate_selector_stays(new, old, errors),
+        _ => workload::validate_selector_unchanged(new, old, errors),
     }
 }
 

@@ -4,13 +4,10 @@
 
 use serde_json::Value;
 
+use super::replica_set::{COLUMNS, prepare_create, prepare_status, validate_status};
+use super::workload::{self, SPEC, fill, not_negative, scale};
+use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource};
 use crate::field::Errors;
-
-use super::{
-    ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage, Subresource,
-    replica_set::{COLUMNS, prepare_create, prepare_status, validate_status},
-    workload::{self, SPEC, fill, not_negative, scale},
-};
 
 /// Core v1 ReplicationController.
 pub static REPLICATION_CONTROLLER: Kind = Kind {
@@ -24,7 +21,7 @@ pub static REPLICATION_CONTROLLER: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: PARTS,
+    subresources: SUBRESOURCES,
     type_name: TYPE,
     storage: Some(Storage { prefix: "core/replicationcontrollers", other: None }),
     name_rule: NameRule::DnsSubdomain,
@@ -41,9 +38,9 @@ pub static REPLICATION_CONTROLLER: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
-        validate_part: Some(validate_part),
+        validate_subresource: Some(validate_part),
         warnings: workload::warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
@@ -52,7 +49,8 @@ const KIND: &str = "ReplicationController";
 
 const TYPE: &str = "io.k8s.api.core.v1.ReplicationController";
 
-const PARTS: &[Subresource] = &[scale::part(workload::prepare_update), workload::status(KIND, TYPE, prepare_status)];
+const SUBRESOURCES: &[Subresource] =
+    &[scale::subresource(workload::prepare_update), workload::status(KIND, TYPE, prepare_status)];
 
 /// The selector and labels default to the template's labels.
 fn default(object: &mut Value) {

@@ -4,15 +4,11 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::{carry_over, items, owner_uids, text},
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, items, owner_uids, text};
+use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 mod spec;
 mod status;
@@ -48,14 +44,18 @@ pub static RESOURCE_CLAIM: Kind = Kind {
             values: |claim| items(claim, "/status/allocation/devices/results").iter().map(pool_of).collect(),
         },
     ],
-    columns: &[NAME, Column::text("State", "The allocation state of the claim.", 0, |claim, _| state(claim).into()), AGE],
+    columns: &[
+        NAME,
+        Column::text("State", "The allocation state of the claim.", 0, |claim, _| state(claim).into()),
+        AGE,
+    ],
     hooks: Hooks {
         default: |claim| default(claim.get_mut("spec")),
         prepare_create: |claim, _: &Ctx| claim["status"] = json!({}),
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate: |claim, errors| spec(&claim["spec"], &Path::new("spec"), errors),
         validate_update: keep_spec,
-        validate_part: Some(|_, new, old, errors| status::validate(new, old, errors)),
+        validate_subresource: Some(|_, new, old, errors| status::validate(new, old, errors)),
         ..Hooks::NONE
     },
     ..Kind::STORED
@@ -96,22 +96,22 @@ pub fn pool_of(given: &Value) -> String {
 }
 
 /// The annotation on a generated claim that holds its name in the pod's `resourceClaims`.
-pub const OF_POD: &str = "resource.kubernetes.io/pod-claim-name";
+pub const POD_CLAIM_NAME: &str = "resource.kubernetes.io/pod-claim-name";
 
 /// Resolves an entry of a pod's `spec.resourceClaims` to the name of the referenced or generated ResourceClaim.
 #[must_use]
-pub fn claim_of_pod<'a>(pod: &'a Value, wanted: &'a Value) -> Option<&'a str> {
+pub fn claim_of_pod<'a>(pod: &'a Value, pod_claim: &'a Value) -> Option<&'a str> {
     let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
-    let made = || items(pod, "/status/resourceClaimStatuses").iter().find(|one| one["name"] == wanted["name"]);
-    name(wanted).or_else(|| name(made()?))
+    let generated = || items(pod, "/status/resourceClaimStatuses").iter().find(|one| one["name"] == pod_claim["name"]);
+    name(pod_claim).or_else(|| name(generated()?))
 }
 
 /// [`claim_of_pod`] for all of a pod's `resourceClaims`, in one pass.
 pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
     let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
-    let made = super::read::indexed(items(pod, "/status/resourceClaimStatuses"), "/name");
-    let wanted = items(pod, "/spec/resourceClaims").iter();
-    wanted.filter_map(move |one| name(one).or_else(|| name(made.get(text(one, "/name")).copied()?)))
+    let generated = super::read::indexed(items(pod, "/status/resourceClaimStatuses"), "/name");
+    let pod_claim = items(pod, "/spec/resourceClaims").iter();
+    pod_claim.filter_map(move |one| name(one).or_else(|| name(generated.get(text(one, "/name")).copied()?)))
 }
 
 fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
@@ -183,8 +183,8 @@ mod tests {
             (RESOURCE_CLAIM.hooks.default)(&mut claim);
             let mut errors = Errors::new();
             (RESOURCE_CLAIM.hooks.validate)(&claim, &mut errors);
-            let told: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
-            assert_eq!(told, expect, "{claim}");
+            let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
+            assert_eq!(messages, expect, "{claim}");
         };
         let rule = |text: &str| json!([{ "cel": { "expression": text } }]);
         let of = |rule: Value| json!({ "name": "a", "exactly": { "deviceClassName": "gpu", "selectors": rule } });
@@ -240,8 +240,8 @@ mod tests {
         let check = |new: Value, old: Value, expect: &[&str]| {
             let mut errors = Errors::new();
             status::validate(&claim(new), &claim(old), &mut errors);
-            let told: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
-            assert_eq!(told, expect);
+            let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
+            assert_eq!(messages, expect);
         };
         let pod = json!([{ "resource": "pods", "name": "p", "uid": "u" }]);
         check(json!({ "allocation": given("x"), "reservedFor": pod }), json!({}), &[]);

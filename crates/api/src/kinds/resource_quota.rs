@@ -6,17 +6,12 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    quota::{CONFLICTING, SCOPES, Scope, scope_fits},
-};
-
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource,
-    columns::{AGE, NAME},
-    pod::validate::resources,
-    read::{carry_over, entries, items, text},
-};
+use super::columns::{AGE, NAME};
+use super::pod::validate::resources;
+use super::read::{carry_over, entries, items, text};
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource};
+use crate::field::{Errors, Path};
+use crate::quota::{CONFLICTING, SCOPES, Scope, scope_fits};
 
 /// Core v1 ResourceQuota.
 pub static RESOURCE_QUOTA: Kind = Kind {
@@ -47,7 +42,7 @@ pub static RESOURCE_QUOTA: Kind = Kind {
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate,
         validate_update,
-        validate_part: Some(validate_status),
+        validate_subresource: Some(validate_status),
         ..Hooks::NONE
     },
 };
@@ -110,7 +105,7 @@ fn plain_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
         if !SCOPES.contains(scope) {
             errors.invalid(path, all(), "unsupported scope");
         } else if seen.insert(scope) {
-            misfits(quota, scope, "/spec/scopes", path, errors);
+            check_scope_resources(quota, scope, "/spec/scopes", path, errors);
         }
     }
     conflicts(&named).for_each(|()| errors.invalid(path, all(), "conflicting scopes"));
@@ -125,7 +120,7 @@ fn selected_scopes(quota: &Value, path: &Path<'_>, errors: &mut Errors) {
         if !SCOPES.contains(&scope) {
             errors.invalid(&path.child("scopeName"), scope, "unsupported scope");
         } else if seen.insert(scope) {
-            misfits(quota, scope, "/spec/scopeSelector", path, errors);
+            check_scope_resources(quota, scope, "/spec/scopeSelector", path, errors);
         }
         operator(scope, one, path, errors);
     }
@@ -155,7 +150,7 @@ fn operator(scope: &str, one: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Adds an error for each resource that a scope cannot apply to. Each error quotes the field at `quoted`.
-fn misfits(quota: &Value, scope: &str, quoted: &str, path: &Path<'_>, errors: &mut Errors) {
+fn check_scope_resources(quota: &Value, scope: &str, quoted: &str, path: &Path<'_>, errors: &mut Errors) {
     for _ in entries(quota, "/spec/hard").filter(|(name, _)| !scope_fits(scope, name)) {
         if errors.is_full() {
             return;
@@ -201,8 +196,8 @@ mod tests {
     fn check(spec: Value, expect: &[&str]) {
         let mut errors = Errors::new();
         validate(&json!({ "spec": spec }), &mut errors);
-        let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-        assert_eq!(told, expect);
+        let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+        assert_eq!(messages, expect);
     }
 
     #[test]

@@ -4,19 +4,16 @@
 
 use serde_json::Value;
 
-use super::{
-    Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, SelectableField, Storage,
-    columns::{AGE, NAME},
-    device::{bounded, distinct, pool},
-    pod::validate::{remote::driver, scheduling::node_selector},
-    read::{items, owner_uids, text},
-    resource_claim::POOL_INDEX,
-    workload::prepare_update,
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
+use super::columns::{AGE, NAME};
+use super::device::{bounded, distinct, pool};
+use super::pod::validate::remote::driver;
+use super::pod::validate::scheduling::node_selector;
+use super::read::{items, owner_uids, text};
+use super::resource_claim::POOL_INDEX;
+use super::workload::prepare_update;
+use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, SelectableField, Storage};
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 mod device;
 mod policy;
@@ -44,14 +41,18 @@ pub static RESOURCE_SLICE: Kind = Kind {
     columns: &[
         NAME,
         Column::text("Node", "The node that provides the devices.", 0, |slice, _| text(slice, "/spec/nodeName").into()),
-        Column::text("Driver", "The driver that manages the devices.", 0, |slice, _| text(slice, "/spec/driver").into()),
-        Column::text("Pool", "The pool that the devices belong to.", 0, |slice, _| text(slice, "/spec/pool/name").into()),
+        Column::text("Driver", "The driver that manages the devices.", 0, |slice, _| {
+            text(slice, "/spec/driver").into()
+        }),
+        Column::text("Pool", "The pool that the devices belong to.", 0, |slice, _| {
+            text(slice, "/spec/pool/name").into()
+        }),
         AGE,
     ],
     hooks: Hooks {
         prepare_create,
         prepare_update,
-        stamp: |new, _, ctx| date_taints(new, ctx),
+        stamp: |new, _, ctx| stamp_taints(new, ctx),
         validate,
         validate_update,
         ..Hooks::NONE
@@ -69,11 +70,11 @@ const SETS_MAX: usize = 8;
 
 fn prepare_create(slice: &mut Value, ctx: &Ctx) {
     meta::set_generation(slice, 1);
-    date_taints(slice, ctx);
+    stamp_taints(slice, ctx);
 }
 
 /// Sets `timeAdded` on taints, which time-limited tolerations need.
-fn date_taints(slice: &mut Value, ctx: &Ctx) {
+fn stamp_taints(slice: &mut Value, ctx: &Ctx) {
     let devices = slice.pointer_mut("/spec/devices").and_then(Value::as_array_mut).into_iter().flatten();
     let taints = devices.filter_map(|device| device.get_mut("taints")?.as_array_mut()).flatten();
     for taint in taints.filter_map(Value::as_object_mut) {
@@ -94,7 +95,7 @@ fn validate(slice: &Value, errors: &mut Errors) {
         errors.invalid(&path.child("generation"), number("generation"), "must be greater than or equal to zero");
     }
     let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
-    match places(spec, &["allNodes", "perDeviceNodeSelection"], &SPEC, errors).as_slice() {
+    match node_selection(spec, &["allNodes", "perDeviceNodeSelection"], &SPEC, errors).as_slice() {
         [] => errors.required(&SPEC, why),
         [_] => {}
         several => {
@@ -112,9 +113,9 @@ fn devices(spec: &Value, errors: &mut Errors) {
     let (path, all) = (SPEC.child("devices"), items(spec, "/devices"));
     let is_rich = |one: &Value| !items(one, "/taints").is_empty() || !items(one, "/consumesCounters").is_empty();
     let most = DEVICES_MAX[usize::from(all.iter().any(is_rich))];
-    let each = spec["perDeviceNodeSelection"] == true;
+    let per_device = spec["perDeviceNodeSelection"] == true;
     let all = bounded(all, most, &path, errors);
-    all.iter().enumerate().for_each(|(index, one)| device::validate(one, each, &path.index(index), errors));
+    all.iter().enumerate().for_each(|(index, one)| device::validate(one, per_device, &path.index(index), errors));
     distinct(all.iter().map(|one| text(one, "/name")), &path, errors);
     let path = SPEC.child("sharedCounters");
     let sets = bounded(items(spec, "/sharedCounters"), SETS_MAX, &path, errors);
@@ -124,7 +125,7 @@ fn devices(spec: &Value, errors: &mut Errors) {
 
 /// Validates the node selection fields and returns the quoted names of those that are set. `flags` are boolean fields
 /// that must be true if set.
-fn places(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Errors) -> Vec<String> {
+fn node_selection(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Errors) -> Vec<String> {
     let mut given = Vec::new();
     if let Some(name) = of.get("nodeName").and_then(Value::as_str) {
         let path = path.child("nodeName");
@@ -180,9 +181,12 @@ mod tests {
         crate::patch::merge(&mut slice, json!({ "spec": change }).to_string().as_bytes()).unwrap();
         let mut errors = Errors::new();
         validate(&slice, &mut errors);
-        let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-        assert_eq!(told.len(), expect.len(), "{told:#?}");
-        told.iter().zip(expect).for_each(|(told, part)| assert!(told.contains(part), "{told} is not {part}"));
+        let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+        assert_eq!(messages.len(), expect.len(), "{messages:#?}");
+        messages
+            .iter()
+            .zip(expect)
+            .for_each(|(messages, part)| assert!(messages.contains(part), "{messages} is not {part}"));
     }
 
     #[test]
@@ -192,9 +196,9 @@ mod tests {
         check(json!({ "nodeName": "n", "allNodes": true }), &["{`nodeName`, `allNodes`}"]);
         check(json!({ "allNodes": false }), &["must be either unset or set to true", "Required value"]);
         check(json!({ "nodeName": "n", "pool": { "name": "_" } }), &["spec.pool.name: Invalid value"]);
-        let each = |device: Value| json!({ "perDeviceNodeSelection": true, "devices": [device] });
-        check(each(json!({ "name": "x", "allNodes": true })), &[]);
-        check(each(json!({ "name": "x" })), &["spec.devices[0]: Required value"]);
+        let per_device = |device: Value| json!({ "perDeviceNodeSelection": true, "devices": [device] });
+        check(per_device(json!({ "name": "x", "allNodes": true })), &[]);
+        check(per_device(json!({ "name": "x" })), &["spec.devices[0]: Required value"]);
         check(json!({ "nodeName": "n", "devices": [{ "name": "x", "allNodes": true }] }), &["can only be set if"]);
     }
 

@@ -5,19 +5,13 @@
 
 use serde_json::Value;
 
-use super::{
-    Column, Hooks, Kind, Storage,
-    columns::{AGE, NAME},
-    pod::validate::{
-        resources::{amounts, container_name},
-        scheduling::tolerations,
-    },
-    read::{entries, immutable_fields, items, text},
-};
-use crate::{
-    field::{Errors, Path},
-    names, object_meta,
-};
+use super::columns::{AGE, NAME};
+use super::pod::validate::resources::{amounts, container_name};
+use super::pod::validate::scheduling::tolerations;
+use super::read::{entries, immutable_fields, items, text};
+use super::{Column, Hooks, Kind, Storage};
+use crate::field::{Errors, Path};
+use crate::{names, object_meta};
 
 /// RuntimeClass of node.k8s.io/v1.
 pub static RUNTIME_CLASS: Kind = Kind {
@@ -65,8 +59,8 @@ mod tests {
         let check = |class: Value, expect: &[&str]| {
             let mut errors = Errors::new();
             validate(&class, &mut errors);
-            let told: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
-            assert_eq!(told, expect, "{class}");
+            let messages: Vec<String> = errors.0.iter().map(|error| error.field.clone()).collect();
+            assert_eq!(messages, expect, "{class}");
         };
         check(json!({ "handler": "runsc", "overhead": { "podFixed": { "cpu": "250m" } } }), &[]);
         check(json!({ "handler": "A b" }), &["handler"]);

@@ -1,19 +1,15 @@
 //! Secret. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/secret-v1/>.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
-
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage,
-    columns::{AGE, NAME},
-    config_map::DATA_MAX,
-    read::{base64_length, child, entries, immutable_fields, text},
-};
+use super::columns::{AGE, NAME};
+use super::config_map::DATA_MAX;
+use super::read::{base64_length, child, entries, immutable_fields, text};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 /// Core v1 Secret.
 pub static SECRET: Kind = Kind {

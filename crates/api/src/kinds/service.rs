@@ -3,9 +3,9 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
 
+use super::read::carry_over;
 use super::{
     ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, PROXY_VERBS, STATUS_VERBS, SelectableField, Storage, Subresource,
-    read::carry_over,
 };
 
 mod columns;
@@ -51,9 +51,9 @@ pub static SERVICE: Kind = Kind {
         prepare_update: update::prepare_update,
         validate: validate::validate,
         validate_update: validate::validate_update,
-        validate_part: Some(status::validate),
+        validate_subresource: Some(status::validate),
         warnings: warnings::of,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         create_on_update: true,
         ..Hooks::NONE
     },

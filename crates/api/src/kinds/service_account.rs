@@ -3,11 +3,9 @@
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, CREATE, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::items,
-};
+use super::columns::{AGE, NAME};
+use super::read::items;
+use super::{ALL_VERBS, CREATE, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
 
 /// Core v1 ServiceAccount.
 pub static SERVICE_ACCOUNT: Kind = Kind {

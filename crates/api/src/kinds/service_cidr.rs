@@ -4,18 +4,12 @@
 
 use serde_json::Value;
 
-use crate::{
-    condition,
-    field::{Errors, Path},
-    meta,
-};
-
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource,
-    columns::{AGE, NAME},
-    read::{carry_over, items},
-    service::fields::strings,
-};
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, items};
+use super::service::fields::strings;
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, STATUS_VERBS, Storage, Subresource};
+use crate::field::{Errors, Path};
+use crate::{condition, meta};
 
 /// ServiceCIDR of networking.k8s.io/v1.
 pub static SERVICE_CIDR: Kind = Kind {
@@ -138,8 +132,8 @@ mod tests {
             let mut errors = Errors::new();
             validate(&of(new), &mut errors);
             validate_update(&of(new), &of(old), &mut errors);
-            let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-            assert_eq!(told, expect, "{old:?} {new:?}");
+            let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+            assert_eq!(messages, expect, "{old:?} {new:?}");
         };
         let (four, six) = ("10.43.0.0/16", "fd00:43::/112");
         check(&[four], &[four], &[]);

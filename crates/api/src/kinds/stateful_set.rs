@@ -4,12 +4,11 @@
 
 use serde_json::{Value, json};
 
+use super::columns::{AGE, NAME};
+use super::read::{carry_over, child, items, text};
+use super::workload::{self, CONTAINERS, IMAGES, count, fill, scale};
 use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource,
-    columns::{AGE, NAME},
-    persistent_volume_claim,
-    read::{carry_over, child, items, text},
-    workload::{self, CONTAINERS, IMAGES, count, fill, scale},
+    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, persistent_volume_claim,
 };
 
 mod validate;
@@ -26,7 +25,7 @@ pub static STATEFUL_SET: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     verbs: ALL_VERBS,
-    subresources: PARTS,
+    subresources: SUBRESOURCES,
     type_name: TYPE,
     storage: Some(Storage { prefix: "apps/statefulsets", other: None }),
     name_rule: NameRule::DnsLabel,
@@ -39,9 +38,9 @@ pub static STATEFUL_SET: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate: validate::whole,
         validate_update: validate::update,
-        validate_part: Some(validate::part),
+        validate_subresource: Some(validate::part),
         warnings,
-        warns_again: Hooks::spec_changed,
+        warns_on_update: Hooks::spec_changed,
         ..Hooks::NONE
     },
 };
@@ -50,8 +49,10 @@ const KIND: &str = "StatefulSet";
 
 const TYPE: &str = "io.k8s.api.apps.v1.StatefulSet";
 
-const PARTS: &[Subresource] =
-    &[scale::part(workload::prepare_update), workload::status(KIND, TYPE, |new, old| carry_over(new, old, "spec"))];
+const SUBRESOURCES: &[Subresource] = &[
+    scale::subresource(workload::prepare_update),
+    workload::status(KIND, TYPE, |new, old| carry_over(new, old, "spec")),
+];
 
 const COLUMNS: &[Column] = &[
     NAME,
@@ -117,18 +118,18 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
 }
 
 fn warnings(object: &Value) -> Vec<String> {
-    let mut told = workload::warnings(object);
+    let mut messages = workload::warnings(object);
     let list = workload::SPEC.child("volumeClaimTemplates");
     for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
         if let Some(spec) = claim.get("spec") {
-            persistent_volume_claim::spec_warnings(spec, &list.index(index), &mut told);
+            persistent_volume_claim::spec_warnings(spec, &list.index(index), &mut messages);
         }
     }
     if workload::count(object, "/spec/revisionHistoryLimit") < 0 {
         let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
-        told.push(format!("spec.revisionHistoryLimit: {why}"));
+        messages.push(format!("spec.revisionHistoryLimit: {why}"));
     }
-    told
+    messages
 }
 
 #[cfg(test)]

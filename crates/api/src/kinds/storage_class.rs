@@ -2,17 +2,17 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>.
 
-use std::{borrow::Borrow, cmp::Reverse};
+use std::borrow::Borrow;
+use std::cmp::Reverse;
 
 use serde_json::Value;
 
-use super::{
-    ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    pod::warnings::RENAMED,
-    read::{is_true, items, text},
-};
-use crate::{field::Path, meta};
+use super::columns::{AGE, NAME};
+use super::pod::warnings::RENAMED;
+use super::read::{is_true, items, text};
+use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::field::Path;
+use crate::meta;
 
 pub(super) mod validate;
 
@@ -40,7 +40,7 @@ pub static STORAGE_CLASS: Kind = Kind {
         validate: validate::whole,
         validate_update: validate::update,
         warnings,
-        warns_again: |_, _| true,
+        warns_on_update: |_, _| true,
         ..Hooks::NONE
     },
 };
@@ -65,7 +65,9 @@ pub const LOCAL_CLASS: &str = "local";
 
 const COLUMNS: &[Column] = &[
     Column { cell: |class, _| name(class).into(), ..NAME },
-    Column::text("Provisioner", "The provisioner of the class's volumes.", 0, |class, _| text(class, "/provisioner").into()),
+    Column::text("Provisioner", "The provisioner of the class's volumes.", 0, |class, _| {
+        text(class, "/provisioner").into()
+    }),
     Column::text("ReclaimPolicy", "What happens to a volume when its claim is deleted.", 0, |class, _| {
         text(class, "/reclaimPolicy").into()
     }),
@@ -81,8 +83,8 @@ const COLUMNS: &[Column] = &[
 /// Returns whether the class is marked as the default.
 #[must_use]
 pub fn is_default(class: &Value) -> bool {
-    let says = |annotation| meta::annotation(class, annotation) == Some("true");
-    says(DEFAULT_ANNOTATION) || says(DEFAULT_ANNOTATION_BETA)
+    let is_marked = |annotation| meta::annotation(class, annotation) == Some("true");
+    is_marked(DEFAULT_ANNOTATION) || is_marked(DEFAULT_ANNOTATION_BETA)
 }
 
 /// Returns the default class: the newest one that is marked as default.
@@ -106,17 +108,17 @@ fn default(class: &mut Value) {
 }
 
 fn warnings(class: &Value) -> Vec<String> {
-    let (mut told, root) = (Vec::new(), Path::new("allowedTopologies"));
+    let (mut messages, root) = (Vec::new(), Path::new("allowedTopologies"));
     for (index, term) in items(class, "/allowedTopologies").iter().enumerate() {
         let path = root.index(index);
         let list = path.child("matchLabelExpressions");
         for (index, one) in items(term, "/matchLabelExpressions").iter().enumerate() {
             for (_, since, now) in RENAMED.iter().filter(|(label, ..)| text(one, "/key") == *label) {
-                told.push(format!("{}: deprecated since {since}; use {now:?} instead", list.index(index)));
+                messages.push(format!("{}: deprecated since {since}; use {now:?} instead", list.index(index)));
             }
         }
     }
-    told
+    messages
 }
 
 #[cfg(test)]

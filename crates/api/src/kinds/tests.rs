@@ -114,12 +114,12 @@ fn secrets_require_keys_of_their_type() {
         &[r#"data[.dockerconfigjson]: Invalid value: "<secret contents redacted>": unexpected end of JSON input"#],
     );
     let config = |text: &str| json!({ "type": "kubernetes.io/dockercfg", "stringData": { ".dockercfg": text } });
-    let told = |why: &str| format!(r#"data[.dockercfg]: Invalid value: "<secret contents redacted>": {why}"#);
+    let messages = |why: &str| format!(r#"data[.dockercfg]: Invalid value: "<secret contents redacted>": {why}"#);
     validate(kind, config(r#"{ "anything": 1 }"#), &[]);
     validate(kind, config("null"), &[]);
-    let list = told("json: cannot unmarshal array into Go value of type map[string]interface {}");
+    let list = messages("json: cannot unmarshal array into Go value of type map[string]interface {}");
     validate(kind, config("[]"), &[&list]);
-    validate(kind, config("{no}"), &[&told("invalid JSON")]);
+    validate(kind, config("{no}"), &[&messages("invalid JSON")]);
     update(kind, json!({ "type": "a" }), json!({ "type": "b" }), &[r#"type: Invalid value: "b": field is immutable"#]);
 }
 

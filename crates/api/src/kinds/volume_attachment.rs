@@ -4,16 +4,12 @@
 
 use serde_json::Value;
 
-use super::{
-    Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource,
-    columns::{AGE, NAME},
-    pod::validate::remote::driver,
-    read::{carry_over, entries, immutable_fields, is_true, owner_uids, text},
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use super::columns::{AGE, NAME};
+use super::pod::validate::remote::driver;
+use super::read::{carry_over, entries, immutable_fields, is_true, owner_uids, text};
+use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// VolumeAttachment of storage.k8s.io/v1.
 pub static VOLUME_ATTACHMENT: Kind = Kind {
@@ -40,8 +36,12 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     ],
     columns: &[
         NAME,
-        Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| text(one, "/spec/attacher").into()),
-        Column::text("PV", "The PersistentVolume to attach.", 0, |one, _| text(one, "/spec/source/persistentVolumeName").into()),
+        Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| {
+            text(one, "/spec/attacher").into()
+        }),
+        Column::text("PV", "The PersistentVolume to attach.", 0, |one, _| {
+            text(one, "/spec/source/persistentVolumeName").into()
+        }),
         Column::text("Node", "The node to attach the volume to.", 0, |one, _| text(one, "/spec/nodeName").into()),
         Column::flag("Attached", "Whether the volume is attached.", |one, _| is_true(one, "/status/attached").into()),
         AGE,

@@ -4,12 +4,10 @@
 
 use serde_json::Value;
 
-use super::{
-    Column, Hooks, Kind, Storage,
-    columns::{AGE, NAME},
-    read::{entries, text},
-    storage_class::validate::{parameters, provisioner},
-};
+use super::columns::{AGE, NAME};
+use super::read::{entries, text};
+use super::storage_class::validate::{parameters, provisioner};
+use super::{Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 
 /// VolumeAttributesClass of storage.k8s.io/v1.
@@ -22,7 +20,13 @@ pub static VOLUME_ATTRIBUTES_CLASS: Kind = Kind {
     short_names: &["vac"],
     type_name: "io.k8s.api.storage.v1.VolumeAttributesClass",
     storage: Some(Storage { prefix: "storage.k8s.io/volumeattributesclasses", other: None }),
-    columns: &[NAME, Column::text("DriverName", "The CSI driver that the class applies to.", 0, |one, _| text(one, "/driverName").into()), AGE],
+    columns: &[
+        NAME,
+        Column::text("DriverName", "The CSI driver that the class applies to.", 0, |one, _| {
+            text(one, "/driverName").into()
+        }),
+        AGE,
+    ],
     hooks: Hooks { validate, validate_update, ..Hooks::NONE },
     ..Kind::STORED
 };
@@ -35,7 +39,7 @@ pub const BY_ATTRIBUTES: &str = "attributesClass";
 
 /// Returns the requested, current and target attribute classes of a claim or volume.
 #[must_use]
-pub fn named_by(object: &Value) -> Vec<String> {
+pub fn referenced_classes(object: &Value) -> Vec<String> {
     const FIELDS: [&str; 3] = [
         "/spec/volumeAttributesClassName",
         "/status/currentVolumeAttributesClassName",

@@ -4,19 +4,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::expression::{self};
 use serde_json::{Value, json};
 
-use super::{
-    ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage,
-    columns::{AGE, NAME},
-    read::{items, text},
-    workload::number,
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names, selector,
-};
+use super::columns::{AGE, NAME};
+use super::read::{items, text};
+use super::workload::number;
+use super::{ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage};
+use crate::expression::{self};
+use crate::field::{Errors, Path};
+use crate::{meta, names, selector};
 
 pub(crate) mod parts;
 
@@ -133,11 +129,11 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(&path.child("name"), name, "should be a domain with at least three segments separated by dots");
     }
     let one_of = |field: &str, allowed: &[&str], errors: &mut Errors| {
-        let said = webhook.get(field).and_then(Value::as_str).unwrap_or_default();
-        if said.is_empty() {
+        let given = webhook.get(field).and_then(Value::as_str).unwrap_or_default();
+        if given.is_empty() {
             errors.required(&path.child(field), format!("must specify one of {}", allowed.join(", ")));
-        } else if !allowed.contains(&said) {
-            errors.not_supported(&path.child(field), said, allowed);
+        } else if !allowed.contains(&given) {
+            errors.not_supported(&path.child(field), given, allowed);
         }
     };
     one_of("sideEffects", &["None", "NoneOnDryRun"], errors);
@@ -161,7 +157,7 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
     }
     let conditions = path.child("matchConditions");
-    expression::conditions(items(webhook, "/matchConditions"), &expression::of_admission(), &conditions, errors);
+    expression::conditions(items(webhook, "/matchConditions"), &expression::admission_variables(), &conditions, errors);
     parts::client(&webhook["clientConfig"], &path.child("clientConfig"), errors);
     let rules = path.child("rules");
     for (index, rule) in items(webhook, "/rules").iter().enumerate() {

@@ -4,17 +4,12 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    field::{Errors, Path},
-    meta, selector,
-};
-
-use super::{
-    Column, Subresource,
-    columns::NONE,
-    pod::{self, template},
-    read::{carry_over, child, items, text},
-};
+use super::columns::NONE;
+use super::pod::{self, template};
+use super::read::{carry_over, child, items, text};
+use super::{Column, Subresource};
+use crate::field::{Errors, Path};
+use crate::{meta, selector};
 
 pub mod percent;
 pub mod scale;
@@ -55,11 +50,11 @@ pub fn count(object: &Value, pointer: &str) -> i64 {
 
 /// Returns the warnings for a workload's pod template.
 pub(super) fn warnings(object: &Value) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     if let Some(pods) = object.pointer("/spec/template") {
-        pod::warnings::template(pods, &SPEC.child("template"), &mut told);
+        pod::warnings::template(pods, &SPEC.child("template"), &mut messages);
     }
-    told
+    messages
 }
 
 /// Parses a workload's pod selector, which is a label map or a LabelSelector. An invalid selector matches nothing.
@@ -129,49 +124,49 @@ pub(super) fn not_negative(object: &Value, parent: &Path<'_>, field: &str, error
 }
 
 /// The differences between kinds in selector and template validation.
-pub(super) struct PodWords {
+pub(super) struct SelectorMessages {
     /// Whether the selector is required.
     pub(super) required: bool,
     /// The message for an empty selector.
     pub(super) empty: &'static str,
     /// The message for an invalid selector. With `None`, no further error is added and the template is still validated.
-    pub(super) unreadable: Option<&'static str>,
+    pub(super) invalid: Option<&'static str>,
     /// The kind named in the `activeDeadlineSeconds` error.
     pub(super) kind: &'static str,
 }
 
 /// The settings for Deployments and ReplicaSets.
-pub(super) const REPLICATED: PodWords = PodWords {
+pub(super) const REPLICATED: SelectorMessages = SelectorMessages {
     required: true,
     empty: "empty selector is invalid for deployment",
-    unreadable: Some("invalid label selector"),
+    invalid: Some("invalid label selector"),
     kind: "ReplicaSet",
 };
 
 /// Validates the selector and template of a workload whose pods run until they are deleted.
-pub(super) fn validate_pods(object: &Value, words: &PodWords, errors: &mut Errors) {
-    let (at, wanted) = (SPEC.child("selector"), object.pointer("/spec/selector").filter(|one| one.is_object()));
-    match wanted {
-        None if words.required => errors.required(&at, ""),
+pub(super) fn validate_pods(object: &Value, messages: &SelectorMessages, errors: &mut Errors) {
+    let (at, raw_selector) = (SPEC.child("selector"), object.pointer("/spec/selector").filter(|one| one.is_object()));
+    match raw_selector {
+        None if messages.required => errors.required(&at, ""),
         None => {}
-        Some(wanted) => {
-            selector::validate(wanted, &at, errors);
-            if is_empty_selector(wanted) {
-                errors.invalid(&at, wanted.clone(), words.empty);
+        Some(raw_selector) => {
+            selector::validate(raw_selector, &at, errors);
+            if is_empty_selector(raw_selector) {
+                errors.invalid(&at, raw_selector.clone(), messages.empty);
             }
         }
     }
-    let read = wanted.map_or(Ok(selector::Labels::nothing()), selector::Labels::from_object);
-    match (read, words.unreadable) {
-        (Ok(selector), _) => validate_template(object, &selector, words.kind, errors),
-        (Err(_), None) => validate_template(object, &selector::Labels::everything(), words.kind, errors),
-        (Err(_), Some(why)) => errors.invalid(&at, wanted.cloned().unwrap_or_default(), why),
+    let read = raw_selector.map_or(Ok(selector::Labels::nothing()), selector::Labels::from_object);
+    match (read, messages.invalid) {
+        (Ok(selector), _) => validate_template(object, &selector, messages.kind, errors),
+        (Err(_), None) => validate_template(object, &selector::Labels::everything(), messages.kind, errors),
+        (Err(_), Some(why)) => errors.invalid(&at, raw_selector.cloned().unwrap_or_default(), why),
     }
 }
 
 /// Returns whether a LabelSelector has no requirements.
-fn is_empty_selector(wanted: &Value) -> bool {
-    let entries = |field| wanted.get(field).is_some_and(|one| one != &json!({}) && one != &json!([]));
+fn is_empty_selector(raw_selector: &Value) -> bool {
+    let entries = |field| raw_selector.get(field).is_some_and(|one| one != &json!({}) && one != &json!([]));
     !entries("matchLabels") && !entries("matchExpressions")
 }
 
@@ -197,7 +192,7 @@ pub(super) fn validate_template(object: &Value, selector: &selector::Labels, kin
 }
 
 /// Checks that the selector is unchanged.
-pub(super) fn validate_selector_stays(new: &Value, old: &Value, errors: &mut Errors) {
+pub(super) fn validate_selector_unchanged(new: &Value, old: &Value, errors: &mut Errors) {
     let selector = |object: &Value| object.pointer("/spec/selector").cloned().unwrap_or_default();
     if selector(new) != selector(old) {
         errors.invalid(&SPEC.child("selector"), selector(new), "field is immutable");

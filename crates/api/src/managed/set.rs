@@ -49,7 +49,7 @@ impl Set {
     /// Adds a subtree under an element that is not in the set yet. Unlike [`Self::insert`], it does not copy a path for
     /// each member, which is quadratic under a long key.
     pub(super) fn attach(&mut self, element: &str, entry: Entry) {
-        self.0.extend(Entry::kept(element, entry.member, entry.below));
+        self.0.extend(Entry::non_empty(element, entry.member, entry.below));
     }
 
     /// The number of paths in the set.
@@ -99,7 +99,7 @@ impl Set {
         let left = self.0.iter().filter_map(|(element, entry)| {
             let Some(theirs) = other.0.get(element) else { return Some((element.clone(), entry.clone())) };
             let member = entry.member && !theirs.member;
-            Entry::kept(element, member, entry.below.difference(&theirs.below))
+            Entry::non_empty(element, member, entry.below.difference(&theirs.below))
         });
         Self(left.collect())
     }
@@ -109,7 +109,7 @@ impl Set {
     pub fn intersection(&self, other: &Self) -> Self {
         let both = self.0.iter().filter_map(|(element, entry)| {
             let theirs = other.0.get(element)?;
-            Entry::kept(element, entry.member && theirs.member, entry.below.intersection(&theirs.below))
+            Entry::non_empty(element, entry.member && theirs.member, entry.below.intersection(&theirs.below))
         });
         Self(both.collect())
     }
@@ -154,7 +154,7 @@ impl Set {
     }
 
     fn collect_paths(&self, prefix: &str, limit: usize, paths: &mut Vec<String>) {
-        let path = |element: &str| format!("{prefix}{}", crate::bounds::shown(&spell(element)));
+        let path = |element: &str| format!("{prefix}{}", crate::bounds::abbreviate(&format_element(element)));
         let members = self.0.iter().filter(|(_, entry)| entry.member).take(limit - paths.len());
         paths.extend(members.map(|(element, _)| path(element)));
         for (element, entry) in &self.0 {
@@ -189,20 +189,20 @@ impl Set {
             let map = below.as_object()?;
             let member = map.is_empty() || map.contains_key(".");
             let below = Self::read(below, depth.checked_sub(1)?)?;
-            set.0.insert(normal(element)?, Entry { member, below });
+            set.0.insert(normalize(element)?, Entry { member, below });
         }
         Some(set)
     }
 }
 
 impl Entry {
-    fn kept(element: &str, member: bool, below: Set) -> Option<(String, Self)> {
+    fn non_empty(element: &str, member: bool, below: Set) -> Option<(String, Self)> {
         (member || !below.is_empty()).then(|| (element.to_owned(), Self { member, below }))
     }
 }
 
 /// Normalizes a path element so that equal elements have equal bytes. Returns `None` if it is invalid.
-fn normal(element: &str) -> Option<String> {
+fn normalize(element: &str) -> Option<String> {
     let (kind, rest) = element.split_once(':')?;
     match kind {
         "f" => Some(element.to_owned()),
@@ -214,7 +214,7 @@ fn normal(element: &str) -> Option<String> {
 }
 
 /// Formats a path element for messages.
-fn spell(element: &str) -> String {
+fn format_element(element: &str) -> String {
     let (kind, rest) = element.split_once(':').unwrap_or(("f", element));
     let keys = || serde_json::from_str::<Map<String, Value>>(rest).unwrap_or_default();
     match kind {

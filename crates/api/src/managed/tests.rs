@@ -1,10 +1,10 @@
 //! Tests that managed fields entries match those of kube-apiserver.
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 fn config_map() -> &'static Type {
-    facts::of_kind("", "v1", "ConfigMap").expect("built in")
+    type_info::of_kind("", "v1", "ConfigMap").expect("built in")
 }
 
 const fn writer(manager: &'static str, time: &'static str) -> Writer<'static> {
@@ -38,7 +38,7 @@ fn creator_owns_written_fields() {
 /// Structs that upstream holds by value exist before any manager writes to them.
 #[test]
 fn by_value_structs_are_unowned() {
-    let ty = facts::of_kind("apps", "v1", "Deployment").expect("built in");
+    let ty = type_info::of_kind("apps", "v1", "Deployment").expect("built in");
     let template = json!({ "metadata": { "labels": { "a": "b" } }, "spec": { "containers": [{ "name": "c", "resources": { "limits": { "cpu": "1" } } }] } });
     let strategy = json!({ "rollingUpdate": { "maxSurge": 1 }, "type": "RollingUpdate" });
     let mut made = json!({ "metadata": { "name": "d" }, "spec": { "strategy": strategy, "template": template } });
@@ -73,7 +73,7 @@ fn identical_write_changes_nothing() {
 
 #[test]
 fn a_status_write_owns_only_status() {
-    let node = facts::of_kind("", "v1", "Node").expect("built in");
+    let node = type_info::of_kind("", "v1", "Node").expect("built in");
     let live = json!({"metadata": {"name": "n"}});
     let mut new = json!({"metadata": {"name": "n", "labels": {"a": "b"}}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let by = Writer { subresource: "status", ignored: &["spec", "metadata"], ..writer("kubelet", "t1") };

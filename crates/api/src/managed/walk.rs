@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value};
 
-use super::{Set, set::Entry};
-use crate::{
-    facts::Shape,
-    schema::{Kind, Node},
-};
+use super::Set;
+use super::set::Entry;
+use crate::schema::{Kind, Node};
+use crate::type_info::Shape;
 
 /// The fields affected by a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,7 +97,7 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
             let (before, after) = (fields(old), fields(new));
             let names: BTreeSet<&String> = before.into_iter().chain(after).flat_map(Map::keys).collect();
             for name in names {
-                let unwritten = node.unwritten(name);
+                let unwritten = node.implicit_value(name);
                 let side = |map: Option<&'a Map<String, Value>>| map.and_then(|map| map.get(name).or(unwritten));
                 delta.attach(&format!("f:{name}"), compare_at(side(before), side(after), node.child(name)));
             }
@@ -155,32 +154,32 @@ fn is_empty(value: Option<&Value>) -> bool {
 
 /// Returns the value without these fields, or `None` if that empties an object or list.
 #[must_use]
-pub(crate) fn remove(value: &Value, gone: &Set, node: Node) -> Option<Value> {
+pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Option<Value> {
     match (node.kind, value) {
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
-            let kept: Map<String, Value> = map
+            let remaining: Map<String, Value> = map
                 .iter()
                 .filter_map(|(name, value)| {
                     let element = format!("f:{name}");
-                    Some((name.clone(), keep(value, gone, &element, node.child(name))?))
+                    Some((name.clone(), keep(value, to_remove, &element, node.child(name))?))
                 })
                 .collect();
-            (map.is_empty() || !kept.is_empty()).then_some(Value::Object(kept))
+            (map.is_empty() || !remaining.is_empty()).then_some(Value::Object(remaining))
         }
         (Kind::Set(_) | Kind::Keyed(..), Value::Array(items)) => {
-            let kept: Vec<Value> = items
+            let remaining: Vec<Value> = items
                 .iter()
                 .enumerate()
-                .filter_map(|(index, item)| keep(item, gone, &element(item, index, node), node.item()))
+                .filter_map(|(index, item)| keep(item, to_remove, &element(item, index, node), node.item()))
                 .collect();
-            (items.is_empty() || !kept.is_empty()).then_some(Value::Array(kept))
+            (items.is_empty() || !remaining.is_empty()).then_some(Value::Array(remaining))
         }
         _ => Some(value.clone()),
     }
 }
 
-fn keep(value: &Value, gone: &Set, element: &str, node: Node) -> Option<Value> {
-    match (gone.has(element), gone.below(element)) {
+fn keep(value: &Value, to_remove: &Set, element: &str, node: Node) -> Option<Value> {
+    match (to_remove.has(element), to_remove.below(element)) {
         (true, _) => None,
         (false, Some(below)) => remove(value, below, node),
         (false, None) => Some(value.clone()),

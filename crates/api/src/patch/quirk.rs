@@ -17,7 +17,7 @@ pub(super) fn tests_absence(object: &Value, operation: &PatchOperation) -> bool 
 
 /// Rewrites `replace` of a missing field to `add`, and `copy` from a missing field to adding null. Both still fail for
 /// a missing list index.
-pub(super) fn of_absent(object: &Value, operation: PatchOperation) -> PatchOperation {
+pub(super) fn allow_missing(object: &Value, operation: PatchOperation) -> PatchOperation {
     match operation {
         PatchOperation::Replace(replace) if lacks(object, &replace.path) => {
             PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
@@ -37,19 +37,19 @@ fn lacks(object: &Value, path: &Pointer) -> bool {
 }
 
 /// Resolves the negative indexes in an operation's paths. `-1` is the last item.
-pub(super) fn from_the_start(object: &Value, mut operation: PatchOperation) -> PatchOperation {
+pub(super) fn resolve_negative_indexes(object: &Value, mut operation: PatchOperation) -> PatchOperation {
     match &mut operation {
-        PatchOperation::Add(add) => add.path = counted(object, &add.path, 1),
-        PatchOperation::Remove(remove) => remove.path = counted(object, &remove.path, 0),
-        PatchOperation::Replace(replace) => replace.path = counted(object, &replace.path, 0),
-        PatchOperation::Test(test) => test.path = counted(object, &test.path, 0),
+        PatchOperation::Add(add) => add.path = resolve_path(object, &add.path, 1),
+        PatchOperation::Remove(remove) => remove.path = resolve_path(object, &remove.path, 0),
+        PatchOperation::Replace(replace) => replace.path = resolve_path(object, &replace.path, 0),
+        PatchOperation::Test(test) => test.path = resolve_path(object, &test.path, 0),
         PatchOperation::Copy(copy) => {
-            (copy.from, copy.path) = (counted(object, &copy.from, 0), counted(object, &copy.path, 1));
+            (copy.from, copy.path) = (resolve_path(object, &copy.from, 0), resolve_path(object, &copy.path, 1));
         }
         PatchOperation::Move(moved) => {
             // A move within one list does not change its length.
             let grown = usize::from(moved.from.parent() != moved.path.parent());
-            (moved.from, moved.path) = (counted(object, &moved.from, 0), counted(object, &moved.path, grown));
+            (moved.from, moved.path) = (resolve_path(object, &moved.from, 0), resolve_path(object, &moved.path, grown));
         }
     }
     operation
@@ -57,7 +57,7 @@ pub(super) fn from_the_start(object: &Value, mut operation: PatchOperation) -> P
 
 /// Resolves the negative indexes in a path. `grown` is the number of items that the operation adds to the final list;
 /// `-1` is the last position afterwards.
-fn counted(object: &Value, path: &Pointer, grown: usize) -> PointerBuf {
+fn resolve_path(object: &Value, path: &Pointer, grown: usize) -> PointerBuf {
     let last = path.count().saturating_sub(1);
     let mut at = Some(object);
     let mut tokens = Vec::new();

@@ -1,17 +1,14 @@
 //! Decodes protobuf request bodies into JSON values.
 
-use super::{
-    MAGIC, SCHEMA, is_absent,
-    wire::{self, Reader},
-    zeros,
-};
-use crate::{
-    facts::{self, Field, Shape, Type},
-    meta,
-};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
+
+use super::wire::{self, Reader};
+use super::{MAGIC, SCHEMA, is_absent, zeros};
+use crate::meta;
+use crate::type_info::{self, Field, Shape, Type};
 
 /// Maximum nesting depth of messages. Built-in types reach 20, and only CRD schemas are recursive. JSON bodies have a
 /// similar limit.
@@ -58,8 +55,8 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     }
     let (group, version) = api_version.rsplit_once('/').unwrap_or(("", &api_version));
     let ty = match kind.as_str() {
-        "DeleteOptions" => facts::ty(DELETE_OPTIONS),
-        kind => facts::of_kind(group, version, kind),
+        "DeleteOptions" => type_info::ty(DELETE_OPTIONS),
+        kind => type_info::of_kind(group, version, kind),
     };
     let Some(ty) = ty else { return Err(DecodeError::UnknownKind { api_version, kind }) };
     let mut object = read(ty, raw, DEPTH)?;
@@ -218,11 +215,11 @@ fn single(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, 
 }
 
 /// Returns the last occurrence of a field in a message.
-fn part<'a>(value: &wire::Value<'a>, wanted: u32) -> Result<Option<wire::Value<'a>>, DecodeError> {
+fn part<'a>(value: &wire::Value<'a>, field_number: u32) -> Result<Option<wire::Value<'a>>, DecodeError> {
     let mut found = None;
     for field in Reader::new(value.bytes()?) {
         let (number, value) = field?;
-        if number == wanted {
+        if number == field_number {
             found = Some(value);
         }
     }
@@ -259,7 +256,7 @@ fn raw_json(value: &wire::Value<'_>) -> Result<Value, DecodeError> {
 /// Decodes a schema-or-list union (`schema` = 1, list = 2) or a schema-or-bool union (`allows` = 1, `schema` = 2).
 fn schema_or(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, DecodeError> {
     let schema_number = if shape == Shape::SchemaOrBool { 2 } else { 1 };
-    let ty = facts::ty(SCHEMA);
+    let ty = type_info::ty(SCHEMA);
     if let Some((schema, ty)) = part(value, schema_number)?.zip(ty) {
         return Ok(read(ty, schema.bytes()?, depth)?.into());
     }

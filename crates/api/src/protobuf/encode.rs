@@ -4,13 +4,13 @@
 //! reader sees the same object, because absent means empty there. Empty lists and maps have no encoding. Values of the
 //! wrong type are skipped; accepted objects have none.
 
-use super::wire::Writer;
-use crate::{
-    facts::{self, Field, Shape, Type},
-    meta,
-};
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
+
+use super::wire::Writer;
+use crate::meta;
+use crate::type_info::{self, Field, Shape, Type};
 
 /// Encodes an object of this type, without the envelope.
 #[must_use]
@@ -29,7 +29,7 @@ struct Embedded(Vec<(u32, usize)>);
 impl Embedded {
     /// Opens and closes messages until exactly those in `via` are open.
     fn enter(&mut self, out: &mut Writer, via: &[u32]) {
-        let same = self.0.iter().zip(via).take_while(|((open, _), wanted)| open == *wanted).count();
+        let same = self.0.iter().zip(via).take_while(|((open, _), target)| open == *target).count();
         self.0.drain(same..).rev().for_each(|(_, start)| out.close(start));
         self.0.extend(via[same..].iter().map(|number| (*number, out.open(*number))));
     }
@@ -134,7 +134,7 @@ fn int_or_string(out: &mut Writer, number: u32, value: &Value) {
 /// Encodes a schema-or-list union (`schema` = 1, list = 2) or a schema-or-bool union (`allows` = 1, `schema` = 2). A
 /// schema implies `allows`.
 fn schema_or(out: &mut Writer, shape: Shape, number: u32, value: &Value) {
-    let Some(ty) = facts::ty(super::SCHEMA) else { return };
+    let Some(ty) = type_info::ty(super::SCHEMA) else { return };
     let start = out.open(number);
     match (shape, value) {
         (Shape::SchemaOrBool, Value::Bool(allows)) => out.number(1, i64::from(*allows)),

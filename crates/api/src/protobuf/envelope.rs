@@ -3,13 +3,13 @@
 //! An envelope is `k8s`, a zero byte, and a `runtime.Unknown` with `typeMeta` = 1, `raw` = 2, `contentEncoding` = 3 and
 //! `contentType` = 4. See <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>.
 
-use super::{MAGIC, encode::message, wire};
-use crate::{
-    facts::{self, Type},
-    meta,
-};
 use serde_json::Value;
 use wire::Writer;
+
+use super::encode::message;
+use super::{MAGIC, wire};
+use crate::meta;
+use crate::type_info::{self, Type};
 
 /// The end of every envelope: an empty content encoding and content type, as Go writes them.
 pub const TAIL: &[u8] = &[3 << 3 | 2, 0, 4 << 3 | 2, 0];
@@ -35,7 +35,7 @@ pub fn encode(object: &Value) -> Option<Vec<u8>> {
 /// Looks up the type of a kind. Legacy documents such as `APIVersions` have no `apiVersion`.
 fn ty(api_version: &str, kind: &str) -> Option<&'static Type> {
     let (group, version) = api_version.rsplit_once('/').unwrap_or(("", api_version));
-    facts::of_kind(group, if version.is_empty() { "v1" } else { version }, kind)
+    type_info::of_kind(group, if version.is_empty() { "v1" } else { version }, kind)
 }
 
 /// Encodes an object as a `PartialObjectMetadata` message, which has only `metadata`.
@@ -47,7 +47,7 @@ pub fn partial(object: &Value) -> Vec<u8> {
 /// Encodes `value`, of the type `name`, as field 1.
 fn metadata(name: &str, value: &Value) -> Vec<u8> {
     let mut out = Writer::default();
-    if let Some(ty) = facts::ty(name) {
+    if let Some(ty) = type_info::ty(name) {
         out.bytes(1, &message(ty, value));
     }
     out.into_bytes()
@@ -56,7 +56,7 @@ fn metadata(name: &str, value: &Value) -> Vec<u8> {
 /// Encodes the start of an envelope. The caller appends the message of `length` bytes and then [`TAIL`].
 #[must_use]
 pub fn envelope(api_version: &str, kind: &str, length: usize) -> Vec<u8> {
-    let mut out = Writer::after(MAGIC.to_vec());
+    let mut out = Writer::appending(MAGIC.to_vec());
     let meta = out.open(1);
     out.bytes(1, api_version.as_bytes());
     out.bytes(2, kind.as_bytes());
@@ -76,7 +76,7 @@ pub fn list(api_version: &str, kind: &str, list_meta: &Value, lengths: impl Iter
 
 /// Appends an item's message to a list.
 pub fn push_item(list: &mut Vec<u8>, item: &[u8]) {
-    let mut out = Writer::after(std::mem::take(list));
+    let mut out = Writer::appending(std::mem::take(list));
     out.bytes(ITEMS, item);
     *list = out.into_bytes();
 }
@@ -89,7 +89,7 @@ pub fn push_item(list: &mut Vec<u8>, item: &[u8]) {
 #[must_use]
 pub fn frame(event: &str, parts: &[&[u8]]) -> Vec<u8> {
     let length: usize = parts.iter().map(|part| part.len()).sum();
-    let mut out = Writer::after(vec![0; FRAME_HEAD]);
+    let mut out = Writer::appending(vec![0; FRAME_HEAD]);
     out.bytes(1, event.as_bytes());
     out.head(2, 1 + wire::varint_len(length) + length);
     out.head(1, length);

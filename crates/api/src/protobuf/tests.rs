@@ -1,9 +1,10 @@
 //! Tests of protobuf encoding and decoding, including malformed bodies.
 
-use super::*;
-use crate::facts;
 use proptest::prelude::*;
 use serde_json::json;
+
+use super::*;
+use crate::type_info;
 
 /// Encodes a length-delimited field.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
@@ -177,7 +178,8 @@ fn skips_values_of_wrong_type() {
 
 #[test]
 fn encodes_lists_and_watch_frames() {
-    let items = [message(facts::of_kind("", "v1", "Secret").expect("known"), &json!({ "type": "a" })), vec![7; 200]];
+    let items =
+        [message(type_info::of_kind("", "v1", "Secret").expect("known"), &json!({ "type": "a" })), vec![7; 200]];
     let mut all = list("v1", "SecretList", &json!({ "resourceVersion": "9" }), items.iter().map(Vec::len));
     items.iter().for_each(|item| push_item(&mut all, item));
     all.extend_from_slice(TAIL);
@@ -192,7 +194,7 @@ fn encodes_lists_and_watch_frames() {
 
 #[test]
 fn every_kind_decodes_from_empty_message() {
-    for ty in facts::types() {
+    for ty in type_info::types() {
         let Some((group, version, kind)) = ty.kind else { continue };
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
         assert!(decode(&body(&api_version, kind, b"")).is_ok(), "{api_version} {kind}");

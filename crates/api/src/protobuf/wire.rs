@@ -128,7 +128,7 @@ pub(super) struct Writer {
 
 impl Writer {
     /// Creates a writer that appends to `out`.
-    pub(super) fn after(out: Vec<u8>) -> Self {
+    pub(super) fn appending(out: Vec<u8>) -> Self {
         Self { out }
     }
 

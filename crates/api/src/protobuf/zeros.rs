@@ -6,7 +6,7 @@
 
 use serde_json::Value;
 
-use crate::facts::{Field, Type};
+use crate::type_info::{Field, Type};
 
 /// Types and their fields.
 const OMITTED: &[(&str, &[&str])] = &[
@@ -98,12 +98,12 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{facts, protobuf};
+    use crate::{protobuf, type_info};
 
     #[test]
     fn every_entry_is_an_optional_field() {
         for (name, fields) in OMITTED {
-            let ty = facts::ty(name).expect(name);
+            let ty = type_info::ty(name).expect(name);
             fields.iter().for_each(|field| assert!(!ty.field(field).expect(field).required, "{name}.{field}"));
         }
     }

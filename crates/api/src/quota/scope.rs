@@ -5,15 +5,11 @@
 use serde_json::Value;
 
 use super::{OF_CLAIMS, same};
-use crate::{
-    kinds::{
-        Kind,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{POD, qos},
-        read::{items, text},
-    },
-    selector::{Operator, Requirement},
-};
+use crate::kinds::Kind;
+use crate::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use crate::kinds::pod::{POD, qos};
+use crate::kinds::read::{items, text};
+use crate::selector::{Operator, Requirement};
 
 /// The name of a quota scope.
 pub type Scope = &'static str;
@@ -66,11 +62,12 @@ pub fn in_scope(quota: &Value, kind: &Kind, object: &Value) -> bool {
 }
 
 fn pod_in(pod: &Value, scope: &str, operator: &str, values: &[Value]) -> bool {
-    let ends = pod.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds >= 0);
+    let has_deadline =
+        pod.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds >= 0);
     let best_effort = || qos::class(pod) == "BestEffort";
     match scope {
-        "Terminating" => ends,
-        "NotTerminating" => !ends,
+        "Terminating" => has_deadline,
+        "NotTerminating" => !has_deadline,
         "BestEffort" => best_effort(),
         "NotBestEffort" => !best_effort(),
         "PriorityClass" => class_in(scope, text(pod, "/spec/priorityClassName"), operator, values),

@@ -13,9 +13,9 @@ fn quota(hard: Value, used: Value) -> Value {
 }
 
 fn check(quota: &Value, kind: &Kind, object: &Value, expect: Result<Value, &str>) {
-    let told = charge(quota, kind, None, object, NOW);
-    let told = told.map(|changed| changed.map_or(Value::Null, |quota| quota["status"]["used"].clone()));
-    assert_eq!(told, expect.map_err(Into::into), "{quota}");
+    let charged = charge(quota, kind, None, object, NOW);
+    let charged = charged.map(|changed| changed.map_or(Value::Null, |quota| quota["status"]["used"].clone()));
+    assert_eq!(charged, expect.map_err(Into::into), "{quota}");
 }
 
 #[test]
@@ -44,7 +44,8 @@ fn pod_level_resources_override_containers_and_overhead_adds() {
 
 #[test]
 fn kinds_use_upstream_resource_names() {
-    use crate::kinds::{event::CORE_EVENT, ingress::INGRESS};
+    use crate::kinds::event::CORE_EVENT;
+    use crate::kinds::ingress::INGRESS;
     let names = |kind: &Kind| {
         let all = ["configmaps", "replicationcontrollers", "resourcequotas", "secrets", "events", "ingresses"];
         let counted = [format!("count/{}", kind.group_resource())];

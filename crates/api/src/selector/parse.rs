@@ -2,10 +2,8 @@
 //! bounds the work.
 
 use super::{Operator, Requirement, SelectorError};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Maximum length of a selector, in bytes. Such a long URL is already rejected earlier.
 const TEXT_MAX: usize = 64 * 1024;

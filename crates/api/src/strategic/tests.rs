@@ -4,10 +4,10 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 fn apply(original: &Value, patch: &Value) -> Result<Value, StrategicError> {
-    let ty = facts::of_kind("", "v1", "Pod").expect("Pod is built in");
+    let ty = type_info::of_kind("", "v1", "Pod").expect("Pod is built in");
     let object = |value: &Value| value.as_object().cloned().unwrap_or_default();
     merge(object(original), object(patch), ty).map(Value::Object)
 }

@@ -1,15 +1,15 @@
 //! Parses JSON and detects duplicate fields in one pass. As in Go, the last duplicate wins.
 
-use std::{cell::RefCell, collections::BTreeSet, fmt};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::fmt;
 
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
-use super::{COMPLAINTS_MAX, DecodeError};
-use crate::{
-    bounds::{DEPTH_MAX, shown},
-    gotext::quote,
-};
+use super::{DecodeError, FIELD_WARNINGS_MAX};
+use crate::bounds::{DEPTH_MAX, abbreviate};
+use crate::gotext::quote;
 
 /// Maximum bytes of field paths that one pass builds for warnings. Many fields can share one long path.
 const PATH_BYTES_MAX: usize = 8 << 20;
@@ -19,15 +19,15 @@ const PATH_BYTES_MAX: usize = 8 << 20;
 /// # Errors
 /// Fails on invalid JSON, trailing data or excessive nesting.
 pub fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
-    read(bytes, Notes::default()).map(|(value, notes)| (value, notes.complaints))
+    read(bytes, ParseState::default()).map(|(value, state)| (value, state.warnings))
 }
 
-fn read(bytes: &[u8], notes: Notes) -> Result<(Value, Notes), DecodeError> {
-    let notes = RefCell::new(notes);
+fn read(bytes: &[u8], state: ParseState) -> Result<(Value, ParseState), DecodeError> {
+    let state = RefCell::new(state);
     let mut reader = serde_json::Deserializer::from_slice(bytes);
-    let value = Seed { notes: &notes }.deserialize(&mut reader).map_err(|error| syntax(&error))?;
+    let value = Seed { state: &state }.deserialize(&mut reader).map_err(|error| syntax(&error))?;
     reader.end().map_err(|error| syntax(&error))?;
-    Ok((value, notes.into_inner()))
+    Ok((value, state.into_inner()))
 }
 
 /// Merges the warnings of [`parse`] and [`super::conform`] into input order. This takes a second pass only if there are
@@ -36,11 +36,11 @@ fn read(bytes: &[u8], notes: Notes) -> Result<(Value, Notes), DecodeError> {
 pub fn in_order(bytes: &[u8], duplicate: Vec<String>, unknown: Vec<String>) -> Vec<String> {
     let all = duplicate.len() + unknown.len();
     if all > 1 {
-        let notes = Notes { unknown: unknown.iter().cloned().collect(), ..Notes::default() };
-        if let Ok((_, notes)) = read(bytes, notes)
-            && notes.path_bytes <= PATH_BYTES_MAX
+        let state = ParseState { unknown: unknown.iter().cloned().collect(), ..ParseState::default() };
+        if let Ok((_, state)) = read(bytes, state)
+            && state.path_bytes <= PATH_BYTES_MAX
         {
-            return notes.complaints;
+            return state.warnings;
         }
     }
     duplicate.into_iter().chain(unknown).collect()
@@ -56,24 +56,24 @@ const TOO_DEEP: &str = "exceeded max depth";
 
 /// Formats a warning such as `unknown field "spec.containers[0].foo"`.
 pub(crate) fn unknown(path: &[String]) -> String {
-    format!("unknown field {}", quote(&spell(path)))
+    format!("unknown field {}", quote(&format_path(path)))
 }
 
-fn spell(path: &[String]) -> String {
-    let mut spelt = String::new();
+fn format_path(path: &[String]) -> String {
+    let mut formatted = String::new();
     for step in path {
-        if !spelt.is_empty() && !step.starts_with('[') {
-            spelt.push('.');
+        if !formatted.is_empty() && !step.starts_with('[') {
+            formatted.push('.');
         }
-        spelt.push_str(&shown(step));
+        formatted.push_str(&abbreviate(step));
     }
-    spelt
+    formatted
 }
 
 #[derive(Default)]
-struct Notes {
+struct ParseState {
     path: Vec<String>,
-    complaints: Vec<String>,
+    warnings: Vec<String>,
     /// The unknown-field warnings whose positions are to be found.
     unknown: BTreeSet<String>,
     /// The depth of the enclosing unknown field, if any.
@@ -82,42 +82,42 @@ struct Notes {
     path_bytes: usize,
 }
 
-impl Notes {
+impl ParseState {
     /// Records the field at the current path. `again` means that it is a duplicate.
     fn field(&mut self, again: bool) {
         if self.within.is_some() || (!again && self.unknown.is_empty()) || self.path_bytes > PATH_BYTES_MAX {
             return;
         }
-        let complaint = unknown(&self.path);
-        self.path_bytes += complaint.len();
-        let unknown = Some(complaint).filter(|complaint| self.unknown.contains(complaint));
+        let warning = unknown(&self.path);
+        self.path_bytes += warning.len();
+        let unknown = Some(warning).filter(|warning| self.unknown.contains(warning));
         if unknown.is_some() {
             self.within = Some(self.path.len());
         }
-        let duplicate = || again.then(|| format!("duplicate field {}", quote(&spell(&self.path))));
-        let complaint = unknown.or_else(duplicate).filter(|complaint| !self.complaints.contains(complaint));
-        if self.complaints.len() < COMPLAINTS_MAX {
-            self.complaints.extend(complaint);
+        let duplicate = || again.then(|| format!("duplicate field {}", quote(&format_path(&self.path))));
+        let warning = unknown.or_else(duplicate).filter(|warning| !self.warnings.contains(warning));
+        if self.warnings.len() < FIELD_WARNINGS_MAX {
+            self.warnings.extend(warning);
         }
     }
 }
 
 #[derive(Clone, Copy)]
 struct Seed<'n> {
-    notes: &'n RefCell<Notes>,
+    state: &'n RefCell<ParseState>,
 }
 
 impl Seed<'_> {
     fn enter(self, step: String) -> bool {
-        let path = &mut self.notes.borrow_mut().path;
+        let path = &mut self.state.borrow_mut().path;
         path.push(step);
         path.len() <= DEPTH_MAX
     }
 
     fn leave(self) {
-        let notes = &mut *self.notes.borrow_mut();
-        notes.within = notes.within.filter(|steps| *steps != notes.path.len());
-        notes.path.pop();
+        let state = &mut *self.state.borrow_mut();
+        state.within = state.within.filter(|steps| *steps != state.path.len());
+        state.path.pop();
     }
 }
 
@@ -185,7 +185,7 @@ impl<'de> Visitor<'de> for Seed<'_> {
             if !self.enter(key.clone()) {
                 return Err(A::Error::custom(TOO_DEEP));
             }
-            self.notes.borrow_mut().field(map.contains_key(&key));
+            self.state.borrow_mut().field(map.contains_key(&key));
             map.insert(key, entries.next_value_seed(self)?);
             self.leave();
         }

@@ -4,10 +4,10 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 fn pod() -> &'static Type {
-    facts::of_kind("", "v1", "Pod").expect("built in")
+    type_info::of_kind("", "v1", "Pod").expect("built in")
 }
 
 fn check(body: &str, mode: Mode, expect: Result<(Value, &[&str]), &str>) {
@@ -19,14 +19,14 @@ fn check(body: &str, mode: Mode, expect: Result<(Value, &[&str]), &str>) {
 #[test]
 fn reports_unknown_and_duplicate_fields() {
     let body = r#"{"spec":{"foo":1,"nodeName":"a","nodeName":"b","containers":[{"name":"c","bar":{"a":1,"a":2}}]}}"#;
-    let kept = json!({"spec": {"nodeName": "b", "containers": [{"name": "c"}]}});
+    let retained = json!({"spec": {"nodeName": "b", "containers": [{"name": "c"}]}});
     let complaints = [
         r#"unknown field "spec.foo""#,
         r#"duplicate field "spec.nodeName""#,
         r#"unknown field "spec.containers[0].bar""#,
     ];
-    check(body, Mode::Warn, Ok((kept.clone(), &complaints)));
-    check(body, Mode::Ignore, Ok((kept, &[])));
+    check(body, Mode::Warn, Ok((retained.clone(), &complaints)));
+    check(body, Mode::Ignore, Ok((retained, &[])));
     check(body, Mode::Strict, Err(&format!("strict decoding error: {}", complaints.join(", "))));
     let error = DecodeError::Strict(vec!["unknown field \"x\"".to_owned()]).status("v1", "Pod");
     assert_eq!(
@@ -91,7 +91,7 @@ fn rejects_deep_nesting_and_invalid_json() {
 
 #[test]
 fn checks_base64() {
-    let secret = facts::of_kind("", "v1", "Secret").expect("built in");
+    let secret = type_info::of_kind("", "v1", "Secret").expect("built in");
     let bad = decode(br#"{"data":{"a":"%%"}}"#, Some(secret), Mode::Warn).unwrap_err();
     assert_eq!(bad.to_string(), "illegal base64 data at input byte 0");
     assert!(decode(br#"{"data":{"a":"aGk="}}"#, Some(secret), Mode::Warn).is_ok());

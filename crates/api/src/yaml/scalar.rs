@@ -2,7 +2,8 @@
 
 use std::borrow::Cow;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::{Number, Value};
 
 /// The text of a scalar, borrowed unless it was escaped or folded.
@@ -41,8 +42,8 @@ impl Scalar<'_> {
                 Ok(String::from_utf8_lossy(&bytes).into_owned().into())
             }
             Some(tag @ ("null" | "bool" | "int" | "float")) => match resolve(text) {
-                word if word.tag() == tag || (word.tag(), tag) == ("int", "float") => json(word),
-                word => Err(mismatch(word.tag(), tag)),
+                resolved if resolved.tag() == tag || (resolved.tag(), tag) == ("int", "float") => json(resolved),
+                resolved => Err(mismatch(resolved.tag(), tag)),
             },
             Some(_) => Ok(text.into()),
         }
@@ -51,7 +52,7 @@ impl Scalar<'_> {
 
 /// The resolved value of a plain scalar.
 #[derive(Clone, Debug, PartialEq)]
-enum Word<'t> {
+enum Resolved<'t> {
     Null,
     Bool(bool),
     Int(Number),
@@ -59,7 +60,7 @@ enum Word<'t> {
     Text(&'t str),
 }
 
-impl Word<'_> {
+impl Resolved<'_> {
     const fn tag(&self) -> &'static str {
         match self {
             Self::Null => "null",
@@ -71,20 +72,20 @@ impl Word<'_> {
     }
 }
 
-fn resolve(text: &str) -> Word<'_> {
+fn resolve(text: &str) -> Resolved<'_> {
     match text {
-        "" | "~" | "null" | "Null" | "NULL" => Word::Null,
-        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Word::Bool(true),
-        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => Word::Bool(false),
-        ".nan" | ".NaN" | ".NAN" => Word::Float(f64::NAN),
-        ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Word::Float(f64::INFINITY),
-        "-.inf" | "-.Inf" | "-.INF" => Word::Float(f64::NEG_INFINITY),
+        "" | "~" | "null" | "Null" | "NULL" => Resolved::Null,
+        "y" | "Y" | "yes" | "Yes" | "YES" | "true" | "True" | "TRUE" | "on" | "On" | "ON" => Resolved::Bool(true),
+        "n" | "N" | "no" | "No" | "NO" | "false" | "False" | "FALSE" | "off" | "Off" | "OFF" => Resolved::Bool(false),
+        ".nan" | ".NaN" | ".NAN" => Resolved::Float(f64::NAN),
+        ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Resolved::Float(f64::INFINITY),
+        "-.inf" | "-.Inf" | "-.INF" => Resolved::Float(f64::NEG_INFINITY),
         _ if text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '-' | '.')) => {
             let plain = text.replace('_', "");
-            let number = integer(&plain).map(Word::Int);
-            number.or_else(|| float(&plain).map(Word::Float)).unwrap_or(Word::Text(text))
+            let number = integer(&plain).map(Resolved::Int);
+            number.or_else(|| float(&plain).map(Resolved::Float)).unwrap_or(Resolved::Text(text))
         }
-        _ => Word::Text(text),
+        _ => Resolved::Text(text),
     }
 }
 
@@ -110,22 +111,22 @@ fn integer(text: &str) -> Option<Number> {
 }
 
 fn float(text: &str) -> Option<f64> {
-    let sound = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
-    text.parse().ok().filter(|number: &f64| sound && number.is_finite())
+    let is_numeric = text.bytes().all(|byte| byte.is_ascii_digit() || b"+-.eE".contains(&byte));
+    text.parse().ok().filter(|number: &f64| is_numeric && number.is_finite())
 }
 
 /// Converts to JSON. Whole floats become integers, because Go writes them without a decimal point.
-fn json(word: Word<'_>) -> Result<Value, String> {
+fn json(resolved: Resolved<'_>) -> Result<Value, String> {
     /// Above this value, a float cannot represent every integer.
     const WHOLE_MAX: f64 = 9_007_199_254_740_992.0;
-    Ok(match word {
-        Word::Null => Value::Null,
-        Word::Bool(value) => value.into(),
-        Word::Int(number) => number.into(),
-        Word::Float(number) if number.fract() == 0.0 && number.abs() <= WHOLE_MAX => (number as i64).into(),
-        Word::Float(number) => {
+    Ok(match resolved {
+        Resolved::Null => Value::Null,
+        Resolved::Bool(value) => value.into(),
+        Resolved::Int(number) => number.into(),
+        Resolved::Float(number) if number.fract() == 0.0 && number.abs() <= WHOLE_MAX => (number as i64).into(),
+        Resolved::Float(number) => {
             Number::from_f64(number).map(Value::Number).ok_or_else(|| format!("json: unsupported value: {number}"))?
         }
-        Word::Text(text) => text.into(),
+        Resolved::Text(text) => text.into(),
     })
 }

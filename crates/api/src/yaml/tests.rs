@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 fn check(text: &str, expect: Result<Value, &str>) {
     assert_eq!(parse(text.as_bytes(), None).map(|(value, _)| value), expect.map_err(ToOwned::to_owned), "{text}");
@@ -90,14 +90,14 @@ fn rejects_alias_bombs() {
 
 #[test]
 fn reports_duplicate_keys_with_line_numbers() {
-    let (value, told) = parse(b"a: 1\nb:\n  c: 1\n  c:\n    d: 2\na: 3\n", None).unwrap();
+    let (value, warnings) = parse(b"a: 1\nb:\n  c: 1\n  c:\n    d: 2\na: 3\n", None).unwrap();
     assert_eq!(value, json!({ "a": 3, "b": { "c": { "d": 2 } } }));
-    assert_eq!(told, [r#"line 5: key "c" already set in map"#, r#"line 6: key "a" already set in map"#]);
+    assert_eq!(warnings, [r#"line 5: key "c" already set in map"#, r#"line 6: key "a" already set in map"#]);
 }
 
 #[test]
 fn y_and_n_stay_strings_in_string_fields() {
-    let pod = facts::of_kind("", "v1", "Pod");
+    let pod = type_info::of_kind("", "v1", "Pod");
     let text = "metadata: {name: y, labels: &l {a: n}, annotations: *l}\nspec: {hostNetwork: y}";
     let expect = json!({ "metadata": { "name": "y", "labels": { "a": "n" }, "annotations": { "a": "n" } },
         "spec": { "hostNetwork": true } });

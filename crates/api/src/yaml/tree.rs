@@ -4,7 +4,8 @@ use std::collections::HashMap;
 
 use granit_parser::{Event, Parser, ScalarStyle, Tag, options};
 
-use super::{DEPTH_MAX, scalar::Scalar};
+use super::DEPTH_MAX;
+use super::scalar::Scalar;
 
 /// The prefix of standard YAML tags.
 const YAML_TAGS: &str = "tag:yaml.org,2002:";
@@ -30,7 +31,7 @@ impl<'t> Tree<'t> {
         let mut options =
             options! { flow_nesting_limit: DEPTH_MAX, block_nesting_limit: DEPTH_MAX, emit_unresolved_aliases: true };
         options.set_emit_comments(false);
-        let mut growing = Growing { tree: Self { nodes: Vec::new() }, open: Vec::new(), anchors: HashMap::new() };
+        let mut builder = TreeBuilder { tree: Self { nodes: Vec::new() }, open: Vec::new(), anchors: HashMap::new() };
         for event in Parser::new_from_str_with_options(text, options) {
             let (event, span) = event.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
             let line = span.start.line();
@@ -38,22 +39,22 @@ impl<'t> Tree<'t> {
                 Event::Scalar(text, style, anchor, tag) => {
                     let scalar =
                         Scalar { text, plain: style == ScalarStyle::Plain, tag: tag.as_deref().and_then(name) };
-                    growing.add(Node::Scalar(scalar), line, anchor);
+                    builder.add(Node::Scalar(scalar), line, anchor);
                 }
-                Event::SequenceStart(_, anchor, _) => growing.open(Node::Sequence(Vec::new()), line, anchor),
-                Event::MappingStart(_, anchor, _) => growing.open(Node::Mapping(Vec::new()), line, anchor),
-                Event::SequenceEnd | Event::MappingEnd => _ = growing.open.pop(),
+                Event::SequenceStart(_, anchor, _) => builder.open(Node::Sequence(Vec::new()), line, anchor),
+                Event::MappingStart(_, anchor, _) => builder.open(Node::Mapping(Vec::new()), line, anchor),
+                Event::SequenceEnd | Event::MappingEnd => _ = builder.open.pop(),
                 Event::Alias(id) => {
                     let name = span.slice(text).unwrap_or_default().trim_start_matches('*');
-                    let to = *growing.anchors.get(&id).ok_or_else(|| format!("unknown anchor '{name}' referenced"))?;
-                    growing.add(Node::Alias(to, name), line, 0);
+                    let to = *builder.anchors.get(&id).ok_or_else(|| format!("unknown anchor '{name}' referenced"))?;
+                    builder.add(Node::Alias(to, name), line, 0);
                 }
                 Event::UnresolvedAlias(name) => return Err(format!("unknown anchor '{name}' referenced")),
                 Event::DocumentEnd => break,
                 _ => {}
             }
         }
-        Ok(growing.tree)
+        Ok(builder.tree)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -85,7 +86,7 @@ fn name(tag: &Tag) -> Option<String> {
 }
 
 /// A tree under construction.
-struct Growing<'t> {
+struct TreeBuilder<'t> {
     tree: Tree<'t>,
     /// The enclosing collections, each with the key that awaits its value.
     open: Vec<(usize, Option<usize>)>,
@@ -93,7 +94,7 @@ struct Growing<'t> {
     anchors: HashMap<usize, usize>,
 }
 
-impl<'t> Growing<'t> {
+impl<'t> TreeBuilder<'t> {
     fn open(&mut self, node: Node<'t>, line: usize, anchor: usize) {
         let at = self.add(node, line, anchor);
         self.open.push((at, None));

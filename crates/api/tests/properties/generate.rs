@@ -1,13 +1,13 @@
 //! Generates random objects from the built-in schemas.
 
-use api::facts::{Field, ListKind, Shape, Type};
+use api::type_info::{Field, ListKind, Shape, Type};
 use serde_json::{Map, Value, json};
 
 /// Maximum depth of generated objects. A container's probes are five levels below the pod.
 const DEPTH: usize = 6;
 
 /// An optional field is set with a probability of one in this number.
-const SAID_ONE_IN: usize = 3;
+const OPTIONAL_ONE_IN: usize = 3;
 
 /// Maximum number of list items and map entries.
 const ITEMS_MAX: usize = 3;
@@ -16,8 +16,8 @@ const ITEMS_MAX: usize = 3;
 pub(crate) struct Random(u64);
 
 impl Random {
-    pub(crate) const fn new(start: u64) -> Self {
-        Self(start)
+    pub(crate) const fn new(seed: u64) -> Self {
+        Self(seed)
     }
 
     /// Returns a number below `end`.
@@ -34,21 +34,21 @@ impl Random {
 }
 
 /// Generates an object of this type. `include` selects the fields that may be set.
-pub(crate) fn object(ty: &'static Type, random: &mut Random, said: fn(&Field) -> bool) -> Value {
-    Draw { random, said }.object(ty, DEPTH)
+pub(crate) fn object(ty: &'static Type, random: &mut Random, include: fn(&Field) -> bool) -> Value {
+    Generator { random, include }.object(ty, DEPTH)
 }
 
-struct Draw<'a> {
+struct Generator<'a> {
     random: &'a mut Random,
-    said: fn(&Field) -> bool,
+    include: fn(&Field) -> bool,
 }
 
-impl Draw<'_> {
+impl Generator<'_> {
     fn object(&mut self, ty: &'static Type, depth: usize) -> Value {
         let mut object = Map::new();
         for field in &ty.fields {
-            let chosen = field.required || self.random.below(SAID_ONE_IN) == 0;
-            if let (true, true, Some(left)) = (chosen, (self.said)(field), depth.checked_sub(1))
+            let chosen = field.required || self.random.below(OPTIONAL_ONE_IN) == 0;
+            if let (true, true, Some(left)) = (chosen, (self.include)(field), depth.checked_sub(1))
                 && let Some(value) = self.field(field, left)
             {
                 object.insert(field.name.to_owned(), value);
@@ -69,7 +69,7 @@ impl Draw<'_> {
                 items
                     .iter_mut()
                     .enumerate()
-                    .for_each(|(at, item)| *item = told_apart(Some(*element), (first + at) % 4));
+                    .for_each(|(at, item)| *item = distinct_scalar(Some(*element), (first + at) % 4));
             }
             ListKind::Map(keys) => {
                 let first = self.random.below(ITEMS_MAX);
@@ -116,11 +116,11 @@ impl Draw<'_> {
 /// Sets a key field of a list item to a unique value.
 fn set_key(item: &mut Value, element: Shape, key: &str, number: usize) {
     let field = element.object().and_then(|ty| ty.field(key));
-    item[key] = told_apart(field.map(|field| field.shape), number);
+    item[key] = distinct_scalar(field.map(|field| field.shape), number);
 }
 
 /// Returns a distinct scalar for each number.
-fn told_apart(shape: Option<Shape>, number: usize) -> Value {
+fn distinct_scalar(shape: Option<Shape>, number: usize) -> Value {
     match shape {
         Some(Shape::Int32 | Shape::Int64) => json!(number),
         _ => format!("k{number}").into(),

@@ -5,18 +5,16 @@
 
 mod generate;
 
-use api::{
-    apply::apply,
-    facts::{self, Type},
-    kinds::{KINDS, Kind},
-    managed::Writer,
-    protobuf,
-};
+use api::apply::apply;
+use api::kinds::{KINDS, Kind};
+use api::managed::Writer;
+use api::protobuf;
+use api::type_info::{self, Type};
 use generate::Random;
 use serde_json::{Value, json};
 
 /// The number of objects generated per kind.
-const STARTS: u64 = 12;
+const SEEDS: u64 = 12;
 
 /// The number of applies to one object.
 const STEPS: usize = 6;
@@ -24,12 +22,12 @@ const STEPS: usize = 6;
 const MANAGERS: [&str; 3] = ["a", "b", "c"];
 
 fn ty(kind: &Kind) -> &'static Type {
-    facts::ty(kind.type_name).expect("every kind has a type")
+    type_info::ty(kind.type_name).expect("every kind has a type")
 }
 
 /// Generates an object of this kind. `include` selects the fields that may be set.
-fn draw(kind: &Kind, random: &mut Random, said: fn(&facts::Field) -> bool) -> Value {
-    let mut object = generate::object(ty(kind), random, said);
+fn random_object(kind: &Kind, random: &mut Random, include: fn(&type_info::Field) -> bool) -> Value {
+    let mut object = generate::object(ty(kind), random, include);
     object["apiVersion"] = kind.api_version().into();
     object["kind"] = kind.kind.into();
     object
@@ -37,10 +35,10 @@ fn draw(kind: &Kind, random: &mut Random, said: fn(&facts::Field) -> bool) -> Va
 
 #[test]
 fn protobuf_round_trips_json() {
-    for ty in facts::types() {
+    for ty in type_info::types() {
         let Some((group, version, kind)) = ty.kind else { continue };
         let api_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
-        for start in 0..STARTS {
+        for start in 0..SEEDS {
             let mut object = generate::object(ty, &mut Random::new(start), |field| field.number.is_some());
             object["apiVersion"] = api_version.as_str().into();
             object["kind"] = kind.into();
@@ -89,11 +87,11 @@ fn drop_empty(value: &mut Value) {
 #[test]
 fn apply_is_idempotent() {
     for kind in KINDS.iter().filter(|kind| kind.storage.is_some()) {
-        for start in 0..STARTS {
+        for start in 0..SEEDS {
             let random = &mut Random::new(start);
             let mut live: Option<Value> = None;
             for step in 0..STEPS {
-                let mut config = draw(kind, random, |field| field.name != "managedFields");
+                let mut config = random_object(kind, random, |field| field.name != "managedFields");
                 drop_empty(&mut config);
                 // The manager and the content are random; the name is fixed.
                 config["metadata"]["name"] = "x".into();

@@ -6,25 +6,21 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::{
-        Kind,
-        namespace::NAMESPACE,
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::read::{items, text};
+use api::meta;
+use api_cel::authorizer::AccessCheck;
+use api_cel::{Datum, Rule, Steps};
 use auth::{Attributes, User};
-use rules::{Datum, Rule, Steps, authorizer::Question};
 use serde_json::{Value, json};
 use store::View;
 
-use crate::{
-    object,
-    request::Request,
-    state::{ServerState, match_rules::Matching},
-    status::ApiError,
-};
+use crate::object;
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::state::match_rules::MatchCriteria;
+use crate::status::ApiError;
 
 /// An admission operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +43,7 @@ pub struct Change<'a> {
 
 /// A request as seen by admission.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Asked<'a> {
+pub(crate) struct AdmissionRequest<'a> {
     pub(crate) request: &'a Request,
     pub(crate) operation: Operation,
     pub(crate) change: Change<'a>,
@@ -86,37 +82,37 @@ impl Change<'_> {
     }
 }
 
-impl Asked<'_> {
+impl AdmissionRequest<'_> {
     /// Returns the CEL `authorizer` variable.
     pub(crate) fn authorizer(&self) -> Datum {
-        let (rights, user) = (Arc::clone(&self.shared.rules), Arc::clone(&self.request.user));
+        let (authorizers, user) = (Arc::clone(&self.shared.authorizers), Arc::clone(&self.request.user));
         let target = &self.request.target;
-        let request = Question {
+        let request = AccessCheck {
             group: target.kind.group.to_owned(),
             resource: target.kind.plural.to_owned(),
             subresource: target.sub.map_or("", |sub| sub.name).to_owned(),
             namespace: target.namespace.clone(),
             name: self.name().to_owned(),
-            ..Question::default()
+            ..AccessCheck::default()
         };
-        let authorize = Arc::new(move |asked: &Question| {
-            let account = asked.account.as_ref().map(|(namespace, name)| User::service_account(namespace, name, ""));
+        let authorize = Arc::new(move |input: &AccessCheck| {
+            let account = input.account.as_ref().map(|(namespace, name)| User::service_account(namespace, name, ""));
             let attributes = Attributes {
                 user: account.as_ref().unwrap_or(&user),
-                verb: &asked.verb,
-                is_resource: asked.path.is_empty(),
-                group: &asked.group,
+                verb: &input.verb,
+                is_resource: input.path.is_empty(),
+                group: &input.group,
                 version: "*",
-                resource: &asked.resource,
-                subresource: &asked.subresource,
-                namespace: &asked.namespace,
-                name: &asked.name,
-                path: &asked.path,
-                field_selector: &asked.fields,
-                label_selector: &asked.labels,
+                resource: &input.resource,
+                subresource: &input.subresource,
+                namespace: &input.namespace,
+                name: &input.name,
+                path: &input.path,
+                field_selector: &input.fields,
+                label_selector: &input.labels,
             };
-            let answer = rights.ask(&attributes);
-            (answer.is_allowed(), answer.reason.clone())
+            let decision = authorizers.authorize(&attributes);
+            (decision.is_allowed(), decision.reason.clone())
         });
         Datum::authorizer(authorize, request)
     }
@@ -138,7 +134,7 @@ impl Asked<'_> {
     ///
     /// # Errors
     /// See [`Self::in_version`].
-    pub(crate) fn back_from(&self, version: &'static Kind, mut object: Value) -> Result<Value, ApiError> {
+    pub(crate) fn convert_back(&self, version: &'static Kind, mut object: Value) -> Result<Value, ApiError> {
         if !object.is_null() && !std::ptr::eq(version, self.request.target.kind) {
             self.request.conversions.stored(version, &mut object)?;
             self.request.conversions.served(self.request.target.kind, &mut object)?;
@@ -154,7 +150,7 @@ impl Asked<'_> {
     /// Returns the request without its objects, as used in an AdmissionReview and in the CEL `request` variable.
     pub(crate) fn info(&self) -> Value {
         let (target, user) = (&self.request.target, &self.request.user);
-        let told = |kind: &Kind| {
+        let kind_and_resource = |kind: &Kind| {
             let own = match target.sub {
                 Some(sub) if sub.version.is_empty() => (kind.group, kind.version, sub.kind),
                 Some(sub) => (sub.group, sub.version, sub.kind),
@@ -163,7 +159,8 @@ impl Asked<'_> {
             let resource = json!({ "group": kind.group, "version": kind.version, "resource": kind.plural });
             (json!({ "group": own.0, "version": own.1, "kind": own.2 }), resource)
         };
-        let ((kind, resource), (request_kind, request_resource)) = (told(self.version), told(target.kind));
+        let ((kind, resource), (request_kind, request_resource)) =
+            (kind_and_resource(self.version), kind_and_resource(target.kind));
         let mut info = json!({
             "kind": kind, "resource": resource, "requestKind": request_kind, "requestResource": request_resource,
             "name": self.name(), "operation": self.operation.as_str(),
@@ -190,7 +187,7 @@ pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)])
     const COST_MAX: i64 = 2_500_000;
     let (steps, mut outcome) = (Steps::new(COST_MAX), Ok(true));
     for condition in conditions {
-        let holds = condition.ask(variables, &steps);
+        let holds = condition.evaluate(variables, &steps);
         match holds
             .and_then(|value| value.as_bool().ok_or_else(|| "a match condition must evaluate to bool".to_owned()))
         {
@@ -201,35 +198,36 @@ pub(crate) fn conditions_hold(conditions: &[Rule], variables: &[(&str, &Datum)])
     outcome
 }
 
-impl Matching {
+impl MatchCriteria {
     /// Returns the version in which to present the request, or `None` if it does not match. Without rules, only the
     /// selectors apply.
-    pub(crate) fn takes(&self, asked: &Asked<'_>, view: &View) -> Option<&'static Kind> {
-        let version = self.version(asked)?;
-        let objects = [asked.change.new, asked.change.old];
-        let takes = !self.excluded.iter().any(|rule| fits(rule, asked, version))
-            && self.takes_namespace(asked, view)
+    pub(crate) fn matching_version(&self, input: &AdmissionRequest<'_>, view: &View) -> Option<&'static Kind> {
+        let version = self.version(input)?;
+        let objects = [input.change.new, input.change.old];
+        let is_match = !self.excluded.iter().any(|rule| rule_matches(rule, input, version))
+            && self.matches_namespace(input, view)
             && objects.into_iter().any(|object| !object.is_null() && self.objects.matches(&labels(object)));
-        takes.then_some(version)
+        is_match.then_some(version)
     }
 
     /// Returns the request's version if a rule matches it, or else an equivalent version that a rule matches.
-    fn version(&self, asked: &Asked<'_>) -> Option<&'static Kind> {
-        let (own, is_part) = (asked.request.target.kind, asked.request.target.sub.is_some());
-        let named =
-            |kind: &&'static Kind| self.rules.is_empty() || self.rules.iter().any(|rule| fits(rule, asked, kind));
+    fn version(&self, input: &AdmissionRequest<'_>) -> Option<&'static Kind> {
+        let (own, is_part) = (input.request.target.kind, input.request.target.sub.is_some());
+        let named = |kind: &&'static Kind| {
+            self.rules.is_empty() || self.rules.iter().any(|rule| rule_matches(rule, input, kind))
+        };
         if named(&own) || self.exact || is_part {
             return Some(own).filter(named);
         }
         let of = |kind: &Kind| kind.storage.as_ref().map(|storage| storage.prefix);
-        let served = asked.shared.catalogs.now();
+        let served = input.shared.catalogs.current();
         served.catalog.kinds().filter(|kind| of(kind) == of(own)).find(named)
     }
 
-    fn takes_namespace(&self, asked: &Asked<'_>, view: &View) -> bool {
-        let target = &asked.request.target;
+    fn matches_namespace(&self, input: &AdmissionRequest<'_>, view: &View) -> bool {
+        let target = &input.request.target;
         if std::ptr::eq(target.kind, &NAMESPACE) {
-            return self.namespaces.matches(&labels(asked.change.subject()));
+            return self.namespaces.matches(&labels(input.change.subject()));
         }
         if !target.kind.namespaced {
             return true;
@@ -244,9 +242,9 @@ pub(crate) fn labels(object: &Value) -> Vec<(&str, &str)> {
 }
 
 /// Returns whether `rule` matches the request, treated as a request for `kind`.
-fn fits(rule: &Value, asked: &Asked<'_>, kind: &Kind) -> bool {
-    let has = |field: &str, wanted: &str| items(rule, field).iter().any(|one| one == "*" || one == wanted);
-    let target = &asked.request.target;
+fn rule_matches(rule: &Value, input: &AdmissionRequest<'_>, kind: &Kind) -> bool {
+    let has = |field: &str, value: &str| items(rule, field).iter().any(|one| one == "*" || one == value);
+    let target = &input.request.target;
     let sub = target.sub.map_or("", |sub| sub.name);
     let resource = |named: &Value| {
         let (plural, part) =
@@ -260,9 +258,9 @@ fn fits(rule: &Value, asked: &Asked<'_>, kind: &Kind) -> bool {
     };
     let names = items(rule, "/resourceNames");
     scope
-        && has("/operations", asked.operation.as_str())
+        && has("/operations", input.operation.as_str())
         && has("/apiGroups", kind.group)
         && has("/apiVersions", kind.version)
         && items(rule, "/resources").iter().any(resource)
-        && (names.is_empty() || names.iter().any(|name| name == asked.name()))
+        && (names.is_empty() || names.iter().any(|name| name == input.name()))
 }

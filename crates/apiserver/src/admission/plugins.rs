@@ -26,26 +26,25 @@ pub mod service_account;
 mod storage;
 mod taint_nodes_by_condition;
 
-use api::kinds::{
-    Kind,
-    certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST},
-    ingress::INGRESS,
-    namespace::NAMESPACE,
-    node::NODE,
-    persistent_volume::PERSISTENT_VOLUME,
-    persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-    pod::POD,
-    priority_class::PRIORITY_CLASS,
-    volume_attributes_class::VOLUME_ATTRIBUTES_CLASS,
-};
+use api::kinds::Kind;
+use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST};
+use api::kinds::ingress::INGRESS;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
+use api::kinds::priority_class::PRIORITY_CLASS;
+use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use serde_json::Value;
 use store::{Guard, View};
 
-use self::{
-    Hook::{Create, Delete, Mutate, Update},
-    Scope::{All, Main, Only, Subresource},
-};
-use crate::{config::Config, request::Request, state::ServerState, status::ApiError};
+use self::Hook::{Create, Delete, Mutate, Update};
+use self::Scope::{All, Main, Only, Subresource};
+use crate::config::Config;
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// An admission plugin.
 pub(super) struct Plugin {
@@ -141,9 +140,11 @@ pub(super) static PLUGINS: &[Plugin] = &[
     Plugin {
         name: "NodeRestriction",
         hooks: &[
-            Create(All, |cx, new| node_restriction::restricted(cx.shared, cx.request, Some(new), None)),
-            Update(All, |cx, old, new| node_restriction::restricted(cx.shared, cx.request, Some(new), Some(old))),
-            Delete(All, |cx, old| node_restriction::restricted(cx.shared, cx.request, None, Some(old))),
+            Create(All, |cx, new| node_restriction::check_node_restriction(cx.shared, cx.request, Some(new), None)),
+            Update(All, |cx, old, new| {
+                node_restriction::check_node_restriction(cx.shared, cx.request, Some(new), Some(old))
+            }),
+            Delete(All, |cx, old| node_restriction::check_node_restriction(cx.shared, cx.request, None, Some(old))),
         ],
     },
     Plugin {
@@ -162,7 +163,7 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[
             Mutate(&POD, |_, view, pod| service_account::service_account(view, pod)),
             Update(Subresource(&POD, "ephemeralcontainers"), |cx, _, new| {
-                unguarded(service_account::extend(cx.view, new))
+                unguarded(service_account::check_ephemeral_containers(cx.view, new))
             }),
         ],
     },
@@ -170,8 +171,8 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "Priority",
         hooks: &[
             Mutate(&POD, |_, view, pod| priority::priority(view, pod)),
-            Create(Only(&PRIORITY_CLASS), |cx, new| unguarded(priority::only_default(cx.view, new))),
-            Update(Only(&PRIORITY_CLASS), |cx, _, new| unguarded(priority::only_default(cx.view, new))),
+            Create(Only(&PRIORITY_CLASS), |cx, new| unguarded(priority::check_single_default(cx.view, new))),
+            Update(Only(&PRIORITY_CLASS), |cx, _, new| unguarded(priority::check_single_default(cx.view, new))),
         ],
     },
     Plugin {
@@ -179,13 +180,13 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[
             Mutate(&POD, |_, view, pod| limit_ranger::limit_ranges(view, pod)),
             Update(Subresource(&POD, "resize"), |cx, _, new| limit_ranger::resize(cx.view, new)),
-            Create(Only(&PERSISTENT_VOLUME_CLAIM), |cx, new| storage::keep_to_ranges(cx.view, new)),
+            Create(Only(&PERSISTENT_VOLUME_CLAIM), |cx, new| storage::check_limit_ranges(cx.view, new)),
         ],
     },
     Plugin {
         name: "PodTopologyLabels",
         hooks: &[Mutate(&POD, |_, view, pod| {
-            pod_topology_labels::place(view, pod);
+            pod_topology_labels::copy_topology_labels(view, pod);
             Ok(Vec::new())
         })],
     },
@@ -213,10 +214,10 @@ pub(super) static PLUGINS: &[Plugin] = &[
         name: "DefaultStorageClass",
         hooks: &[Mutate(&PERSISTENT_VOLUME_CLAIM, |_, view, claim| storage::complete_claim(view, claim))],
     },
-    // `grow` also checks the new size against LimitRanges.
+    // `check_claim_update` also checks the new size against LimitRanges.
     Plugin {
         name: "PersistentVolumeClaimResize",
-        hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| storage::grow(cx.view, old, new))],
+        hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| storage::check_claim_update(cx.view, old, new))],
     },
 ];
 

@@ -5,32 +5,29 @@
 //! Webhooks see the object as it would be stored. A mutated object is decided again with all checks, as if the client
 //! had sent it.
 
-use api::{
-    kinds::{Kind, webhook_configuration::GROUP, workload::scale},
-    meta,
-    status::Status,
-};
+use api::kinds::Kind;
+use api::kinds::webhook_configuration::GROUP;
+use api::kinds::workload::scale;
+use api::meta;
+use api::status::Status;
+use api_cel::Datum;
 use futures::future::try_join_all;
-use rules::Datum;
 use serde_json::{Value, json};
 use store::{Freshness, Op, Revision, View};
 
-use super::{
-    matching::{Asked, Change, Operation, conditions_hold},
-    policies,
-};
-use crate::{
-    object,
-    request::Request,
-    state::{ServerState, webhooks::Webhook},
-    status::ApiError,
-};
+use super::matching::{AdmissionRequest, Change, Operation, conditions_hold};
+use super::policies;
+use crate::object;
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::state::webhooks::Webhook;
+use crate::status::ApiError;
 
 mod call;
 
 /// The state of dynamic admission (policies and webhooks) for one write.
 #[derive(Debug)]
-pub struct Attention<'a> {
+pub struct DynamicAdmission<'a> {
     request: &'a Request,
     connects: bool,
     deletes: bool,
@@ -43,7 +40,7 @@ pub struct Attention<'a> {
     pub warnings: Vec<String>,
 }
 
-impl<'a> Attention<'a> {
+impl<'a> DynamicAdmission<'a> {
     /// Creates the admission state for a request.
     #[must_use]
     pub fn new(request: &'a Request, deletes: bool, dry_run: bool) -> Self {
@@ -51,8 +48,8 @@ impl<'a> Attention<'a> {
     }
 
     /// Returns whether the decision needs a conversion that is still pending.
-    pub(crate) fn lacks(&self) -> bool {
-        self.request.conversions.lacks()
+    pub(crate) fn needs_conversion(&self) -> bool {
+        self.request.conversions.has_pending()
     }
 
     /// Runs the pending conversions.
@@ -91,34 +88,34 @@ impl<'a> Attention<'a> {
 
     /// Returns whether any webhook or policy might apply. Cheap if there are none.
     #[must_use]
-    pub fn is_due(&self, shared: &ServerState, view: &View) -> bool {
-        let is_asked = || !shared.webhooks.of(view).is_empty() || policies::are_due(shared, view);
+    pub fn may_apply(&self, shared: &ServerState, view: &View) -> bool {
+        let has_any = || !shared.webhooks.of(view).is_empty() || policies::any_bound(shared, view);
         // All webhooks and policies share one key prefix, which is usually empty.
-        let are_there = view.range(&format!("{GROUP}/"), None).next().is_some();
-        are_there && self.request.target.kind.group != GROUP && is_asked()
+        let exist = view.range(&format!("{GROUP}/"), None).next().is_some();
+        exist && self.request.target.kind.group != GROUP && has_any()
     }
 
-    fn asked<'b>(&'b self, shared: &'b ServerState, change: Change<'b>) -> Asked<'b> {
+    fn admission_request<'b>(&'b self, shared: &'b ServerState, change: Change<'b>) -> AdmissionRequest<'b> {
         let (operation, version) = (self.operation(change), self.request.target.kind);
-        Asked { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
+        AdmissionRequest { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
     }
 
     /// Runs admission. If the object was mutated, returns it so that the write can be decided again.
     ///
     /// # Errors
     /// A denial, or the reason that a webhook could not be called.
-    pub async fn ask(
+    pub async fn admit(
         &mut self,
         shared: &ServerState,
         view: &View,
         mut change: Change<'_>,
     ) -> Result<Option<Value>, ApiError> {
         let all = shared.webhooks.of(view);
-        let (new, old) = (self.seen(change.new), self.seen(change.old));
+        let (new, old) = (self.visible_object(change.new), self.visible_object(change.old));
         let whole = std::mem::replace(&mut change.new, &new);
         change.old = &old;
         if !self.mutated {
-            let mut object = policies::mutate(shared, view, &self.asked(shared, change))?;
+            let mut object = policies::mutate(shared, view, &self.admission_request(shared, change))?;
             let mutating: Vec<&Webhook> = all.iter().filter(|webhook| webhook.mutates).collect();
             let mut changed_after = vec![false; mutating.len()];
             for (index, webhook) in mutating.iter().enumerate() {
@@ -133,18 +130,18 @@ impl<'a> Attention<'a> {
             }
             self.mutated = true;
             if object != *change.new {
-                return Ok(Some(self.taken_over(whole, object)));
+                return Ok(Some(self.merge_back(whole, object)));
             }
         }
         if self.allowed.as_ref() == Some(change.new) {
             return Ok(None);
         }
-        let told = policies::check(shared, view, &self.asked(shared, change))?;
-        self.warnings.extend(told);
+        let policy_warnings = policies::check(shared, view, &self.admission_request(shared, change))?;
+        self.warnings.extend(policy_warnings);
         let validating: Vec<&Webhook> = all.iter().filter(|webhook| !webhook.mutates).collect();
-        let asked = validating.iter().map(|webhook| self.one(shared, view, webhook, change));
-        let answers = try_join_all(asked).await?;
-        self.warnings.extend(answers.into_iter().flatten().flat_map(|(answer, _)| answer.warnings));
+        let calls = validating.iter().map(|webhook| self.call_webhook(shared, view, webhook, change));
+        let responses = try_join_all(calls).await?;
+        self.warnings.extend(responses.into_iter().flatten().flat_map(|(response, _)| response.warnings));
         self.allowed = Some(change.new.clone());
         Ok(None)
     }
@@ -154,7 +151,7 @@ impl<'a> Attention<'a> {
     }
 
     /// Returns the object as admission sees it. For `scale`, that is the Scale.
-    fn seen(&self, object: &Value) -> Value {
+    fn visible_object(&self, object: &Value) -> Value {
         match self.is_scale() && !object.is_null() {
             true => scale::of(self.request.target.kind, object),
             false => object.clone(),
@@ -162,7 +159,7 @@ impl<'a> Attention<'a> {
     }
 
     /// Merges a mutated Scale back into the full object, or prunes unknown fields from a mutated custom resource.
-    fn taken_over(&self, whole: &Value, mut seen: Value) -> Value {
+    fn merge_back(&self, whole: &Value, mut seen: Value) -> Value {
         let kind = self.request.target.kind;
         if !self.is_scale() {
             _ = kind.hooks.custom.map(|_| kind.conform(&mut seen));
@@ -182,49 +179,54 @@ impl<'a> Attention<'a> {
         object: &mut Value,
         old: &Value,
     ) -> Result<bool, ApiError> {
-        let Some((answer, version)) = self.one(shared, view, webhook, Change { new: object, old }).await? else {
+        let Some((response, version)) = self.call_webhook(shared, view, webhook, Change { new: object, old }).await?
+        else {
             return Ok(false);
         };
-        self.warnings.extend(answer.warnings);
-        let Some(patch) = answer.patch else { return Ok(false) };
+        self.warnings.extend(response.warnings);
+        let Some(patch) = response.patch else { return Ok(false) };
         if object.is_null() {
             let why = "attempted to modify the object, which is not supported for this operation";
             return Err(ApiError::internal(format!("admission webhook {:?} {why}", webhook.name)));
         }
-        let asked = self.asked(shared, Change { new: object, old });
-        let mut seen = asked.in_version(version, object)?;
+        let input = self.admission_request(shared, Change { new: object, old });
+        let mut seen = input.in_version(version, object)?;
         api::patch::json(&mut seen, &patch).map_err(|status| webhook.failed(&status.message))?;
-        let changed = asked.back_from(version, seen)?;
-        let is_other = changed != *object;
+        let changed = input.convert_back(version, seen)?;
+        let is_changed = changed != *object;
         *object = changed;
-        Ok(is_other)
+        Ok(is_changed)
     }
 
     /// Calls one webhook. Returns `None` if it does not match, or if it failed and its failure policy is `Ignore`.
-    async fn one(
+    async fn call_webhook(
         &self,
         shared: &ServerState,
         view: &View,
         webhook: &Webhook,
         change: Change<'_>,
-    ) -> Result<Option<(call::Answer, &'static Kind)>, ApiError> {
-        let asked = self.asked(shared, change);
-        let Some(version) = webhook.matching.takes(&asked, view) else { return Ok(None) };
-        let (new, old) = (asked.in_version(version, change.new)?, asked.in_version(version, change.old)?);
-        let asked = Asked { change: Change { new: &new, old: &old }, version, ..asked };
-        if !webhook.wants(&asked)? {
+    ) -> Result<Option<(call::AdmissionResponse, &'static Kind)>, ApiError> {
+        let input = self.admission_request(shared, change);
+        let Some(version) = webhook.matching.matching_version(&input, view) else { return Ok(None) };
+        let (new, old) = (input.in_version(version, change.new)?, input.in_version(version, change.old)?);
+        let input = AdmissionRequest { change: Change { new: &new, old: &old }, version, ..input };
+        if !webhook.conditions_match(&input)? {
             return Ok(None);
         }
-        if self.dry_run && !webhook.may_be_dry {
+        if self.dry_run && !webhook.supports_dry_run {
             let message = format!("admission webhook {:?} does not support dry run", webhook.name);
             return Err(ApiError::bad_request(message));
         }
         let uid = uuid::Uuid::new_v4().to_string();
-        match call::ask(shared, webhook, &review(webhook, &uid, &asked), &uid).await {
-            Ok(answer) if answer.allowed => Ok(Some((answer, version))),
-            Ok(answer) => Err(denied(&webhook.name, &answer.status)),
-            Err(why) if webhook.may_fail => {
-                tracing::warn!(webhook = webhook.name, why, "webhook call failed; ignored because of its failure policy");
+        match call::invoke(shared, webhook, &review(webhook, &uid, &input), &uid).await {
+            Ok(response) if response.allowed => Ok(Some((response, version))),
+            Ok(response) => Err(denied(&webhook.name, &response.status)),
+            Err(why) if webhook.ignore_failure => {
+                tracing::warn!(
+                    webhook = webhook.name,
+                    why,
+                    "webhook call failed; ignored because of its failure policy"
+                );
                 Ok(None)
             }
             Err(why) => Err(webhook.failed(&format!("failed to call webhook: {why}"))),
@@ -237,28 +239,28 @@ impl<'a> Attention<'a> {
 ///
 /// # Errors
 /// See [`DynamicAdmission::admit`].
-pub(crate) async fn consider(
+pub(crate) async fn admit_unstored(
     shared: &ServerState,
     request: &Request,
     (connects, dry_run): (bool, bool),
     mut object: Value,
 ) -> Result<(Value, Vec<String>), ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
-    let mut attention = Attention { connects, ..Attention::new(request, false, dry_run) };
-    if attention.is_due(shared, &view) {
-        while let Some(other) = attention.ask(shared, &view, Change { new: &object, old: &Value::Null }).await? {
+    let mut admission = DynamicAdmission { connects, ..DynamicAdmission::new(request, false, dry_run) };
+    if admission.may_apply(shared, &view) {
+        while let Some(other) = admission.admit(shared, &view, Change { new: &object, old: &Value::Null }).await? {
             object = other;
         }
     }
-    Ok((object, attention.warnings))
+    Ok((object, admission.warnings))
 }
 
 /// Builds the AdmissionReview request.
-fn review(webhook: &Webhook, uid: &str, asked: &Asked<'_>) -> Value {
-    let mut request = asked.info();
+fn review(webhook: &Webhook, uid: &str, input: &AdmissionRequest<'_>) -> Value {
+    let mut request = input.info();
     request["uid"] = uid.into();
-    request["object"] = asked.change.new.clone();
-    request["oldObject"] = asked.change.old.clone();
+    request["object"] = input.change.new.clone();
+    request["oldObject"] = input.change.old.clone();
     json!({ "apiVersion": format!("admission.k8s.io/{}", webhook.review), "kind": "AdmissionReview", "request": request })
 }
 
@@ -278,16 +280,16 @@ fn denied(webhook: &str, status: &Value) -> ApiError {
 
 impl Webhook {
     /// Returns whether the webhook's match conditions hold.
-    fn wants(&self, asked: &Asked<'_>) -> Result<bool, ApiError> {
+    fn conditions_match(&self, input: &AdmissionRequest<'_>) -> Result<bool, ApiError> {
         if self.conditions.is_empty() {
             return Ok(true);
         }
-        let (new, old) = (Datum::json(asked.change.new), Datum::json(asked.change.old));
-        let request = Datum::json(&asked.info());
-        let authorizer = asked.authorizer();
+        let (new, old) = (Datum::json(input.change.new), Datum::json(input.change.old));
+        let request = Datum::json(&input.info());
+        let authorizer = input.authorizer();
         let variables = [("object", &new), ("oldObject", &old), ("request", &request), ("authorizer", &authorizer)];
         match conditions_hold(&self.conditions, &variables) {
-            Err(_) if self.may_fail => Ok(false),
+            Err(_) if self.ignore_failure => Ok(false),
             holds => holds.map_err(|why| self.failed(&format!("a match condition cannot be evaluated: {why}"))),
         }
     }

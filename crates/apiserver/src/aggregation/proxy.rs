@@ -7,62 +7,65 @@ use std::sync::Arc;
 
 use auth::user::ANONYMOUS;
 use http::{HeaderMap, HeaderName, Response, StatusCode, Version, header};
-use hyper::{body::Incoming, upgrade::OnUpgrade};
+use hyper::body::Incoming;
+use hyper::upgrade::OnUpgrade;
 
-use crate::{
-    credentials::client_certificates::Lease,
-    egress::dial,
-    http::body::ReplyBody,
-    request::{User, head::Head},
-    response::header_value,
-    state::{ServerState, api_services::Remote},
-    status::ApiError,
-    streams::proxy::{self, headers::Asked, relay},
-};
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::egress::dial;
+use crate::http::body::ReplyBody;
+use crate::request::User;
+use crate::request::head::Head;
+use crate::response::header_value;
+use crate::state::ServerState;
+use crate::state::api_services::ExtensionServer;
+use crate::status::ApiError;
+use crate::streams::proxy::headers::ForwardedHeaders;
+use crate::streams::proxy::{self, relay};
 
 /// Prefix of the identity headers. Only this server may set them.
-const REMOTE: &str = "x-remote-";
+const IDENTITY_PREFIX: &str = "x-remote-";
 
 /// Forwards the request and returns the extension server's response.
-pub(crate) async fn answer(
+pub(crate) async fn handle(
     shared: &Arc<ServerState>,
     user: &User,
     head: &Head,
-    remote: &Remote,
+    remote: &ExtensionServer,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
-    lease: Lease,
+    lifetime: RequestLifetime,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
-    let asked = Asked::of(&head.headers, upgrade.is_some());
-    let wants = asked.upgrade.is_some();
+    let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let forwarded = ForwardedHeaders::of(&head.headers, upgrade.is_some());
+    let wants_upgrade = forwarded.upgrade.is_some();
     let mut request = http::Request::new(body);
     *request.method_mut() = head.method.clone();
     *request.version_mut() = Version::HTTP_11;
     let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
     *request.uri_mut() = path.parse().map_err(|_| ApiError::bad_request("the request path is invalid"))?;
-    *request.headers_mut() = told(asked.for_server(&remote.host()), user);
+    *request.headers_mut() = with_identity(forwarded.for_server(&remote.host()), user);
     let connection = remote.connect(shared).await.map_err(dial::unreachable)?;
-    let mut response = proxy::send(shared, connection, request, kept).await?;
+    let mut response = proxy::send(shared, connection, request, permit).await?;
     let fields = std::mem::take(response.headers_mut());
     let (status, upgrades) = (response.status(), response.status() == StatusCode::SWITCHING_PROTOCOLS);
     let headers = proxy::headers::for_client(fields, upgrades, str::to_owned);
-    let body = match (upgrades, upgrade.filter(|_| wants)) {
-        (true, Some(client)) => relay::join(lease, client, response),
+    let body = match (upgrades, upgrade.filter(|_| wants_upgrade)) {
+        (true, Some(client)) => relay::join(lifetime, client, response),
         (true, None) => return Err(dial::unreachable("the backend switched protocols without an upgrade request")),
-        (false, _) => relay::body(lease, response),
+        (false, _) => relay::body(lifetime, response),
     };
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    *answer.headers_mut() = headers;
-    Ok(answer)
+    let mut client_response = Response::new(body);
+    *client_response.status_mut() = status;
+    *client_response.headers_mut() = headers;
+    Ok(client_response)
 }
 
 /// Replaces any identity headers from the client with those of `user`.
-pub(crate) fn told(mut headers: HeaderMap, user: &User) -> HeaderMap {
-    let forged: Vec<HeaderName> = headers.keys().filter(|name| name.as_str().starts_with(REMOTE)).cloned().collect();
+pub(crate) fn with_identity(mut headers: HeaderMap, user: &User) -> HeaderMap {
+    let forged: Vec<HeaderName> =
+        headers.keys().filter(|name| name.as_str().starts_with(IDENTITY_PREFIX)).cloned().collect();
     forged.iter().for_each(|name| _ = headers.remove(name));
     let mut add = |name: &str, value: &str| {
-        if let Ok(name) = HeaderName::try_from(format!("{REMOTE}{name}")) {
+        if let Ok(name) = HeaderName::try_from(format!("{IDENTITY_PREFIX}{name}")) {
             headers.append(name, header_value(value));
         }
     };
@@ -98,9 +101,10 @@ mod tests {
         sent.insert("accept", HeaderValue::from_static("x"));
         let mut user = User::new("jane", &["devs", "all"]);
         user.extra.insert("example.com/who".to_owned(), vec!["me".to_owned()]);
-        let told = told(sent, &user);
-        let all =
-            |name: &str| told.get_all(name).iter().map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>();
+        let with_identity = with_identity(sent, &user);
+        let all = |name: &str| {
+            with_identity.get_all(name).iter().map(|value| value.to_str().unwrap().to_owned()).collect::<Vec<_>>()
+        };
         assert_eq!(all("x-remote-user"), ["jane"]);
         assert!(all("x-remote-group").starts_with(&["devs".to_owned(), "all".to_owned()]));
         assert_eq!(all("x-remote-extra-example.com%2fwho"), ["me"]);

@@ -1,11 +1,9 @@
 //! Implements [`LocalClient`], through which crates that do not depend on the API server use a [`Client`].
 
 use api::kinds::Kind;
-use api_common::{
-    ApiError,
-    client::{LocalClient, PatchType},
-    request::{ChangeStream, Items},
-};
+use api_common::ApiError;
+use api_common::client::{LocalClient, PatchType};
+use api_common::request::{ChangeStream, Items};
 use async_trait::async_trait;
 use auth::User;
 use serde_json::Value;
@@ -15,7 +13,7 @@ use super::Client;
 #[async_trait]
 impl LocalClient for Client {
     fn as_user(&self, user: User, agent: &str) -> Box<dyn LocalClient> {
-        Box::new(self.of(user, agent))
+        Box::new(self.as_user(user, agent))
     }
 
     async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
@@ -47,11 +45,11 @@ impl LocalClient for Client {
         part: &str,
         body: &Value,
     ) -> Result<Value, ApiError> {
-        Client::create_part(self, kind, namespace, name, part, body).await
+        Client::create_subresource(self, kind, namespace, name, part, body).await
     }
 
-    async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
-        Client::update(self, kind, part, object).await
+    async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
+        Client::update(self, kind, subresource, object).await
     }
 
     async fn patch(

@@ -1,43 +1,44 @@
 //! Polls aggregated API servers for their discovery documents, and sets the `Available` condition of each APIService.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::kinds::api_service::{API_SERVICE, AVAILABLE};
-use futures::{StreamExt, future::join_all};
+use futures::StreamExt;
+use futures::future::join_all;
 use serde_json::json;
 use store::{Freshness, Scope, View};
 use tokio::time::sleep;
 
-use super::conditions::tell;
-use crate::{
-    object, resource_metrics,
-    state::{ServerState, catalog::Offer},
-};
+use super::conditions::set_condition;
+use crate::state::ServerState;
+use crate::state::catalog::GroupDiscovery;
+use crate::{object, resource_metrics};
 
 /// Probe interval while all extension servers are available.
-const PERIOD: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Probe interval while any extension server is unavailable.
-const IMPATIENT: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps the registry, discovery and the `Available` conditions in sync with the store and the extension servers.
-pub(crate) async fn follow(shared: Arc<ServerState>) {
+pub(crate) async fn run_sync(shared: Arc<ServerState>) {
     let scope = Scope { prefix: object::prefix(&API_SERVICE, ""), index: None };
     loop {
         let Ok(view) = shared.storage.read(Freshness::Any).await else {
-            sleep(IMPATIENT).await;
+            sleep(RETRY_INTERVAL).await;
             continue;
         };
         shared.aggregation.refresh(&view);
-        let news = shared.storage.watch(scope.clone(), view.revision());
+        let changes = shared.storage.watch(scope.clone(), view.revision());
         let wait = tokio::select! {
-            wait = look(&shared, &view) => wait,
+            wait = probe_all(&shared, &view) => wait,
             () = shared.closing.cancelled() => return,
         };
         let changed = async {
-            match news {
-                Ok(mut news) => _ = news.next().await,
-                Err(_) => sleep(IMPATIENT).await,
+            match changes {
+                Ok(mut changes) => _ = changes.next().await,
+                Err(_) => sleep(RETRY_INTERVAL).await,
             }
         };
         let due = async {
@@ -55,30 +56,30 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
 }
 
 /// Probes all extension servers. Returns the delay until the next probe.
-async fn look(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
+async fn probe_all(shared: &Arc<ServerState>, view: &View) -> Option<Duration> {
     let all = shared.aggregation.0.load_full();
-    let told = join_all(all.iter().map(|remote| remote.look(shared))).await;
-    let mut offers: Vec<Offer> = Vec::new();
-    offers.extend(all.iter().zip(&told).map(|(remote, told)| Offer {
+    let results = join_all(all.iter().map(|remote| remote.discover(shared))).await;
+    let mut discovered: Vec<GroupDiscovery> = Vec::new();
+    discovered.extend(all.iter().zip(&results).map(|(remote, results)| GroupDiscovery {
         group: remote.group.clone(),
         version: remote.version.clone(),
-        resources: told.as_ref().ok().map(|(resources, _)| resources.clone()),
-        document: told.as_ref().ok().and_then(|(_, document)| document.clone()),
+        resources: results.as_ref().ok().map(|(resources, _)| resources.clone()),
+        document: results.as_ref().ok().and_then(|(_, document)| document.clone()),
     }));
-    let own = resource_metrics::offer();
-    if !offers.iter().any(|offer| (&offer.group, &offer.version) == (&own.group, &own.version)) {
-        offers.push(own);
+    let own = resource_metrics::discovery();
+    if !discovered.iter().any(|offer| (&offer.group, &offer.version) == (&own.group, &own.version)) {
+        discovered.push(own);
     }
-    shared.catalogs.tell(offers);
-    for (remote, told) in all.iter().zip(&told) {
-        note(shared, view, &remote.name, told.as_ref().err()).await;
+    shared.catalogs.set_extensions(discovered);
+    for (remote, results) in all.iter().zip(&results) {
+        update_availability(shared, view, &remote.name, results.as_ref().err()).await;
     }
-    let wait = if told.iter().all(Result::is_ok) { PERIOD } else { IMPATIENT };
+    let wait = if results.iter().all(Result::is_ok) { PROBE_INTERVAL } else { RETRY_INTERVAL };
     (!all.is_empty()).then_some(wait)
 }
 
 /// Updates the `Available` condition of an APIService if it changed.
-async fn note(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&String>) {
+async fn update_availability(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&String>) {
     let Some(record) = view.get(&object::key(&API_SERVICE, "", name)) else { return };
     let mut one = object::decode(record);
     let (status, reason, message) = match why {
@@ -87,6 +88,6 @@ async fn note(shared: &Arc<ServerState>, view: &View, name: &str, why: Option<&S
         Some(why) if why.contains("no endpoints") => ("False", "MissingEndpoints", why.as_str()),
         Some(why) => ("False", "FailedDiscoveryCheck", why.as_str()),
     };
-    let told = json!({ "type": AVAILABLE, "status": status, "reason": reason, "message": message });
-    tell(shared, &API_SERVICE, &mut one, told).await;
+    let desired = json!({ "type": AVAILABLE, "status": status, "reason": reason, "message": message });
+    set_condition(shared, &API_SERVICE, &mut one, desired).await;
 }

@@ -11,7 +11,7 @@ pub struct Secrets {
     /// The serving certificate's private key.
     pub serving_key: PrivateKeyDer<'static>,
     /// Additional serving certificates, for names that the main one lacks.
-    pub more_serving: Vec<Named>,
+    pub more_serving: Vec<SniCertificate>,
     /// Roots of client certificates (API client CA, node CA).
     pub client_roots: Vec<CertificateDer<'static>>,
     /// The CA of the serving certificate, in PEM. It is published for clients to pin.
@@ -21,7 +21,7 @@ pub struct Secrets {
     /// Additional keys whose tokens are also accepted.
     pub more_token_keys_pem: Vec<String>,
     /// The client root that is being rotated out.
-    pub fading_root: Option<CertificateDer<'static>>,
+    pub retiring_root: Option<CertificateDer<'static>>,
     /// Revoked client certificates.
     pub revoked: auth::certificate::Revoked,
     /// The client certificate for requests to extension API servers.
@@ -29,7 +29,7 @@ pub struct Secrets {
 }
 
 /// A serving certificate that is selected by SNI.
-pub struct Named {
+pub struct SniCertificate {
     /// The DNS names that select it.
     pub names: Vec<String>,
     /// The certificate chain, leaf first.
@@ -38,7 +38,7 @@ pub struct Named {
     pub key: PrivateKeyDer<'static>,
 }
 
-impl fmt::Debug for Named {
+impl fmt::Debug for SniCertificate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("SniCertificate").field(&self.names).finish()
     }

@@ -6,12 +6,10 @@ use std::sync::Arc;
 
 use api::{kinds, meta};
 use arc_swap::ArcSwap;
-use auth::{
-    User,
-    token::{
-        Claims, KeyError, Lookup, SecretError, Signer, TokenCache, Verifier, VerifyError, bound::GRACE_SECONDS,
-        check_bound, check_secret,
-    },
+use auth::User;
+use auth::token::bound::GRACE_SECONDS;
+use auth::token::{
+    Claims, KeyError, Lookup, SecretError, Signer, TokenCache, Verifier, VerifyError, check_bound, check_secret,
 };
 use jiff::Timestamp;
 use parking_lot::Mutex;
@@ -19,7 +17,8 @@ use serde_json::Value;
 use store::View;
 use tokio::sync::Semaphore;
 
-use crate::{config::Config, object};
+use crate::config::Config;
+use crate::object;
 
 /// Signs and verifies tokens.
 pub struct Tokens {
@@ -27,7 +26,7 @@ pub struct Tokens {
     audiences: Vec<String>,
     cache: Mutex<TokenCache>,
     /// A single permit that limits last-used updates to one at a time.
-    pub(crate) noting: Arc<Semaphore>,
+    pub(crate) last_used_permit: Arc<Semaphore>,
 }
 
 struct Keys {
@@ -67,7 +66,12 @@ impl Tokens {
     /// Fails if a key is invalid.
     pub fn new(config: &Config, key_pem: &str, more: &[String]) -> Result<Self, TokensError> {
         let keys = ArcSwap::from_pointee(Keys::new(config, key_pem, more)?);
-        Ok(Self { keys, audiences: config.audiences(), cache: Mutex::default(), noting: Arc::new(Semaphore::new(1)) })
+        Ok(Self {
+            keys,
+            audiences: config.audiences(),
+            cache: Mutex::default(),
+            last_used_permit: Arc::new(Semaphore::new(1)),
+        })
     }
 
     /// Replaces the keys, as in [`Self::new`].
@@ -88,12 +92,12 @@ impl Tokens {
         &self,
         view: &View,
         token: &str,
-        wanted: &[String],
+        audiences: &[String],
         now: Timestamp,
     ) -> Result<(User, Arc<Claims>), TokenError> {
-        let claims = self.cache.lock().verify(&self.keys.load().verifier, token, wanted, now.as_second())?;
-        match claims.lies_in() {
-            None => check_bound(&claims, &Stored { view, now })?,
+        let claims = self.cache.lock().verify(&self.keys.load().verifier, token, audiences, now.as_second())?;
+        match claims.legacy_secret_name() {
+            None => check_bound(&claims, &StoreLookup { view, now })?,
             Some(name) => {
                 let find = |kind, name| stored(view, kind, &claims.bound.namespace, name);
                 let account = find("serviceaccounts", &claims.bound.serviceaccount.name);
@@ -113,8 +117,8 @@ impl Tokens {
 
     /// Returns whether an already verified token was signed with the current key.
     #[must_use]
-    pub fn is_of_today(&self, token: &str) -> bool {
-        self.keys.load().signer.is_named_by(token)
+    pub fn is_signed_by_current_key(&self, token: &str) -> bool {
+        self.keys.load().signer.matches_key_id(token)
     }
 
     /// Signs a legacy token for the ServiceAccount named in a Secret's annotations.
@@ -159,17 +163,17 @@ impl Keys {
 }
 
 /// Looks up bound objects in the store.
-struct Stored<'a> {
+struct StoreLookup<'a> {
     view: &'a View,
     now: Timestamp,
 }
 
-impl Lookup for Stored<'_> {
+impl Lookup for StoreLookup<'_> {
     fn uid(&self, plural: &str, namespace: &str, name: &str) -> Option<String> {
         let object = stored(self.view, plural, namespace, name)?;
         let deleted = meta::parse_time(meta::deletion_timestamp(&object));
-        let gone = deleted.is_some_and(|at| self.now.as_second() > at.as_second() + GRACE_SECONDS);
-        (!gone).then(|| meta::uid(&object).to_owned())
+        let is_gone = deleted.is_some_and(|at| self.now.as_second() > at.as_second() + GRACE_SECONDS);
+        (!is_gone).then(|| meta::uid(&object).to_owned())
     }
 }
 

@@ -11,13 +11,13 @@ pub(super) fn resources(group: &str, version: &str, all: &[Value]) -> Vec<Value>
 
 fn resource(of: (&str, &str), one: &Value, parts: &[&Value]) -> Value {
     let name = text(one, "/name");
-    let mut told = json!({
+    let mut entry = json!({
         "resource": name, "responseKind": kind(of, one), "singularResource": text(one, "/singularName"),
         "scope": if is_true(one, "/namespaced") { "Namespaced" } else { "Cluster" }, "verbs": one["verbs"],
     });
     for list in ["shortNames", "categories"] {
         if let Some(names) = one.get(list) {
-            told[list] = names.clone();
+            entry[list] = names.clone();
         }
     }
     let own = parts.iter().filter_map(|part| Some((text(part, "/name").strip_prefix(name)?.strip_prefix('/')?, part)));
@@ -25,13 +25,13 @@ fn resource(of: (&str, &str), one: &Value, parts: &[&Value]) -> Value {
         .map(|(name, part)| json!({ "subresource": name, "responseKind": kind(of, part), "verbs": part["verbs"] }))
         .collect();
     if !own.is_empty() {
-        told["subresources"] = own.into();
+        entry["subresources"] = own.into();
     }
-    told
+    entry
 }
 
 fn kind((group, version): (&str, &str), one: &Value) -> Value {
-    let or = |said: &str, else_: &str| if said.is_empty() { else_.to_owned() } else { said.to_owned() };
+    let or = |given: &str, fallback: &str| if given.is_empty() { fallback.to_owned() } else { given.to_owned() };
     let of = (or(text(one, "/group"), group), or(text(one, "/version"), version));
     json!({ "group": of.0, "version": of.1, "kind": text(one, "/kind") })
 }
@@ -47,10 +47,10 @@ mod tests {
             json!({ "name": "pods/status", "kind": "PodMetrics", "verbs": ["update"] }),
             json!({ "name": "podsets", "kind": "PodSet", "verbs": ["get"] }),
         ];
-        let told = resources("metrics.k8s.io", "v1beta1", &list);
-        assert_eq!(told.len(), 2);
-        assert_eq!(told[0]["subresources"][0]["subresource"], "status");
-        assert_eq!(told[0]["responseKind"]["group"], "metrics.k8s.io");
-        assert!(told[1].get("subresources").is_none());
+        let entry = resources("metrics.k8s.io", "v1beta1", &list);
+        assert_eq!(entry.len(), 2);
+        assert_eq!(entry[0]["subresources"][0]["subresource"], "status");
+        assert_eq!(entry[0]["responseKind"]["group"], "metrics.k8s.io");
+        assert!(entry[1].get("subresources").is_none());
     }
 }

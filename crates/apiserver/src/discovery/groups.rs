@@ -4,30 +4,23 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use api::{
-    catalog::Catalog,
-    kinds::{Kind, Subresource},
-};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use api::catalog::Catalog;
+use api::kinds::{Kind, Subresource};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http::{Response, header};
 use ipnet::IpNet;
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::convert;
-use crate::{
-    config::Config,
-    http::{
-        accept::{self, Encoding},
-        body::ReplyBody,
-    },
-    request::head::Head,
-    response::{hash, render, tagged},
-    state::{
-        catalog::{Offer, Served},
-        documents::Aggregated,
-    },
-};
+use crate::config::Config;
+use crate::http::accept::{self, Encoding};
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::response::{hash, render, tagged};
+use crate::state::catalog::{GroupDiscovery, Served};
+use crate::state::documents::Aggregated;
 
 /// Length of a storage version hash, as upstream.
 const STORAGE_HASH_BYTES: usize = 8;
@@ -47,13 +40,13 @@ pub(super) fn core_versions(config: &Config, client: Option<IpAddr>) -> Value {
 
 /// `/apis`.
 pub(super) fn groups(served: &Served) -> Value {
-    let groups: Vec<Value> = named(served).iter().map(|(name, versions)| group_body(name, versions)).collect();
+    let groups: Vec<Value> = named_groups(served).iter().map(|(name, versions)| group_body(name, versions)).collect();
     json!({ "kind": "APIGroupList", "apiVersion": "v1", "groups": groups })
 }
 
 /// `/apis/<group>`.
 pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
-    let all = named(served);
+    let all = named_groups(served);
     let (name, versions) = all.iter().find(|(known, _)| *known == name)?;
     let mut document = group_body(name, versions);
     document["kind"] = "APIGroup".into();
@@ -62,10 +55,10 @@ pub(super) fn group(served: &Served, name: &str) -> Option<Value> {
 }
 
 /// Returns all groups except core, each with its versions (preferred first). Local groups precede aggregated ones.
-fn named(served: &Served) -> Vec<(&str, Vec<&str>)> {
+fn named_groups(served: &Served) -> Vec<(&str, Vec<&str>)> {
     let own = served.catalog.groups().iter().filter(|group| !group.name.is_empty());
     let mut all: Vec<(&str, Vec<&str>)> = own.map(|group| (group.name, group.versions.clone())).collect();
-    for offer in served.offers.iter() {
+    for offer in served.extensions.iter() {
         match all.iter_mut().find(|(name, _)| *name == offer.group) {
             Some((_, versions)) if versions.contains(&offer.version.as_str()) => {}
             Some((_, versions)) => versions.push(&offer.version),
@@ -81,7 +74,7 @@ fn group_body(name: &str, versions: &[&str]) -> Value {
     json!({ "name": name, "preferredVersion": versions.first(), "versions": versions })
 }
 
-fn rows<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl Iterator<Item = &'static Kind> + 'a {
+fn kinds_in<'a>(catalog: &'a Catalog, group: &'a str, version: &'a str) -> impl Iterator<Item = &'static Kind> + 'a {
     catalog.kinds().filter(move |kind| kind.group == group && kind.version == version)
 }
 
@@ -90,10 +83,13 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
     let catalog = &served.catalog;
     let is_kind = catalog.group(group).is_some_and(|group| group.versions.contains(&version));
     let mut resources: Vec<Value> = match is_kind {
-        true => rows(catalog, group, version).flat_map(entries).collect(),
-        false => {
-            served.offers.iter().find(|offer| offer.group == group && offer.version == version)?.resources.clone()?
-        }
+        true => kinds_in(catalog, group, version).flat_map(entries).collect(),
+        false => served
+            .extensions
+            .iter()
+            .find(|offer| offer.group == group && offer.version == version)?
+            .resources
+            .clone()?,
     };
     resources.sort_by(|a, b| a["name"].as_str().cmp(&b["name"].as_str()));
     let group_version = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
@@ -188,7 +184,7 @@ pub(super) fn aggregated(served: &Served, head: &Head, root: &str) -> Response<R
 fn document(served: &Served, core: bool, version: &str) -> Value {
     let items: Vec<Value> = match core {
         true => vec![discovered(served, "", &["v1"])],
-        false => named(served).iter().map(|(name, versions)| discovered(served, name, versions)).collect(),
+        false => named_groups(served).iter().map(|(name, versions)| discovered(served, name, versions)).collect(),
     };
     let api_version = format!("apidiscovery.k8s.io/{version}");
     json!({ "kind": "APIGroupDiscoveryList", "apiVersion": api_version, "metadata": {}, "items": items })
@@ -196,10 +192,10 @@ fn document(served: &Served, core: bool, version: &str) -> Value {
 
 fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
     let version = |v: &&str| {
-        let offered = served.offers.iter().find(|offer| offer.group == group && offer.version == **v);
+        let offered = served.extensions.iter().find(|offer| offer.group == group && offer.version == **v);
         let (freshness, resources) = match offered {
-            None => ("Current", rows(&served.catalog, group, v).map(resource).collect()),
-            Some(Offer { resources: Some(all), .. }) => ("Current", convert::resources(group, v, all)),
+            None => ("Current", kinds_in(&served.catalog, group, v).map(resource).collect()),
+            Some(GroupDiscovery { resources: Some(all), .. }) => ("Current", convert::resources(group, v, all)),
             Some(_) => ("Stale", Vec::new()),
         };
         json!({ "version": v, "freshness": freshness, "resources": resources })
@@ -235,7 +231,8 @@ fn resource(kind: &'static Kind) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use api::kinds::{deployment::DEPLOYMENT, pod::POD};
+    use api::kinds::deployment::DEPLOYMENT;
+    use api::kinds::pod::POD;
 
     use super::*;
 
@@ -248,8 +245,8 @@ mod tests {
     fn advertises_server_addresses() {
         let config = Config { advertise_address: "api.example.com:443".into(), ..Config::default() };
         let check = |client: Option<&str>, expect: &[&str]| {
-            let told = core_versions(&config, client.map(|client| client.parse().unwrap()));
-            let addresses = told["serverAddressByClientCIDRs"].as_array().unwrap().iter();
+            let api_versions = core_versions(&config, client.map(|client| client.parse().unwrap()));
+            let addresses = api_versions["serverAddressByClientCIDRs"].as_array().unwrap().iter();
             let addresses: Vec<String> = addresses
                 .map(|one| format!("{} {}", one["clientCIDR"], one["serverAddress"]).replace('"', ""))
                 .collect();

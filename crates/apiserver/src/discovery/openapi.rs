@@ -4,26 +4,27 @@
 
 use std::sync::Arc;
 
-use api_types::openapi::{self, V2_PROTOBUF, V3_PROTOBUF};
+use api_openapi::openapi::{self, V2_PROTOBUF, V3_PROTOBUF};
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
-use jiff::{Timestamp, ToSpan, tz::TimeZone};
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan};
 use serde_json::Value;
 
-use crate::{
-    http::body::ReplyBody,
-    request::head::Head,
-    response::{compress, header_value, plain, tagged},
-    state::{ServerState, catalog::Served, documents::Document},
-    status::ApiError,
-    version::GIT_VERSION,
-};
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::response::{compress, header_value, plain, tagged};
+use crate::state::ServerState;
+use crate::state::catalog::Served;
+use crate::state::documents::Document;
+use crate::status::ApiError;
+use crate::version::GIT_VERSION;
 
 /// Returns the documents of this server and of the extension servers.
 fn documents(shared: &ServerState) -> Vec<Arc<Document>> {
-    let served = shared.catalogs.now();
+    let served = shared.catalogs.current();
     let mut all = shared.catalogs.v3.of(&served.catalog);
-    all.extend(served.offers.iter().filter_map(|offer| offer.document.clone()));
+    all.extend(served.extensions.iter().filter_map(|offer| offer.document.clone()));
     all
 }
 
@@ -37,16 +38,16 @@ pub(super) fn index(shared: &ServerState) -> Value {
 pub(super) fn v3(shared: &ServerState, head: &Head, path: &str) -> Result<Response<ReplyBody>, ApiError> {
     let documents = documents(shared);
     let document = documents.iter().find(|d| d.path == path).ok_or_else(ApiError::no_such_path)?;
-    let (media, bytes) = document.form(head, V3_PROTOBUF)?;
-    let asked = head.query.get("hash");
-    if asked.is_some_and(|hash| hash != document.hash) {
+    let (media, bytes) = document.negotiate(head, V3_PROTOBUF)?;
+    let requested_hash = head.query.get("hash");
+    if requested_hash.is_some_and(|hash| hash != document.hash) {
         let mut response = plain(301, media, ReplyBody::Full(Bytes::new()));
         let location = format!("/openapi/v3/{path}?hash={}", document.hash);
         response.headers_mut().insert(header::LOCATION, header_value(&location));
         return Ok(response);
     }
     let mut response = tagged(head, media, bytes.clone(), &document.hash);
-    if asked.is_some() {
+    if requested_hash.is_some() {
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("public, immutable"));
         response.headers_mut().insert(header::EXPIRES, header_value(&in_a_year(clock::now())));
     }
@@ -68,12 +69,12 @@ pub(super) fn v2(served: &Served, head: &Head) -> Result<Response<ReplyBody>, Ap
         let document = openapi::v2(&kinds, GIT_VERSION);
         Document::new(String::new(), &document)
     });
-    let (media, bytes) = document.form(head, V2_PROTOBUF)?;
-    if !compress::wanted(head) {
+    let (media, bytes) = document.negotiate(head, V2_PROTOBUF)?;
+    if !compress::accepts_gzip(head) {
         return Ok(tagged(head, media, bytes.clone(), &document.hash));
     }
-    let zipped = served.v2.zipped[usize::from(media == V2_PROTOBUF.media)].get_or_init(|| compress::whole(bytes));
-    Ok(compress::told(tagged(head, media, zipped.clone(), &document.hash)))
+    let zipped = served.v2.zipped[usize::from(media == V2_PROTOBUF.media)].get_or_init(|| compress::gzip_bytes(bytes));
+    Ok(compress::with_gzip_headers(tagged(head, media, zipped.clone(), &document.hash)))
 }
 
 #[cfg(test)]

@@ -4,35 +4,30 @@
 //! anyone who can write endpoints could make the API server call any address. Servers that an administrator configured
 //! may also be external ([`of_port`]), because they authenticate with a certificate.
 
-use std::{net::IpAddr, sync::Arc};
+use std::net::IpAddr;
+use std::sync::Arc;
 
-use api::{
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, SERVICE_INDEX},
-        node::NODE,
-        pod::POD,
-        read::{items, text},
-        service::SERVICE,
-    },
-    status::Status,
-};
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_INDEX};
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::read::{items, text};
+use api::kinds::service::SERVICE;
+use api::status::Status;
 use rand::RngExt;
 use serde_json::Value;
 use store::{Freshness, View};
 
 use super::dial;
-use crate::{
-    node_client::kubelet::{self, Place},
-    object,
-    request::route::Target,
-    state::ServerState,
-    status::ApiError,
-};
+use crate::node_client::kubelet::{self, Seat};
+use crate::object;
+use crate::request::route::Target;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// A port of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Backend {
-    pub(crate) place: Place,
+    pub(crate) destination: Seat,
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
     /// Whether to connect with TLS.
@@ -48,13 +43,13 @@ impl Backend {
 
 /// `[scheme:]name[:port]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Named<'a> {
+struct ProxyId<'a> {
     tls: bool,
     name: &'a str,
     port: &'a str,
 }
 
-impl<'a> Named<'a> {
+impl<'a> ProxyId<'a> {
     fn of(id: &'a str) -> Option<Self> {
         let parts: Vec<&str> = id.splitn(4, ':').collect();
         let (scheme, name, port) = match parts[..] {
@@ -73,7 +68,7 @@ pub(crate) async fn find(shared: &Arc<ServerState>, target: &Target) -> Result<B
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let id = target.name.as_str();
     let what = target.kind.singular;
-    let named = Named::of(id).ok_or_else(|| ApiError::bad_request(format!("invalid {what} request {id:?}")))?;
+    let named = ProxyId::of(id).ok_or_else(|| ApiError::bad_request(format!("invalid {what} request {id:?}")))?;
     match target.kind.plural {
         "services" => of_service(&view, &target.namespace, id, named),
         "nodes" => of_node(&view, named),
@@ -87,7 +82,7 @@ pub(crate) enum Server {
     /// One of the Service's pods.
     Pod(Box<Backend>),
     /// An external host and port.
-    Elsewhere(String, u16),
+    External(String, u16),
 }
 
 /// Finds the backend of a Service port, for the API server's own requests.
@@ -95,26 +90,26 @@ pub(crate) async fn of_port(shared: &ServerState, namespace: &str, name: &str, p
     let view = shared.storage.read(Freshness::Any).await?;
     let service = get(&view, &SERVICE, namespace, name).ok_or_else(|| ApiError::not_found(&SERVICE, name))?;
     if text(&service, "/spec/type") == "ExternalName" {
-        return Ok(Server::Elsewhere(text(&service, "/spec/externalName").to_owned(), port));
+        return Ok(Server::External(text(&service, "/spec/externalName").to_owned(), port));
     }
-    let named = Named { tls: false, name, port: &port.to_string() };
+    let named = ProxyId { tls: false, name, port: &port.to_string() };
     let slices = slices(&view, namespace, name);
-    let others = elsewhere(&slices, &service_port(&service, named)?);
+    let others = external_endpoints(&slices, &service_port(&service, named)?);
     match others.get(rand::rng().random_range(0..others.len().max(1))) {
-        Some((ip, port)) => Ok(Server::Elsewhere(ip.to_string(), *port)),
+        Some((ip, port)) => Ok(Server::External(ip.to_string(), *port)),
         None => of_service(&view, namespace, name, named).map(|pod| Server::Pod(Box::new(pod))),
     }
 }
 
 /// Returns the ready endpoints that do not reference a pod.
-fn elsewhere(slices: &[Value], port: &str) -> Vec<(IpAddr, u16)> {
+fn external_endpoints(slices: &[Value], port: &str) -> Vec<(IpAddr, u16)> {
     let ready = slices.iter().flat_map(|slice| endpoints(slice, port));
     let foreign = ready.filter(|(endpoint, _)| endpoint.get("targetRef").is_none());
-    let asked = foreign.flat_map(|(endpoint, port)| {
+    let dialable = foreign.flat_map(|(endpoint, port)| {
         let addresses = items(endpoint, "/addresses").iter().filter_map(|one| one.as_str()?.parse().ok());
-        addresses.filter(may_be_asked).map(move |ip| (ip, port))
+        addresses.filter(is_dialable).map(move |ip| (ip, port))
     });
-    asked.collect()
+    dialable.collect()
 }
 
 fn slices(view: &View, namespace: &str, name: &str) -> Vec<Value> {
@@ -122,33 +117,33 @@ fn slices(view: &View, namespace: &str, name: &str) -> Vec<Value> {
     view.by_index_under(SERVICE_INDEX, &index, &under, None).map(|record| object::decode(record)).collect()
 }
 
-fn of_pod(view: &View, namespace: &str, named: Named<'_>) -> Result<Backend, ApiError> {
+fn of_pod(view: &View, namespace: &str, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let pod = get(view, &POD, namespace, named.name).ok_or_else(|| ApiError::not_found(&POD, named.name))?;
     let port = pod_port(&pod, named)?;
-    let ip = text(&pod, "/status/podIPs/0/ip").parse().ok().filter(may_be_asked);
+    let ip = text(&pod, "/status/podIPs/0/ip").parse().ok().filter(is_dialable);
     let ip = ip.ok_or_else(|| ApiError::bad_request("address not allowed"))?;
     Ok(backend(&pod, ip, port, named.tls))
 }
 
 /// Returns a port of a node. The default is the kubelet API, which needs no additional TLS.
-fn of_node(view: &View, named: Named<'_>) -> Result<Backend, ApiError> {
+fn of_node(view: &View, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let node = get(view, &NODE, "", named.name).ok_or_else(|| ApiError::not_found(&NODE, named.name))?;
     port_of_node(&node, named)
 }
 
-fn port_of_node(node: &Value, named: Named<'_>) -> Result<Backend, ApiError> {
+fn port_of_node(node: &Value, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let own = node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
     let internal = items(node, "/status/addresses").iter().find(|one| text(one, "/type") == "InternalIP");
     let ip = internal.and_then(|one| text(one, "/address").parse().ok());
     let ip = ip.ok_or_else(|| dial::unreachable("no preferred addresses found; known addresses: []"))?;
     let port = if named.port.is_empty() { 0 } else { number(named.port)? };
     let is_own = port == 0 || own == Some(port.into());
-    let place = Place { node: named.name.to_owned(), ..Place::default() };
-    Ok(Backend { place, ip, port: if is_own { 0 } else { port }, tls: named.tls && !is_own })
+    let destination = Seat { node: named.name.to_owned(), ..Seat::default() };
+    Ok(Backend { destination, ip, port: if is_own { 0 } else { port }, tls: named.tls && !is_own })
 }
 
 /// Returns the given port number, or else the first container port, or else the scheme's default.
-fn pod_port(pod: &Value, named: Named<'_>) -> Result<u16, ApiError> {
+fn pod_port(pod: &Value, named: ProxyId<'_>) -> Result<u16, ApiError> {
     let first =
         || items(pod, "/spec/containers").iter().find_map(|one| one.pointer("/ports/0/containerPort")?.as_u64());
     let usual = if named.tls { 443 } else { 80 };
@@ -163,7 +158,7 @@ fn number(port: &str) -> Result<u16, ApiError> {
     port.parse().ok().filter(|port| *port > 0).ok_or_else(unknown)
 }
 
-fn of_service(view: &View, namespace: &str, id: &str, named: Named<'_>) -> Result<Backend, ApiError> {
+fn of_service(view: &View, namespace: &str, id: &str, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let service =
         get(view, &SERVICE, namespace, named.name).ok_or_else(|| ApiError::not_found(&SERVICE, named.name))?;
     let port = service_port(&service, named)?;
@@ -178,14 +173,14 @@ fn of_service(view: &View, namespace: &str, id: &str, named: Named<'_>) -> Resul
     let found = tried.filter_map(|candidate| {
         let pod = get(view, &POD, namespace, candidate.pod)?;
         let own = items(&pod, "/status/podIPs").iter().any(|one| text(one, "/ip") == candidate.address);
-        let ip = candidate.address.parse().ok().filter(|ip| own && may_be_asked(ip))?;
+        let ip = candidate.address.parse().ok().filter(|ip| own && is_dialable(ip))?;
         Some(backend(&pod, ip, candidate.port, named.tls))
     });
     found.into_iter().next().ok_or_else(|| none(id))
 }
 
 /// Returns the name of the requested Service port.
-fn service_port(service: &Value, named: Named<'_>) -> Result<String, ApiError> {
+fn service_port(service: &Value, named: ProxyId<'_>) -> Result<String, ApiError> {
     let Ok(number) = named.port.parse::<i64>() else { return Ok(named.port.to_owned()) };
     let mut ports = items(service, "/spec/ports").iter();
     let port = ports.find(|port| port.get("port").and_then(Value::as_i64) == Some(number));
@@ -228,11 +223,11 @@ fn get(view: &View, kind: &'static api::kinds::Kind, namespace: &str, name: &str
 }
 
 fn backend(pod: &Value, ip: IpAddr, port: u16, tls: bool) -> Backend {
-    Backend { place: Place { address: ip.to_string(), ..kubelet::whole(pod) }, ip, port, tls }
+    Backend { destination: Seat { address: ip.to_string(), ..kubelet::of_pod(pod) }, ip, port, tls }
 }
 
 /// Rejects unspecified, loopback, link-local, multicast and broadcast addresses.
-fn may_be_asked(ip: &IpAddr) -> bool {
+fn is_dialable(ip: &IpAddr) -> bool {
     let broadcast = matches!(ip, IpAddr::V4(four) if four.is_broadcast());
     !(ip.is_unspecified() || ip.is_multicast() || broadcast || api::address::special(*ip).is_some())
 }
@@ -250,7 +245,7 @@ mod tests {
     #[test]
     fn parses_scheme_name_and_port() {
         let check = |id: &str, expect: Option<(bool, &str, &str)>| {
-            assert_eq!(Named::of(id), expect.map(|(tls, name, port)| Named { tls, name, port }), "{id}");
+            assert_eq!(ProxyId::of(id), expect.map(|(tls, name, port)| ProxyId { tls, name, port }), "{id}");
         };
         check("web", Some((false, "web", "")));
         check("web:80", Some((false, "web", "80")));
@@ -264,7 +259,7 @@ mod tests {
         check("a:b:c:d", None);
     }
 
-    fn told<T>(result: Result<T, ApiError>) -> Result<T, (u16, String)> {
+    fn with_code<T>(result: Result<T, ApiError>) -> Result<T, (u16, String)> {
         result.map_err(|error| (error.code(), error.to_string()))
     }
 
@@ -272,9 +267,9 @@ mod tests {
     fn pod_port_defaults_to_first_container_port() {
         let check = |id: &str, ports: Value, expect: Result<u16, &str>| {
             let pod = json!({ "spec": { "containers": [{}, { "ports": ports }] } });
-            let found = pod_port(&pod, Named::of(id).expect("a name"));
+            let found = pod_port(&pod, ProxyId::of(id).expect("a name"));
             assert_eq!(
-                told(found),
+                with_code(found),
                 expect.map_err(|why| (503, format!("error trying to reach service: {why}"))),
                 "{id}"
             );
@@ -296,9 +291,9 @@ mod tests {
         let endpoints = json!({ "kubeletEndpoint": { "Port": 10250 } });
         let known = node(json!({ "addresses": addresses, "daemonEndpoints": endpoints }));
         let check = |node: &Value, id: &str, expect: Result<(u16, bool), &str>| {
-            let found = port_of_node(node, Named::of(id).expect("a name"));
+            let found = port_of_node(node, ProxyId::of(id).expect("a name"));
             assert_eq!(
-                told(found).map(|one| (one.port, one.tls)),
+                with_code(found).map(|one| (one.port, one.tls)),
                 expect.map_err(|why| (503, format!("error trying to reach service: {why}"))),
                 "{id}"
             );
@@ -315,8 +310,8 @@ mod tests {
     fn resolves_service_port_by_name_or_number() {
         let service = json!({ "spec": { "ports": [{ "name": "web", "port": 80 }, { "port": 81 }] } });
         let check = |id: &str, expect: Result<&str, &str>| {
-            let found = service_port(&service, Named::of(id).expect("a name"));
-            assert_eq!(told(found), expect.map(str::to_owned).map_err(|why| (503, why.to_owned())), "{id}");
+            let found = service_port(&service, ProxyId::of(id).expect("a name"));
+            assert_eq!(with_code(found), expect.map(str::to_owned).map_err(|why| (503, why.to_owned())), "{id}");
         };
         check("s:80", Ok("web"));
         check("s:81", Ok(""));
@@ -355,8 +350,8 @@ mod tests {
             { "addresses": ["10.42.0.5"], "targetRef": { "kind": "Pod", "name": "a", "namespace": "n" } },
         ]);
         let slices = [json!({ "ports": [{ "port": 8443 }], "endpoints": endpoints })];
-        assert_eq!(elsewhere(&slices, ""), [("192.0.2.7".parse().expect("an address"), 8443)]);
-        assert!(elsewhere(&slices, "web").is_empty());
+        assert_eq!(external_endpoints(&slices, ""), [("192.0.2.7".parse().expect("an address"), 8443)]);
+        assert!(external_endpoints(&slices, "web").is_empty());
     }
 
     #[test]
@@ -371,7 +366,7 @@ mod tests {
             ("255.255.255.255", false),
             ("::1", false),
         ] {
-            assert_eq!(may_be_asked(&address.parse().expect("an address")), may, "{address}");
+            assert_eq!(is_dialable(&address.parse().expect("an address")), may, "{address}");
         }
     }
 }

@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use api::status::Status;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::backend::{self, Backend, Server};
-use crate::{node_client::kubelet::Duplex, state::ServerState, status::ApiError};
+use crate::node_client::kubelet::Duplex;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Connect timeout for a backend that is not a pod, as in Go.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +30,7 @@ pub(crate) async fn service(
 ) -> Result<Box<dyn Duplex>, ApiError> {
     match backend::of_port(shared, namespace, name, port).await? {
         Server::Pod(backend) => connect(shared, &backend).await,
-        Server::Elsewhere(host, port) => {
+        Server::External(host, port) => {
             let opened = timeout(DIAL_TIMEOUT, TcpStream::connect((host.as_str(), port))).await;
             let opened = opened.map_err(|_| unreachable(format_args!("dial tcp {host}:{port}: i/o timeout")))?;
             let opened = opened.map_err(|error| unreachable(format_args!("dial tcp {host}:{port}: {error}")))?;
@@ -38,14 +41,14 @@ pub(crate) async fn service(
 
 pub(crate) async fn connect(shared: &ServerState, backend: &Backend) -> Result<Box<dyn Duplex>, ApiError> {
     let kubelets = shared.streams.kubelets()?;
-    let opened = kubelets.port_forward(&backend.place, backend.port).await.map_err(unreachable)?;
+    let opened = kubelets.port_forward(&backend.destination, backend.port).await.map_err(unreachable)?;
     if !backend.tls {
         return Ok(opened);
     }
-    let agreed =
-        timeout(TLS_TIMEOUT, TlsConnector::from(unverified::client()).connect(backend.ip.into(), opened)).await;
-    let agreed = agreed.map_err(|_| unreachable("net/http: TLS handshake timeout"))?;
-    Ok(Box::new(agreed.map_err(|error| unreachable(format!("tls: {error}")))?))
+    let handshake =
+        timeout(TLS_TIMEOUT, TlsConnector::from(tls_insecure::client()).connect(backend.ip.into(), opened)).await;
+    let handshake = handshake.map_err(|_| unreachable("net/http: TLS handshake timeout"))?;
+    Ok(Box::new(handshake.map_err(|error| unreachable(format!("tls: {error}")))?))
 }
 
 /// Returns the 503 error for an unreachable backend.

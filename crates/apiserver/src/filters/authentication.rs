@@ -6,22 +6,21 @@ mod anonymous;
 mod client_certificate;
 mod service_account;
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
+use std::sync::Arc;
 
-use auth::{certificate::Certificate, user::CertificateError};
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use auth::certificate::Certificate;
+use auth::user::CertificateError;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures::future::BoxFuture;
 use http::{HeaderMap, header};
 
-use crate::{
-    http::origin,
-    request::{
-        User,
-        head::{self, Head, Session, TOKEN_PROTOCOL},
-    },
-    state::ServerState,
-    status::ApiError,
-};
+use crate::http::origin;
+use crate::request::User;
+use crate::request::head::{self, Head, Session, TOKEN_PROTOCOL};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The authenticators, in the order in which they are tried. To add one, add a file beside them and an entry here.
 const AUTHENTICATORS: &[Authenticator] =

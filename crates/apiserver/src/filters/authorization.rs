@@ -2,18 +2,14 @@
 
 use auth::user::ANONYMOUS;
 
-use crate::{
-    authorizer,
-    monitoring::permissions,
-    request::{
-        User, attributes,
-        head::Head,
-        route::{Target, Verb},
-    },
-    router::Destination,
-    state::ServerState,
-    status::ApiError,
-};
+use crate::authorizer;
+use crate::monitoring::permissions;
+use crate::request::head::Head;
+use crate::request::route::{Target, Verb};
+use crate::request::{User, attributes};
+use crate::router::Destination;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Authorizes the request. Monitoring handlers also restrict their results to the namespaces that the user may read.
 pub(super) async fn check(

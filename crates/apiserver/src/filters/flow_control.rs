@@ -3,18 +3,19 @@
 use auth::Attributes;
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    flow_control::Place,
-    request::{User, attributes, head::Head, route::Verb},
-    router::Destination,
-    state::{ServerState, query_limits::Permit},
-    status::ApiError,
-    streams,
-};
+use crate::flow_control::Seat;
+use crate::request::head::Head;
+use crate::request::route::Verb;
+use crate::request::{User, attributes};
+use crate::router::Destination;
+use crate::state::ServerState;
+use crate::state::query_limits::Permit;
+use crate::status::ApiError;
+use crate::streams;
 
 /// The capacity that a running request occupies. Dropping this value releases it.
 pub(crate) struct Seats {
-    _priority_level: Option<Place>,
+    _priority_level: Option<Seat>,
     _tenant: Option<Permit>,
     /// When the request started to wait.
     pub(crate) queued_at: Instant,
@@ -38,18 +39,18 @@ pub(super) async fn acquire(
         Destination::Resource { verb: Some(Verb::Watch), .. } | Destination::Aggregated { .. } => (None, None),
         Destination::Resource { target, verb: Some(verb), .. } => {
             let asked = attributes::attributes(user, Some(*verb), target, &head.query);
-            (None, Some(shared.flow.place(&asked, verb.reads(), timeout).await?))
+            (None, Some(shared.flow.acquire_seat(&asked, verb.reads(), timeout).await?))
         }
         Destination::ResourceMetrics { info, .. } => {
-            (None, Some(shared.flow.place(&info.attributes(user), true, timeout).await?))
+            (None, Some(shared.flow.acquire_seat(&info.attributes(user), true, timeout).await?))
         }
-        Destination::NonResource => (None, Some(shared.flow.place(&path, true, timeout).await?)),
+        Destination::NonResource => (None, Some(shared.flow.acquire_seat(&path, true, timeout).await?)),
         Destination::Monitoring(_) => {
-            let tenant = shared.archive.limits.tenant(&user.name);
+            let tenant = shared.monitoring.limits.tenant(&user.name);
             let both = async {
                 // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
                 let admitted = tenant.admit().await?;
-                Ok::<_, ApiError>((Some(admitted), Some(shared.flow.place(&path, true, timeout).await?)))
+                Ok::<_, ApiError>((Some(admitted), Some(shared.flow.acquire_seat(&path, true, timeout).await?)))
             };
             Box::pin(timeout_at(queued_at + timeout, both)).await.map_err(|_| ApiError::timeout())??
         }

@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
-use auth::{
-    Attributes,
-    impersonate::{Impersonation, ImpersonationError},
-};
+use auth::Attributes;
+use auth::impersonate::{Impersonation, ImpersonationError};
 
-use crate::{
-    authorizer,
-    request::{User, attributes, head::Head},
-    router::Destination,
-    state::ServerState,
-    status::ApiError,
-};
+use crate::authorizer;
+use crate::request::head::Head;
+use crate::request::{User, attributes};
+use crate::router::Destination;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Returns the user that the request acts as: `caller`, unless the request impersonates another user.
 pub(super) async fn apply(
@@ -39,16 +36,19 @@ pub(super) async fn impersonated(
     shared: &ServerState,
     user: Arc<User>,
     head: &Head,
-    asked: &Attributes<'_>,
+    attributes: &Attributes<'_>,
 ) -> Result<Arc<User>, ApiError> {
     let headers = head.headers.iter().map(|(name, value)| (name.as_str(), value.as_bytes()));
-    let Some(other) = Impersonation::from_headers(headers).map_err(|e| refusal(&e))? else { return Ok(user) };
-    let asked = Attributes { user: &user, ..*asked };
-    let decided = authorizer::ask(shared, &user, |rules| rules.with(|_, all| other.decide(&asked, all))).await;
-    decided.map(Arc::new).map_err(|e| refusal(&e))
+    let Some(other) = Impersonation::from_headers(headers).map_err(|e| impersonation_error(&e))? else {
+        return Ok(user);
+    };
+    let attributes = Attributes { user: &user, ..*attributes };
+    let decided =
+        authorizer::check_with_retry(shared, &user, |rules| rules.with(|_, all| other.decide(&attributes, all))).await;
+    decided.map(Arc::new).map_err(|e| impersonation_error(&e))
 }
 
-fn refusal(error: &ImpersonationError) -> ApiError {
+fn impersonation_error(error: &ImpersonationError) -> ApiError {
     match error {
         ImpersonationError::NoUser(_) | ImpersonationError::TooMany(_) | ImpersonationError::Unreadable(_) => {
             ApiError::bad_request(error.to_string())

@@ -2,14 +2,10 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use api::{
-    kinds::{
-        flow_control,
-        read::{is_true, items, text},
-        workload::count,
-    },
-    meta,
-};
+use api::kinds::flow_control;
+use api::kinds::read::{is_true, items, text};
+use api::kinds::workload::count;
+use api::meta;
 use auth::Attributes;
 use serde_json::Value;
 
@@ -23,11 +19,11 @@ enum Distinguisher {
 
 /// A parsed FlowSchema.
 #[derive(Debug)]
-pub(super) struct Schema {
+pub(super) struct FlowSchema {
     pub(super) name: String,
     pub(super) precedence: i64,
     pub(super) level: String,
-    by: Distinguisher,
+    distinguisher: Distinguisher,
     rules: Vec<Rule>,
 }
 
@@ -52,7 +48,7 @@ struct Resources {
     groups: Vec<String>,
     resources: Vec<String>,
     namespaces: Vec<String>,
-    beyond: bool,
+    cluster_scope: bool,
 }
 
 #[derive(Debug)]
@@ -61,21 +57,21 @@ struct Paths {
     paths: Vec<String>,
 }
 
-fn words(of: &Value, pointer: &str) -> Vec<String> {
+fn string_list(of: &Value, pointer: &str) -> Vec<String> {
     items(of, pointer).iter().filter_map(Value::as_str).map(str::to_owned).collect()
 }
 
-fn has(all: &[String], wanted: &str) -> bool {
-    all.iter().any(|one| one == "*" || one == wanted)
+fn has(all: &[String], value: &str) -> bool {
+    all.iter().any(|one| one == "*" || one == value)
 }
 
-impl Schema {
+impl FlowSchema {
     pub(super) fn read(schema: &Value) -> Self {
         Self {
             name: meta::name(schema).to_owned(),
             precedence: count(schema, "/spec/matchingPrecedence"),
             level: flow_control::level(schema).to_owned(),
-            by: match text(schema, "/spec/distinguisherMethod/type") {
+            distinguisher: match text(schema, "/spec/distinguisherMethod/type") {
                 "ByUser" => Distinguisher::User,
                 "ByNamespace" => Distinguisher::Namespace,
                 _ => Distinguisher::None,
@@ -85,16 +81,16 @@ impl Schema {
     }
 
     /// Returns whether the schema matches the request.
-    pub(super) fn takes(&self, asked: &Attributes<'_>) -> bool {
-        self.rules.iter().any(|rule| rule.takes(asked))
+    pub(super) fn matches(&self, attrs: &Attributes<'_>) -> bool {
+        self.rules.iter().any(|rule| rule.matches(attrs))
     }
 
     /// Returns a hash that identifies the request's flow.
-    pub(super) fn flow(&self, asked: &Attributes<'_>) -> u64 {
-        let of = match self.by {
+    pub(super) fn flow(&self, attrs: &Attributes<'_>) -> u64 {
+        let of = match self.distinguisher {
             Distinguisher::None => "",
-            Distinguisher::User => &asked.user.name,
-            Distinguisher::Namespace => asked.namespace,
+            Distinguisher::User => &attrs.user.name,
+            Distinguisher::Namespace => attrs.namespace,
         };
         let mut hasher = DefaultHasher::new();
         (&self.name, of).hash(&mut hasher);
@@ -104,7 +100,8 @@ impl Schema {
 
 impl Rule {
     fn read(rule: &Value) -> Self {
-        let paths = |one: &Value| Paths { verbs: words(one, "/verbs"), paths: words(one, "/nonResourceURLs") };
+        let paths =
+            |one: &Value| Paths { verbs: string_list(one, "/verbs"), paths: string_list(one, "/nonResourceURLs") };
         Self {
             subjects: items(rule, "/subjects").iter().filter_map(Subject::read).collect(),
             resources: items(rule, "/resourceRules").iter().map(Resources::read).collect(),
@@ -112,12 +109,12 @@ impl Rule {
         }
     }
 
-    fn takes(&self, asked: &Attributes<'_>) -> bool {
-        let what = match asked.is_resource {
-            true => self.resources.iter().any(|one| one.take(asked)),
-            false => self.paths.iter().any(|one| has(&one.verbs, asked.verb) && one.leads_to(asked.path)),
+    fn matches(&self, attrs: &Attributes<'_>) -> bool {
+        let what = match attrs.is_resource {
+            true => self.resources.iter().any(|one| one.matches(attrs)),
+            false => self.paths.iter().any(|one| has(&one.verbs, attrs.verb) && one.matches_path(attrs.path)),
         };
-        what && self.subjects.iter().any(|one| one.is(asked))
+        what && self.subjects.iter().any(|one| one.is(attrs))
     }
 }
 
@@ -132,13 +129,13 @@ impl Subject {
         }
     }
 
-    fn is(&self, asked: &Attributes<'_>) -> bool {
+    fn is(&self, attrs: &Attributes<'_>) -> bool {
         match self {
-            Self::User(name) => name == "*" || *name == asked.user.name,
-            Self::Group(name) => name == "*" || asked.user.groups.contains(name),
+            Self::User(name) => name == "*" || *name == attrs.user.name,
+            Self::Group(name) => name == "*" || attrs.user.groups.contains(name),
             Self::Account(namespace, name) => {
                 let account =
-                    asked.user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
+                    attrs.user.name.strip_prefix("system:serviceaccount:").and_then(|rest| rest.split_once(':'));
                 account.is_some_and(|(of, own)| of == namespace && (name == "*" || own == name))
             }
         }
@@ -148,31 +145,34 @@ impl Subject {
 impl Resources {
     fn read(rule: &Value) -> Self {
         Self {
-            verbs: words(rule, "/verbs"),
-            groups: words(rule, "/apiGroups"),
-            resources: words(rule, "/resources"),
-            namespaces: words(rule, "/namespaces"),
-            beyond: is_true(rule, "/clusterScope"),
+            verbs: string_list(rule, "/verbs"),
+            groups: string_list(rule, "/apiGroups"),
+            resources: string_list(rule, "/resources"),
+            namespaces: string_list(rule, "/namespaces"),
+            cluster_scope: is_true(rule, "/clusterScope"),
         }
     }
 
-    fn take(&self, asked: &Attributes<'_>) -> bool {
-        let place = match asked.namespace {
-            "" => self.beyond,
+    fn matches(&self, attrs: &Attributes<'_>) -> bool {
+        let in_scope = match attrs.namespace {
+            "" => self.cluster_scope,
             namespace => has(&self.namespaces, namespace),
         };
-        let resource = |one: &String| match (one.split_once('/'), asked.subresource) {
+        let resource = |one: &String| match (one.split_once('/'), attrs.subresource) {
             _ if one == "*" => true,
-            (Some((resource, part)), own) => resource == asked.resource && part == own,
-            (None, "") => one == asked.resource,
+            (Some((resource, part)), own) => resource == attrs.resource && part == own,
+            (None, "") => one == attrs.resource,
             (None, _) => false,
         };
-        place && has(&self.verbs, asked.verb) && has(&self.groups, asked.group) && self.resources.iter().any(resource)
+        in_scope
+            && has(&self.verbs, attrs.verb)
+            && has(&self.groups, attrs.group)
+            && self.resources.iter().any(resource)
     }
 }
 
 impl Paths {
-    fn leads_to(&self, path: &str) -> bool {
+    fn matches_path(&self, path: &str) -> bool {
         let fits = |one: &String| match one.strip_suffix('*') {
             Some(beginning) => path.starts_with(beginning),
             None => one == path,
@@ -189,10 +189,10 @@ mod tests {
     use super::*;
 
     /// Returns the first default schema that matches the request.
-    fn schema(asked: &Attributes<'_>) -> String {
-        let mut all: Vec<Schema> = defaults::schemas().map(|one| Schema::read(&one)).collect();
+    fn schema(attrs: &Attributes<'_>) -> String {
+        let mut all: Vec<FlowSchema> = defaults::schemas().map(|one| FlowSchema::read(&one)).collect();
         all.sort_by_key(|one| one.precedence);
-        all.iter().find(|one| one.takes(asked)).expect("the last schema matches every request").name.clone()
+        all.iter().find(|one| one.matches(attrs)).expect("the last schema matches every request").name.clone()
     }
 
     #[test]
@@ -208,8 +208,8 @@ mod tests {
         check(system, &["system:serviceaccounts", all], "update", "configmaps", "kube-system-service-accounts");
         check("system:serviceaccount:a:x", &["system:serviceaccounts", all], "list", "pods", "service-accounts");
         check("jane", &[all], "list", "pods", "global-default");
-        let nobody = User::new("system:anonymous", &["system:unauthenticated"]);
-        assert_eq!(schema(&Attributes::path(&nobody, "get", "/readyz")), "probes");
-        assert_eq!(schema(&Attributes::path(&nobody, "get", "/apis")), "global-default");
+        let anonymous_user = User::new("system:anonymous", &["system:unauthenticated"]);
+        assert_eq!(schema(&Attributes::path(&anonymous_user, "get", "/readyz")), "probes");
+        assert_eq!(schema(&Attributes::path(&anonymous_user, "get", "/apis")), "global-default");
     }
 }

@@ -1,39 +1,37 @@
 //! A server's seats, shared between priority levels.
 
-use std::{
-    collections::{HashMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 
-use api::{
-    kinds::{flow_control::defaults::CATCH_ALL, read::text, workload::count},
-    meta,
-};
+use api::kinds::flow_control::defaults::CATCH_ALL;
+use api::kinds::read::text;
+use api::kinds::workload::count;
+use api::meta;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
 /// A fixed number of seats, and the priority levels that share them.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct SeatPool {
     total: usize,
     levels: Mutex<HashMap<Arc<str>, Level>>,
 }
 
 /// An occupied seat. Dropping it frees the seat.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct Seat {
     /// The pool and level of the seat, or `None` after it has been returned.
-    of: Option<(Arc<Places>, Arc<str>)>,
+    owner: Option<(Arc<SeatPool>, Arc<str>)>,
 }
 
 /// The result of requesting a seat.
 #[derive(Debug)]
-pub(super) enum Turn {
+pub(super) enum SeatRequest {
     /// A seat was free.
-    Now(Place),
+    Granted(Seat),
     /// The request is queued.
-    Later(oneshot::Receiver<Place>),
+    Queued(oneshot::Receiver<Seat>),
 }
 
 #[derive(Debug, Default)]
@@ -45,19 +43,19 @@ struct Level {
     /// The number of nominal seats that other levels may borrow.
     lendable: usize,
     /// The maximum number of seats that this level may borrow.
-    borrows: usize,
+    borrow_limit: usize,
     /// The number of queues that one flow may use.
-    hand: usize,
+    hand_size: usize,
     /// The maximum length of a queue.
-    length: usize,
-    queues: Vec<VecDeque<oneshot::Sender<Place>>>,
+    queue_limit: usize,
+    queues: Vec<VecDeque<oneshot::Sender<Seat>>>,
     waiting: usize,
     running: usize,
     /// The next queue to serve.
     next: usize,
 }
 
-impl Places {
+impl SeatPool {
     pub(super) fn new(total: usize) -> Arc<Self> {
         Arc::new(Self { total, levels: Mutex::default() })
     }
@@ -89,9 +87,9 @@ impl Places {
                 exempt: text(level, "/spec/type") == "Exempt",
                 nominal,
                 lendable: nominal * usize::try_from(lends).unwrap_or_default() / 100,
-                borrows: borrows.map_or(usize::MAX, |percent| part(nominal, percent, 100)),
-                hand: queuing("handSize"),
-                length: queuing("queueLengthLimit"),
+                borrow_limit: borrows.map_or(usize::MAX, |percent| part(nominal, percent, 100)),
+                hand_size: queuing("handSize"),
+                queue_limit: queuing("queueLengthLimit"),
                 ..old
             };
             // Move waiters from removed queues to a remaining one.
@@ -105,7 +103,7 @@ impl Places {
             known.insert(meta::name(level).into(), new);
         }
         drop(known);
-        self.serve();
+        self.dispatch();
     }
 
     /// Returns the number of occupied seats.
@@ -114,7 +112,7 @@ impl Places {
     }
 
     /// Requests a seat at `level`. Returns `None` if the request would have to wait and its queue is full.
-    pub(super) fn ask(self: &Arc<Self>, level: &str, flow: u64) -> Option<Turn> {
+    pub(super) fn request(self: &Arc<Self>, level: &str, flow: u64) -> Option<SeatRequest> {
         let mut levels = self.levels.lock();
         let known = levels.get_key_value(level).or_else(|| levels.get_key_value(CATCH_ALL));
         let name = known.map_or_else(|| CATCH_ALL.into(), |(name, _)| name.clone());
@@ -122,26 +120,26 @@ impl Places {
         let level = levels.entry(name.clone()).or_default();
         if level.exempt || (free && level.waiting == 0) {
             level.running += 1;
-            return Some(Turn::Now(Place { of: Some((self.clone(), name)) }));
+            return Some(SeatRequest::Granted(Seat { owner: Some((self.clone(), name)) }));
         }
         let (give, take) = oneshot::channel();
-        let queue = shortest(&level.queues, level.hand, flow)?;
+        let queue = shortest(&level.queues, level.hand_size, flow)?;
         // Drop waiters that have given up.
-        if level.queues[queue].len() >= level.length {
+        if level.queues[queue].len() >= level.queue_limit {
             let before = level.queues[queue].len();
             level.queues[queue].retain(|one| !one.is_closed());
             level.waiting -= before - level.queues[queue].len();
         }
-        if level.queues[queue].len() >= level.length {
+        if level.queues[queue].len() >= level.queue_limit {
             return None;
         }
         level.queues[queue].push_back(give);
         level.waiting += 1;
-        Some(Turn::Later(take))
+        Some(SeatRequest::Queued(take))
     }
 
     /// Assigns free seats to queued requests.
-    fn serve(self: &Arc<Self>) {
+    fn dispatch(self: &Arc<Self>) {
         let mut unwanted = Vec::new();
         let mut levels = self.levels.lock();
         let waiting: Vec<Arc<str>> =
@@ -151,10 +149,10 @@ impl Places {
                 let Some(level) = levels.get_mut(&name) else { break };
                 let Some(waiter) = level.take() else { break };
                 level.running += 1;
-                if let Err(mut place) = waiter.send(Place { of: Some((self.clone(), name.clone())) }) {
+                if let Err(mut seat) = waiter.send(Seat { owner: Some((self.clone(), name.clone())) }) {
                     level.running -= 1;
-                    place.of = None;
-                    unwanted.push(place);
+                    seat.owner = None;
+                    unwanted.push(seat);
                 }
             }
         }
@@ -163,7 +161,7 @@ impl Places {
 
 impl Level {
     /// Pops the next waiter, visiting the queues round-robin.
-    fn take(&mut self) -> Option<oneshot::Sender<Place>> {
+    fn take(&mut self) -> Option<oneshot::Sender<Seat>> {
         let count = self.queues.len();
         for turn in 0..count {
             let at = (self.next + turn) % count;
@@ -187,7 +185,7 @@ fn is_free(levels: &HashMap<Arc<str>, Level>, name: &str) -> bool {
     let others = levels.iter().filter(|(other, level)| ***other != *name && !level.exempt);
     let lendable: usize =
         others.map(|(_, level)| level.lendable.min(level.nominal.saturating_sub(level.running))).sum();
-    own.running - own.nominal < own.borrows && lent < lendable
+    own.running - own.nominal < own.borrow_limit && lent < lendable
 }
 
 /// Deals the flow a hand of distinct queues and returns the shortest.
@@ -205,17 +203,17 @@ fn shortest<T>(queues: &[VecDeque<T>], hand: usize, flow: u64) -> Option<usize> 
     dealt.into_iter().min_by_key(|queue| queues[*queue].len())
 }
 
-impl Drop for Place {
+impl Drop for Seat {
     fn drop(&mut self) {
-        let Some((places, name)) = self.of.take() else { return };
-        let mut levels = places.levels.lock();
+        let Some((seat_pool, name)) = self.owner.take() else { return };
+        let mut levels = seat_pool.levels.lock();
         if let Some(level) = levels.get_mut(&name) {
             level.running = level.running.saturating_sub(1);
         }
-        let is_wanted = levels.values().any(|level| level.waiting > 0);
+        let has_waiters = levels.values().any(|level| level.waiting > 0);
         drop(levels);
-        if is_wanted {
-            places.serve();
+        if has_waiters {
+            seat_pool.dispatch();
         }
     }
 }
@@ -227,55 +225,57 @@ mod tests {
     use super::*;
 
     /// Builds levels with the given shares. Each has `queues` queues of length two.
-    fn places(total: usize, levels: &[(&str, i64, i64)], queues: usize) -> Arc<Places> {
-        let places = Places::new(total);
+    fn seat_pool(total: usize, levels: &[(&str, i64, i64)], queues: usize) -> Arc<SeatPool> {
+        let seat_pool = SeatPool::new(total);
         let level = |(name, shares, lends): &(&str, i64, i64)| {
             let queuing = json!({ "queues": queues, "handSize": queues.min(2), "queueLengthLimit": 2 });
             json!({ "metadata": { "name": name }, "spec": { "type": "Limited", "limited": {
                 "nominalConcurrencyShares": shares, "lendablePercent": lends, "limitResponse": { "queuing": queuing },
             } } })
         };
-        places.set(&levels.iter().map(level).collect::<Vec<_>>());
-        places
+        seat_pool.set(&levels.iter().map(level).collect::<Vec<_>>());
+        seat_pool
     }
 
-    impl Turn {
-        fn try_recv(&mut self) -> Result<Place, ()> {
+    impl SeatRequest {
+        fn try_recv(&mut self) -> Result<Seat, ()> {
             match self {
-                Self::Now(place) => Ok(Place { of: place.of.take() }),
-                Self::Later(turn) => turn.try_recv().map_err(drop),
+                Self::Granted(seat) => Ok(Seat { owner: seat.owner.take() }),
+                Self::Queued(turn) => turn.try_recv().map_err(drop),
             }
         }
     }
 
     #[test]
     fn queues_until_seat_is_free_and_rejects_when_full() {
-        let places = places(1, &[("a", 1, 0)], 1);
-        let mut first = places.ask("a", 0).expect("free");
+        let seat_pool = seat_pool(1, &[("a", 1, 0)], 1);
+        let mut first = seat_pool.request("a", 0).expect("free");
         let first = first.try_recv().expect("a seat is free");
-        let mut second = places.ask("a", 0).expect("request is queued");
-        let gone = places.ask("a", 0).expect("request is queued");
-        assert!(places.ask("a", 0).is_none(), "the queue is full");
+        let mut second = seat_pool.request("a", 0).expect("request is queued");
+        let gone = seat_pool.request("a", 0).expect("request is queued");
+        assert!(seat_pool.request("a", 0).is_none(), "the queue is full");
         drop(gone);
-        let mut third = places.ask("a", 0).expect("a cancelled request frees its queue slot");
+        let mut third = seat_pool.request("a", 0).expect("a cancelled request frees its queue slot");
         assert!(second.try_recv().is_err());
         drop(first);
         let second = second.try_recv().expect("request gets a seat");
         assert!(third.try_recv().is_err());
         drop(second);
         drop(third.try_recv().expect("request gets a seat"));
-        assert_eq!(places.running(), 0);
+        assert_eq!(seat_pool.running(), 0);
     }
 
     #[test]
     fn flood_does_not_starve_other_levels_or_flows() {
-        let places = places(4, &[("flood", 1, 0), ("quiet", 1, 50)], 8);
-        let running: Vec<_> =
-            (0..3).map(|_| places.ask("flood", 1).unwrap().try_recv().expect("two nominal seats and one borrowed")).collect();
-        let mut waiting: Vec<_> = (0..4).map(|_| places.ask("flood", 1).expect("room")).collect();
-        assert!(places.ask("flood", 1).is_none(), "its queues are full");
-        let mut other = places.ask("flood", 7).expect("another flow has other queues");
-        let own: Vec<_> = (0..2).map(|_| places.ask("quiet", 2).unwrap().try_recv().expect("a nominal seat")).collect();
+        let seat_pool = seat_pool(4, &[("flood", 1, 0), ("quiet", 1, 50)], 8);
+        let running: Vec<_> = (0..3)
+            .map(|_| seat_pool.request("flood", 1).unwrap().try_recv().expect("two nominal seats and one borrowed"))
+            .collect();
+        let mut waiting: Vec<_> = (0..4).map(|_| seat_pool.request("flood", 1).expect("room")).collect();
+        assert!(seat_pool.request("flood", 1).is_none(), "its queues are full");
+        let mut other = seat_pool.request("flood", 7).expect("another flow has other queues");
+        let own: Vec<_> =
+            (0..2).map(|_| seat_pool.request("quiet", 2).unwrap().try_recv().expect("a nominal seat")).collect();
         drop(running);
         let served = waiting.iter_mut().filter_map(|one| one.try_recv().ok()).collect::<Vec<_>>();
         let other = other.try_recv();

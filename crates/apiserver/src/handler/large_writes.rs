@@ -3,28 +3,22 @@
 //! The cost of a write is linear in the size of its body and of the stored object, which is still seconds at the
 //! limits.
 
-use std::{
-    future::{Future, poll_fn},
-    num::NonZero,
-    pin::pin,
-    sync::{Arc, LazyLock},
-    task::Poll,
-};
+use std::future::{Future, poll_fn};
+use std::num::NonZero;
+use std::pin::pin;
+use std::sync::{Arc, LazyLock};
+use std::task::Poll;
 
 use store::Freshness;
-use tokio::{
-    runtime::{Handle, RuntimeFlavor},
-    sync::Semaphore,
-    task::block_in_place,
-};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
 
-use crate::{
-    object,
-    request::{Reply, Request},
-    state::ServerState,
-    status::ApiError,
-    verbs::pipeline,
-};
+use crate::object;
+use crate::request::{Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::verbs::pipeline;
 
 /// A write is large if its body or its stored object has more bytes.
 const LARGE_BYTES: usize = 64 << 10;
@@ -34,11 +28,11 @@ static COMPUTING: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 
 /// Passes an authorized request to the pipeline, off the serving threads if it is a large write.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     if is_large(shared, &request).await {
-        return Box::pin(off_thread(pipeline::answer(shared, request))).await;
+        return Box::pin(off_thread(pipeline::handle(shared, request))).await;
     }
-    pipeline::answer(shared, request).await
+    pipeline::handle(shared, request).await
 }
 
 async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Request) -> bool {
@@ -71,7 +65,8 @@ async fn off_thread<T>(future: impl Future<Output = T>) -> T {
 
 #[cfg(test)]
 mod tests {
-    use std::{sync::mpsc, time::Duration};
+    use std::sync::mpsc;
+    use std::time::Duration;
 
     use tokio::sync::oneshot;
 

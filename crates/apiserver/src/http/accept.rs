@@ -155,7 +155,7 @@ pub fn negotiate(header: Option<&str>, tables: bool, protobuf: bool) -> Option<F
 
 /// Chooses the encoding of a Status or discovery document, which have only one representation. Falls back to JSON.
 #[must_use]
-pub fn whole(header: Option<&str>) -> Encoding {
+pub fn negotiate_encoding(header: Option<&str>) -> Encoding {
     let ranges = ranges(header.unwrap_or_default());
     let mut formats = ranges.iter().filter_map(|range| range.format(false));
     formats.find(|format| format.shape == Shape::Whole).unwrap_or_default().encoding
@@ -175,7 +175,8 @@ mod tests {
 
     #[test]
     fn picks_best_supported_format() {
-        use {Encoding::*, Shape::*};
+        use Encoding::*;
+        use Shape::*;
         check("", Some((Json, Whole)));
         check("*/*", Some((Json, Whole)));
         check("application/yaml", Some((Yaml, Whole)));
@@ -209,12 +210,12 @@ mod tests {
 
     #[test]
     fn status_uses_clients_object_encoding() {
-        let check = |header: &str, expect| assert_eq!(whole(Some(header)), expect, "{header}");
+        let check = |header: &str, expect| assert_eq!(negotiate_encoding(Some(header)), expect, "{header}");
         check("", Encoding::Json);
         check("text/html", Encoding::Json);
         check("application/vnd.kubernetes.protobuf,application/json", Encoding::Protobuf);
         check("application/json;as=Table;v=v1;g=meta.k8s.io,application/yaml", Encoding::Yaml);
         check("application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;v=v1;g=meta.k8s.io", Encoding::Json);
-        assert_eq!(whole(None), Encoding::Json);
+        assert_eq!(negotiate_encoding(None), Encoding::Json);
     }
 }

@@ -1,16 +1,15 @@
 //! Response bodies, and reading request bodies with size and time limits.
 
-use std::{
-    io,
-    pin::Pin,
-    task::{Context, Poll},
-    time::Duration,
-};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
 
 use api::status::Status;
 use api_common::ApiError;
 use bytes::{Bytes, BytesMut};
-use futures::{StreamExt, stream::BoxStream};
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, SizeHint};
 
@@ -19,7 +18,7 @@ pub const MAX_BODY_BYTES: usize = 3 << 20;
 
 /// Maximum number of bytes of a rejected body to discard. Without this, an HTTP/2 client would see a stream reset
 /// instead of the error. It is several times what a well-behaved client still sends after the response.
-const FORGOTTEN_BYTES_MAX: usize = 64 << 20;
+const MAX_DISCARD_BYTES: usize = 64 << 20;
 
 /// A response body.
 pub enum ReplyBody {
@@ -104,17 +103,17 @@ where
         false => tokio::time::timeout(timeout, collect(&mut body)).await.unwrap_or(Err(BodyError::Slow(timeout))),
     };
     if read == Err(BodyError::TooLarge) {
-        tokio::spawn(tokio::time::timeout(timeout, forget(body, FORGOTTEN_BYTES_MAX)));
+        tokio::spawn(tokio::time::timeout(timeout, discard(body, MAX_DISCARD_BYTES)));
     }
     read
 }
 
 /// Discards up to `limit` bytes of a rejected body, so that the client can read the error and reuse the connection.
-pub async fn forget<B>(mut body: B, most: usize)
+pub async fn discard<B>(mut body: B, limit: usize)
 where
     B: Body<Data = Bytes> + Unpin,
 {
-    let mut left = most;
+    let mut left = limit;
     while let Some(Ok(frame)) = body.frame().await {
         let Some(rest) = left.checked_sub(frame.data_ref().map_or(0, Bytes::len)) else { return };
         left = rest;

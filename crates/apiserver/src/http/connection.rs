@@ -1,29 +1,31 @@
 //! Serves one client connection: the TLS handshake, then HTTP/1.1 or HTTP/2 until either side closes it. If a handler
 //! panics, the client gets the `on_panic` response and the connection stays open.
 
-use std::{convert::Infallible, net::SocketAddr, panic::AssertUnwindSafe, sync::Arc, task::Poll, time::Duration};
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::{HeaderValue, Method, StatusCode, Version, header};
-use hyper::{
-    Request, Response,
-    body::{Body, Incoming},
-    service::service_fn,
-};
-use hyper_util::{
-    rt::{TokioExecutor, TokioIo, TokioTimer},
-    server::conn::auto::Builder,
-};
-use rustls::{ServerConfig, pki_types::CertificateDer};
+use hyper::body::{Body, Incoming};
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::{sync::CancellationToken, task::task_tracker::TaskTrackerToken};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::debug;
 
-use super::{
-    body::ReplyBody,
-    gather::{Gather, drive},
-};
+use super::body::ReplyBody;
+use super::gather::{CoalescingStream, drive};
 
 /// Maximum concurrent streams per HTTP/2 connection. client-go multiplexes all watches over one connection.
 const MAX_STREAMS: u32 = 1000;
@@ -41,13 +43,13 @@ const CONNECTION_WINDOW: u32 = 4 << 20;
 const SEND_BUFFER: usize = 128 << 10;
 
 /// At shutdown, how long an HTTP/1.1 connection may stay idle before it is closed.
-const REST: Duration = Duration::from_secs(1);
+const SHUTDOWN_IDLE_DELAY: Duration = Duration::from_secs(1);
 
 /// At shutdown, how long an accepted client has to send its first request.
-const FIRST_REQUEST: Duration = Duration::from_secs(2);
+const FIRST_REQUEST_GRACE: Duration = Duration::from_secs(2);
 
 /// Number of polls until [`drive`] has sent what a connection wrote. The first poll only collects writes.
-const TURNS_TO_SEND: usize = 2;
+const POLLS_TO_FLUSH: usize = 2;
 
 /// Maximum size of the request headers, as in Go's `net/http`.
 const MAX_HEAD_BYTES: usize = 1 << 20;
@@ -70,7 +72,7 @@ pub trait Handler: Send + Sync + 'static {
     fn connected(&self, peer: Peer) -> Self::Session;
 
     /// Handles one request.
-    fn answer(
+    fn handle(
         self: Arc<Self>,
         session: Arc<Self::Session>,
         request: Request<Incoming>,
@@ -91,11 +93,11 @@ pub struct Timeouts {
 
 /// Coordinates graceful shutdown with a connection.
 #[derive(Debug)]
-pub struct End {
+pub struct ShutdownSignal {
     /// Closes the connection after its in-flight requests.
     pub stop: CancellationToken,
     /// Held until the client has been notified of the shutdown.
-    pub untold: TaskTrackerToken,
+    pub pending_notice: TaskTrackerToken,
 }
 
 /// Serves a connection until it closes. An accepted client always gets a response to its first request, even during
@@ -106,12 +108,12 @@ pub async fn serve<H: Handler>(
     address: Option<SocketAddr>,
     tls: Arc<ServerConfig>,
     timeouts: Timeouts,
-    End { stop, untold }: End,
+    ShutdownSignal { stop, pending_notice }: ShutdownSignal,
 ) {
     let handshake = tokio::time::timeout(timeouts.handshake, TlsAcceptor::from(tls).accept(io));
     let late = async {
         stop.cancelled().await;
-        tokio::time::sleep(FIRST_REQUEST).await;
+        tokio::time::sleep(FIRST_REQUEST_GRACE).await;
     };
     let stream = tokio::select! {
         done = handshake => match done {
@@ -125,72 +127,72 @@ pub async fn serve<H: Handler>(
     let certificates =
         stream.get_ref().1.peer_certificates().map(|c| c.iter().cloned().map(CertificateDer::into_owned).collect());
     let session = Arc::new(handler.connected(Peer { address, certificates: certificates.unwrap_or_default() }));
-    let asked = CancellationToken::new();
-    let (first, ending) = (asked.clone(), stop.clone());
+    let got_request = CancellationToken::new();
+    let (first, ending) = (got_request.clone(), stop.clone());
     let service = service_fn(move |request| {
         first.cancel();
-        let answer = guarded(Arc::clone(&handler), Arc::clone(&session), request);
+        let response = handle_catching_panics(Arc::clone(&handler), Arc::clone(&session), request);
         let ending = ending.clone();
         async move {
-            let answer = answer.await;
-            if ending.is_cancelled() && !multiplexed { answer.map(last) } else { answer }
+            let response = response.await;
+            if ending.is_cancelled() && !multiplexed { response.map(with_connection_close) } else { response }
         }
     });
     let builder = builder(timeouts.header);
-    let gather = Gather::new(stream);
+    let gather = CoalescingStream::new(stream);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(gather.clone()), service);
     tokio::pin!(connection);
-    let ended = tokio::select! {
-        ended = drive(connection.as_mut(), &gather) => ended,
-        () = dawdled(timeouts.header, &asked) => return debug!(?address, "timed out waiting for the first request"),
+    let outcome = tokio::select! {
+        outcome = drive(connection.as_mut(), &gather) => outcome,
+        () = first_request_timeout(timeouts.header, &got_request) => return debug!(?address, "timed out waiting for the first request"),
         () = stop.cancelled() => {
-            let untold = Some(untold).filter(|_| multiplexed && asked.is_cancelled());
+            let pending_notice = Some(pending_notice).filter(|_| multiplexed && got_request.is_cancelled());
             // HTTP/2 can send GOAWAY at any time and still serve requests that were already sent (RFC 9113 §6.8).
             // HTTP/1.1 can only announce the close in a response. Wait before closing an idle connection, so that the
             // close does not race with the client's next request.
             let due = async {
-                let _ = tokio::time::timeout(FIRST_REQUEST, asked.cancelled()).await;
+                let _ = tokio::time::timeout(FIRST_REQUEST_GRACE, got_request.cancelled()).await;
                 if !multiplexed {
-                    tokio::time::sleep(REST).await;
+                    tokio::time::sleep(SHUTDOWN_IDLE_DELAY).await;
                 }
             };
             tokio::select! {
-                ended = drive(connection.as_mut(), &gather) => ended,
+                outcome = drive(connection.as_mut(), &gather) => outcome,
                 () = due => {
                     connection.as_mut().graceful_shutdown();
-                    tell(drive(connection.as_mut(), &gather), untold).await
+                    drive_and_notify(drive(connection.as_mut(), &gather), pending_notice).await
                 }
             }
         }
     };
-    if let Err(error) = ended {
+    if let Err(error) = outcome {
         debug!(%error, ?address, "connection failed");
     }
 }
 
 /// Runs a connection to completion. Drops `pending_notice` once the currently buffered output has been sent.
-async fn tell<F: Future>(driven: F, untold: Option<TaskTrackerToken>) -> F::Output {
+async fn drive_and_notify<F: Future>(driven: F, pending_notice: Option<TaskTrackerToken>) -> F::Output {
     let mut driven = std::pin::pin!(driven);
-    for _ in 0..TURNS_TO_SEND {
-        if let Poll::Ready(ended) = futures::poll!(driven.as_mut()) {
-            return ended;
+    for _ in 0..POLLS_TO_FLUSH {
+        if let Poll::Ready(outcome) = futures::poll!(driven.as_mut()) {
+            return outcome;
         }
     }
-    drop(untold);
+    drop(pending_notice);
     driven.await
 }
 
 /// Adds `Connection: close` to an HTTP/1.1 response.
-fn last(mut answer: Response<ReplyBody>) -> Response<ReplyBody> {
-    if answer.status() != StatusCode::SWITCHING_PROTOCOLS {
-        answer.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+fn with_connection_close(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
+    if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    answer
+    response
 }
 
 /// Resolves if the first request does not arrive in time. The HTTP library has no timeout before that request.
-async fn dawdled(patience: Duration, asked: &CancellationToken) {
-    if tokio::time::timeout(patience, asked.cancelled()).await.is_ok() {
+async fn first_request_timeout(timeout: Duration, got_request: &CancellationToken) {
+    if tokio::time::timeout(timeout, got_request.cancelled()).await.is_ok() {
         std::future::pending().await
     }
 }
@@ -210,21 +212,21 @@ fn builder(header_timeout: Duration) -> Builder<TokioExecutor> {
     builder
 }
 
-async fn guarded<H: Handler>(
+async fn handle_catching_panics<H: Handler>(
     handler: Arc<H>,
     session: Arc<H::Session>,
     request: Request<Incoming>,
 ) -> Result<Response<ReplyBody>, Infallible> {
     let is_bare = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
-    let answer = AssertUnwindSafe(Arc::clone(&handler).answer(session, request));
-    let answer = answer.catch_unwind().await.unwrap_or_else(|_| handler.on_panic());
-    Ok(if is_bare { without_body(answer) } else { answer })
+    let response = AssertUnwindSafe(Arc::clone(&handler).handle(session, request));
+    let response = response.catch_unwind().await.unwrap_or_else(|_| handler.on_panic());
+    Ok(if is_bare { without_body(response) } else { response })
 }
 
 /// Strips the body for HEAD. The library does this for HTTP/1 but not for HTTP/2, where clients abort if they get a
 /// body.
-fn without_body(answer: Response<ReplyBody>) -> Response<ReplyBody> {
-    let (mut head, body) = answer.into_parts();
+fn without_body(response: Response<ReplyBody>) -> Response<ReplyBody> {
+    let (mut head, body) = response.into_parts();
     if let Some(length) = body.size_hint().exact() {
         head.headers.entry(header::CONTENT_LENGTH).or_insert_with(|| length.into());
     }

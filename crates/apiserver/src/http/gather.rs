@@ -3,48 +3,46 @@
 //! The HTTP/2 library flushes after each data frame, so one event for a hundred watches on a connection would cost a
 //! hundred system calls. Here a flush is deferred, and [`drive`] sends once the connection has nothing more to write.
 
-use std::{
-    future::poll_fn,
-    io::{self, IoSlice},
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-};
+use std::future::poll_fn;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Maximum number of buffered bytes: four full TLS records.
-const MAX_WAITING: usize = 64 << 10;
+const MAX_BUFFERED: usize = 64 << 10;
 
 /// A stream that buffers writes. The connection and its driver each hold a clone.
 #[derive(Debug)]
-pub(super) struct Gather<S>(Arc<Mutex<Inner<S>>>);
+pub(super) struct CoalescingStream<S>(Arc<Mutex<Inner<S>>>);
 
 #[derive(Debug)]
 struct Inner<S> {
     stream: S,
-    waiting: BytesMut,
+    buffer: BytesMut,
     /// Set when the connection has been upgraded and is no longer driven. A flush then sends immediately.
     direct: bool,
 }
 
-impl<S> Clone for Gather<S> {
+impl<S> Clone for CoalescingStream<S> {
     fn clone(&self) -> Self {
         Self(Arc::clone(&self.0))
     }
 }
 
-impl<S> Gather<S> {
+impl<S> CoalescingStream<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Inner { stream, waiting: BytesMut::new(), direct: false })))
+        Self(Arc::new(Mutex::new(Inner { stream, buffer: BytesMut::new(), direct: false })))
     }
 }
 
 /// Runs a connection to completion. After each wake-up it yields once, so that all ready streams write before the
 /// buffer is sent.
-pub(super) async fn drive<S, F, E>(mut connection: Pin<&mut F>, gather: &Gather<S>) -> Result<(), E>
+pub(super) async fn drive<S, F, E>(mut connection: Pin<&mut F>, gather: &CoalescingStream<S>) -> Result<(), E>
 where
     S: AsyncWrite + Unpin,
     F: Future<Output = Result<(), E>>,
@@ -70,36 +68,36 @@ where
 
 impl<S: AsyncWrite + Unpin> Inner<S> {
     fn poll_drained(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while !self.waiting.is_empty() {
-            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.waiting))?;
+        while !self.buffer.is_empty() {
+            let written = ready!(Pin::new(&mut self.stream).poll_write(context, &self.buffer))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
-            self.waiting.advance(written);
+            self.buffer.advance(written);
         }
         Poll::Ready(Ok(()))
     }
 
     fn poll_sent(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(self.poll_drained(context))?;
-        self.waiting = BytesMut::new();
+        self.buffer = BytesMut::new();
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_gather(&mut self, context: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        if self.waiting.len() >= MAX_WAITING {
+        if self.buffer.len() >= MAX_BUFFERED {
             ready!(self.poll_drained(context))?;
         }
-        let before = self.waiting.len();
+        let before = self.buffer.len();
         for part in parts {
-            let room = MAX_WAITING - self.waiting.len();
-            self.waiting.extend_from_slice(&part[..part.len().min(room)]);
+            let space = MAX_BUFFERED - self.buffer.len();
+            self.buffer.extend_from_slice(&part[..part.len().min(space)]);
         }
-        Poll::Ready(Ok(self.waiting.len() - before))
+        Poll::Ready(Ok(self.buffer.len() - before))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Gather<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingStream<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.0.lock().poll_gather(context, &[IoSlice::new(bytes)])
     }
@@ -128,7 +126,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Gather<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Gather<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0.lock().stream).poll_read(context, into)
     }
@@ -142,7 +140,7 @@ mod tests {
 
     async fn check(writes: usize, size: usize) {
         let (near, mut far) = duplex(1 << 10);
-        let gather = Gather::new(near);
+        let gather = CoalescingStream::new(near);
         let mut stream = gather.clone();
         let connection = async move {
             for n in 0..writes {
@@ -165,15 +163,15 @@ mod tests {
     async fn preserves_all_bytes_in_order() {
         check(0, 1).await;
         check(100, 10).await;
-        check(3, MAX_WAITING).await;
-        check(2, MAX_WAITING + 1).await;
+        check(3, MAX_BUFFERED).await;
+        check(2, MAX_BUFFERED + 1).await;
         check(200, 1500).await;
     }
 
     #[tokio::test]
     async fn flushes_when_idle_and_directly_after_upgrade() {
         let (near, mut far) = duplex(1 << 10);
-        let gather = Gather::new(near);
+        let gather = CoalescingStream::new(near);
         let mut stream = gather.clone();
         let driver = tokio::spawn(async move {
             let (resting, rest) = tokio::sync::oneshot::channel::<()>();

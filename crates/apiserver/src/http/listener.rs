@@ -1,19 +1,20 @@
 //! Accepts a bounded number of connections, from a TCP listener and from byte streams forwarded by other nodes. Shuts
 //! them down gracefully.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
-};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
 
-use super::connection::{End, Handler, Timeouts, serve};
+use super::connection::{Handler, ShutdownSignal, Timeouts, serve};
 
 /// Delay after a failed `accept` (for example, out of file descriptors), to avoid spinning.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -34,11 +35,11 @@ pub struct Acceptor<H> {
     handler: Arc<H>,
     tls: ArcSwap<ServerConfig>,
     timeouts: Timeouts,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
     /// Tracks connections whose clients have not been notified of the shutdown yet.
-    untold: TaskTracker,
+    pending_notices: TaskTracker,
 }
 
 impl<H: Handler> Acceptor<H> {
@@ -48,10 +49,10 @@ impl<H: Handler> Acceptor<H> {
             handler,
             tls: ArcSwap::from_pointee(tls),
             timeouts,
-            places: Arc::new(Semaphore::new(max_connections)),
+            permits: Arc::new(Semaphore::new(max_connections)),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
-            untold: TaskTracker::new(),
+            pending_notices: TaskTracker::new(),
         }
     }
 
@@ -63,13 +64,13 @@ impl<H: Handler> Acceptor<H> {
     /// Accepts connections until [`Self::stop`].
     pub async fn accept(&self, listener: TcpListener) {
         loop {
-            let Some(place) = self.place().await else { return };
+            let Some(permit) = self.acquire_permit().await else { return };
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
                 () = self.stop.cancelled() => return,
             };
             match accepted {
-                Ok((tcp, address)) => self.spawn_tcp(tcp, address, place),
+                Ok((tcp, address)) => self.spawn_tcp(tcp, address, permit),
                 Err(error) => {
                     warn!(%error, "cannot accept connection");
                     tokio::time::sleep(ACCEPT_RETRY).await;
@@ -81,10 +82,10 @@ impl<H: Handler> Acceptor<H> {
     /// Accepts streams from other parts of the node until the channel closes or [`Self::stop`] is called.
     pub async fn accept_streams(&self, mut streams: mpsc::Receiver<BoxStream>) {
         loop {
-            let Some(place) = self.place().await else { return };
+            let Some(permit) = self.acquire_permit().await else { return };
             tokio::select! {
                 stream = streams.recv() => match stream {
-                    Some(stream) => self.spawn(stream, None, place),
+                    Some(stream) => self.spawn(stream, None, permit),
                     None => return,
                 },
                 () = self.stop.cancelled() => return,
@@ -94,19 +95,19 @@ impl<H: Handler> Acceptor<H> {
 
     /// Serves one stream until it closes. `client` is the remote address, if known.
     pub async fn serve_stream(&self, stream: impl Stream, client: Option<SocketAddr>) {
-        let Some(_place) = self.place().await else { return };
+        let Some(_permit) = self.acquire_permit().await else { return };
         let tls = self.tls.load_full();
-        let served = serve(Arc::clone(&self.handler), stream, client, tls, self.timeouts, self.end());
+        let served = serve(Arc::clone(&self.handler), stream, client, tls, self.timeouts, self.shutdown_signal());
         self.tasks.track_future(served).await;
     }
 
     /// Notifies every client of the shutdown, so that none sends another request on its connection. Returns when all
     /// have been notified.
-    pub async fn announce_end(&self) {
+    pub async fn announce_shutdown(&self) {
         self.stop.cancel();
-        self.untold.close();
-        if tokio::time::timeout(ANNOUNCE_LIMIT, self.untold.wait()).await.is_err() {
-            info!(connections = self.untold.len(), "timed out notifying clients of shutdown");
+        self.pending_notices.close();
+        if tokio::time::timeout(ANNOUNCE_LIMIT, self.pending_notices.wait()).await.is_err() {
+            info!(connections = self.pending_notices.len(), "timed out notifying clients of shutdown");
         }
     }
 
@@ -119,32 +120,32 @@ impl<H: Handler> Acceptor<H> {
         }
     }
 
-    async fn place(&self) -> Option<OwnedSemaphorePermit> {
+    async fn acquire_permit(&self) -> Option<OwnedSemaphorePermit> {
         tokio::select! {
             // Prefer the permit, so that a client accepted before shutdown is served.
             biased;
-            place = Arc::clone(&self.places).acquire_owned() => place.ok(),
+            permit = Arc::clone(&self.permits).acquire_owned() => permit.ok(),
             () = self.stop.cancelled() => None,
         }
     }
 
-    fn end(&self) -> End {
-        End { stop: self.stop.clone(), untold: self.untold.token() }
+    fn shutdown_signal(&self) -> ShutdownSignal {
+        ShutdownSignal { stop: self.stop.clone(), pending_notice: self.pending_notices.token() }
     }
 
-    fn spawn_tcp(&self, tcp: TcpStream, address: SocketAddr, place: OwnedSemaphorePermit) {
+    fn spawn_tcp(&self, tcp: TcpStream, address: SocketAddr, permit: OwnedSemaphorePermit) {
         if let Err(error) = tcp.set_nodelay(true) {
             warn!(%error, "cannot set TCP_NODELAY");
         }
-        self.spawn(tcp, Some(address), place);
+        self.spawn(tcp, Some(address), permit);
     }
 
-    fn spawn(&self, stream: impl Stream, address: Option<SocketAddr>, place: OwnedSemaphorePermit) {
+    fn spawn(&self, stream: impl Stream, address: Option<SocketAddr>, permit: OwnedSemaphorePermit) {
         let (handler, tls) = (Arc::clone(&self.handler), self.tls.load_full());
-        let (timeouts, end) = (self.timeouts, self.end());
+        let (timeouts, end) = (self.timeouts, self.shutdown_signal());
         self.tasks.spawn(async move {
             serve(handler, stream, address, tls, timeouts, end).await;
-            drop(place);
+            drop(permit);
         });
     }
 }

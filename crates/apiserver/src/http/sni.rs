@@ -2,24 +2,23 @@
 //!
 //! Every member's name can lead to this server, and clients reject a single certificate with thousands of names.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
-use rustls::{
-    server::{ClientHello, ResolvesServerCert},
-    sign::CertifiedKey,
-};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 
 use crate::credentials::secrets::Secrets;
 
 /// Resolves the serving certificate from the SNI name.
 #[derive(Debug)]
-pub(super) struct ByName {
+pub(super) struct SniResolver {
     /// Used for all other names, and for IP addresses, which clients do not send in SNI.
-    first: Arc<CertifiedKey>,
-    more: HashMap<String, Arc<CertifiedKey>>,
+    fallback: Arc<CertifiedKey>,
+    by_name: HashMap<String, Arc<CertifiedKey>>,
 }
 
-impl ByName {
+impl SniResolver {
     pub(super) fn of(secrets: &Secrets) -> Result<Self, rustls::Error> {
         let provider = rustls::crypto::ring::default_provider();
         let certified = |chain, key| CertifiedKey::from_der(chain, key, &provider).map(Arc::new);
@@ -28,12 +27,12 @@ impl ByName {
             let shown = certified(named.chain.clone(), named.key.clone_key())?;
             more.extend(named.names.iter().map(|name| (name.to_ascii_lowercase(), shown.clone())));
         }
-        Ok(Self { first: certified(secrets.serving_chain.clone(), secrets.serving_key.clone_key())?, more })
+        Ok(Self { fallback: certified(secrets.serving_chain.clone(), secrets.serving_key.clone_key())?, by_name: more })
     }
 }
 
-impl ResolvesServerCert for ByName {
+impl ResolvesServerCert for SniResolver {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(hello.server_name().and_then(|name| self.more.get(name)).unwrap_or(&self.first).clone())
+        Some(hello.server_name().and_then(|name| self.by_name.get(name)).unwrap_or(&self.fallback).clone())
     }
 }

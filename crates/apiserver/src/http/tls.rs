@@ -2,19 +2,15 @@
 
 use std::sync::Arc;
 
-use rustls::{
-    DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme,
-    client::danger::HandshakeSignatureValid,
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
-    server::{
-        NoClientAuth, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier,
-        danger::{ClientCertVerified, ClientCertVerifier},
-    },
-    sign::{CertifiedKey, SingleCertAndKey},
-};
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::server::{NoClientAuth, ResolvesServerCert, VerifierBuilderError, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, ServerConfig, SignatureScheme};
 
-use super::sni::ByName;
+use super::sni::SniResolver;
 use crate::credentials::secrets::Secrets;
 
 /// ALPN protocols, preferred first.
@@ -43,7 +39,7 @@ pub fn server_config(secrets: &Secrets) -> Result<ServerConfig, TlsError> {
         true => Arc::new(NoClientAuth),
         false => signed_by(&secrets.client_roots)?,
     };
-    showing(Arc::new(ByName::of(secrets)?), clients)
+    config_with_resolver(Arc::new(SniResolver::of(secrets)?), clients)
 }
 
 /// Builds a server configuration from a certificate chain (leaf first) and its key.
@@ -56,14 +52,17 @@ pub fn config(
     clients: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, TlsError> {
     let only = CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider())?;
-    showing(Arc::new(SingleCertAndKey::from(only)), clients)
+    config_with_resolver(Arc::new(SingleCertAndKey::from(only)), clients)
 }
 
-fn showing(own: Arc<dyn ResolvesServerCert>, clients: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, TlsError> {
+fn config_with_resolver(
+    resolver: Arc<dyn ResolvesServerCert>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ServerConfig::builder_with_details(provider, clock::for_tls());
     let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
-    let mut config = builder.with_cert_resolver(own);
+    let mut config = builder.with_cert_resolver(resolver);
     config.alpn_protocols = ALPN.iter().map(|p| p.to_vec()).collect();
     Ok(config)
 }
@@ -81,15 +80,15 @@ pub fn signed_by(client_roots: &[CertificateDer<'static>]) -> Result<Arc<dyn Cli
 /// Returns a verifier that accepts no certificate, or any certificate whose key the client holds. The caller must
 /// authenticate it later.
 #[must_use]
-pub fn anybody() -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Anybody(rustls::crypto::ring::default_provider().signature_verification_algorithms))
+pub fn accept_any_client() -> Arc<dyn ClientCertVerifier> {
+    Arc::new(AcceptAnyClient(rustls::crypto::ring::default_provider().signature_verification_algorithms))
 }
 
 /// See [`accept_any_client`].
 #[derive(Debug)]
-struct Anybody(WebPkiSupportedAlgorithms);
+struct AcceptAnyClient(WebPkiSupportedAlgorithms);
 
-impl ClientCertVerifier for Anybody {
+impl ClientCertVerifier for AcceptAnyClient {
     fn client_auth_mandatory(&self) -> bool {
         false
     }

@@ -5,7 +5,7 @@
 
 use std::fmt::Write;
 
-use promql::{Budget, Grid, Labels, QueryError, Row, Value};
+use monitoring_promql::{Budget, Grid, Labels, QueryError, Row, Value};
 use serde_json::json;
 
 /// Whether a query is evaluated at one instant or at each step of a range.
@@ -127,7 +127,7 @@ fn seconds(milliseconds: i64) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use promql::Series;
+    use monitoring_promql::Series;
 
     use super::*;
 
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn the_response_counts_against_the_memory_limit() {
         let budget = Budget::default();
-        budget.reserve(promql::MEMORY_BYTES_MAX - 500).unwrap();
+        budget.reserve(monitoring_promql::MEMORY_BYTES_MAX - 500).unwrap();
         let rows = vec![row("x", &[Some(1e300)])];
         assert_eq!(response(Value::Vector(rows), (QueryKind::Range, GRID), &[], &budget), Err(QueryError::TooLarge));
     }

@@ -5,61 +5,65 @@
 //! `type`, `reason`, `since`, `until`, `limit` (the newest N) and `follow`. Permission to list Events also grants
 //! access to their history.
 
-use ::logs::{Answer, LINES_MAX, Matcher, Operator, Question, Sieve, events};
+use ::monitoring_logs::{LINES_MAX, LogMatcher, LogQuery, Matcher, Operator, SearchResult, events};
 use api::kinds::event::CORE_EVENT;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use store::{Freshness, Scope, View};
 
-use super::{Asked, fan_out, logs, permissions, times};
-use crate::{http::body::ReplyBody, node_client::monitoring, object, response::plain, status::ApiError};
+use super::{MonitoringRequest, fan_out, logs, permissions, times};
+use crate::http::body::ReplyBody;
+use crate::node_client::monitoring;
+use crate::object;
+use crate::response::plain;
+use crate::status::ApiError;
 
 /// The default time range if the request has neither `since` nor `limit`.
 const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(24);
 
 /// Handles an events request.
-pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
+pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    let named = req.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
     let permissions::Readable { namespaces, created } =
-        permissions::namespaces(&asked, permissions::EVENTS, named).await?;
-    let question = Question { namespaces, created, ..question(&asked, clock::now())? };
-    let view = newest(&asked).await?;
+        permissions::namespaces(&req, permissions::EVENTS, named).await?;
+    let log_query = LogQuery { namespaces, created, ..log_query(&req, clock::now())? };
+    let view = newest(&req).await?;
     let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
-    let live = match asked.query.flag("follow") {
+    let live = match req.query.flag("follow") {
         true => {
-            let place = (asked.tenant.stream()?, asked.shared.streams.place()?);
-            Some((asked.shared.storage.watch(scope, view.revision())?, place))
+            let permits = (req.tenant.stream()?, req.shared.streams.acquire_permit()?);
+            Some((req.shared.storage.watch(scope, view.revision())?, permits))
         }
         false => None,
     };
-    let (found, told) = search(&asked, view, &question).await?;
+    let (found, warnings) = search(&req, view, &log_query).await?;
     let mut text = Vec::new();
-    told.iter().for_each(|warning| logs::warn(warning, &mut text));
-    if found.more && !asked.query.has("limit") {
+    warnings.iter().for_each(|warning| logs::warn(warning, &mut text));
+    if found.more && !req.query.has("limit") {
         logs::warn(&format!("showing only the newest {LINES_MAX} events; use a shorter time range"), &mut text);
     }
     found.lines.iter().for_each(|line| push(&line.text, &mut text));
-    let Some((news, place)) = live else { return asked.respond(200, "application/x-ndjson", text) };
-    let deleted = permissions::any_deleted(&asked, &question.created).await?;
-    let sieve = Sieve::new(&question).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let news = news.map(move |batch| {
-        let (_kept, mut text) = (&place, Vec::new());
+    let Some((updates, permits)) = live else { return req.respond(200, "application/x-ndjson", text) };
+    let deleted = permissions::any_deleted(&req, &log_query.created).await?;
+    let event_filter = LogMatcher::new(&log_query).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let updates = updates.map(move |batch| {
+        let (_permits, mut text) = (&permits, Vec::new());
         match batch {
             Ok(batch) => {
                 let now = batch.iter().filter_map(|event| event.new.as_deref());
-                let lines = now.filter_map(|record| events::line(object::decode(record), &sieve));
+                let lines = now.filter_map(|record| events::line(object::decode(record), &event_filter));
                 lines.for_each(|(_, line)| push(&line.text, &mut text));
             }
             Err(error) => logs::warn(&format!("the remaining events are missing: {error}"), &mut text),
         }
         text.into()
     });
-    let all = stream::iter([asked.tenant.buffer(text)?])
-        .chain(news.take_until(deleted))
-        .chain(logs::ended())
+    let all = stream::iter([req.tenant.buffer(text)?])
+        .chain(updates.take_until(deleted))
+        .chain(logs::end_warning())
         .filter(|text: &bytes::Bytes| std::future::ready(!text.is_empty()));
-    let all = all.take_until(asked.lease.ended().boxed());
+    let all = all.take_until(req.lifetime.ended().boxed());
     Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(all.boxed())))
 }
 
@@ -69,27 +73,27 @@ fn push(line: &str, text: &mut Vec<u8>) {
 }
 
 /// Parses the query from the request's parameters, except for the namespaces.
-fn question(asked: &Asked<'_>, now: Timestamp) -> Result<Question, ApiError> {
-    let (query, limit) = (&asked.query, logs::limit(&asked.query)?);
+fn log_query(req: &MonitoringRequest<'_>, now: Timestamp) -> Result<LogQuery, ApiError> {
+    let (query, limit) = (&req.query, logs::limit(&req.query)?);
     let matcher = |label: &str| {
         let value = query.get(label).filter(|value| !value.is_empty())?;
-        let value = if label == "kind" { kind(asked, value) } else { value.to_owned() };
+        let value = if label == "kind" { kind(req, value) } else { value.to_owned() };
         Some(Matcher { label: label.to_owned(), operator: Operator::Is, value })
     };
     let since = times::time(query, "since", now)?;
-    Ok(Question {
+    Ok(LogQuery {
         matchers: ["kind", "name", "type", "reason"].into_iter().filter_map(matcher).collect(),
         since: since.or_else(|| limit.is_none().then(|| now.saturating_sub(SINCE_DEFAULT).ok()).flatten()),
         until: times::time(query, "until", now)?,
         limit: limit.unwrap_or(LINES_MAX),
         newest: true,
-        ..Question::default()
+        ..LogQuery::default()
     })
 }
 
 /// Resolves any name of a kind that kubectl accepts. An unknown name is returned unchanged.
-fn kind(asked: &Asked<'_>, name: &str) -> String {
-    let served = asked.shared.catalogs.now();
+fn kind(req: &MonitoringRequest<'_>, name: &str) -> String {
+    let served = req.shared.catalogs.current();
     let is_named = |kind: &&'static api::kinds::Kind| {
         let mut names = [kind.kind, kind.plural, kind.singular].into_iter().chain(kind.short_names.iter().copied());
         names.any(|known| known.eq_ignore_ascii_case(name))
@@ -98,22 +102,22 @@ fn kind(asked: &Asked<'_>, name: &str) -> String {
 }
 
 /// Returns a linearizable view, or the local view if there is no leader.
-pub(super) async fn newest(asked: &Asked<'_>) -> Result<View, ApiError> {
-    match asked.shared.storage.read(Freshness::Linearizable).await {
+pub(super) async fn newest(req: &MonitoringRequest<'_>) -> Result<View, ApiError> {
+    match req.shared.storage.read(Freshness::Linearizable).await {
         Ok(view) => Ok(view),
-        Err(_) => Ok(asked.shared.storage.read(Freshness::Any).await?),
+        Err(_) => Ok(req.shared.storage.read(Freshness::Any).await?),
     }
 }
 
 /// Merges the Events in `view` with those retained by the nodes, without duplicates. Also returns warnings about nodes
 /// whose data is missing.
 pub(super) async fn search(
-    asked: &Asked<'_>,
+    req: &MonitoringRequest<'_>,
     view: View,
-    question: &Question,
-) -> Result<(Answer, Vec<String>), ApiError> {
-    let (records, chosen) = (asked.shared.archive.records()?, question.clone());
-    let choosing = asked.evaluate(move |budget| {
+    log_query: &LogQuery,
+) -> Result<(SearchResult, Vec<String>), ApiError> {
+    let (records, chosen) = (req.shared.monitoring.records()?, log_query.clone());
+    let choosing = req.evaluate(move |budget| {
         let prefixes = match &chosen.namespaces {
             Some(all) => all.iter().map(|namespace| object::prefix(&CORE_EVENT, namespace)).collect(),
             None => vec![object::prefix(&CORE_EVENT, "")],
@@ -124,26 +128,27 @@ pub(super) async fn search(
         events::choose(records.map(|record| object::decode(record)), &chosen)
     });
     let live = choosing.await?.map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let (mut reservations, mut all) = (vec![asked.tenant.reserve(live.text_bytes())?], vec![live]);
-    let take = |answer, reservation| {
-        all.push(answer);
+    let (mut reservations, mut all) = (vec![req.tenant.reserve(live.text_bytes())?], vec![live]);
+    let take = |partial, reservation| {
+        all.push(partial);
         reservations.push(reservation);
         Ok(())
     };
-    let ask = monitoring::Question::Events(question.clone());
-    let mut told = fan_out::all((&*records, &asked.tenant), &ask, (fan_out::read, Answer::extend), take).await?;
+    let node_query = monitoring::NodeQuery::Events(log_query.clone());
+    let mut warnings =
+        fan_out::all((&*records, &req.tenant), &node_query, (fan_out::read, SearchResult::extend), take).await?;
     // Another node holds a copy of most of these Events.
-    told.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
-    let (limit, newest) = (question.limit, question.newest);
-    let merging = asked.evaluate(move |_| {
-        let mut found = Answer::merge(all, usize::MAX, newest);
+    warnings.iter_mut().for_each(|warning| *warning = warning.replacen("data from node", "data held only by node", 1));
+    let (limit, newest) = (log_query.limit, log_query.newest);
+    let merging = req.evaluate(move |_| {
+        let mut found = SearchResult::merge(all, usize::MAX, newest);
         events::distinct(&mut found);
         found.limit(limit, newest);
         found
     });
     let found = merging.await?;
     if found.late {
-        told.push("some events were not read in time; use a shorter time range".to_owned());
+        warnings.push("some events were not read in time; use a shorter time range".to_owned());
     }
-    Ok((found, told))
+    Ok((found, warnings))
 }

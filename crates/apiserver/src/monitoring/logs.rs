@@ -4,23 +4,23 @@
 //! `node`, `grep` (regexes that a line must match), `since`, `until`, `limit` (the newest N) and `follow`. Without a
 //! limit, logs are fetched page by page as the client reads them.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use ::logs::{Answer, Filter, LINES_MAX, Line, Matcher, Operator, Question, Source};
+use ::monitoring_logs::{Filter, LINES_MAX, Line, LogQuery, Matcher, Operator, SearchResult, Source};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Asked, fan_out, permissions, times};
-use crate::{
-    http::{body::ReplyBody, query::Query},
-    node_client::monitoring::{self, Records},
-    response::plain,
-    state::query_limits::Tenant,
-    status::ApiError,
-};
+use super::{MonitoringRequest, fan_out, permissions, times};
+use crate::http::body::ReplyBody;
+use crate::http::query::Query;
+use crate::node_client::monitoring::{self, MonitoringBackend};
+use crate::response::plain;
+use crate::state::query_limits::Tenant;
+use crate::status::ApiError;
 
 pub(super) mod live;
 
@@ -31,45 +31,46 @@ const PAGE_LINES: usize = 5_000;
 const SINCE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
 /// Handles a logs request.
-pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
     let now = clock::now();
-    let named = asked.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
-    let mut question = question(&asked.query, now)?;
-    let readable = permissions::namespaces(&asked, permissions::LOGS, named).await?;
-    (question.namespaces, question.created) = (readable.namespaces, readable.created);
-    let (records, tenant) = (asked.shared.archive.records()?, asked.tenant.clone());
-    let place = (tenant.stream()?, asked.shared.streams.place()?);
-    let live = match asked.query.flag("follow") {
+    let named = req.query.all("namespace").filter(|name| !name.is_empty()).map(ToOwned::to_owned).collect();
+    let mut log_query = log_query(&req.query, now)?;
+    let readable = permissions::namespaces(&req, permissions::LOGS, named).await?;
+    (log_query.namespaces, log_query.created) = (readable.namespaces, readable.created);
+    let (records, tenant) = (req.shared.monitoring.records()?, req.tenant.clone());
+    let permits = (tenant.stream()?, req.shared.streams.acquire_permit()?);
+    let live = match req.query.flag("follow") {
         true => {
-            let deleted = permissions::any_deleted(&asked, &question.created).await?;
-            Some((live::Live::open(&records, &question, now).await?, deleted))
+            let deleted = permissions::any_deleted(&req, &log_query.created).await?;
+            Some((live::LogFollower::open(&records, &log_query, now).await?, deleted))
         }
         false => None,
     };
     if live.is_some() {
-        question.until = Some(now);
+        log_query.until = Some(now);
     }
     // Read the first page before responding, so that an invalid query gets an error status.
-    let first = Page::read((&*records, &tenant), question, BTreeSet::new()).await?;
+    let first = Page::read((&*records, &tenant), log_query, BTreeSet::new()).await?;
     let pages = stream::unfold(Some(Step::Read(Box::new(first))), move |step| {
         let (records, tenant) = (records.clone(), tenant.clone());
         async move {
             let page = match step? {
                 Step::Read(page) => *page,
-                Step::Ask(question, told) => {
-                    Page::read((&*records, &tenant), *question, told).await.unwrap_or_else(|error| Page::failed(&error))
-                }
+                Step::Fetch(log_query, reported) => Page::read((&*records, &tenant), *log_query, reported)
+                    .await
+                    .unwrap_or_else(|error| Page::failed(&error)),
             };
-            let next = page.next.map(|next| Step::Ask(Box::new(next), page.told));
+            let next = page.next.map(|next| Step::Fetch(Box::new(next), page.reported));
             Some((page.text, next))
         }
     });
-    let live =
-        live.map(|(live, deleted)| live.news().map(|update| text(&update)).take_until(deleted).chain(ended()).boxed());
+    let live = live.map(|(live, deleted)| {
+        live.updates().map(|update| text(&update)).take_until(deleted).chain(end_warning()).boxed()
+    });
     let live = live.unwrap_or_else(|| stream::empty().boxed());
     let lines = pages.filter(|text| futures::future::ready(!text.is_empty())).chain(live);
-    let lines = lines.take_until(asked.lease.ended().boxed()).map(move |part| {
-        let _kept = &place;
+    let lines = lines.take_until(req.lifetime.ended().boxed()).map(move |part| {
+        let _permits = &permits;
         part
     });
     Ok(plain(200, "application/x-ndjson", ReplyBody::Stream(lines.boxed())))
@@ -79,12 +80,12 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
 pub(super) fn limit(query: &Query) -> Result<Option<usize>, ApiError> {
     let Some(text) = query.get("limit") else { return Ok(None) };
     let limit = text.parse().ok().filter(|limit| *limit <= LINES_MAX);
-    let refuse = || ApiError::bad_request(format!("limit: {text:?} must be a number of lines up to {LINES_MAX}"));
-    limit.map(Some).ok_or_else(refuse)
+    let invalid = || ApiError::bad_request(format!("limit: {text:?} must be a number of lines up to {LINES_MAX}"));
+    limit.map(Some).ok_or_else(invalid)
 }
 
 /// Parses the query from the request's parameters, except for the namespaces.
-fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
+fn log_query(query: &Query, now: Timestamp) -> Result<LogQuery, ApiError> {
     let limit = limit(query)?;
     let matcher = |label: &str| {
         let value = query.get(label)?.to_owned();
@@ -92,7 +93,7 @@ fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
     };
     let filter = |pattern: &str| Filter { operator: Operator::Matches, pattern: pattern.to_owned() };
     let since = times::time(query, "since", now)?;
-    Ok(Question {
+    Ok(LogQuery {
         selector: query.get("labelSelector").unwrap_or_default().to_owned(),
         matchers: ["pod", "container", "node"].into_iter().filter_map(matcher).collect(),
         filters: query.all("grep").filter(|pattern| !pattern.is_empty()).map(filter).collect(),
@@ -100,63 +101,63 @@ fn question(query: &Query, now: Timestamp) -> Result<Question, ApiError> {
         until: times::time(query, "until", now)?,
         limit: limit.unwrap_or(PAGE_LINES),
         newest: limit.is_some(),
-        ..Question::default()
+        ..LogQuery::default()
     })
 }
 
 /// Queries all nodes. Returns the merged lines, and warnings about nodes whose lines are missing.
 pub(super) async fn search(
-    from: (&dyn Records, &Arc<Tenant>),
-    question: &Question,
-) -> Result<(Answer, Vec<String>), ApiError> {
-    let (limit, newest) = (question.limit, question.newest);
-    let mut found = Answer::default();
-    let asked = monitoring::Question::Logs(question.clone());
+    from: (&dyn MonitoringBackend, &Arc<Tenant>),
+    log_query: &LogQuery,
+) -> Result<(SearchResult, Vec<String>), ApiError> {
+    let (limit, newest) = (log_query.limit, log_query.newest);
+    let mut found = SearchResult::default();
+    let node_query = monitoring::NodeQuery::Logs(log_query.clone());
     let mut merged = None;
-    let take = |answer, reservation| {
-        found = Answer::merge([std::mem::take(&mut found), answer], limit, newest);
+    let take = |partial, reservation| {
+        found = SearchResult::merge([std::mem::take(&mut found), partial], limit, newest);
         // Merging drops most lines, so only what is left stays charged.
         drop((reservation, merged.take()));
         merged = Some(from.1.reserve(found.text_bytes())?);
         Ok(())
     };
-    let mut told = fan_out::all(from, &asked, (fan_out::read, Answer::extend), take).await?;
+    let mut reported = fan_out::all(from, &node_query, (fan_out::read, SearchResult::extend), take).await?;
     if found.late {
-        told.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
+        reported.push("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
     }
-    Ok((found, told))
+    Ok((found, reported))
 }
 
 /// The next step of a paged response.
 enum Step {
     Read(Box<Page>),
-    Ask(Box<Question>, BTreeSet<String>),
+    Fetch(Box<LogQuery>, BTreeSet<String>),
 }
 
 /// A page of lines, and the query for the next page.
 struct Page {
     text: Bytes,
-    next: Option<Question>,
-    told: BTreeSet<String>,
+    next: Option<LogQuery>,
+    reported: BTreeSet<String>,
 }
 
 impl Page {
     async fn read(
-        from: (&dyn Records, &Arc<Tenant>),
-        question: Question,
-        mut told: BTreeSet<String>,
+        from: (&dyn MonitoringBackend, &Arc<Tenant>),
+        log_query: LogQuery,
+        mut reported: BTreeSet<String>,
     ) -> Result<Self, ApiError> {
-        let (found, warnings) = search(from, &question).await?;
+        let (found, warnings) = search(from, &log_query).await?;
         let mut text = Vec::new();
         // Report each warning once.
-        warnings.into_iter().filter(|warning| told.insert(warning.clone())).for_each(|one| warn(&one, &mut text));
+        warnings.into_iter().filter(|warning| reported.insert(warning.clone())).for_each(|one| warn(&one, &mut text));
         write(&found, &mut text);
         // A page never splits lines that have the same timestamp.
-        let last = found.lines.last().filter(|_| found.more && !question.newest);
+        let last = found.lines.last().filter(|_| found.more && !log_query.newest);
         let after =
             last.and_then(|line| line.time.parse::<Timestamp>().ok()?.checked_add(SignedDuration::from_nanos(1)).ok());
-        let next = after.map(|after| Question { since: Some(after), ..question });
-        Ok(Self { text: from.1.buffer(text)?, next, told })
+        let next = after.map(|after| LogQuery { since: Some(after), ..log_query });
+        Ok(Self { text: from.1.buffer(text)?, next, reported })
     }
 }
 
@@ -164,26 +165,26 @@ impl Page {
     fn failed(error: &ApiError) -> Self {
         let mut text = Vec::new();
         warn(&format!("the remaining logs are missing: {error}"), &mut text);
-        Self { text: text.into(), next: None, told: BTreeSet::new() }
+        Self { text: text.into(), next: None, reported: BTreeSet::new() }
     }
 }
 
-fn text(news: &live::News) -> Bytes {
+fn text(update: &live::LogUpdate) -> Bytes {
     let mut text = Vec::new();
-    match news {
-        live::News::Lines(found) => write(found, &mut text),
-        live::News::Warning(warning) => warn(warning, &mut text),
+    match update {
+        live::LogUpdate::Lines(found) => write(found, &mut text),
+        live::LogUpdate::Warning(warning) => warn(warning, &mut text),
     }
     text.into()
 }
 
-fn write(found: &Answer, text: &mut Vec<u8>) {
+fn write(found: &SearchResult, text: &mut Vec<u8>) {
     found.lines.iter().for_each(|line| push(&object(line, &found.sources[line.source]), text));
 }
 
 /// The warning that ends a followed stream.
-pub(super) fn ended() -> impl futures::Stream<Item = Bytes> {
-    stream::iter([text(&live::News::Warning(permissions::STREAM_ENDED.to_owned()))])
+pub(super) fn end_warning() -> impl futures::Stream<Item = Bytes> {
+    stream::iter([text(&live::LogUpdate::Warning(permissions::STREAM_ENDED.to_owned()))])
 }
 
 pub(super) fn warn(warning: &str, text: &mut Vec<u8>) {

@@ -8,17 +8,16 @@ pub(super) mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::logs::{Answer, Filter, LINES_MAX, Matcher, Operator, Question, logql};
+use ::monitoring_logs::{Filter, LINES_MAX, LogQuery, Matcher, Operator, SearchResult, logql};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{Asked, events, logs, permissions, times};
-use crate::{
-    http::{accept::Encoding, body::ReplyBody},
-    response::render,
-    status::ApiError,
-};
+use super::{MonitoringRequest, events, logs, permissions, times};
+use crate::http::accept::Encoding;
+use crate::http::body::ReplyBody;
+use crate::response::render;
+use crate::status::ApiError;
 
 /// The default line limit, as in Loki.
 const LIMIT_DEFAULT: usize = 100;
@@ -27,38 +26,38 @@ const LIMIT_DEFAULT: usize = 100;
 const RANGE_DEFAULT: SignedDuration = SignedDuration::from_hours(1);
 
 /// Handles a Loki API request.
-pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
-    let query = asked.query.get("query").unwrap_or_default();
+pub(super) async fn handle(req: MonitoringRequest<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
+    let query = req.query.get("query").unwrap_or_default();
     let encoded = |value: Value| Vec::from(render::encode(Encoding::Json, &value));
     let body = match path {
         ["status", "buildinfo"] => encoded(json!({ "version": "3.0.0", "revision": "mesh" })),
-        ["index", "stats"] => encoded(stats(&asked).await?),
+        ["index", "stats"] => encoded(stats(&req).await?),
         // Grafana's query editor requests the fields that parsers would detect.
         ["detected_fields"] => encoded(json!({ "fields": [] })),
         ["detected_field", _, "values"] => encoded(json!({ "values": [] })),
-        ["query" | "query_range"] if !logql::is_of_numbers(query) => lines(&asked, query).await?,
-        ["query"] => metric_queries::instant(&asked, query).await?,
-        ["query_range"] => metric_queries::range(&asked, query).await?,
-        ["index", "volume"] => metric_queries::volume(&asked, query).await?,
-        ["index", "volume_range"] => metric_queries::volumes(&asked, query).await?,
-        ["labels" | "label"] => sources(&asked, "query").await?.encode(names),
-        ["label", name, "values"] => sources(&asked, "query").await?.encode(|all| values(&all, name)),
-        ["series"] => sources(&asked, "match[]").await?.encode(|all| json!(all)),
+        ["query" | "query_range"] if !logql::is_metric_query(query) => lines(&req, query).await?,
+        ["query"] => metric_queries::instant(&req, query).await?,
+        ["query_range"] => metric_queries::range(&req, query).await?,
+        ["index", "volume"] => metric_queries::volume(&req, query).await?,
+        ["index", "volume_range"] => metric_queries::volume_range(&req, query).await?,
+        ["labels" | "label"] => sources(&req, "query").await?.encode(names),
+        ["label", name, "values"] => sources(&req, "query").await?.encode(|all| values(&all, name)),
+        ["series"] => sources(&req, "match[]").await?.encode(|all| json!(all)),
         ["format_query"] => encoded(success((json!(query), Vec::new()))),
         _ => return Err(ApiError::no_such_path()),
     };
-    asked.respond(200, "application/json", body)
+    req.respond(200, "application/json", body)
 }
 
 /// A result, and warnings about nodes that are missing from it.
-type Found = (Value, Vec<String>);
+type DataWithWarnings = (Value, Vec<String>);
 
 /// Grafana shows warnings only if they are next to `data`, not inside it.
-fn success((data, told): Found) -> Value {
+fn success((data, all_warnings): DataWithWarnings) -> Value {
     let mut body = json!({ "status": "success" });
     body["data"] = data;
-    if !told.is_empty() {
-        body["warnings"] = told.into();
+    if !all_warnings.is_empty() {
+        body["warnings"] = all_warnings.into();
     }
     body
 }
@@ -66,106 +65,110 @@ fn success((data, told): Found) -> Value {
 /// The log and event queries of a request, restricted to the namespaces that the user may read.
 #[derive(Clone, Debug)]
 struct Scope {
-    lines: Option<Question>,
-    events: Option<Question>,
+    lines: Option<LogQuery>,
+    events: Option<LogQuery>,
 }
 
 impl Scope {
     /// Events are included if the matchers select their `job`, or if an unfiltered request lists labels.
     async fn of(
-        asked: &Asked<'_>,
+        req: &MonitoringRequest<'_>,
         matchers: Vec<Matcher>,
         filters: Vec<Filter>,
-        is_open: bool,
+        lists_labels: bool,
     ) -> Result<Self, ApiError> {
         let named = matchers.iter().filter(|one| one.label == "namespace" && one.operator == Operator::Is);
         let named: BTreeSet<String> = named.map(|one| one.value.clone()).filter(|name| !name.is_empty()).collect();
-        let lines = permissions::namespaces(asked, permissions::LOGS, named.clone()).await;
-        let with_events = selects_events(asked, &matchers).await? || is_open && matchers.is_empty();
-        let question = |readable: permissions::Readable| Question {
+        let lines = permissions::namespaces(req, permissions::LOGS, named.clone()).await;
+        let with_events = selects_events(req, &matchers).await? || lists_labels && matchers.is_empty();
+        let scoped_query = |readable: permissions::Readable| LogQuery {
             matchers: matchers.clone(),
             filters: filters.clone(),
-            ..readable.question()
+            ..readable.into_query()
         };
         if !with_events {
-            return Ok(Self { lines: Some(question(lines?)), events: None });
+            return Ok(Self { lines: Some(scoped_query(lines?)), events: None });
         }
-        match (lines, permissions::namespaces(asked, permissions::EVENTS, named).await) {
-            (Err(refused), Err(_)) => Err(refused),
-            (lines, events) => Ok(Self { lines: lines.ok().map(question), events: events.ok().map(question) }),
+        match (lines, permissions::namespaces(req, permissions::EVENTS, named).await) {
+            (Err(denied), Err(_)) => Err(denied),
+            (lines, events) => Ok(Self { lines: lines.ok().map(scoped_query), events: events.ok().map(scoped_query) }),
         }
     }
 
     /// Searches logs and events and merges the results.
-    async fn search(&self, asked: &Asked<'_>, how: &Question) -> Result<(Answer, Vec<String>), ApiError> {
-        let with = |scope: &Question| Question {
+    async fn search(
+        &self,
+        req: &MonitoringRequest<'_>,
+        options: &LogQuery,
+    ) -> Result<(SearchResult, Vec<String>), ApiError> {
+        let with = |scope: &LogQuery| LogQuery {
             namespaces: scope.namespaces.clone(),
             created: scope.created.clone(),
             matchers: scope.matchers.clone(),
             filters: scope.filters.clone(),
-            ..how.clone()
+            ..options.clone()
         };
-        let (mut all, mut told) = (Vec::new(), Vec::new());
+        let (mut all, mut all_warnings) = (Vec::new(), Vec::new());
         if let Some(lines) = &self.lines {
-            let records = asked.shared.archive.records()?;
-            let (found, warnings) = logs::search((&*records, &asked.tenant), &with(lines)).await?;
-            (all, told) = (vec![found], warnings);
+            let records = req.shared.monitoring.records()?;
+            let (found, warnings) = logs::search((&*records, &req.tenant), &with(lines)).await?;
+            (all, all_warnings) = (vec![found], warnings);
         }
         if let Some(events) = &self.events {
-            let (found, warnings) = events::search(asked, events::newest(asked).await?, &with(events)).await?;
+            let (found, warnings) = events::search(req, events::newest(req).await?, &with(events)).await?;
             all.push(found);
-            told.extend(warnings);
+            all_warnings.extend(warnings);
         }
-        told.sort();
-        told.dedup();
-        Ok((Answer::merge(all, how.limit, how.newest), told))
+        all_warnings.sort();
+        all_warnings.dedup();
+        Ok((SearchResult::merge(all, options.limit, options.newest), all_warnings))
     }
 }
 
 /// Whether matchers select the stream of events. Compiling a regex is too slow for a serving thread.
-async fn selects_events(asked: &Asked<'_>, matchers: &[Matcher]) -> Result<bool, ApiError> {
-    if !matchers.iter().any(|one| one.label == ::logs::events::JOB.0 && one.operator.is_regex()) {
-        return Ok(::logs::events::are_meant(matchers));
+async fn selects_events(req: &MonitoringRequest<'_>, matchers: &[Matcher]) -> Result<bool, ApiError> {
+    if !matchers.iter().any(|one| one.label == ::monitoring_logs::events::JOB.0 && one.operator.is_regex()) {
+        return Ok(::monitoring_logs::events::are_selected(matchers));
     }
     let matchers = matchers.to_vec();
-    asked.evaluate(move |_| ::logs::events::are_meant(&matchers)).await
+    req.evaluate(move |_| ::monitoring_logs::events::are_selected(&matchers)).await
 }
 
 /// Returns the requested time range.
-fn span(asked: &Asked<'_>) -> Result<(Timestamp, Timestamp), ApiError> {
+fn span(req: &MonitoringRequest<'_>) -> Result<(Timestamp, Timestamp), ApiError> {
     let now = clock::now();
-    let until = times::time(&asked.query, "end", now)?.unwrap_or(now);
-    let since = times::time(&asked.query, "start", now)?.or(times::time(&asked.query, "since", now)?);
+    let until = times::time(&req.query, "end", now)?.unwrap_or(now);
+    let since = times::time(&req.query, "start", now)?.or(times::time(&req.query, "since", now)?);
     Ok((since.or_else(|| until.checked_sub(RANGE_DEFAULT).ok()).unwrap_or(until), until))
 }
 
-fn refused(error: &logql::ParseError) -> ApiError {
+fn parse_error(error: &logql::ParseError) -> ApiError {
     ApiError::bad_request(error.to_string())
 }
 
-fn limit(asked: &Asked<'_>) -> Result<usize, ApiError> {
-    let limit = asked.query.get("limit").map_or(Ok(LIMIT_DEFAULT), str::parse);
+fn limit(req: &MonitoringRequest<'_>) -> Result<usize, ApiError> {
+    let limit = req.query.get("limit").map_or(Ok(LIMIT_DEFAULT), str::parse);
     Ok(limit.map_err(|_| ApiError::bad_request("limit: must be a number"))?.min(LINES_MAX))
 }
 
-async fn lines(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
-    let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
-    let limit = limit(asked)?;
-    let newest = !asked.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
-    let (since, until) = span(asked)?;
-    let how = Question { limit, newest, since: Some(since), until: Some(until), ..Question::default() };
-    let (found, told) = Scope::of(asked, matchers, filters, false).await?.search(asked, &how).await?;
-    let _lines = asked.tenant.reserve(found.text_bytes())?;
-    let encoding = asked.evaluate(move |_| {
+async fn lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    let (matchers, filters) = logql::parse(query).map_err(|error| parse_error(&error))?;
+    let limit = limit(req)?;
+    let newest = !req.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
+    let (since, until) = span(req)?;
+    let options = LogQuery { limit, newest, since: Some(since), until: Some(until), ..LogQuery::default() };
+    let (found, all_warnings) = Scope::of(req, matchers, filters, false).await?.search(req, &options).await?;
+    let _lines = req.tenant.reserve(found.text_bytes())?;
+    let encoding = req.evaluate(move |_| {
         let mut data = json!({ "resultType": "streams", "stats": {} });
         data["result"] = streams(found, limit, newest).into();
-        Vec::from(render::encode(Encoding::Json, &success((data, told))))
+        Vec::from(render::encode(Encoding::Json, &success((data, all_warnings))))
     });
     encoding.await
 }
 
 /// Returns the labels of a source's stdout or stderr stream.
-fn labels(source: &::logs::Source, is_error: bool) -> BTreeMap<String, String> {
+fn labels(source: &::monitoring_logs::Source, is_error: bool) -> BTreeMap<String, String> {
     let mut labels = source.all_labels();
     if !source.container.is_empty() {
         labels.insert("stream".to_owned(), if is_error { "stderr" } else { "stdout" }.to_owned());
@@ -174,7 +177,7 @@ fn labels(source: &::logs::Source, is_error: bool) -> BTreeMap<String, String> {
 }
 
 /// Groups lines by stream. Like Loki, returns at most `limit` lines, even if more have the same timestamp.
-fn streams(mut found: Answer, limit: usize, newest: bool) -> Vec<Value> {
+fn streams(mut found: SearchResult, limit: usize, newest: bool) -> Vec<Value> {
     if newest {
         found.lines.reverse();
     }
@@ -202,25 +205,25 @@ impl Sources {
 }
 
 /// Returns the sources in the requested time range that match the queries in `parameter`, or all if there are none.
-async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError> {
-    let mut queries: Vec<&str> = asked.query.all(parameter).filter(|query| !query.is_empty()).collect();
+async fn sources(req: &MonitoringRequest<'_>, parameter: &str) -> Result<Sources, ApiError> {
+    let mut queries: Vec<&str> = req.query.all(parameter).filter(|query| !query.is_empty()).collect();
     if queries.is_empty() {
         queries.push("{}");
     }
-    let ((since, until), mut all) = (span(asked)?, Sources::default());
-    let how = Question { only_sources: true, since: Some(since), until: Some(until), ..Question::default() };
-    let mut memory = asked.tenant.reserve(0)?;
+    let ((since, until), mut all) = (span(req)?, Sources::default());
+    let options = LogQuery { only_sources: true, since: Some(since), until: Some(until), ..LogQuery::default() };
+    let mut memory = req.tenant.reserve(0)?;
     for query in queries {
-        let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
-        let (found, warnings) = Scope::of(asked, matchers, filters, true).await?.search(asked, &how).await?;
+        let (matchers, filters) = logql::parse(query).map_err(|error| parse_error(&error))?;
+        let (found, warnings) = Scope::of(req, matchers, filters, true).await?.search(req, &options).await?;
         all.bytes += found.bytes;
         all.warnings.extend(warnings);
         if found.more {
             all.warnings.insert("the list of event streams is incomplete; use a shorter time range".to_owned());
         }
-        for labels in found.sources.iter().map(::logs::Source::all_labels) {
+        for labels in found.sources.iter().map(::monitoring_logs::Source::all_labels) {
             if !all.sources.contains(&labels) {
-                memory.grow(promql::labels_bytes(&labels))?;
+                memory.grow(monitoring_promql::labels_bytes(&labels))?;
                 all.sources.insert(labels);
             }
         }
@@ -229,8 +232,8 @@ async fn sources(asked: &Asked<'_>, parameter: &str) -> Result<Sources, ApiError
 }
 
 /// Returns an estimate of how much data a query would read.
-async fn stats(asked: &Asked<'_>) -> Result<Value, ApiError> {
-    let Sources { sources, bytes, .. } = sources(asked, "query").await?;
+async fn stats(req: &MonitoringRequest<'_>) -> Result<Value, ApiError> {
+    let Sources { sources, bytes, .. } = sources(req, "query").await?;
     Ok(json!({ "streams": sources.len(), "chunks": sources.len(), "entries": 0, "bytes": bytes }))
 }
 
@@ -244,7 +247,7 @@ fn values(sources: &BTreeSet<BTreeMap<String, String>>, name: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use ::logs::{Line, Source};
+    use ::monitoring_logs::{Line, Source};
 
     use super::*;
 
@@ -259,7 +262,7 @@ mod tests {
             ..Source::default()
         };
         let lines = vec![line("1970-01-01T00:00:01Z", false, "a"), line("1970-01-01T00:00:02Z", true, "b")];
-        let found = Answer { sources: vec![source], lines, ..Answer::default() };
+        let found = SearchResult { sources: vec![source], lines, ..SearchResult::default() };
         let given = json!(streams(found.clone(), 5, true));
         let labels = |stream: &str| json!({ "app": "web", "namespace": "d", "container": "c", "stream": stream });
         let expect = json!([

@@ -3,33 +3,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::logs::Creation;
-use api::{kinds::namespace::NAMESPACE, meta};
-use auth::{Attributes, user::ANONYMOUS};
-use futures::{
-    FutureExt, StreamExt,
-    future::{self, BoxFuture},
-};
+use ::monitoring_logs::Creation;
+use api::kinds::namespace::NAMESPACE;
+use api::meta;
+use auth::Attributes;
+use auth::user::ANONYMOUS;
+use futures::future::{self, BoxFuture};
+use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
 use store::{Event, Freshness, Scope, View};
 
-use super::Asked;
-use crate::{authorizer, object, request::User, state::ServerState, status::ApiError};
+use super::MonitoringRequest;
+use crate::request::User;
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::{authorizer, object};
 
 /// A permission: verb, API group, resource and subresource.
-pub(crate) type Right = [&'static str; 4];
+pub(crate) type Permission = [&'static str; 4];
 
 /// The permission that `kubectl logs` needs.
-pub(super) const LOGS: Right = ["get", "", "pods", "log"];
+pub(super) const LOGS: Permission = ["get", "", "pods", "log"];
 
 /// The permission that `kubectl events` needs.
-pub(super) const EVENTS: Right = ["list", "", "events", ""];
+pub(super) const EVENTS: Permission = ["list", "", "events", ""];
 
 /// The permission that `kubectl top pods` needs.
-pub(super) const POD_METRICS: Right = ["list", "metrics.k8s.io", "pods", ""];
+pub(super) const POD_METRICS: Permission = ["list", "metrics.k8s.io", "pods", ""];
 
 /// The permission that `kubectl top nodes` needs.
-pub(super) const NODE_METRICS: Right = ["list", "metrics.k8s.io", "nodes", ""];
+pub(super) const NODE_METRICS: Permission = ["list", "metrics.k8s.io", "nodes", ""];
 
 /// The records that a user may read.
 #[derive(Clone, Debug, Default)]
@@ -55,8 +58,12 @@ impl Readable {
     }
 
     /// A log or event query that is restricted to these records.
-    pub(super) fn question(self) -> ::logs::Question {
-        ::logs::Question { namespaces: self.namespaces, created: self.created, ..::logs::Question::default() }
+    pub(super) fn into_query(self) -> ::monitoring_logs::LogQuery {
+        ::monitoring_logs::LogQuery {
+            namespaces: self.namespaces,
+            created: self.created,
+            ..::monitoring_logs::LogQuery::default()
+        }
     }
 }
 
@@ -65,18 +72,18 @@ impl Readable {
 ///
 /// # Errors
 /// 403 that names the first permission.
-pub(crate) async fn require_any(shared: &ServerState, user: &User, rights: &[Right]) -> Result<(), ApiError> {
-    if rights.iter().any(|right| is_cluster_wide(shared, user, *right)) {
+pub(crate) async fn require_any(shared: &ServerState, user: &User, permissions: &[Permission]) -> Result<(), ApiError> {
+    if permissions.iter().any(|permission| is_cluster_wide(shared, user, *permission)) {
         return Ok(());
     }
     let has_any = |view: View| {
-        rights.iter().any(|right| is_cluster_wide(shared, user, *right))
-            || rights.iter().any(|right| allowed(shared, &view, user, *right).next().is_some())
+        permissions.iter().any(|permission| is_cluster_wide(shared, user, *permission))
+            || permissions.iter().any(|permission| allowed(shared, &view, user, *permission).next().is_some())
     };
     if has_any(shared.storage.read(Freshness::Any).await?) {
         return Ok(());
     }
-    let first = rights.first().ok_or_else(ApiError::no_such_path)?;
+    let first = permissions.first().ok_or_else(ApiError::no_such_path)?;
     // Before this denies, it waits for the authorizer to catch up, so a binding that was just created counts below.
     let Err(denied) = authorizer::request(shared, &within(user, *first, "")).await else { return Ok(()) };
     if has_any(shared.storage.read(Freshness::Any).await?) { Ok(()) } else { Err(denied) }
@@ -86,22 +93,26 @@ pub(crate) async fn require_any(shared: &ServerState, user: &User, rights: &[Rig
 ///
 /// # Errors
 /// 403 if the user lacks the permission in a named namespace, or has it nowhere.
-pub(super) async fn namespaces(asked: &Asked<'_>, right: Right, named: BTreeSet<String>) -> Result<Readable, ApiError> {
-    let (shared, user) = (asked.shared, &*asked.user);
+pub(super) async fn namespaces(
+    req: &MonitoringRequest<'_>,
+    permission: Permission,
+    named: BTreeSet<String>,
+) -> Result<Readable, ApiError> {
+    let (shared, user) = (req.shared, &*req.user);
     if !named.is_empty() {
         for namespace in &named {
-            authorizer::request(shared, &within(user, right, namespace)).await?;
+            authorizer::request(shared, &within(user, permission, namespace)).await?;
         }
-        if is_cluster_wide(shared, user, right) {
+        if is_cluster_wide(shared, user, permission) {
             return Ok(Readable { namespaces: Some(named), created: BTreeMap::new() });
         }
         return Ok(Readable::only(&shared.storage.read(Freshness::Any).await?, named));
     }
-    let Err(denied) = authorizer::request(shared, &within(user, right, "")).await else {
+    let Err(denied) = authorizer::request(shared, &within(user, permission, "")).await else {
         return Ok(Readable::default());
     };
     let view = shared.storage.read(Freshness::Any).await?;
-    let names: BTreeSet<String> = allowed(shared, &view, user, right).collect();
+    let names: BTreeSet<String> = allowed(shared, &view, user, permission).collect();
     if names.is_empty() { Err(denied) } else { Ok(Readable::only(&view, names)) }
 }
 
@@ -112,13 +123,13 @@ pub(super) const STREAM_ENDED: &str =
 /// A future that resolves when one of these namespaces is deleted, or when that can no longer be ruled out. A stream must
 /// end then, or it would show its reader the records of the next namespace with that name.
 pub(super) async fn any_deleted(
-    asked: &Asked<'_>,
+    req: &MonitoringRequest<'_>,
     created: &BTreeMap<String, Creation>,
 ) -> Result<BoxFuture<'static, ()>, ApiError> {
     if created.is_empty() {
         return Ok(future::pending().boxed());
     }
-    let view = asked.shared.storage.read(Freshness::Any).await?;
+    let view = req.shared.storage.read(Freshness::Any).await?;
     let is_current = |(name, creation): (&String, &Creation)| {
         view.get(&object::key(&NAMESPACE, "", name)).is_some_and(|record| record.created.0 == creation.revision)
     };
@@ -126,7 +137,7 @@ pub(super) async fn any_deleted(
         return Ok(future::ready(()).boxed());
     }
     let scope = Scope { prefix: object::prefix(&NAMESPACE, ""), index: None };
-    let (mut changes, created) = (asked.shared.storage.watch(scope, view.revision())?, created.clone());
+    let (mut changes, created) = (req.shared.storage.watch(scope, view.revision())?, created.clone());
     Ok(Box::pin(async move {
         let deletes =
             |event: &Event| event.new.is_none() && created.contains_key(object::name_of(&event.subject().key));
@@ -139,8 +150,8 @@ pub(super) async fn any_deleted(
 }
 
 /// Whether the user has the permission in all namespaces.
-pub(super) fn is_cluster_wide(shared: &ServerState, user: &User, right: Right) -> bool {
-    shared.rules.ask(&within(user, right, "")).is_allowed()
+pub(super) fn is_cluster_wide(shared: &ServerState, user: &User, permission: Permission) -> bool {
+    shared.authorizers.authorize(&within(user, permission, "")).is_allowed()
 }
 
 /// The namespaces in which the user has the permission. There are none for anonymous users, who must not be able to
@@ -149,18 +160,20 @@ pub(super) fn allowed<'a>(
     shared: &'a ServerState,
     view: &'a View,
     user: &'a User,
-    right: Right,
+    permission: Permission,
 ) -> impl Iterator<Item = String> + 'a {
     static PREFIX: std::sync::LazyLock<store::Key> = std::sync::LazyLock::new(|| object::prefix(&NAMESPACE, ""));
     let records = view.range(&PREFIX, None).take_while(move |_| user.name != ANONYMOUS);
     let names = records.map(|record| object::name_of(&record.key));
-    names.filter(move |name| shared.rules.ask(&within(user, right, name)).is_allowed()).map(str::to_owned)
+    names
+        .filter(move |name| shared.authorizers.authorize(&within(user, permission, name)).is_allowed())
+        .map(str::to_owned)
 }
 
 /// The authorization request for a permission in a namespace, or cluster-wide if the name is empty.
 pub(super) fn within<'a>(
     user: &'a User,
-    [verb, group, resource, subresource]: Right,
+    [verb, group, resource, subresource]: Permission,
     namespace: &'a str,
 ) -> Attributes<'a> {
     Attributes { subresource, ..Attributes::resource(user, verb, group, resource, namespace, "") }

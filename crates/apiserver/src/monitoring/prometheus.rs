@@ -6,28 +6,23 @@
 use std::collections::BTreeSet;
 
 use api::matcher::Matcher;
-use history::Choice;
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
-use promql::{Grid, Labels, NAME, Need, Query, QueryError};
+use monitoring_promql::{DataRequirement, Grid, Labels, NAME, Query, QueryError};
+use monitoring_tsdb::SeriesSelector;
 use serde_json::{Value, json};
 
-use super::{
-    Asked,
-    encode::{self, QueryKind},
-    fan_out::{self, Encoded},
-    permissions::{self, Readable},
-    rules, samples,
-    state_metrics::Sight,
-    times,
-};
-use crate::{
-    authorizer,
-    http::{accept::Encoding, body::ReplyBody},
-    node_client::monitoring::Question,
-    response::render,
-    status::ApiError,
-};
+use super::encode::{self, QueryKind};
+use super::fan_out::{self, Encoded};
+use super::permissions::{self, Readable};
+use super::state_metrics::Visibility;
+use super::{MonitoringRequest, rules, samples, times};
+use crate::authorizer;
+use crate::http::accept::Encoding;
+use crate::http::body::ReplyBody;
+use crate::node_client::monitoring::NodeQuery;
+use crate::response::render;
+use crate::status::ApiError;
 
 /// The maximum number of steps in a range, as in Prometheus.
 const STEPS_MAX: i64 = 11_000;
@@ -37,16 +32,16 @@ const LABELS_RANGE: SignedDuration = SignedDuration::from_hours(1);
 
 /// An error, reported either in Prometheus' format or as a Kubernetes Status.
 enum Failure {
-    Told(u16, &'static str, String),
+    Prometheus(u16, &'static str, String),
     Api(ApiError),
 }
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         match error.code() {
-            400 => Self::Told(400, "bad_data", error.to_string()),
-            422 => Self::Told(422, "execution", error.to_string()),
-            504 => Self::Told(503, "timeout", error.to_string()),
+            400 => Self::Prometheus(400, "bad_data", error.to_string()),
+            422 => Self::Prometheus(422, "execution", error.to_string()),
+            504 => Self::Prometheus(503, "timeout", error.to_string()),
             _ => Self::Api(error),
         }
     }
@@ -55,34 +50,34 @@ impl From<ApiError> for Failure {
 impl From<QueryError> for Failure {
     fn from(error: QueryError) -> Self {
         match error {
-            QueryError::Parse(_) | QueryError::Unsupported(_) => Self::Told(400, "bad_data", error.to_string()),
+            QueryError::Parse(_) | QueryError::Unsupported(_) => Self::Prometheus(400, "bad_data", error.to_string()),
             QueryError::Failed(_) | QueryError::TooMuch | QueryError::TooLarge => {
-                Self::Told(422, "execution", error.to_string())
+                Self::Prometheus(422, "execution", error.to_string())
             }
-            QueryError::Cancelled => Self::Told(503, "canceled", error.to_string()),
+            QueryError::Cancelled => Self::Prometheus(503, "canceled", error.to_string()),
         }
     }
 }
 
 /// Handles a Prometheus API request.
-pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
+pub(super) async fn handle(req: MonitoringRequest<'_>, path: &[&str]) -> Result<Response<ReplyBody>, ApiError> {
     let result = match path {
-        ["query"] => run(&asked, QueryKind::Instant).await,
-        ["query_range"] => run(&asked, QueryKind::Range).await,
-        ["series"] => labels(&asked, |all| json!(all)).await,
-        ["labels"] => labels(&asked, |all| json!(all.iter().flat_map(Labels::keys).collect::<BTreeSet<_>>())).await,
+        ["query"] => run(&req, QueryKind::Instant).await,
+        ["query_range"] => run(&req, QueryKind::Range).await,
+        ["series"] => labels(&req, |all| json!(all)).await,
+        ["labels"] => labels(&req, |all| json!(all.iter().flat_map(Labels::keys).collect::<BTreeSet<_>>())).await,
         ["label", name, "values"] => {
             let name = (*name).to_owned();
-            labels(&asked, move |all| json!(all.iter().filter_map(|labels| labels.get(&name)).collect::<BTreeSet<_>>()))
+            labels(&req, move |all| json!(all.iter().filter_map(|labels| labels.get(&name)).collect::<BTreeSet<_>>()))
                 .await
         }
-        ["metadata"] => labels(&asked, metadata).await,
+        ["metadata"] => labels(&req, metadata).await,
         // Requested when a data source is set up. Alerts and exemplars are not supported, so the results are empty.
         ["query_exemplars"] => Ok(success(json!([]), &[])),
         ["rules"] => Ok(success(json!({ "groups": [] }), &[])),
         ["alerts"] => Ok(success(json!({ "alerts": [] }), &[])),
         ["format_query"] => {
-            let text = asked.query.get("query").unwrap_or_default();
+            let text = req.query.get("query").unwrap_or_default();
             Query::parse(text).map(|_| success(json!(text), &[])).map_err(Failure::from)
         }
         // Grafana uses this to detect supported features.
@@ -91,13 +86,13 @@ pub(super) async fn answer(asked: Asked<'_>, path: &[&str]) -> Result<Response<R
     };
     let (code, body) = match result {
         Ok(body) => (200, body),
-        Err(Failure::Told(code, kind, why)) => (
+        Err(Failure::Prometheus(code, kind, why)) => (
             code,
             render::encode(Encoding::Json, &json!({ "status": "error", "errorType": kind, "error": why })).into(),
         ),
         Err(Failure::Api(error)) => return Err(error),
     };
-    asked.respond(code, "application/json", body)
+    req.respond(code, "application/json", body)
 }
 
 fn success(data: Value, warnings: &[String]) -> Vec<u8> {
@@ -110,24 +105,24 @@ fn success(data: Value, warnings: &[String]) -> Vec<u8> {
 }
 
 /// Parses the steps of a range query.
-fn grid(asked: &Asked<'_>) -> Result<Grid, Failure> {
-    let refuse = |why: String| Failure::Told(400, "bad_data", why);
+fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, Failure> {
+    let bad_data = |why: String| Failure::Prometheus(400, "bad_data", why);
     let time = |name: &str| -> Result<i64, Failure> {
-        let time = times::time(&asked.query, name, clock::now())?;
-        Ok(time.ok_or_else(|| refuse(format!("invalid parameter {name:?}: it is missing")))?.as_millisecond())
+        let time = times::time(&req.query, name, clock::now())?;
+        Ok(time.ok_or_else(|| bad_data(format!("invalid parameter {name:?}: it is missing")))?.as_millisecond())
     };
-    let (start, end, step) = (time("start")?, time("end")?, asked.query.get("step").unwrap_or_default());
+    let (start, end, step) = (time("start")?, time("end")?, req.query.get("step").unwrap_or_default());
     let seconds = step.parse().ok().or_else(|| Some(step.parse::<SignedDuration>().ok()?.as_secs_f64()));
     let step = seconds.map_or(0, |seconds: f64| (seconds * 1000.0) as i64);
     if step <= 0 {
-        return Err(refuse("invalid parameter \"step\": zero or negative query resolution step widths are not accepted. Try a positive integer".to_owned()));
+        return Err(bad_data("invalid parameter \"step\": zero or negative query resolution step widths are not accepted. Try a positive integer".to_owned()));
     }
     if end < start {
-        return Err(refuse("invalid parameter \"end\": end timestamp must not be before start time".to_owned()));
+        return Err(bad_data("invalid parameter \"end\": end timestamp must not be before start time".to_owned()));
     }
     let count = (end - start) / step + 1;
     if count > STEPS_MAX {
-        return Err(refuse(format!(
+        return Err(bad_data(format!(
             "exceeded maximum resolution of {STEPS_MAX} points per timeseries. Try decreasing the query resolution (?step=XX)"
         )));
     }
@@ -135,28 +130,28 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, Failure> {
 }
 
 /// Plans a query, fetches its samples from all nodes and evaluates it.
-async fn run(asked: &Asked<'_>, kind: QueryKind) -> Result<Vec<u8>, Failure> {
+async fn run(req: &MonitoringRequest<'_>, kind: QueryKind) -> Result<Vec<u8>, Failure> {
     let grid = match kind {
-        QueryKind::Range => grid(asked)?,
+        QueryKind::Range => grid(req)?,
         QueryKind::Instant => {
             let now = clock::now();
-            Grid { start: times::time(&asked.query, "time", now)?.unwrap_or(now).as_millisecond(), step: 1, count: 1 }
+            Grid { start: times::time(&req.query, "time", now)?.unwrap_or(now).as_millisecond(), step: 1, count: 1 }
         }
     };
-    let (text, permitted) = (asked.query.get("query").unwrap_or_default().to_owned(), permitted(asked).await?);
-    let store = rules::Store::of(asked, permitted.namespaces.clone()).await?;
-    let planning = asked.evaluate(move |budget| {
+    let (text, permitted) = (req.query.get("query").unwrap_or_default().to_owned(), permitted(req).await?);
+    let store = rules::Store::of(req, permitted.namespaces.clone()).await?;
+    let planning = req.evaluate(move |budget| {
         let mut query = Query::parse(&text)?;
         let warnings = store.expand(&mut query, budget)?;
-        let question = question(permitted, query.needs(grid), grid)?;
-        Ok::<_, QueryError>((query, question, warnings, budget.held()))
+        let sample_query = sample_query(permitted, query.needs(grid), grid)?;
+        Ok::<_, QueryError>((query, sample_query, warnings, budget.held()))
     });
-    let (query, question, mut warnings, plan_bytes) = planning.await??;
-    let _plan = asked.tenant.reserve(plan_bytes)?;
-    let mut encoded = fetch(asked, question).await?;
-    let mut sight = Sight::of(asked).await?;
-    let evaluating = asked.evaluate(move |budget| {
-        let series = samples::load(&mut encoded, &mut sight, budget)?;
+    let (query, sample_query, mut warnings, plan_bytes) = planning.await??;
+    let _plan = req.tenant.reserve(plan_bytes)?;
+    let mut encoded = fetch(req, sample_query).await?;
+    let mut visibility = Visibility::of(req).await?;
+    let evaluating = req.evaluate(move |budget| {
+        let series = samples::load(&mut encoded, &mut visibility, budget)?;
         let (value, failed_rules) = query.run(grid, &series, budget)?;
         drop(series);
         budget.release_to(value.bytes());
@@ -167,23 +162,32 @@ async fn run(asked: &Asked<'_>, kind: QueryKind) -> Result<Vec<u8>, Failure> {
 }
 
 /// A query to the nodes that selects nothing yet, restricted to what the user may read.
-async fn permitted(asked: &Asked<'_>) -> Result<history::Question, ApiError> {
+async fn permitted(req: &MonitoringRequest<'_>) -> Result<monitoring_tsdb::SampleQuery, ApiError> {
     let of_nodes =
-        authorizer::request(asked.shared, &permissions::within(&asked.user, permissions::NODE_METRICS, "")).await;
+        authorizer::request(req.shared, &permissions::within(&req.user, permissions::NODE_METRICS, "")).await;
     let Readable { namespaces, created } =
-        match permissions::namespaces(asked, permissions::POD_METRICS, BTreeSet::new()).await {
+        match permissions::namespaces(req, permissions::POD_METRICS, BTreeSet::new()).await {
             Err(_) if of_nodes.is_ok() => Readable { namespaces: Some(BTreeSet::new()), ..Readable::default() },
             readable => readable?,
         };
     let created = created.into_iter().map(|(name, created)| (name, created.time.as_millisecond())).collect();
-    Ok(history::Question { namespaces, created, without_nodes: of_nodes.is_err(), ..history::Question::default() })
+    Ok(monitoring_tsdb::SampleQuery {
+        namespaces,
+        created,
+        without_nodes: of_nodes.is_err(),
+        ..monitoring_tsdb::SampleQuery::default()
+    })
 }
 
 /// Adds what a query needs. Compiles its selectors once, so that an invalid query never reaches the nodes.
-fn question(permitted: history::Question, needs: Vec<Need>, grid: Grid) -> Result<history::Question, QueryError> {
+fn sample_query(
+    permitted: monitoring_tsdb::SampleQuery,
+    needs: Vec<DataRequirement>,
+    grid: Grid,
+) -> Result<monitoring_tsdb::SampleQuery, QueryError> {
     let window = needs.iter().map(|need| need.window).collect::<Option<Vec<_>>>();
     let window = window.and_then(|all| all.into_iter().max());
-    let question = history::Question {
+    let sample_query = monitoring_tsdb::SampleQuery {
         from: needs.iter().map(|need| need.from).min().unwrap_or_default(),
         to: needs.iter().map(|need| need.to).max().unwrap_or_default(),
         any_of: needs.into_iter().map(|need| need.matchers).collect::<BTreeSet<Vec<Matcher>>>().into_iter().collect(),
@@ -192,45 +196,45 @@ fn question(permitted: history::Question, needs: Vec<Need>, grid: Grid) -> Resul
         window: window.unwrap_or_default(),
         ..permitted
     };
-    Choice::new(&question)?;
-    Ok(question)
+    SeriesSelector::new(&sample_query)?;
+    Ok(sample_query)
 }
 
-async fn fetch(asked: &Asked<'_>, question: history::Question) -> Result<Encoded, ApiError> {
-    if question.any_of.is_empty() {
+async fn fetch(req: &MonitoringRequest<'_>, sample_query: monitoring_tsdb::SampleQuery) -> Result<Encoded, ApiError> {
+    if sample_query.any_of.is_empty() {
         return Ok(Encoded::default());
     }
-    let records = asked.shared.archive.records()?;
-    fan_out::encoded((&*records, &asked.tenant), &Question::Figures(question)).await
+    let records = req.shared.monitoring.records()?;
+    fan_out::encoded((&*records, &req.tenant), &NodeQuery::Figures(sample_query)).await
 }
 
 /// Finds the series that `match[]` selects, and responds with what `data` makes of their labels.
 async fn labels(
-    asked: &Asked<'_>,
+    req: &MonitoringRequest<'_>,
     data: impl FnOnce(&BTreeSet<Labels>) -> Value + Send + 'static,
 ) -> Result<Vec<u8>, Failure> {
     let now = clock::now();
-    let time = |name: &str, or: Timestamp| {
-        times::time(&asked.query, name, now).map(|time| time.unwrap_or(or).as_millisecond())
-    };
+    let time =
+        |name: &str, or: Timestamp| times::time(&req.query, name, now).map(|time| time.unwrap_or(or).as_millisecond());
     let (from, to) = (time("start", now.saturating_sub(LABELS_RANGE).unwrap_or(now))?, time("end", now)?);
-    let selectors: Vec<String> = asked.query.all("match[]").map(str::to_owned).collect();
-    let permitted = permitted(asked).await?;
-    let planning = asked.evaluate(move |_| {
+    let selectors: Vec<String> = req.query.all("match[]").map(str::to_owned).collect();
+    let permitted = permitted(req).await?;
+    let planning = req.evaluate(move |_| {
         let (grid, mut needs) = (Grid { start: to, step: 1, count: 1 }, Vec::new());
         for selector in selectors {
             needs.extend(Query::parse(&selector)?.needs(grid));
         }
         if needs.is_empty() {
-            needs.push(Need { matchers: Vec::new(), from, to, window: None });
+            needs.push(DataRequirement { matchers: Vec::new(), from, to, window: None });
         }
-        question(permitted, needs, grid)
+        sample_query(permitted, needs, grid)
     });
-    let question = history::Question { from, to, step: 0, window: 0, only_labels: true, ..planning.await?? };
-    let mut encoded = fetch(asked, question).await?;
-    let mut sight = Sight::of(asked).await?;
-    let listing = asked.evaluate(move |budget| {
-        let all = samples::label_sets(&mut encoded, &mut sight, budget)?;
+    let sample_query =
+        monitoring_tsdb::SampleQuery { from, to, step: 0, window: 0, only_labels: true, ..planning.await?? };
+    let mut encoded = fetch(req, sample_query).await?;
+    let mut visibility = Visibility::of(req).await?;
+    let listing = req.evaluate(move |budget| {
+        let all = samples::label_sets(&mut encoded, &mut visibility, budget)?;
         Ok::<_, QueryError>(success(data(&all), &encoded.warnings))
     });
     Ok(listing.await??)
@@ -240,6 +244,6 @@ async fn labels(
 fn metadata(all: &BTreeSet<Labels>) -> Value {
     let names: BTreeSet<&String> = all.iter().filter_map(|labels| labels.get(NAME)).collect();
     let kind = |name: &str| if name.ends_with("_total") { "counter" } else { "gauge" };
-    let told = |name: &String| (name.clone(), json!([{ "type": kind(name), "help": "", "unit": "" }]));
-    Value::Object(names.into_iter().map(told).collect())
+    let entry = |name: &String| (name.clone(), json!([{ "type": kind(name), "help": "", "unit": "" }]));
+    Value::Object(names.into_iter().map(entry).collect())
 }

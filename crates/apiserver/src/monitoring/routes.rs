@@ -1,8 +1,8 @@
 //! The routes below `/mesh`, and the permissions that each requires. A path that is not in [`ROUTES`] is not served.
 
-use state_metrics::KINDS;
+use monitoring_state_metrics::KINDS;
 
-use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Right};
+use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Permission};
 
 /// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ const ROUTES: &[(&str, Endpoint)] = &[
 
 impl Endpoint {
     /// A caller needs at least one of these, cluster-wide or in some namespace.
-    pub(crate) fn permissions(self) -> Vec<Right> {
+    pub(crate) fn permissions(self) -> Vec<Permission> {
         match self {
             Self::Logs | Self::LokiTail => vec![LOGS],
             Self::Events => vec![EVENTS],
@@ -46,8 +46,8 @@ pub fn paths() -> impl Iterator<Item = &'static str> {
 /// The endpoint for a path, and the segments below its prefix.
 pub(crate) fn find(segments: &[String]) -> Option<(Endpoint, &[String])> {
     ROUTES.iter().find_map(|(path, endpoint)| {
-        let wanted: Vec<&str> = path.trim_matches('/').split('/').collect();
-        let (start, rest) = segments.split_at_checked(wanted.len())?;
-        (start == wanted.as_slice() && (rest.is_empty() || path.ends_with('/'))).then_some((*endpoint, rest))
+        let expected: Vec<&str> = path.trim_matches('/').split('/').collect();
+        let (start, rest) = segments.split_at_checked(expected.len())?;
+        (start == expected.as_slice() && (rest.is_empty() || path.ends_with('/'))).then_some((*endpoint, rest))
     })
 }

@@ -5,23 +5,22 @@
 //! rules of `kube-system`, and of namespaces with the label [`CLUSTER_WIDE`], apply to the whole cluster. All others
 //! are confined to their namespace.
 
-use std::{
-    cell::RefCell,
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use api::kinds::{Kind, config_map::CONFIG_MAP, namespace::NAMESPACE};
-use promql::{Budget, Query, QueryError, Rule, labels_bytes};
+use api::kinds::Kind;
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::namespace::NAMESPACE;
+use monitoring_promql::{Budget, Query, QueryError, Rule, labels_bytes};
 use serde_json::Value;
 use store::{Freshness, Key, Record, Revision, View};
 
-use super::Asked;
-use crate::{
-    object,
-    state::{ServerState, monitoring::Rules},
-    status::ApiError,
-};
+use super::MonitoringRequest;
+use crate::object;
+use crate::state::ServerState;
+use crate::state::monitoring::Rules;
+use crate::status::ApiError;
 
 /// The namespace and name of the ConfigMap with rule files.
 const FILES: (&str, &str) = ("kube-system", "prometheus-rules");
@@ -44,9 +43,9 @@ pub(super) struct Store {
 }
 
 impl Store {
-    pub(super) async fn of(asked: &Asked<'_>, readable: Option<BTreeSet<String>>) -> Result<Self, ApiError> {
-        let view = asked.shared.storage.read(Freshness::Any).await?;
-        Ok(Self { shared: asked.shared.clone(), view, readable })
+    pub(super) async fn of(req: &MonitoringRequest<'_>, readable: Option<BTreeSet<String>>) -> Result<Self, ApiError> {
+        let view = req.shared.storage.read(Freshness::Any).await?;
+        Ok(Self { shared: req.shared.clone(), view, readable })
     }
 
     /// Expands the recorded names of a query and returns warnings. Blocking.
@@ -54,7 +53,7 @@ impl Store {
         if !query.has_recorded_names() {
             return Ok(Vec::new());
         }
-        let catalog = self.shared.catalogs.now().catalog.clone();
+        let catalog = self.shared.catalogs.current().catalog.clone();
         let defined = catalog.kinds().find(|kind| (kind.group, kind.kind) == OBJECTS);
         let prefix = defined.map(|kind| (kind, object::prefix(kind, "")));
         let file = self.view.get(&object::key(&CONFIG_MAP, FILES.0, FILES.1));
@@ -83,7 +82,7 @@ impl Store {
     fn cached(&self, objects: &Objects<'_>) -> Arc<Rules> {
         let versions: Vec<(Key, Revision)> =
             objects.iter().map(|(_, record)| (record.key.clone(), record.modified)).collect();
-        let mut cached = self.shared.archive.rules.0.lock();
+        let mut cached = self.shared.monitoring.rules.0.lock();
         if cached.0 != versions {
             let mut rules = Rules::new();
             objects.iter().for_each(|(kind, record)| read(&object::served(kind, record), &mut rules));
@@ -113,7 +112,7 @@ impl Lookup<'_> {
     }
 }
 
-impl promql::Rules for Lookup<'_> {
+impl monitoring_promql::Rules for Lookup<'_> {
     fn cluster_wide(&self, name: &str) -> Vec<Rule> {
         self.cluster_wide.get(name).cloned().unwrap_or_default()
     }

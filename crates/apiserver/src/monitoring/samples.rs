@@ -2,30 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use history::{Block, Run};
-use promql::{Budget, Labels, POINT_BYTES, QueryError, Series, labels_bytes};
+use monitoring_promql::{Budget, Labels, POINT_BYTES, QueryError, Series, labels_bytes};
+use monitoring_tsdb::{Block, Run};
 
-use super::{fan_out::Encoded, state_metrics::Sight};
+use super::fan_out::Encoded;
+use super::state_metrics::Visibility;
 
 /// Memory of one sample while it is loaded: as a value of a block, and as a point of a series.
 const SAMPLE_BYTES: usize = size_of::<f64>() + POINT_BYTES;
 
 /// The series that the user may see. They stay reserved in `budget`.
-pub(super) fn load(encoded: &mut Encoded, sight: &mut Sight, budget: &Budget) -> Result<Vec<Series>, QueryError> {
+pub(super) fn load(
+    encoded: &mut Encoded,
+    visibility: &mut Visibility,
+    budget: &Budget,
+) -> Result<Vec<Series>, QueryError> {
     let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
     for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
         let mut whole = Block::default();
         for block in decoded(parts, &mut encoded.warnings) {
             budget.reserve(block.runs.iter().map(|run| run.values.len() * SAMPLE_BYTES).sum())?;
-            let known = whole.runs.len();
+            let previous_runs = whole.runs.len();
             whole.extend(block);
             // A series that continues from the previous hour is charged for its labels only once.
-            budget.reserve(whole.runs[known..].iter().map(|run| 2 * labels_bytes(&labels(run))).sum())?;
+            budget.reserve(whole.runs[previous_runs..].iter().map(|run| 2 * labels_bytes(&labels(run))).sum())?;
         }
         add(whole, &mut all);
     }
     let visible = |mut series: Series| {
-        let since = sight.visible_since(&series.labels)?;
+        let since = visibility.visible_since(&series.labels)?;
         series.points.retain(|(at, _)| *at >= since);
         Some(series)
     };
@@ -35,14 +40,14 @@ pub(super) fn load(encoded: &mut Encoded, sight: &mut Sight, budget: &Budget) ->
 /// The distinct label sets that the user may see.
 pub(super) fn label_sets(
     encoded: &mut Encoded,
-    sight: &mut Sight,
+    visibility: &mut Visibility,
     budget: &Budget,
 ) -> Result<BTreeSet<Labels>, QueryError> {
     let mut all = BTreeSet::new();
     for (parts, _reservation) in std::mem::take(&mut encoded.nodes) {
         for run in decoded(parts, &mut encoded.warnings).flat_map(|block| block.runs) {
             let labels: Labels = run.labels.into_iter().collect();
-            if !all.contains(&labels) && sight.visible_since(&labels).is_some() {
+            if !all.contains(&labels) && visibility.visible_since(&labels).is_some() {
                 // Once here, and once more for the response.
                 budget.reserve(2 * labels_bytes(&labels))?;
                 all.insert(labels);
@@ -76,18 +81,18 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
     let Block { ticks, runs } = block;
     let mut own: BTreeMap<Labels, Vec<Point>> = BTreeMap::new();
     for run in runs {
-        let known = own.entry(run.labels.into_iter().collect()).or_default();
-        if known.is_empty() {
-            known.reserve_exact(run.values.len() + 1);
+        let merged = own.entry(run.labels.into_iter().collect()).or_default();
+        if merged.is_empty() {
+            merged.reserve_exact(run.values.len() + 1);
         }
         let end = ticks.get(run.first + run.values.len()).map(|at| (*at, None));
         let points = ticks[run.first..].iter().copied().zip(run.values.into_iter().map(Some));
         for point in points.chain(end) {
-            match known.last_mut() {
+            match merged.last_mut() {
                 // The series continued without a gap.
                 Some(last) if last.0 == point.0 && last.1.is_none() => *last = point,
                 Some(last) if last.0 >= point.0 => {}
-                _ => known.push(point),
+                _ => merged.push(point),
             }
         }
     }
@@ -98,16 +103,16 @@ fn add(block: Block, all: &mut BTreeMap<Labels, Series>) {
 }
 
 /// Merges the points of one series from several nodes.
-fn join(known: &mut Vec<Point>, other: Vec<Point>) {
-    if known.is_empty() {
-        return *known = other;
+fn join(merged: &mut Vec<Point>, other: Vec<Point>) {
+    if merged.is_empty() {
+        return *merged = other;
     }
-    known.extend(other);
-    known.sort_by_key(|(at, value)| (*at, value.is_none()));
-    known.dedup_by_key(|(at, _)| *at);
-    let next: Vec<Option<i64>> = known.iter().skip(1).map(|(at, value)| value.map(|_| *at)).chain([None]).collect();
+    merged.extend(other);
+    merged.sort_by_key(|(at, value)| (*at, value.is_none()));
+    merged.dedup_by_key(|(at, _)| *at);
+    let next: Vec<Option<i64>> = merged.iter().skip(1).map(|(at, value)| value.map(|_| *at)).chain([None]).collect();
     let mut next = next.into_iter();
-    known.retain(|(at, value)| {
+    merged.retain(|(at, value)| {
         let next = next.next().flatten();
         value.is_some() || next.is_none_or(|next| next - at > HANDOVER)
     });

@@ -4,46 +4,41 @@
 //! A user sees a kind's metrics in the namespaces where the user may list that kind. [`Visibility`] applies the same
 //! rule to the monitoring history.
 
-use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
-    fmt::Write,
-    io::Read,
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt::Write;
+use std::io::Read;
+use std::sync::Arc;
 
 use api::kinds::Kind;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
-use promql::Budget;
-use state_metrics::{KINDS, Objects};
+use monitoring_promql::Budget;
+use monitoring_state_metrics::{KINDS, KindMetrics};
 use store::{Freshness, View};
 
-use super::{
-    Asked,
-    permissions::{self, Readable},
-};
-use crate::{
-    http::body::ReplyBody,
-    object,
-    request::User,
-    response::plain,
-    state::{ServerState, query_limits::Reservation},
-    status::ApiError,
-};
+use super::MonitoringRequest;
+use super::permissions::{self, Readable};
+use crate::http::body::ReplyBody;
+use crate::object;
+use crate::request::User;
+use crate::response::plain;
+use crate::state::ServerState;
+use crate::state::query_limits::Reservation;
+use crate::status::ApiError;
 
 /// Bytes of a family's text to buffer before compressing. The samples of a family must be contiguous, but each object
 /// adds to every family.
-const OPEN_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Serves a scrape. The whole response is rendered and compressed first, so a client that reads slowly holds nothing
 /// but that memory, which is charged to its tenant.
-pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let (sight, mut reservation) = (Sight::of(&asked).await?, asked.tenant.reserve(0)?);
-    let rendering = asked.tenant.evaluate(asked.shared.config.request_timeout(), move |budget| {
+pub(super) async fn handle(req: MonitoringRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    let (visibility, mut reservation) = (Visibility::of(&req).await?, req.tenant.reserve(0)?);
+    let rendering = req.tenant.evaluate(req.shared.config.request_timeout(), move |budget| {
         let mut texts = Vec::new();
         for objects in KINDS {
-            texts.extend(render(&sight, objects, budget, &mut reservation)?);
+            texts.extend(render(&visibility, objects, budget, &mut reservation)?);
         }
         Ok::<_, ApiError>((texts, reservation))
     });
@@ -52,22 +47,27 @@ pub(super) async fn answer(asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiE
         let _held = &reservation;
         part
     });
-    let body = ReplyBody::Stream(parts.take_until(asked.lease.ended().boxed()).boxed());
+    let body = ReplyBody::Stream(parts.take_until(req.lifetime.ended().boxed()).boxed());
     Ok(plain(200, "text/plain; version=0.0.4; charset=utf-8", body))
 }
 
 /// Renders the metric families of one kind, for the objects that the user may list.
-fn render(sight: &Sight, objects: &Objects, budget: &Budget, memory: &mut Reservation) -> Result<Vec<Text>, ApiError> {
-    let prefixes: Vec<store::Key> = match sight.namespaces(objects.kind) {
+fn render(
+    visibility: &Visibility,
+    objects: &KindMetrics,
+    budget: &Budget,
+    memory: &mut Reservation,
+) -> Result<Vec<Text>, ApiError> {
+    let prefixes: Vec<store::Key> = match visibility.namespaces(objects.kind) {
         None => vec![object::prefix(objects.kind, "")],
         Some(all) => all.iter().map(|namespace| object::prefix(objects.kind, namespace)).collect(),
     };
     let families: Vec<_> = objects.families().collect();
     let mut texts: Vec<Text> = families.iter().map(|_| Text::default()).collect();
-    for record in prefixes.iter().flat_map(|prefix| sight.view.range(prefix, None)) {
+    for record in prefixes.iter().flat_map(|prefix| visibility.view.range(prefix, None)) {
         budget.poll().map_err(|_| ApiError::timeout())?;
         let mut compressed = 0;
-        objects.tell(&object::served(objects.kind, record), |index, labels, value| {
+        objects.collect(&object::served(objects.kind, record), |index, labels, value| {
             let (family, text) = (families[index], &mut texts[index]);
             if text.is_empty() {
                 let kind = if family.is_counter() { "counter" } else { "gauge" };
@@ -108,7 +108,7 @@ impl Text {
         }
         // Writing to a String cannot fail.
         let _ = writeln!(self.open, "{} {value}", if labels.is_empty() { "" } else { "}" });
-        if self.open.len() <= OPEN_BYTES {
+        if self.open.len() <= CHUNK_BYTES {
             return 0;
         }
         // The repeated names compress to about a twentieth.
@@ -134,7 +134,7 @@ impl Text {
 }
 
 /// Decides which object metrics a user may see. Its checks scan namespaces, so use it off the serving threads.
-pub(super) struct Sight {
+pub(super) struct Visibility {
     shared: Arc<ServerState>,
     user: Arc<User>,
     view: View,
@@ -144,27 +144,28 @@ pub(super) struct Sight {
     readable: BTreeMap<&'static str, Readable>,
 }
 
-impl Sight {
-    pub(super) async fn of(asked: &Asked<'_>) -> Result<Self, ApiError> {
-        let view = asked.shared.storage.read(Freshness::Any).await?;
-        let (shared, user) = (asked.shared.clone(), asked.user.clone());
+impl Visibility {
+    pub(super) async fn of(req: &MonitoringRequest<'_>) -> Result<Self, ApiError> {
+        let view = req.shared.storage.read(Freshness::Any).await?;
+        let (shared, user) = (req.shared.clone(), req.user.clone());
         Ok(Self { shared, user, view, kinds: HashMap::new(), readable: BTreeMap::new() })
     }
 
     /// The namespaces in which the user may list a kind; `None` means all.
     fn namespaces(&self, kind: &'static Kind) -> Option<BTreeSet<String>> {
-        let right = ["list", kind.group, kind.plural, ""];
-        match (permissions::is_cluster_wide(&self.shared, &self.user, right), kind.namespaced) {
+        let permission = ["list", kind.group, kind.plural, ""];
+        match (permissions::is_cluster_wide(&self.shared, &self.user, permission), kind.namespaced) {
             (true, _) => None,
-            (false, true) => Some(permissions::allowed(&self.shared, &self.view, &self.user, right).collect()),
+            (false, true) => Some(permissions::allowed(&self.shared, &self.view, &self.user, permission).collect()),
             (false, false) => Some(BTreeSet::new()),
         }
     }
 
     /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
-    pub(super) fn visible_since(&mut self, labels: &promql::Labels) -> Option<i64> {
-        let name = labels.get(promql::NAME).cloned().unwrap_or_default();
-        let kind = *self.kinds.entry(name).or_insert_with_key(|name| state_metrics::of(name).map(|one| one.kind));
+    pub(super) fn visible_since(&mut self, labels: &monitoring_promql::Labels) -> Option<i64> {
+        let name = labels.get(monitoring_promql::NAME).cloned().unwrap_or_default();
+        let kind =
+            *self.kinds.entry(name).or_insert_with_key(|name| monitoring_state_metrics::of(name).map(|one| one.kind));
         let Some(kind) = kind else { return Some(i64::MIN) };
         if !self.readable.contains_key(kind.plural) {
             let readable = self.namespaces(kind).map(|names| Readable::only(&self.view, names));
@@ -186,12 +187,15 @@ mod tests {
         let mut text = Text::default();
         text.push("a", &[("b", "x\"y\\z\n"), ("c", "")], 1.5);
         text.push("a", &[], 1e9);
-        let told = |text: Text| text.parts().flat_map(|part| part.to_vec()).collect::<Vec<u8>>();
-        assert_eq!(String::from_utf8(told(text)).expect("text"), "a{b=\"x\\\"y\\\\z\\n\",c=\"\"} 1.5\na 1000000000\n");
+        let rendered = |text: Text| text.parts().flat_map(|part| part.to_vec()).collect::<Vec<u8>>();
+        assert_eq!(
+            String::from_utf8(rendered(text)).expect("text"),
+            "a{b=\"x\\\"y\\\\z\\n\",c=\"\"} 1.5\na 1000000000\n"
+        );
         let (mut long, lines) = (Text::default(), 20_000);
         (0..lines).for_each(|number| _ = long.push("a", &[("pod", &number.to_string())], 0.0));
         assert!(long.packed.len() > 2 && long.packed.iter().map(Vec::len).sum::<usize>() < 100_000);
-        let told = String::from_utf8(told(long)).expect("text");
-        assert_eq!((told.lines().count(), told.lines().last()), (lines, Some("a{pod=\"19999\"} 0")));
+        let rendered = String::from_utf8(rendered(long)).expect("text");
+        assert_eq!((rendered.lines().count(), rendered.lines().last()), (lines, Some("a{pod=\"19999\"} 0")));
     }
 }

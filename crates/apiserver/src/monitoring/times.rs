@@ -2,7 +2,8 @@
 
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
-use crate::{http::query::Query, status::ApiError};
+use crate::http::query::Query;
+use crate::status::ApiError;
 
 /// Larger numbers are Unix nanoseconds rather than seconds. Loki also distinguishes them by length.
 const SECONDS_MAX: f64 = 1e10;
@@ -13,7 +14,7 @@ const SECONDS_MAX: f64 = 1e10;
 /// 400 for any other format.
 pub(super) fn time(query: &Query, name: &str, now: Timestamp) -> Result<Option<Timestamp>, ApiError> {
     let Some(text) = query.get(name) else { return Ok(None) };
-    let refuse = || {
+    let invalid = || {
         ApiError::bad_request(format!(
             "{name}: {text:?} is not a valid time; use a timestamp such as 2026-01-02T15:04:05Z, Unix \
              seconds, or an age such as 1h30m"
@@ -21,20 +22,20 @@ pub(super) fn time(query: &Query, name: &str, now: Timestamp) -> Result<Option<T
     };
     if let Ok(number) = text.parse::<f64>() {
         if !number.is_finite() {
-            return Err(refuse());
+            return Err(invalid());
         }
         let nanos = match (number.abs() < SECONDS_MAX, text.parse::<i64>()) {
             (true, _) => (number * 1e9) as i128,
             (false, Ok(nanos)) => i128::from(nanos),
             (false, Err(_)) => number as i128,
         };
-        return Timestamp::from_nanosecond(nanos).map(Some).map_err(|_| refuse());
+        return Timestamp::from_nanosecond(nanos).map(Some).map_err(|_| invalid());
     }
     let ago = || {
         let span = text.parse::<Span>().ok()?;
         now.checked_sub(span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?).ok()
     };
-    text.parse().ok().or_else(ago).map(Some).ok_or_else(refuse)
+    text.parse().ok().or_else(ago).map(Some).ok_or_else(invalid)
 }
 
 #[cfg(test)]

@@ -10,15 +10,15 @@ use serde::{Deserialize, Serialize};
 /// A query to one node. Variants may only be added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Question {
+pub enum NodeQuery {
     /// Container logs. Each response part is the JSON of a log search result.
-    Logs(::logs::Question),
-    /// Node and pod metrics. Each response part is a [`history::Block`].
-    Figures(history::Question),
+    Logs(::monitoring_logs::LogQuery),
+    /// Node and pod metrics. Each response part is a `monitoring_tsdb::Block`.
+    Figures(monitoring_tsdb::SampleQuery),
     /// Retained Events. Each response part is the JSON of a log search result.
-    Events(::logs::Question),
-    /// Counts of container log lines. Each response part is a [`::logs::count::Counts`].
-    Counts(::logs::count::Count),
+    Events(::monitoring_logs::LogQuery),
+    /// Counts of container log lines. Each response part is a [`::monitoring_logs::count::Counts`].
+    Counts(::monitoring_logs::count::CountQuery),
 }
 
 /// A member of the cluster.
@@ -27,12 +27,12 @@ pub struct Node {
     /// The node name.
     pub name: String,
     /// How long the node has been unreachable, or `None` if it is reachable.
-    pub silence: Option<Duration>,
+    pub unreachable_for: Option<Duration>,
 }
 
 /// An error from querying a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum RecordsError {
+pub enum NodeQueryError {
     /// The node did not respond.
     #[error("{0}")]
     Unreachable(String),
@@ -46,16 +46,16 @@ pub enum RecordsError {
 
 /// The API server's access to the monitoring history of the nodes.
 #[async_trait]
-pub trait Records: Send + Sync + 'static {
+pub trait MonitoringBackend: Send + Sync + 'static {
     /// Returns all members.
     fn nodes(&self) -> Vec<Node>;
 
     /// Queries a node and returns the parts of its response. An error ends the stream.
-    async fn ask(
+    async fn query(
         &self,
         node: &str,
-        question: &Question,
-    ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError>;
+        node_query: &NodeQuery,
+    ) -> Result<BoxStream<'static, Result<Bytes, NodeQueryError>>, NodeQueryError>;
 }
 
 #[cfg(test)]
@@ -65,11 +65,11 @@ mod tests {
     #[test]
     fn query_sample_round_trips() {
         const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
-        let question: Question = serde_json::from_str(SAMPLE).expect("a valid query");
+        let question: NodeQuery = serde_json::from_str(SAMPLE).expect("a valid query");
         assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
-        let events = Question::Events(::logs::Question::default());
+        let events = NodeQuery::Events(::monitoring_logs::LogQuery::default());
         assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));
-        let refused = serde_json::to_string(&RecordsError::Invalid("why".into())).expect("JSON");
+        let refused = serde_json::to_string(&NodeQueryError::Invalid("why".into())).expect("JSON");
         assert_eq!(refused, r#"{"Invalid":"why"}"#);
     }
 }

@@ -2,10 +2,8 @@
 
 use auth::Attributes;
 
-use super::{
-    User,
-    route::{Target, Verb},
-};
+use super::User;
+use super::route::{Target, Verb};
 use crate::http::query::Query;
 
 /// Returns the authorization attributes of a resource request. `verb` is `None` for an unsupported HTTP method.
@@ -17,8 +15,8 @@ pub(crate) fn attributes<'a>(
 ) -> Attributes<'a> {
     let verb = verb.map_or("", Verb::as_str);
     let (kind, selector) = (target.kind, |name| query.get(name).unwrap_or_default());
-    let asked = Attributes::resource(user, verb, kind.group, kind.plural, &target.namespace, &target.name);
+    let attrs = Attributes::resource(user, verb, kind.group, kind.plural, &target.namespace, &target.name);
     let subresource = target.sub.map_or("", |sub| sub.name);
-    let asked = Attributes { version: kind.version, subresource, ..asked };
-    asked.selecting(selector("fieldSelector"), selector("labelSelector"))
+    let attrs = Attributes { version: kind.version, subresource, ..attrs };
+    attrs.with_selectors(selector("fieldSelector"), selector("labelSelector"))
 }

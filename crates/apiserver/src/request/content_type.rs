@@ -2,7 +2,8 @@
 
 use api::protobuf;
 
-use super::{BodyType, route::Verb};
+use super::BodyType;
+use super::route::Verb;
 use crate::status::ApiError;
 
 /// Media types of objects.

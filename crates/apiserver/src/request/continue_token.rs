@@ -3,7 +3,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#retrieving-large-results-sets-in-chunks>.
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
 use store::Revision;
 
@@ -11,14 +12,14 @@ use crate::status::ApiError;
 
 /// Lifetime of a continue token in seconds. Upstream's tokens expire when etcd compacts their revision after 5 to 10
 /// minutes, and the conformance tests wait for that. Here an idle cluster could retain the revision for days.
-const LIFE_SECONDS: i64 = 300;
+const TOKEN_TTL_SECONDS: i64 = 300;
 
 /// Maximum length of a token. A key has at most about 700 bytes.
 const MAX_TOKEN_BYTES: usize = 4096;
 
 /// A decoded continue token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct ContinueToken {
     /// The revision of the list. `None` continues at the latest revision.
     pub revision: Option<Revision>,
     /// The last key of the previous page.
@@ -27,7 +28,7 @@ pub struct Place {
     pub since: i64,
 }
 
-impl Place {
+impl ContinueToken {
     /// Encodes the token for the client.
     #[must_use]
     pub fn token(&self) -> String {
@@ -62,8 +63,8 @@ impl Place {
 
     /// Returns whether the token has expired.
     #[must_use]
-    pub fn is_old(&self, now: i64) -> bool {
-        self.revision.is_some() && self.since > 0 && now - self.since > LIFE_SECONDS
+    pub fn is_expired(&self, now: i64) -> bool {
+        self.revision.is_some() && self.since > 0 && now - self.since > TOKEN_TTL_SECONDS
     }
 
     /// Returns a 410 error with a token that continues the list inconsistently.
@@ -86,14 +87,14 @@ mod tests {
     use super::*;
 
     fn check(token: &str, ok: bool) {
-        assert_eq!(Place::parse(token, "core/configmaps/").is_ok(), ok, "{token}");
+        assert_eq!(ContinueToken::parse(token, "core/configmaps/").is_ok(), ok, "{token}");
     }
 
     #[test]
     fn rejects_foreign_tokens() {
-        let place = |revision, after: &str| Place { revision, after: after.into(), since: 7 };
+        let place = |revision, after: &str| ContinueToken { revision, after: after.into(), since: 7 };
         let good = place(Some(Revision(5)), "core/configmaps/a/b");
-        assert_eq!(Place::parse(&good.token(), "core/configmaps/"), Ok(good.clone()));
+        assert_eq!(ContinueToken::parse(&good.token(), "core/configmaps/"), Ok(good.clone()));
         check(&place(None, "core/configmaps/a/b").token(), true);
         check(&place(Some(Revision(5)), "core/secrets/a/b").token(), false);
         check("nonsense", false);
@@ -105,13 +106,13 @@ mod tests {
     #[test]
     fn token_expires() {
         for (revision, since, now, expect) in [
-            (Some(Revision(5)), 1000, 1000 + LIFE_SECONDS, false),
-            (Some(Revision(5)), 1000, 1001 + LIFE_SECONDS, true),
+            (Some(Revision(5)), 1000, 1000 + TOKEN_TTL_SECONDS, false),
+            (Some(Revision(5)), 1000, 1001 + TOKEN_TTL_SECONDS, true),
             (Some(Revision(5)), 0, 5000, false),
             (None, 1000, 5000, false),
         ] {
             assert_eq!(
-                Place { revision, after: String::new(), since }.is_old(now),
+                ContinueToken { revision, after: String::new(), since }.is_expired(now),
                 expect,
                 "{revision:?} {since} {now}"
             );

@@ -1,24 +1,27 @@
 //! The per-request cache of objects that a conversion webhook has converted.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
-use api::kinds::{Kind, read::text};
+use api::kinds::Kind;
+use api::kinds::read::text;
 use parking_lot::Mutex;
 use serde_json::Value;
 use store::Record;
 
 use super::Request;
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 /// The conversions of one request, both completed and pending.
 #[derive(Clone, Debug, Default)]
-pub struct Conversions(pub(crate) Option<Arc<Mutex<Known>>>);
+pub struct Conversions(pub(crate) Option<Arc<Mutex<ConversionCache>>>);
 
 #[derive(Debug, Default)]
-pub(crate) struct Known {
+pub(crate) struct ConversionCache {
     /// Converted objects, keyed by target version and source JSON.
     pub(crate) done: HashMap<(&'static str, String), Value>,
-    pub(crate) wanted: Vec<(&'static Kind, Value)>,
+    pub(crate) pending: Vec<(&'static Kind, Value)>,
 }
 
 impl Conversions {
@@ -33,13 +36,13 @@ impl Conversions {
     /// # Errors
     /// Fails if the conversion is still pending. See [`Self::fetch`].
     fn to(&self, kind: &'static Kind, object: &mut Value) -> Result<(), ApiError> {
-        let Some(known) = self.0.as_ref().filter(|_| is_foreign(kind, object)) else { return Ok(()) };
-        let mut known = known.lock();
-        if let Some(done) = known.done.get(&(kind.version, object.to_string())) {
+        let Some(cache) = self.0.as_ref().filter(|_| needs_conversion(kind, object)) else { return Ok(()) };
+        let mut cache = cache.lock();
+        if let Some(done) = cache.done.get(&(kind.version, object.to_string())) {
             done.clone_into(object);
             return Ok(());
         }
-        known.wanted.push((kind, object.clone()));
+        cache.pending.push((kind, object.clone()));
         Err(ApiError::internal("an object has yet to be converted"))
     }
 
@@ -64,8 +67,8 @@ impl Conversions {
     }
 
     /// Returns whether any conversion is pending.
-    pub(crate) fn lacks(&self) -> bool {
-        self.0.as_ref().is_some_and(|known| !known.lock().wanted.is_empty())
+    pub(crate) fn has_pending(&self) -> bool {
+        self.0.as_ref().is_some_and(|cache| !cache.lock().pending.is_empty())
     }
 }
 
@@ -90,6 +93,6 @@ impl Request {
 }
 
 /// Returns whether `object` needs a webhook to be converted to `kind`.
-pub(crate) fn is_foreign(kind: &Kind, object: &Value) -> bool {
+pub(crate) fn needs_conversion(kind: &Kind, object: &Value) -> bool {
     kind.hooks.custom.is_some_and(|custom| custom.converts) && text(object, "/apiVersion") != kind.api_version()
 }

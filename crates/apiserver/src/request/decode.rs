@@ -1,20 +1,17 @@
 //! Turns a request body into an object that can be stored: parsing, name and namespace checks, defaulting and
 //! validation. The rules are in [`api`]. This module runs them in order.
 
-use api::{
-    bounds,
-    facts::{self, Type},
-    field::Errors,
-    kinds::{Kind, NameRule, Subresource},
-    meta, names,
-    object_meta::{self, NameCheck},
-    status::Status,
-    strict::{self, DecodeError, Mode},
-    yaml,
-};
+use api::field::Errors;
+use api::kinds::{Kind, NameRule, Subresource};
+use api::object_meta::{self, NameCheck};
+use api::status::Status;
+use api::strict::{self, DecodeError, Mode};
+use api::type_info::{self, Type};
+use api::{bounds, meta, names, yaml};
 use serde_json::Value;
 
-use super::{BodyType, Request, route::Target};
+use super::route::Target;
+use super::{BodyType, Request};
 use crate::status::ApiError;
 
 /// Upstream's prefix for YAML parser errors.
@@ -44,10 +41,10 @@ fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<Stri
 /// problem.
 fn read_yaml(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
     if request.body.first() == Some(&b'{')
-        && let Ok((value, complaints)) = strict::parse(&request.body)
-        && complaints.is_empty()
+        && let Ok((value, field_errors)) = strict::parse(&request.body)
+        && field_errors.is_empty()
     {
-        return Ok((value, complaints));
+        return Ok((value, field_errors));
     }
     let found = yaml::parse(&request.body, ty);
     found.map_err(|why| match request.body_type {
@@ -74,59 +71,59 @@ pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), Api
     };
     if object.is_object() {
         if request.body_type == BodyType::Apply {
-            says_its_type(&object)?;
+            require_type_meta(&object)?;
         }
         check_type(&mut object, group, version, name)?;
     }
-    let conformed = match is_whole(kind, sub) {
+    let conformed = match is_full_object(kind, sub) {
         true => kind.conform(&mut object),
         false => strict::conform(&mut object, ty),
     };
     let unknown = conformed.map_err(|e| e.status(version, name))?;
-    let complaints = match request.body_type {
-        BodyType::Apply => declared(&object, (group, version, name), duplicate, &unknown, mode)?,
-        BodyType::Yaml if mode == Mode::Strict => match twice(&duplicate) {
-            Some(complaint) => [vec![complaint], unknown].concat(),
+    let field_errors = match request.body_type {
+        BodyType::Apply => check_apply_fields(&object, (group, version, name), duplicate, &unknown, mode)?,
+        BodyType::Yaml if mode == Mode::Strict => match duplicate_keys_error(&duplicate) {
+            Some(field_error) => [vec![field_error], unknown].concat(),
             None => unknown,
         },
         BodyType::Yaml => duplicate.into_iter().chain(unknown).collect(),
         _ => strict::in_order(&request.body, duplicate, unknown),
     };
-    judge(complaints, (version, name), mode).map(|warnings| (object, warnings))
+    apply_field_validation(field_errors, (version, name), mode).map(|warnings| (object, warnings))
 }
 
 /// Returns whether the body is the full object, as it is for `status`.
-fn is_whole(kind: &Kind, sub: Option<&Subresource>) -> bool {
+fn is_full_object(kind: &Kind, sub: Option<&Subresource>) -> bool {
     sub.is_none_or(|sub| sub.type_name == kind.type_name)
 }
 
 fn type_of(kind: &Kind, sub: Option<&Subresource>) -> Option<&'static Type> {
-    if is_whole(kind, sub) { kind.ty() } else { facts::ty(sub.map_or("", |sub| sub.type_name)) }
+    if is_full_object(kind, sub) { kind.ty() } else { type_info::ty(sub.map_or("", |sub| sub.type_name)) }
 }
 
 /// Combines the duplicate keys of a YAML body into one error.
-fn twice(duplicate: &[String]) -> Option<String> {
+fn duplicate_keys_error(duplicate: &[String]) -> Option<String> {
     (!duplicate.is_empty()).then(|| format!("{YAML_ERROR}: yaml: unmarshal errors:\n  {}", duplicate.join("\n  ")))
 }
 
 /// Returns the field errors of an apply configuration. An unknown field cannot be owned, so it is an error in every
 /// mode.
-fn declared(
+fn check_apply_fields(
     config: &Value,
     (group, version, kind): (&str, &str, &str),
     duplicate: Vec<String>,
     unknown: &[String],
     mode: Mode,
 ) -> Result<Vec<String>, ApiError> {
-    if let Some(complaint) = twice(&duplicate).filter(|_| mode == Mode::Strict) {
-        return Err(ApiError::bad_request(format!("error strict decoding YAML: {complaint}")));
+    if let Some(field_error) = duplicate_keys_error(&duplicate).filter(|_| mode == Mode::Strict) {
+        return Err(ApiError::bad_request(format!("error strict decoding YAML: {field_error}")));
     }
     if unknown.is_empty() {
         return Ok(duplicate);
     }
-    let path = |complaint: &String| complaint.trim_start_matches("unknown field ").trim_matches('"').to_owned();
+    let path = |field_error: &String| field_error.trim_start_matches("unknown field ").trim_matches('"').to_owned();
     let errors: Vec<String> =
-        unknown.iter().map(|complaint| format!(".{}: field not declared in schema", path(complaint))).collect();
+        unknown.iter().map(|field_error| format!(".{}: field not declared in schema", path(field_error))).collect();
     let errors = if errors.len() == 1 { errors.concat() } else { format!("errors:\n  {}", errors.join("\n  ")) };
     let (namespace, name) = (meta::namespace(config), meta::name(config));
     let what = format!("{namespace}/{name}; {group}/{version}, Kind={kind}");
@@ -144,22 +141,26 @@ pub fn conform(
     (version, kind): (&str, &str),
     mode: Mode,
 ) -> Result<Vec<String>, ApiError> {
-    let unknown = strict::conform(object, facts::ty(type_name)).map_err(|e| e.status(version, kind))?;
-    judge(unknown, (version, kind), mode)
+    let unknown = strict::conform(object, type_info::ty(type_name)).map_err(|e| e.status(version, kind))?;
+    apply_field_validation(unknown, (version, kind), mode)
 }
 
 /// Turns field errors into warnings, or into a 400 in strict mode.
-fn judge(mut complaints: Vec<String>, (version, kind): (&str, &str), mode: Mode) -> Result<Vec<String>, ApiError> {
-    complaints.truncate(strict::COMPLAINTS_MAX);
+fn apply_field_validation(
+    mut field_errors: Vec<String>,
+    (version, kind): (&str, &str),
+    mode: Mode,
+) -> Result<Vec<String>, ApiError> {
+    field_errors.truncate(strict::FIELD_WARNINGS_MAX);
     match mode {
-        Mode::Strict if !complaints.is_empty() => Err(DecodeError::Strict(complaints).status(version, kind).into()),
-        Mode::Warn => Ok(complaints),
+        Mode::Strict if !field_errors.is_empty() => Err(DecodeError::Strict(field_errors).status(version, kind).into()),
+        Mode::Warn => Ok(field_errors),
         Mode::Strict | Mode::Ignore => Ok(Vec::new()),
     }
 }
 
 /// Checks that an apply configuration has `apiVersion` and `kind`.
-fn says_its_type(config: &Value) -> Result<(), ApiError> {
+fn require_type_meta(config: &Value) -> Result<(), ApiError> {
     let (api_version, kind) = (meta::api_version(config), meta::kind(config));
     if !api_version.is_empty() && !kind.is_empty() {
         return Ok(());
@@ -170,18 +171,18 @@ fn says_its_type(config: &Value) -> Result<(), ApiError> {
 
 /// Sets `apiVersion` and `kind`. They may be absent, but must match if present.
 fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Result<(), ApiError> {
-    let wanted = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+    let expected = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     let (sent, sent_kind) = (meta::api_version(object), meta::kind(object));
-    if !sent.is_empty() && sent != wanted {
+    if !sent.is_empty() && sent != expected {
         let message =
-            format!("the API version in the data ({sent}) does not match the expected API version ({wanted})");
+            format!("the API version in the data ({sent}) does not match the expected API version ({expected})");
         return Err(ApiError::bad_request(message));
     }
     if !sent_kind.is_empty() && sent_kind != kind {
         let message = format!("{sent_kind} in version {version:?} cannot be handled as a {kind}");
         return Err(ApiError::bad_request(message));
     }
-    object["apiVersion"] = wanted.into();
+    object["apiVersion"] = expected.into();
     object["kind"] = kind.into();
     Ok(())
 }
@@ -190,7 +191,7 @@ fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Res
 ///
 /// # Errors
 /// 400 if the object has a different name or namespace.
-pub fn check_place(target: &Target, object: &mut Value) -> Result<(), ApiError> {
+pub fn check_name_and_namespace(target: &Target, object: &mut Value) -> Result<(), ApiError> {
     let name = meta::name(object);
     if !target.name.is_empty() {
         if !name.is_empty() && name != target.name {
@@ -228,7 +229,7 @@ pub fn validate(kind: &Kind, object: &Value) -> Result<(), ApiError> {
         object_meta::check_finalizer_names(object, None, &mut errors);
     }
     kind.validate(object, None, &mut errors);
-    refuse(kind, meta::name(object), &errors)
+    reject_if_invalid(kind, meta::name(object), &errors)
 }
 
 fn is_strict(kind: &Kind) -> bool {
@@ -242,7 +243,7 @@ pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &
         object_meta::check_finalizer_names(new, Some(old), errors);
     }
     kind.validate(new, Some(old), errors);
-    match kind.hooks.validate_part.filter(|_| !part.is_empty()) {
+    match kind.hooks.validate_subresource.filter(|_| !part.is_empty()) {
         Some(validate) => validate(part, new, old, errors),
         None => (kind.hooks.validate_update)(new, old, errors),
     }
@@ -255,7 +256,7 @@ pub fn check_update(kind: &Kind, part: &str, new: &Value, old: &Value, errors: &
 pub(crate) fn check_lists(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     bounds::check_lists(new, old, &mut errors);
-    refuse(kind, meta::name(new), &errors)
+    reject_if_invalid(kind, meta::name(new), &errors)
 }
 
 /// Checks that an object in its final form can be read back.
@@ -265,14 +266,14 @@ pub(crate) fn check_lists(kind: &Kind, new: &Value, old: Option<&Value>) -> Resu
 pub(crate) fn check_depth(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     bounds::check_depth(new, old, &mut errors);
-    refuse(kind, meta::name(new), &errors)
+    reject_if_invalid(kind, meta::name(new), &errors)
 }
 
 /// Converts validation errors to an API error.
 ///
 /// # Errors
 /// 422 if `errors` is not empty.
-pub fn refuse(kind: &Kind, name: &str, errors: &Errors) -> Result<(), ApiError> {
+pub fn reject_if_invalid(kind: &Kind, name: &str, errors: &Errors) -> Result<(), ApiError> {
     if errors.is_empty() { Ok(()) } else { Err(ApiError::invalid(kind.group, kind.kind, name, errors)) }
 }
 

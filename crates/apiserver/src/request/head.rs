@@ -2,14 +2,13 @@
 
 use std::net::IpAddr;
 
-use auth::{certificate::Certificate, user::CertificateError};
+use auth::certificate::Certificate;
+use auth::user::CertificateError;
 use http::{HeaderMap, Method, Uri, header};
 
 use super::route;
-use crate::http::{
-    accept::{self, Encoding},
-    query::{Query, decode},
-};
+use crate::http::accept::{self, Encoding};
+use crate::http::query::{Query, decode};
 
 /// Per-connection state.
 #[derive(Debug, Default)]
@@ -57,7 +56,7 @@ impl Head {
 
     /// Returns the encoding for a Status or another document with only one representation.
     pub(crate) fn encoding(&self) -> Encoding {
-        accept::whole(self.text(header::ACCEPT))
+        accept::negotiate_encoding(self.text(header::ACCEPT))
     }
 }
 

@@ -2,16 +2,15 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/common-parameters/common-parameters/>.
 
-use api::{
-    field::{Errors, Path},
-    managed, object_meta,
-    strict::Mode,
-};
+use api::field::{Errors, Path};
+use api::strict::Mode;
+use api::{managed, object_meta};
 use jiff::Timestamp;
 use serde_json::Value;
 
 use super::Request;
-use crate::{http::query::Query, status::ApiError};
+use crate::http::query::Query;
+use crate::status::ApiError;
 
 /// Options of a create, update or patch.
 #[derive(Clone, Debug)]
@@ -60,8 +59,8 @@ impl WriteOptions {
 
     /// Returns the commit options.
     #[must_use]
-    pub fn terms(&self) -> Terms {
-        Terms { dry_run: self.dry_run, term: self.term, now: self.now }
+    pub fn commit_options(&self) -> CommitOptions {
+        CommitOptions { dry_run: self.dry_run, term: self.term, now: self.now }
     }
 }
 
@@ -99,7 +98,7 @@ pub struct DeleteOptions {
     /// What happens to the object's dependents.
     pub propagation: Option<Propagation>,
     /// Set by the legacy `orphanDependents: false`. The response is then 202 if the object is not removed immediately.
-    pub accepts: bool,
+    pub responds_accepted: bool,
 }
 
 impl DeleteOptions {
@@ -146,7 +145,7 @@ impl DeleteOptions {
             version: precondition("resourceVersion"),
             grace_seconds: grace(body, query)?,
             propagation,
-            accepts: orphan == Some(false),
+            responds_accepted: orphan == Some(false),
         })
     }
 }
@@ -179,7 +178,7 @@ fn propagation(policy: Option<&str>, orphan: Option<bool>, errors: &mut Errors) 
 
 /// Options for committing a write.
 #[derive(Clone, Copy, Debug)]
-pub struct Terms {
+pub struct CommitOptions {
     /// Skip the commit.
     pub dry_run: bool,
     /// Commit only during this leadership term.

@@ -7,17 +7,17 @@ use parking_lot::Mutex;
 
 /// Warnings that admission returns to the client. If a request is admitted more than once, the last result is kept.
 #[derive(Clone, Debug, Default)]
-pub struct Remarks(pub(crate) Arc<Mutex<Option<Remark>>>);
+pub struct AdmissionWarnings(pub(crate) Arc<Mutex<Option<PendingWarning>>>);
 
 #[derive(Clone, Debug)]
-pub(crate) enum Remark {
+pub(crate) enum PendingWarning {
     Warning(String),
     /// The namespace now enforces a stricter level.
     Stricter(String, LevelVersion),
 }
 
-impl Remarks {
-    pub(crate) fn set(&self, remark: Option<Remark>) {
+impl AdmissionWarnings {
+    pub(crate) fn set(&self, remark: Option<PendingWarning>) {
         *self.0.lock() = remark;
     }
 }

@@ -2,10 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#resource-uris>.
 
-use api::{
-    catalog::Catalog,
-    kinds::{Kind, Subresource},
-};
+use api::catalog::Catalog;
+use api::kinds::{Kind, Subresource};
 pub use api_common::request::Verb;
 use http::Method;
 
@@ -62,7 +60,7 @@ impl Target {
 
     /// Converts the target and query to a watch of the collection. A named object becomes a field selector.
     #[must_use]
-    pub fn followed(mut self, query: &mut Query) -> Self {
+    pub fn into_watch(mut self, query: &mut Query) -> Self {
         query.set("watch", "true");
         if !self.name.is_empty() {
             query.set("fieldSelector", &format!("metadata.name={}", self.name));
@@ -102,7 +100,7 @@ pub fn segments(path: &str) -> Vec<String> {
 }
 
 /// Removes the `watch` segment from a legacy watch path such as `/api/v1/watch/...`. Returns whether it was present.
-pub fn follows(segments: &mut Vec<String>) -> bool {
+pub fn strip_watch_segment(segments: &mut Vec<String>) -> bool {
     let at = if segments.first().is_some_and(|first| first == "api") { 2 } else { 3 };
     let found = segments.get(at).is_some_and(|segment| segment == "watch");
     if found {
@@ -126,7 +124,10 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
     let (namespace, plural, rest) = match rest {
         ["namespaces"] => ("", "namespaces", &[][..]),
         ["namespaces", name, sub @ ("status" | "finalize")] if group.is_empty() => {
-            return part(Target::new(catalog.by_resource(group, version, "namespaces")?, *name, *name), sub);
+            return with_subresource(
+                Target::new(catalog.by_resource(group, version, "namespaces")?, *name, *name),
+                sub,
+            );
         }
         ["namespaces", name] if group.is_empty() => {
             return Some(Target::new(catalog.by_resource(group, version, "namespaces")?, *name, *name));
@@ -136,19 +137,19 @@ fn in_group(catalog: &Catalog, group: &str, version: &str, rest: &[&str]) -> Opt
         [] => return None,
     };
     let kind = catalog.by_resource(group, version, plural)?;
-    let placed = kind.namespaced || namespace.is_empty();
-    let target = |name: &str| placed.then(|| Target::new(kind, namespace, name));
+    let scope_matches = kind.namespaced || namespace.is_empty();
+    let target = |name: &str| scope_matches.then(|| Target::new(kind, namespace, name));
     match rest {
         [] => target(""),
         [name] => target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty()),
-        [name, sub] => part(target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty())?, sub),
+        [name, sub] => with_subresource(target(name).filter(|t| !kind.namespaced || !t.namespace.is_empty())?, sub),
         // The remaining segments are the proxied path.
-        [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => part(target(name)?, sub),
+        [name, sub @ PROXY, ..] if kind.namespaced != namespace.is_empty() => with_subresource(target(name)?, sub),
         _ => None,
     }
 }
 
-fn part(target: Target, sub: &str) -> Option<Target> {
+fn with_subresource(target: Target, sub: &str) -> Option<Target> {
     let sub = target.kind.subresource(sub)?;
     Some(Target { sub: Some(sub), ..target })
 }
@@ -165,21 +166,21 @@ mod tests {
         assert_eq!(found, expect, "{path}");
     }
 
-    fn check_followed(path: &str, expect: (&str, &str, Option<&str>)) {
+    fn check_watch(path: &str, expect: (&str, &str, Option<&str>)) {
         let (mut segments, mut query) = (segments(path), Query::default());
-        assert!(follows(&mut segments), "{path}");
-        let target = target(&Catalog::built_in(), &segments).expect("there").followed(&mut query);
+        assert!(strip_watch_segment(&mut segments), "{path}");
+        let target = target(&Catalog::built_in(), &segments).expect("there").into_watch(&mut query);
         assert_eq!(target.verb(&Method::GET, &query), Some(Verb::Watch));
         assert_eq!((target.kind.plural, target.namespace.as_str(), query.get("fieldSelector")), expect, "{path}");
     }
 
     #[test]
     fn legacy_watch_paths_are_equivalent() {
-        check_followed("/api/v1/watch/pods", ("pods", "", None));
-        check_followed("/apis/apps/v1/watch/namespaces/a/deployments", ("deployments", "a", None));
-        check_followed("/api/v1/watch/namespaces/a/pods/b", ("pods", "a", Some("metadata.name=b")));
-        check_followed("/api/v1/watch/namespaces/a", ("namespaces", "", Some("metadata.name=a")));
-        assert!(!follows(&mut segments("/api/v1/namespaces/watch")));
+        check_watch("/api/v1/watch/pods", ("pods", "", None));
+        check_watch("/apis/apps/v1/watch/namespaces/a/deployments", ("deployments", "a", None));
+        check_watch("/api/v1/watch/namespaces/a/pods/b", ("pods", "a", Some("metadata.name=b")));
+        check_watch("/api/v1/watch/namespaces/a", ("namespaces", "", Some("metadata.name=a")));
+        assert!(!strip_watch_segment(&mut segments("/api/v1/namespaces/watch")));
     }
 
     #[test]

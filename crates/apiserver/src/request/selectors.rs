@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::Kind,
-    selector::{Fields, Labels},
-};
+use api::kinds::Kind;
+use api::selector::{Fields, Labels};
 use store::{Record, Scope};
 
-use crate::{http::query::Query, object, status::ApiError};
+use crate::http::query::Query;
+use crate::object;
+use crate::status::ApiError;
 
 /// Maximum number of label and field requirements combined. Each is evaluated for every object and event.
 const REQUIREMENTS_MAX: usize = 100;
@@ -24,7 +24,7 @@ pub struct Selection {
     fields: Option<Fields>,
     /// Whether a selected field may be missing from stored records, because it belongs to another version or was added
     /// to the CRD later. Records must then be converted before they are matched.
-    pub is_late: bool,
+    pub needs_conversion: bool,
 }
 
 impl Selection {
@@ -54,16 +54,16 @@ impl Selection {
         let index = fields.as_ref().and_then(|f| indexed(kind, f));
         let of_metadata = |name: &str| name.starts_with("metadata.");
         let own = fields.iter().flat_map(|fields| &fields.0).any(|one| !of_metadata(&one.field));
-        let is_late =
+        let needs_conversion =
             own && kind.hooks.custom.is_some_and(|custom| custom.has_changed || !std::ptr::eq(kind.stored(), kind));
-        Ok(Self { scope: Scope { prefix, index }, labels, fields, is_late })
+        Ok(Self { scope: Scope { prefix, index }, labels, fields, needs_conversion })
     }
 
     /// Selects a whole collection.
     #[must_use]
     pub fn all(kind: &'static Kind, namespace: &str) -> Self {
         let scope = Scope { prefix: object::prefix(kind, namespace), index: None };
-        Self { scope, labels: None, fields: None, is_late: false }
+        Self { scope, labels: None, fields: None, needs_conversion: false }
     }
 
     /// Returns whether everything in the scope is selected.
@@ -74,13 +74,13 @@ impl Selection {
 
     /// Returns the selection without its field selector, for matching records before conversion.
     #[must_use]
-    pub fn early(&self) -> Self {
-        Self { fields: None, is_late: false, ..self.clone() }
+    pub fn without_fields(&self) -> Self {
+        Self { fields: None, needs_conversion: false, ..self.clone() }
     }
 
     /// Returns whether the record is selected.
     #[must_use]
-    pub fn takes(&self, record: &Record) -> bool {
+    pub fn matches(&self, record: &Record) -> bool {
         self.labels.as_ref().is_none_or(|labels| labels.matches(&record.labels))
             && self.fields.as_ref().is_none_or(|fields| fields.matches(&record.fields))
     }

@@ -1,15 +1,11 @@
 //! Fetches the resource usage of all nodes and their pods, and caches it for a few seconds for all clients.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use api::{
-    condition,
-    kinds::{
-        node::NODE,
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::read::{items, text};
+use api::{condition, meta};
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::{Request, header};
@@ -19,73 +15,70 @@ use store::{Freshness, Record};
 use tokio::time::{Instant, timeout};
 use tracing::debug;
 
-use crate::{
-    egress::exchange,
-    node_client::kubelet::{Kubelets, Place},
-    object,
-    state::{
-        ServerState,
-        resource_metrics::{Asked, OfNode, Told},
-    },
-    status::ApiError,
-};
+use crate::egress::exchange;
+use crate::node_client::kubelet::{Kubelets, Seat};
+use crate::object;
+use crate::state::ServerState;
+use crate::state::resource_metrics::{ClusterUsage, NodeUsage, UsageCache};
+use crate::status::ApiError;
 
 /// How long the usage is cached.
-const GOOD_FOR: Duration = Duration::from_secs(10);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// Timeout for a node, after which it is omitted. On its first request a node takes two samples a second apart.
-const PATIENCE: Duration = Duration::from_secs(3);
+const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Number of nodes to query concurrently.
-const AT_ONCE: usize = 64;
+const CONCURRENT_NODES: usize = 64;
 
 /// The kubelet API path.
 const PATH: &str = "/stats/usage";
 
-impl Asked {
+impl UsageCache {
     /// Returns the cached usage, fetching it if it is stale. Concurrent callers share one fetch.
-    pub(super) async fn of_nodes(&self, shared: &ServerState) -> Result<Arc<Told>, ApiError> {
-        let mut known = self.0.lock().await;
-        if let Some((at, told)) = known.as_ref().filter(|(at, _)| at.elapsed() < GOOD_FOR) {
+    pub(super) async fn get(&self, shared: &ServerState) -> Result<Arc<ClusterUsage>, ApiError> {
+        let mut cached = self.0.lock().await;
+        if let Some((at, usage)) = cached.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
             debug!(age = ?at.elapsed(), "using cached node usage");
-            return Ok(told.clone());
+            return Ok(usage.clone());
         }
-        let told = Arc::new(ask(shared).await?);
-        *known = Some((Instant::now(), told.clone()));
-        Ok(told)
+        let usage = Arc::new(fetch_all(shared).await?);
+        *cached = Some((Instant::now(), usage.clone()));
+        Ok(usage)
     }
 }
 
-async fn ask(shared: &ServerState) -> Result<Told, ApiError> {
+async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
     let kubelets = shared.streams.kubelets()?;
     let view = shared.storage.read(Freshness::Any).await?;
     let prefix = object::prefix(&NODE, "");
     let nodes = view.range(&prefix, None).map(|record| object::decode(record));
     // Do not wait for nodes that are known to be unreachable.
-    let heard = |node: &Value| condition::of(node, "Ready").is_none_or(|ready| text(ready, "/status") != "Unknown");
-    let names: Vec<String> = nodes.filter(heard).map(|node| meta::name(&node).to_owned()).collect();
-    let told = stream::iter(names).map(|node| async {
-        let told =
-            timeout(PATIENCE, of_node(&*kubelets, &node)).await.unwrap_or_else(|_| Err("timed out".into()));
-        told.inspect_err(|why| debug!(%node, %why, "cannot fetch node usage")).ok().map(|told| (node, told))
+    let is_reachable =
+        |node: &Value| condition::of(node, "Ready").is_none_or(|ready| text(ready, "/status") != "Unknown");
+    let names: Vec<String> = nodes.filter(is_reachable).map(|node| meta::name(&node).to_owned()).collect();
+    let usage = stream::iter(names).map(|node| async {
+        let usage =
+            timeout(NODE_TIMEOUT, fetch_node(&*kubelets, &node)).await.unwrap_or_else(|_| Err("timed out".into()));
+        usage.inspect_err(|why| debug!(%node, %why, "cannot fetch node usage")).ok().map(|usage| (node, usage))
     });
-    Ok(Told(told.buffer_unordered(AT_ONCE).filter_map(std::future::ready).collect().await))
+    Ok(ClusterUsage(usage.buffer_unordered(CONCURRENT_NODES).filter_map(std::future::ready).collect().await))
 }
 
-async fn of_node(kubelets: &dyn Kubelets, node: &str) -> Result<OfNode, String> {
-    let place = Place { node: node.to_owned(), ..Place::default() };
-    let connection = kubelets.port_forward(&place, 0).await.map_err(|error| error.to_string())?;
+async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, String> {
+    let target = Seat { node: node.to_owned(), ..Seat::default() };
+    let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));
-    let told = exchange(connection, request.map_err(|error| error.to_string())?).await?;
-    let mut told: Value = serde_json::from_slice(&told).map_err(|error| error.to_string())?;
+    let usage = exchange(connection, request.map_err(|error| error.to_string())?).await?;
+    let mut usage: Value = serde_json::from_slice(&usage).map_err(|error| error.to_string())?;
     let named = |pod: &Value| (format!("{}/{}", meta::namespace(pod), meta::name(pod)), pod.clone());
-    Ok(OfNode { pods: items(&told, "/pods").iter().map(named).collect(), itself: told["node"].take() })
+    Ok(NodeUsage { pods: items(&usage, "/pods").iter().map(named).collect(), node: usage["node"].take() })
 }
 
-impl Told {
+impl ClusterUsage {
     /// Returns the usage of a Node.
     pub(super) fn node(&self, record: &Record) -> Option<Value> {
-        Some(self.0.get(object::name_of(&record.key))?.itself.clone()).filter(Value::is_object)
+        Some(self.0.get(object::name_of(&record.key))?.node.clone()).filter(Value::is_object)
     }
 
     /// Returns the usage of a Pod from the node that it is bound to. Another node may still report an older pod with

@@ -3,11 +3,13 @@
 use std::io::Write;
 
 use bytes::Bytes;
-use flate2::{Compression, write::GzEncoder};
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use futures::{StreamExt, stream};
 use http::{HeaderValue, Response, header};
 
-use crate::{http::body::ReplyBody, request::head::Head};
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
 
 /// Smaller responses are not compressed, as upstream.
 const MIN_BYTES: usize = 128 << 10;
@@ -16,13 +18,13 @@ const MIN_BYTES: usize = 128 << 10;
 const LEVEL: Compression = Compression::fast();
 
 /// Returns whether the client accepts gzip.
-pub(crate) fn wanted(head: &Head) -> bool {
+pub(crate) fn accepts_gzip(head: &Head) -> bool {
     let accepted = head.text(header::ACCEPT_ENCODING).unwrap_or_default();
     accepted.split(',').any(|e| e.split(';').next().is_some_and(|name| name.trim() == "gzip"))
 }
 
 /// Sets the headers of a compressed response.
-pub(crate) fn told(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
+pub(crate) fn with_gzip_headers(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
     response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     response.headers_mut().append(header::VARY, HeaderValue::from_static("Accept-Encoding"));
     response
@@ -30,7 +32,7 @@ pub(crate) fn told(mut response: Response<ReplyBody>) -> Response<ReplyBody> {
 
 /// Compresses a large response, unless it is a watch.
 pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<ReplyBody> {
-    if !wanted(head) || head.query.flag("watch") {
+    if !accepts_gzip(head) || head.query.flag("watch") {
         return response;
     }
     let (parts, body) = response.into_parts();
@@ -40,10 +42,10 @@ pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<Repl
         }
         // Proxied bodies are passed through unchanged.
         ReplyBody::Relayed(_) => return Response::from_parts(parts, body),
-        ReplyBody::Full(bytes) => ReplyBody::Full(whole(&bytes)),
-        ReplyBody::Stream(chunks) => ReplyBody::Stream(zipped(chunks)),
+        ReplyBody::Full(bytes) => ReplyBody::Full(gzip_bytes(&bytes)),
+        ReplyBody::Stream(chunks) => ReplyBody::Stream(gzip_stream(chunks)),
     };
-    told(Response::from_parts(parts, body))
+    with_gzip_headers(Response::from_parts(parts, body))
 }
 
 fn encoder() -> GzEncoder<Vec<u8>> {
@@ -51,14 +53,14 @@ fn encoder() -> GzEncoder<Vec<u8>> {
 }
 
 /// Compresses a complete body.
-pub(crate) fn whole(bytes: &[u8]) -> Bytes {
+pub(crate) fn gzip_bytes(bytes: &[u8]) -> Bytes {
     let mut encoder = encoder();
     encoder.write_all(bytes).expect("writing into memory does not fail");
     encoder.finish().expect("writing into memory does not fail").into()
 }
 
 /// Compresses a stream chunk by chunk.
-fn zipped(chunks: stream::BoxStream<'static, Bytes>) -> stream::BoxStream<'static, Bytes> {
+fn gzip_stream(chunks: stream::BoxStream<'static, Bytes>) -> stream::BoxStream<'static, Bytes> {
     let zip = stream::unfold((chunks, Some(encoder())), |(mut chunks, encoder)| async move {
         let mut encoder = encoder?;
         loop {
@@ -86,9 +88,9 @@ mod tests {
     async fn compressed_stream_round_trips() {
         let chunks: Vec<Bytes> = (0..100u32).map(|i| Bytes::from(i.to_string().repeat(1000))).collect();
         let expect: Vec<u8> = chunks.concat();
-        let zipped: Vec<Bytes> = zipped(stream::iter(chunks).boxed()).collect().await;
+        let gzip_stream: Vec<Bytes> = gzip_stream(stream::iter(chunks).boxed()).collect().await;
         let mut got = Vec::new();
-        flate2::read::GzDecoder::new(zipped.concat().as_slice()).read_to_end(&mut got).unwrap();
+        flate2::read::GzDecoder::new(gzip_stream.concat().as_slice()).read_to_end(&mut got).unwrap();
         assert_eq!(got, expect);
     }
 }

@@ -6,23 +6,24 @@ use bytes::Bytes;
 use futures::StreamExt;
 use http::{Response, header};
 
-use crate::{http::body::ReplyBody, request::head::Head};
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
 
 /// `User-Agent` prefixes of clients whose output people read.
-const PEOPLE: &[&str] = &["curl", "Wget", "Mozilla/5.0"];
+const INTERACTIVE_AGENTS: &[&str] = &["curl", "Wget", "Mozilla/5.0"];
 
 /// Indents a JSON response if the client wants it. Watch events stay on one line each.
 pub(crate) fn maybe(head: &Head, response: Response<ReplyBody>) -> Response<ReplyBody> {
-    if wanted(head) && !head.query.flag("watch") { always(response) } else { response }
+    if wants_pretty(head) && !head.query.flag("watch") { always(response) } else { response }
 }
 
-fn wanted(head: &Head) -> bool {
+fn wants_pretty(head: &Head) -> bool {
     if let Some(word) = head.query.get("pretty") {
         // The values that Go parses as true.
         return matches!(word, "1" | "t" | "T" | "true" | "TRUE" | "True");
     }
-    let program = head.text(header::USER_AGENT).unwrap_or_default();
-    PEOPLE.iter().any(|name| program.starts_with(name))
+    let agent = head.text(header::USER_AGENT).unwrap_or_default();
+    INTERACTIVE_AGENTS.iter().any(|name| agent.starts_with(name))
         || head.text(header::ACCEPT).is_some_and(|accept| accept.contains(";pretty=1"))
 }
 
@@ -33,10 +34,10 @@ pub(crate) fn always(response: Response<ReplyBody>) -> Response<ReplyBody> {
         return response;
     }
     response.map(|body| match body {
-        ReplyBody::Full(bytes) => ReplyBody::Full(Indent::default().spread(&bytes)),
+        ReplyBody::Full(bytes) => ReplyBody::Full(Indent::default().indent_chunk(&bytes)),
         ReplyBody::Stream(chunks) => {
             let mut indent = Indent::default();
-            ReplyBody::Stream(chunks.map(move |chunk| indent.spread(&chunk)).boxed())
+            ReplyBody::Stream(chunks.map(move |chunk| indent.indent_chunk(&chunk)).boxed())
         }
         relayed @ ReplyBody::Relayed(_) => relayed,
     })
@@ -53,7 +54,7 @@ struct Indent {
 }
 
 impl Indent {
-    fn spread(&mut self, json: &[u8]) -> Bytes {
+    fn indent_chunk(&mut self, json: &[u8]) -> Bytes {
         let mut out = Vec::with_capacity(json.len() * 2);
         json.iter().for_each(|byte| self.byte(*byte, &mut out));
         out.into()
@@ -108,7 +109,7 @@ mod tests {
         let expect = serde_json::to_string_pretty(value).unwrap();
         for size in [1, 3, compact.len()] {
             let mut indent = Indent::default();
-            let parts: Vec<Bytes> = compact.as_bytes().chunks(size).map(|part| indent.spread(part)).collect();
+            let parts: Vec<Bytes> = compact.as_bytes().chunks(size).map(|part| indent.indent_chunk(part)).collect();
             assert_eq!(String::from_utf8(parts.concat()).unwrap(), expect, "{compact} in parts of {size}");
         }
     }

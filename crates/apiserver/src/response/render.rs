@@ -10,15 +10,11 @@ use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use super::cache::{Cache, CacheKey, Form};
-use crate::{
-    http::{
-        accept::{Encoding, Format, Shape},
-        query::Query,
-    },
-    object,
-    request::{Items, Object},
-    status::ApiError,
-};
+use crate::http::accept::{Encoding, Format, Shape};
+use crate::http::query::Query;
+use crate::object;
+use crate::request::{Items, Object};
+use crate::status::ApiError;
 
 pub mod event;
 pub mod list;
@@ -74,7 +70,7 @@ impl Renderer {
             Object::Stored(record) if self.verbatim() => record.render(),
             Object::Stored(record) if self.format.encoding == Encoding::Protobuf => self.envelope(record),
             Object::Stored(record) => self.value(&object::served(self.kind, record)),
-            Object::Made(value) => self.value(value),
+            Object::Served(value) => self.value(value),
         }
     }
 

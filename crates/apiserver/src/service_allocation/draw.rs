@@ -3,17 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    field::{Errors, Path},
-    kinds::{
-        read::text,
-        service::fields::{self, cluster_ips, number},
-    },
-};
+use api::field::{Errors, Path};
+use api::kinds::read::text;
+use api::kinds::service::fields::{self, cluster_ips, number};
 use serde_json::{Value, json};
 use store::View;
 
-use super::{Pools, ip_claim, owner, port_claim, port_claims, refuse};
+use super::{Pools, ip_claim, owner, port_claim, port_claims, reject_if_invalid};
 use crate::status::ApiError;
 
 const SPEC: Path<'static> = Path::new("spec");
@@ -32,13 +28,13 @@ pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &m
     if !fields::needs_cluster_ip(new) || fields::is_headless(new) {
         return Ok(());
     }
-    check_named(pools, view, old, new)?;
+    check_requested_ips(pools, view, old, new)?;
     let owner = owner(new);
     let mut all: Vec<String> = cluster_ips(new).into_iter().map(str::to_owned).collect();
-    let wanted: Vec<bool> = fields::families(new).iter().map(|family| *family == "IPv4").collect();
-    for four in wanted.into_iter().skip(all.len()) {
+    let families_are_ipv4: Vec<bool> = fields::families(new).iter().map(|family| *family == "IPv4").collect();
+    for is_ipv4 in families_are_ipv4.into_iter().skip(all.len()) {
         let free = |ip: std::net::IpAddr| free(view, &ip_claim(&ip.to_string()), &owner);
-        let allocated = pools.allocate_address(four, rand::random(), free).ok_or_else(|| full("serviceIP"))?;
+        let allocated = pools.allocate_address(is_ipv4, rand::random(), free).ok_or_else(|| full("serviceIP"))?;
         all.push(allocated.to_string());
     }
     new["spec"]["clusterIP"] = json!(all.first());
@@ -46,7 +42,7 @@ pub(super) fn addresses(pools: &Pools, view: &View, old: Option<&Value>, new: &m
     Ok(())
 }
 
-fn check_named(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> Result<(), ApiError> {
+fn check_requested_ips(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> Result<(), ApiError> {
     let had = old.map(super::addresses).unwrap_or_default();
     let mut errors = Errors::new();
     for ip in cluster_ips(new).into_iter().filter(|ip| !had.contains(ip)) {
@@ -59,7 +55,7 @@ fn check_named(pools: &Pools, view: &View, old: Option<&Value>, new: &Value) -> 
         errors.invalid(&SPEC.child("clusterIPs"), json!(cluster_ips(new)), why);
         break;
     }
-    refuse(new, errors)
+    reject_if_invalid(new, errors)
 }
 
 /// Allocates a node port for each port that needs one. TCP and UDP ports with the same number share a node port.
@@ -67,20 +63,21 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
     if !fields::needs_node_ports(new) {
         return Ok(());
     }
-    let (had, owner, draws) = (old.map(port_claims).unwrap_or_default(), owner(new), fields::allocates_node_ports(new));
+    let (had, owner, allocates) =
+        (old.map(port_claims).unwrap_or_default(), owner(new), fields::allocates_node_ports(new));
     let mut ports = fields::ports(new).to_vec();
-    let mut given = named(&ports);
+    let mut given = explicit_node_ports(&ports);
     let mut taken: Vec<i64> = given.values().copied().collect();
     for index in 0..ports.len() {
         let (own, protocol) = (number(&ports[index], "port"), text(&ports[index], "/protocol").to_owned());
-        let asked = number(&ports[index], "nodePort");
-        if asked != 0 {
-            if !had.contains(&port_claim(&protocol, asked)) {
-                check_port(pools, view, new, asked, &protocol, index)?;
+        let requested = number(&ports[index], "nodePort");
+        if requested != 0 {
+            if !had.contains(&port_claim(&protocol, requested)) {
+                check_port(pools, view, new, requested, &protocol, index)?;
             }
             continue;
         }
-        if !draws {
+        if !allocates {
             continue;
         }
         let usable = |port: i64| free(view, &port_claim(&protocol, port), &owner);
@@ -101,7 +98,7 @@ pub(super) fn node_ports(pools: &Pools, view: &View, old: Option<&Value>, new: &
 }
 
 /// Returns the explicitly set node ports, keyed by Service port.
-fn named(ports: &[Value]) -> BTreeMap<i64, i64> {
+fn explicit_node_ports(ports: &[Value]) -> BTreeMap<i64, i64> {
     let pairs = ports.iter().map(|port| (number(port, "port"), number(port, "nodePort")));
     pairs.filter(|(_, node_port)| *node_port != 0).collect()
 }
@@ -119,14 +116,14 @@ fn check_port(
     index: usize,
 ) -> Result<(), ApiError> {
     let mut errors = Errors::new();
-    if let Some(why) = refusal(pools, view, service, port, protocol) {
+    if let Some(why) = port_error(pools, view, service, port, protocol) {
         let path = SPEC.child("ports");
         errors.invalid(&path.index(index).child("nodePort"), port, why);
     }
-    refuse(service, errors)
+    reject_if_invalid(service, errors)
 }
 
-fn refusal(pools: &Pools, view: &View, service: &Value, port: i64, protocol: &str) -> Option<String> {
+fn port_error(pools: &Pools, view: &View, service: &Value, port: i64, protocol: &str) -> Option<String> {
     if !pools.has_port(port) {
         let range = &pools.ports_text;
         return Some(format!("provided port is not in the valid range. The range of valid ports is {range}"));
@@ -145,8 +142,8 @@ pub(super) fn health_check_port(
     if !fields::needs_health_check(new) {
         return Ok(());
     }
-    let (asked, owner) = (fields::health_check_port(new), owner(new));
-    if asked == 0 {
+    let (requested, owner) = (fields::health_check_port(new), owner(new));
+    if requested == 0 {
         let held = port_claims(new);
         let usable = |port: i64| {
             let claim = port_claim("tcp", port);
@@ -156,10 +153,10 @@ pub(super) fn health_check_port(
         let allocated = allocated
             .ok_or_else(|| ApiError::internal("failed to allocate a HealthCheck NodePort 0: range is full"))?;
         new["spec"]["healthCheckNodePort"] = allocated.into();
-    } else if old.is_none_or(|old| fields::health_check_port(old) != asked)
-        && let Some(why) = refusal(pools, view, new, asked, "tcp")
+    } else if old.is_none_or(|old| fields::health_check_port(old) != requested)
+        && let Some(why) = port_error(pools, view, new, requested, "tcp")
     {
-        let why = format!("failed to allocate requested HealthCheck NodePort {asked}: {why}");
+        let why = format!("failed to allocate requested HealthCheck NodePort {requested}: {why}");
         return Err(ApiError::internal(why));
     }
     Ok(())

@@ -14,7 +14,7 @@ const ADDRESS_BAND: (u128, u128) = (256, 16);
 const PORT_BAND: (u128, u128) = (128, 32);
 
 /// Number of values to try in a band before it is considered full.
-const LOOKS: u128 = 65_536;
+const MAX_PROBES: u128 = 65_536;
 
 /// The Service address ranges and the node port range.
 #[derive(Clone, Debug)]
@@ -39,7 +39,7 @@ pub struct PoolError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Range {
     /// True for IPv4 addresses and for ports.
-    four: bool,
+    is_ipv4: bool,
     first: u128,
     count: u128,
     band: u128,
@@ -59,7 +59,7 @@ impl Pools {
         if last < first {
             return Err(error("the first port is greater than the last"));
         }
-        let families = addresses.iter().filter(|range| range.four).count();
+        let families = addresses.iter().filter(|range| range.is_ipv4).count();
         if addresses.is_empty() || families > 1 || addresses.len() - families > 1 {
             return Err(PoolError {
                 value: ranges.join(","),
@@ -88,7 +88,7 @@ impl Pools {
     #[must_use]
     pub fn families(&self) -> Vec<&'static str> {
         let mut families: Vec<_> =
-            self.addresses.iter().map(|range| if range.four { "IPv4" } else { "IPv6" }).collect();
+            self.addresses.iter().map(|range| if range.is_ipv4 { "IPv4" } else { "IPv6" }).collect();
         let first = families.first().copied();
         families.sort_by_key(|family| Some(*family) != first);
         families.dedup();
@@ -96,7 +96,7 @@ impl Pools {
     }
 
     pub(super) fn has_address(&self, ip: IpAddr) -> bool {
-        self.addresses.iter().any(|range| range.four == ip.is_ipv4() && range.has(number(ip)))
+        self.addresses.iter().any(|range| range.is_ipv4 == ip.is_ipv4() && range.has(number(ip)))
     }
 
     pub(super) fn has_port(&self, port: i64) -> bool {
@@ -104,48 +104,48 @@ impl Pools {
     }
 
     /// Returns a free address, starting the search at `random`.
-    pub(super) fn allocate_address(&self, four: bool, random: u64, free: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
-        let address = |value: u128| match four {
+    pub(super) fn allocate_address(&self, is_ipv4: bool, random: u64, free: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+        let address = |value: u128| match is_ipv4 {
             true => IpAddr::V4(Ipv4Addr::from(u32::try_from(value).unwrap_or_default())),
             false => IpAddr::V6(Ipv6Addr::from(value)),
         };
-        let mut ranges = self.addresses.iter().filter(|range| range.four == four);
-        ranges.find_map(|range| range.draw(random, |value| free(address(value)))).map(address)
+        let mut ranges = self.addresses.iter().filter(|range| range.is_ipv4 == is_ipv4);
+        ranges.find_map(|range| range.find_free(random, |value| free(address(value)))).map(address)
     }
 
     /// Returns a free port, starting the search at `random`.
     pub(super) fn allocate_port(&self, random: u64, free: impl Fn(i64) -> bool) -> Option<i64> {
         let port = |value: u128| i64::try_from(value).unwrap_or_default();
-        self.ports.draw(random, |value| free(port(value))).map(port)
+        self.ports.find_free(random, |value| free(port(value))).map(port)
     }
 }
 
 fn number(ip: IpAddr) -> u128 {
     match ip {
-        IpAddr::V4(four) => u128::from(u32::from(four)),
-        IpAddr::V6(six) => u128::from(six),
+        IpAddr::V4(v4) => u128::from(u32::from(v4)),
+        IpAddr::V6(v6) => u128::from(v6),
     }
 }
 
 impl Range {
-    fn new(four: bool, first: u128, count: u128, (most, part): (u128, u128)) -> Self {
+    fn new(is_ipv4: bool, first: u128, count: u128, (most, part): (u128, u128)) -> Self {
         let band = if count <= BAND_MIN { 0 } else { (count / part).clamp(BAND_MIN, most) };
-        Self { four, first, count, band }
+        Self { is_ipv4, first, count, band }
     }
 
     /// Parses a CIDR range. Excludes the first address, and for IPv4 also the last.
     fn of_addresses(text: &str) -> Result<Self, PoolError> {
         let error = |why| PoolError { value: text.to_owned(), why };
         let (address, bits) = api::address::range(text).map_err(error)?;
-        let (four, width) = (address.is_ipv4(), if address.is_ipv4() { 32 } else { 128 });
+        let (is_ipv4, width) = (address.is_ipv4(), if address.is_ipv4() { 32 } else { 128 });
         let host_bits = width - u32::from(bits);
         if !(2..=64).contains(&host_bits) {
             return Err(error("its prefix leaves too few or too many addresses"));
         }
         let size = 1u128 << host_bits;
         let base = number(address) & !(size - 1);
-        let band = Self::new(four, 0, size, ADDRESS_BAND).band;
-        Ok(Self { four, first: base + 1, count: size - 1 - u128::from(four), band })
+        let band = Self::new(is_ipv4, 0, size, ADDRESS_BAND).band;
+        Ok(Self { is_ipv4, first: base + 1, count: size - 1 - u128::from(is_ipv4), band })
     }
 
     const fn has(&self, value: u128) -> bool {
@@ -153,11 +153,11 @@ impl Range {
     }
 
     /// Searches the upper band from a random offset, then the lower band.
-    fn draw(&self, random: u64, free: impl Fn(u128) -> bool) -> Option<u128> {
+    fn find_free(&self, random: u64, free: impl Fn(u128) -> bool) -> Option<u128> {
         let bands = [(self.first + self.band, self.count - self.band), (self.first, self.band)];
         bands.into_iter().filter(|(_, count)| *count > 0).find_map(|(first, count)| {
             let start = u128::from(random) % count;
-            (0..count.min(LOOKS)).map(|step| first + (start + step) % count).find(|value| free(*value))
+            (0..count.min(MAX_PROBES)).map(|step| first + (start + step) % count).find(|value| free(*value))
         })
     }
 }

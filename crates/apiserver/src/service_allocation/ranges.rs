@@ -2,7 +2,9 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/>.
 
-use std::{borrow::Cow, net::IpAddr, sync::Arc};
+use std::borrow::Cow;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 use api::kinds::service_cidr::{self, SERVICE_CIDR};
 use ipnet::IpNet;
@@ -13,7 +15,7 @@ use crate::object;
 
 /// The configured ranges together with the ready ServiceCIDRs.
 pub(super) struct Ranges<'a> {
-    own: &'a Pools,
+    configured: &'a Pools,
     /// The configured pools extended with the ServiceCIDRs.
     pub(super) pools: Cow<'a, Pools>,
     added: Vec<(Arc<Record>, Vec<String>)>,
@@ -31,13 +33,13 @@ impl<'a> Ranges<'a> {
         let added: Vec<(Arc<Record>, Vec<String>)> = added.collect();
         let more: Vec<String> = added.iter().flat_map(|(_, ranges)| ranges).cloned().collect();
         let pools = if more.is_empty() { Cow::Borrowed(own) } else { Cow::Owned(own.with(&more)) };
-        Self { own, pools, added }
+        Self { configured: own, pools, added }
     }
 
     /// Returns preconditions on the ServiceCIDRs that contain these addresses. A ServiceCIDR is only removed after a
     /// check for allocated addresses, and that check must not miss a concurrent allocation.
     pub(super) fn guards<'b>(&self, taken: impl Iterator<Item = &'b str>) -> Vec<Guard> {
-        let foreign = taken.filter_map(|ip| ip.parse::<IpAddr>().ok()).filter(|ip| !self.own.has_address(*ip));
+        let foreign = taken.filter_map(|ip| ip.parse::<IpAddr>().ok()).filter(|ip| !self.configured.has_address(*ip));
         let holder = |ip: IpAddr| {
             let holds = |range: &String| range.parse::<IpNet>().is_ok_and(|range| range.contains(&ip));
             let (record, _) = self.added.iter().find(|(_, ranges)| ranges.iter().any(holds))?;

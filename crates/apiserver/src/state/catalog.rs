@@ -3,17 +3,13 @@
 //! The catalog follows this node's store. A request for an unknown kind first refreshes it from the latest state, so a
 //! client that has seen a CRD become established can use it immediately through any node.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
-use api::{
-    catalog::Catalog,
-    custom,
-    kinds::{Kind, custom_resource_definition::CUSTOM_RESOURCE_DEFINITION},
-    meta,
-};
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
+use api::{custom, meta};
 use arc_swap::ArcSwap;
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -21,17 +17,13 @@ use serde_json::Value;
 use store::{Freshness, Revision, Scope, View};
 use tokio::sync::watch;
 
-use super::{
-    ServerState,
-    documents::{self, Aggregated, Document},
-};
-use crate::{
-    object,
-    request::route::{self, Target},
-};
+use super::ServerState;
+use super::documents::{self, Aggregated, Document};
+use crate::object;
+use crate::request::route::{self, Target};
 
 /// Delay before CRDs are watched again after the store watch ends.
-const RESTART: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A catalog and the documents rendered from it.
 #[derive(Debug)]
@@ -41,32 +33,32 @@ pub struct Served {
     /// The aggregated discovery documents.
     pub(crate) aggregated: OnceLock<Aggregated>,
     /// The OpenAPI v2 document.
-    pub(crate) v2: Arc<documents::Whole>,
+    pub(crate) v2: Arc<documents::V2Cache>,
     /// The group versions that are not in the catalog, such as those of extension servers, highest priority first.
-    pub(crate) offers: Arc<Vec<Offer>>,
+    pub(crate) extensions: Arc<Vec<GroupDiscovery>>,
     /// The names of terminating CRDs. Objects of their kinds cannot be created.
-    ending: Arc<[String]>,
+    terminating: Arc<[String]>,
 }
 
 impl Served {
-    fn new(catalog: Arc<Catalog>, offers: Arc<Vec<Offer>>, ending: Arc<[String]>) -> Self {
-        Self { catalog, aggregated: OnceLock::new(), v2: Arc::default(), offers, ending }
+    fn new(catalog: Arc<Catalog>, extensions: Arc<Vec<GroupDiscovery>>, terminating: Arc<[String]>) -> Self {
+        Self { catalog, aggregated: OnceLock::new(), v2: Arc::default(), extensions, terminating }
     }
 
     /// Returns whether the kind's CRD is terminating.
-    pub(crate) fn is_ending(&self, kind: &Kind) -> bool {
-        !self.ending.is_empty() && self.ending.contains(&kind.group_resource())
+    pub(crate) fn is_terminating(&self, kind: &Kind) -> bool {
+        !self.terminating.is_empty() && self.terminating.contains(&kind.group_resource())
     }
 }
 
 /// Holds the current catalog and publishes changes.
 #[derive(Debug)]
 pub struct Catalogs {
-    now: ArcSwap<Served>,
-    seen: Mutex<Seen>,
+    current: ArcSwap<Served>,
+    seen: Mutex<CatalogSource>,
     changed: watch::Sender<Arc<Catalog>>,
     /// The OpenAPI v3 document of each group version, cached until its kinds change.
-    pub(crate) v3: documents::Pieces,
+    pub(crate) v3: documents::V3Cache,
 }
 
 /// A compiled CRD.
@@ -75,14 +67,14 @@ struct Definition {
     key: store::Key,
     at: Revision,
     kinds: Vec<&'static Kind>,
-    ending: Option<String>,
+    terminating: Option<String>,
 }
 
 impl Definition {
     fn read(record: &store::Record) -> Self {
         let object = object::decode(record);
-        let ending = meta::is_being_deleted(&object).then(|| meta::name(&object).to_owned());
-        Self { key: record.key.clone(), at: record.modified, kinds: custom::kinds(&object), ending }
+        let terminating = meta::is_being_deleted(&object).then(|| meta::name(&object).to_owned());
+        Self { key: record.key.clone(), at: record.modified, kinds: custom::kinds(&object), terminating }
     }
 
     fn is(&self, record: &store::Record) -> bool {
@@ -92,27 +84,27 @@ impl Definition {
 
 /// The revision and CRDs that the current catalog was built from.
 #[derive(Debug, Default)]
-struct Seen {
+struct CatalogSource {
     at: Revision,
     definitions: Vec<Definition>,
 }
 
 impl Catalogs {
     /// Starts with the built-in kinds and `offer`, the API group that this server implements without kinds.
-    pub(crate) fn new(offer: Offer) -> Self {
+    pub(crate) fn new(offer: GroupDiscovery) -> Self {
         let catalog = Catalog::built_in();
         Self {
-            now: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![offer]), Arc::default())),
+            current: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![offer]), Arc::default())),
             seen: Mutex::default(),
             changed: watch::Sender::new(catalog),
-            v3: documents::Pieces::default(),
+            v3: documents::V3Cache::default(),
         }
     }
 
     /// Returns the current catalog and its documents.
     #[must_use]
-    pub fn now(&self) -> Arc<Served> {
-        self.now.load_full()
+    pub fn current(&self) -> Arc<Served> {
+        self.current.load_full()
     }
 
     /// Subscribes to the current catalog and its changes.
@@ -141,32 +133,32 @@ impl Catalogs {
             seen.definitions.push(unchanged.unwrap_or_else(|| Definition::read(record)));
         }
         let catalog = Arc::new(Catalog::with(seen.definitions.iter().flat_map(|one| one.kinds.iter().copied())));
-        let ending: Arc<[String]> = seen.definitions.iter().filter_map(|one| one.ending.clone()).collect();
-        let now = self.now.load();
+        let terminating: Arc<[String]> = seen.definitions.iter().filter_map(|one| one.terminating.clone()).collect();
+        let now = self.current.load();
         if !catalog.kinds().map(std::ptr::from_ref).eq(now.catalog.kinds().map(std::ptr::from_ref)) {
-            self.now.store(Arc::new(Served::new(catalog.clone(), now.offers.clone(), ending)));
+            self.current.store(Arc::new(Served::new(catalog.clone(), now.extensions.clone(), terminating)));
             self.changed.send_replace(catalog);
-        } else if now.ending != ending {
-            let served = Served::new(now.catalog.clone(), now.offers.clone(), ending);
-            self.now.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
+        } else if now.terminating != terminating {
+            let served = Served::new(now.catalog.clone(), now.extensions.clone(), terminating);
+            self.current.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
         }
     }
 
     /// Replaces the group versions that discovery lists in addition to the catalog.
-    pub(crate) fn tell(&self, offers: Vec<Offer>) {
+    pub(crate) fn set_extensions(&self, extensions: Vec<GroupDiscovery>) {
         // Serialize with `refresh`, which also replaces the served state.
         let _seen = self.seen.lock();
-        let now = self.now.load();
-        if *now.offers != offers {
-            let served = Served::new(now.catalog.clone(), Arc::new(offers), now.ending.clone());
-            self.now.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
+        let now = self.current.load();
+        if *now.extensions != extensions {
+            let served = Served::new(now.catalog.clone(), Arc::new(extensions), now.terminating.clone());
+            self.current.store(Arc::new(Served { v2: now.v2.clone(), ..served }));
         }
     }
 }
 
 /// Resolves a path with the current catalog.
 pub(crate) fn target(shared: &ServerState, segments: &[String]) -> Option<Target> {
-    route::target(&shared.catalogs.now().catalog, segments)
+    route::target(&shared.catalogs.current().catalog, segments)
 }
 
 /// Returns whether a path could refer to a kind that is not known yet.
@@ -182,13 +174,13 @@ pub(crate) async fn newest_target(shared: &ServerState, segments: &[String]) -> 
 }
 
 /// Keeps the catalog in sync with the CRDs in the store.
-pub(crate) async fn follow(shared: Arc<ServerState>) {
+pub(crate) async fn run_sync(shared: Arc<ServerState>) {
     let scope = Scope { prefix: object::prefix(&CUSTOM_RESOURCE_DEFINITION, ""), index: None };
     loop {
         if let Ok(view) = shared.storage.read(Freshness::Any).await {
             shared.catalogs.refresh(&view);
-            if let Ok(mut news) = shared.storage.watch(scope.clone(), view.revision()) {
-                while let Some(Ok(batch)) = news.next().await {
+            if let Ok(mut changes) = shared.storage.watch(scope.clone(), view.revision()) {
+                while let Some(Ok(batch)) = changes.next().await {
                     let Some(first) = batch.first() else { continue };
                     let Ok(view) = shared.storage.read(Freshness::AtLeast(first.revision)).await else { break };
                     shared.catalogs.refresh(&view);
@@ -197,14 +189,14 @@ pub(crate) async fn follow(shared: Arc<ServerState>) {
         }
         tokio::select! {
             () = shared.closing.cancelled() => return,
-            () = tokio::time::sleep(RESTART) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
     }
 }
 
 /// The discovery data of one group version.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Offer {
+pub(crate) struct GroupDiscovery {
     /// The API group.
     pub(crate) group: String,
     /// The API version.

@@ -1,24 +1,21 @@
 //! Cached OpenAPI and aggregated discovery documents.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    sync::{Arc, OnceLock},
-};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, OnceLock};
 
-use api::{catalog::Catalog, kinds::Kind};
-use api_types::openapi::{self, Protobuf};
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use api_openapi::openapi::{self, Protobuf};
 use bytes::Bytes;
 use http::header;
 use parking_lot::Mutex;
 use serde_json::Value;
 
-use crate::{
-    http::accept::{Encoding, ranges},
-    request::head::Head,
-    response::{hash, render},
-    status::ApiError,
-    version::GIT_VERSION,
-};
+use crate::http::accept::{Encoding, ranges};
+use crate::request::head::Head;
+use crate::response::{hash, render};
+use crate::status::ApiError;
+use crate::version::GIT_VERSION;
 
 /// A document in JSON and protobuf, identified by the hash of the JSON.
 #[derive(Debug)]
@@ -48,7 +45,7 @@ impl Document {
     }
 
     /// Returns the `Content-Type` and the bytes of the encoding that the client accepts.
-    pub(crate) fn form(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
+    pub(crate) fn negotiate(&self, head: &Head, protobuf: Protobuf) -> Result<(&'static str, &Bytes), ApiError> {
         let json = ("application/json", &self.json);
         let Some(accept) = head.text(header::ACCEPT).filter(|accept| !accept.is_empty()) else { return Ok(json) };
         let taken = ranges(accept).into_iter().find_map(|range| match range.encoding() {
@@ -61,28 +58,29 @@ impl Document {
 
 /// Caches the document of each group version until its kinds change.
 #[derive(Debug, Default)]
-pub(crate) struct Pieces(Mutex<HashMap<(&'static str, &'static str), Piece>>);
+pub(crate) struct V3Cache(Mutex<HashMap<(&'static str, &'static str), V3Entry>>);
 
 /// The kinds of a group version and their document.
-type Piece = (Vec<&'static Kind>, Arc<Document>);
+type V3Entry = (Vec<&'static Kind>, Arc<Document>);
 
-impl Pieces {
+impl V3Cache {
     /// Returns all documents, ordered by group and version.
     pub(crate) fn of(&self, catalog: &Catalog) -> Vec<Arc<Document>> {
         let mut kinds: BTreeMap<_, Vec<&'static Kind>> = BTreeMap::new();
         catalog.kinds().for_each(|kind| kinds.entry((kind.group, kind.version)).or_default().push(kind));
-        let mut known = self.0.lock();
-        known.retain(|place, _| kinds.contains_key(place));
-        let document = |(place, kinds): ((&'static str, &'static str), Vec<&'static Kind>)| {
-            let same =
-                |one: &Piece| one.0.len() == kinds.len() && one.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b));
-            if let Some((_, document)) = known.get(&place).filter(|one| same(one)) {
+        let mut cached = self.0.lock();
+        cached.retain(|group_version, _| kinds.contains_key(group_version));
+        let document = |(group_version, kinds): ((&'static str, &'static str), Vec<&'static Kind>)| {
+            let same = |one: &V3Entry| {
+                one.0.len() == kinds.len() && one.0.iter().zip(&kinds).all(|(a, b)| std::ptr::eq(*a, *b))
+            };
+            if let Some((_, document)) = cached.get(&group_version).filter(|one| same(one)) {
                 return document.clone();
             }
             let served: Vec<_> = kinds.iter().map(|kind| openapi::Resource::from(*kind)).collect();
-            let path = openapi::path(place.0, place.1);
+            let path = openapi::path(group_version.0, group_version.1);
             let document = Arc::new(Document::new(path, &openapi::v3(&served, GIT_VERSION)));
-            known.insert(place, (kinds, document.clone()));
+            cached.insert(group_version, (kinds, document.clone()));
             document
         };
         kinds.into_iter().map(document).collect()
@@ -91,7 +89,7 @@ impl Pieces {
 
 /// The OpenAPI v2 document for all kinds, and its compressed encodings.
 #[derive(Debug, Default)]
-pub(crate) struct Whole {
+pub(crate) struct V2Cache {
     pub(crate) document: OnceLock<Document>,
     pub(crate) zipped: [OnceLock<Bytes>; 2],
 }

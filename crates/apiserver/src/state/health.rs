@@ -2,7 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/health-checks/>.
 
-use std::{fmt::Write, sync::Arc};
+use std::fmt::Write;
+use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;

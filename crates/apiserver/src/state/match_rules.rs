@@ -1,14 +1,12 @@
 //! The parsed match rules of an admission webhook or policy.
 
-use api::{
-    kinds::read::{items, text},
-    selector::Labels,
-};
+use api::kinds::read::{items, text};
+use api::selector::Labels;
 use serde_json::Value;
 
 /// The rules and selectors of a webhook, policy or binding.
 #[derive(Debug)]
-pub(crate) struct Matching {
+pub(crate) struct MatchCriteria {
     /// Whether `matchPolicy` is `Exact`.
     pub(crate) exact: bool,
     pub(crate) rules: Vec<Value>,
@@ -17,7 +15,7 @@ pub(crate) struct Matching {
     pub(crate) objects: Labels,
 }
 
-impl Matching {
+impl MatchCriteria {
     /// Reads `rules` (or `resourceRules` and `excludeResourceRules`), `namespaceSelector` and `objectSelector`.
     pub(crate) fn read(of: &Value) -> Self {
         let labels = |field: &str| {

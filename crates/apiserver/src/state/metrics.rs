@@ -2,20 +2,21 @@
 //!
 //! See <https://kubernetes.io/docs/reference/instrumentation/metrics/>.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use auth::pod_security::{LevelVersion, Version};
 use parking_lot::Mutex;
-use prometheus_client::{
-    encoding::{EncodeLabelSet, text::encode},
-    metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram},
-    registry::Registry,
-};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
 
-use crate::{
-    request::route::{Target, Verb},
-    version::GIT_VERSION,
-};
+use crate::request::route::{Target, Verb};
+use crate::version::GIT_VERSION;
 
 /// Upper bounds of the duration buckets, in seconds; a subset of upstream's.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.025, 0.05, 0.1, 0.2, 0.6, 1.0, 5.0, 30.0];
@@ -32,7 +33,7 @@ struct Labels {
 
 /// Request labels with the response code.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Coded {
+struct CountLabels {
     code: u16,
     verb: &'static str,
     group: &'static str,
@@ -43,7 +44,7 @@ struct Coded {
 
 /// Labels of the SLI duration metric.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Objective {
+struct SliLabels {
     component: &'static str,
     verb: &'static str,
     scope: &'static str,
@@ -54,7 +55,7 @@ struct Objective {
 }
 
 /// Returns the `verb` label as upstream spells it, which public alerting rules expect.
-fn told(verb: Verb) -> &'static str {
+fn verb_label(verb: Verb) -> &'static str {
     match verb {
         Verb::Get => "GET",
         Verb::List => "LIST",
@@ -82,7 +83,7 @@ const MINOR: u32 = 36;
 
 /// The result of a pod security evaluation of a pod or workload.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Judged<'a> {
+pub(crate) struct PodSecurityEvaluation<'a> {
     /// `enforce`, `audit` or `warn`.
     pub(crate) mode: &'static str,
     /// The level and version that were evaluated.
@@ -98,7 +99,7 @@ pub(crate) struct Judged<'a> {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Evaluation {
+struct EvaluationLabels {
     decision: &'static str,
     mode: &'static str,
     policy_level: &'static str,
@@ -112,30 +113,30 @@ struct Evaluation {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
-    requests: Family<Coded, Counter>,
+    requests: Family<CountLabels, Counter>,
     durations: Family<Labels, Histogram>,
-    objectives: Family<Objective, Histogram>,
+    objectives: Family<SliLabels, Histogram>,
     watches: Gauge,
-    in_flight: Family<Lane, Gauge>,
-    evaluations: Family<Evaluation, Counter>,
+    in_flight: Family<InFlightLabels, Gauge>,
+    evaluations: Family<EvaluationLabels, Counter>,
 }
 
 /// Labels of the in-flight gauge: `readOnly` or `mutating`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Lane {
+struct InFlightLabels {
     request_kind: &'static str,
 }
 
 /// Counts a running watch until it is dropped.
 #[derive(Debug)]
-pub struct Watching(Arc<Gauge>);
+pub struct WatchGuard(Arc<Gauge>);
 
 impl Default for Metrics {
     fn default() -> Self {
         let mut registry = Registry::default();
-        let requests = Family::<Coded, Counter>::default();
+        let requests = Family::<CountLabels, Counter>::default();
         let durations = Family::<Labels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
-        let objectives = Family::<Objective, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
+        let objectives = Family::<SliLabels, Histogram>::new_with_constructor(|| Histogram::new(BUCKETS));
         let watches = Gauge::default();
         // The text format appends `_total` to a counter's name.
         registry.register("apiserver_request", "Requests by verb, resource and code", requests.clone());
@@ -143,10 +144,14 @@ impl Default for Metrics {
         let help = "Request duration in seconds, excluding watches and streams";
         registry.register("apiserver_request_sli_duration_seconds", help, objectives.clone());
         registry.register("apiserver_longrunning_requests", "Open watches", watches.clone());
-        let in_flight = Family::<Lane, Gauge>::default();
+        let in_flight = Family::<InFlightLabels, Gauge>::default();
         registry.register("apiserver_current_inflight_requests", "Requests in flight", in_flight.clone());
-        let evaluations = Family::<Evaluation, Counter>::default();
-        registry.register("pod_security_evaluations", "Pod security evaluations of pods and workloads", evaluations.clone());
+        let evaluations = Family::<EvaluationLabels, Counter>::default();
+        registry.register(
+            "pod_security_evaluations",
+            "Pod security evaluations of pods and workloads",
+            evaluations.clone(),
+        );
         // Alerting rules that compare component versions use this name.
         let build = Family::<[(&'static str, &'static str); 1], Gauge>::default();
         build.get_or_create(&[("git_version", GIT_VERSION)]).set(1);
@@ -163,43 +168,43 @@ impl Metrics {
 
     /// Records a completed request.
     pub(crate) fn observe(&self, target: Option<&Target>, verb: Option<Verb>, code: u16, took: Duration) {
-        let is_answered_at_once = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
-        let verb = verb.map_or("", told);
+        let is_short_running = verb.is_some_and(|verb| !matches!(verb, Verb::Watch | Verb::Options));
+        let verb = verb.map_or("", verb_label);
         let (group, version, resource) = target.map_or(("", "", ""), |t| (t.kind.group, t.kind.version, t.kind.plural));
         let subresource = target.and_then(|t| t.sub).map_or("", |s| s.name);
-        self.requests.get_or_create(&Coded { code, verb, group, version, resource, subresource }).inc();
+        self.requests.get_or_create(&CountLabels { code, verb, group, version, resource, subresource }).inc();
         let labels = Labels { verb, group, version, resource, subresource };
         self.durations.get_or_create(&labels).observe(took.as_secs_f64());
-        if let Some(target) = target.filter(|_| is_answered_at_once) {
+        if let Some(target) = target.filter(|_| is_short_running) {
             let scope = scope(target);
-            let labels = Objective { component: "apiserver", verb, scope, group, version, resource, subresource };
+            let labels = SliLabels { component: "apiserver", verb, scope, group, version, resource, subresource };
             self.objectives.get_or_create(&labels).observe(took.as_secs_f64());
         }
     }
 
     /// Records a pod security evaluation.
-    pub(crate) fn judged(&self, judged: &Judged<'_>) {
-        let policy_version = match judged.of.version {
+    pub(crate) fn observe_pod_security(&self, outcome: &PodSecurityEvaluation<'_>) {
+        let policy_version = match outcome.of.version {
             // Bound the cardinality, because a namespace label can hold any version number.
             Version::Minor(minor) if minor > MINOR => "future".to_owned(),
             version => version.to_string(),
         };
-        let evaluation = Evaluation {
-            decision: if judged.denied { "deny" } else { "allow" },
-            mode: judged.mode,
-            policy_level: judged.of.level.as_str(),
+        let evaluation = EvaluationLabels {
+            decision: if outcome.denied { "deny" } else { "allow" },
+            mode: outcome.mode,
+            policy_level: outcome.of.level.as_str(),
             policy_version,
-            request_operation: if judged.is_new { "create" } else { "update" },
-            resource: if judged.is_pod { "pod" } else { "controller" },
-            subresource: judged.part.to_owned(),
+            request_operation: if outcome.is_new { "create" } else { "update" },
+            resource: if outcome.is_pod { "pod" } else { "controller" },
+            subresource: outcome.part.to_owned(),
         };
         self.evaluations.get_or_create(&evaluation).inc();
     }
 
     /// Counts a watch.
-    pub(crate) fn watching(&self) -> Watching {
+    pub(crate) fn track_watch(&self) -> WatchGuard {
         self.watches.inc();
-        Watching(Arc::new(self.watches.clone()))
+        WatchGuard(Arc::new(self.watches.clone()))
     }
 
     /// Encodes all metrics as text. `reads` and `writes` are the requests currently in flight.
@@ -207,7 +212,7 @@ impl Metrics {
     pub fn text(&self, reads: usize, writes: usize) -> String {
         for (request_kind, count) in [("readOnly", reads), ("mutating", writes)] {
             let count = i64::try_from(count).unwrap_or(i64::MAX);
-            self.in_flight.get_or_create(&Lane { request_kind }).set(count);
+            self.in_flight.get_or_create(&InFlightLabels { request_kind }).set(count);
         }
         let mut text = String::new();
         encode(&mut text, &self.registry.lock()).expect("writing into memory does not fail");
@@ -215,7 +220,7 @@ impl Metrics {
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         self.0.dec();
     }

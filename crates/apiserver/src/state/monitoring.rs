@@ -1,38 +1,37 @@
 //! State that all monitoring queries share.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, OnceLock},
-};
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
+use monitoring_promql::Rule;
 use parking_lot::Mutex;
-use promql::Rule;
 use store::{Key, Revision};
 
 use super::query_limits::Limits;
-use crate::{node_client::monitoring::Records, status::ApiError};
+use crate::node_client::monitoring::MonitoringBackend;
+use crate::status::ApiError;
 
 /// The state of the monitoring endpoints: the backend (once set), cached rules and tenant limits.
 #[derive(Default)]
-pub struct Archive {
-    records: OnceLock<Arc<dyn Records>>,
+pub struct MonitoringState {
+    records: OnceLock<Arc<dyn MonitoringBackend>>,
     pub(crate) rules: Cache,
     pub(crate) limits: Limits,
 }
 
-impl std::fmt::Debug for Archive {
+impl std::fmt::Debug for MonitoringState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Archive({})", self.records.get().is_some())
     }
 }
 
-impl Archive {
+impl MonitoringState {
     /// Sets the backend. Only the first call has an effect.
-    pub(crate) fn recall(&self, records: Arc<dyn Records>) {
+    pub(crate) fn set_backend(&self, records: Arc<dyn MonitoringBackend>) {
         let _ = self.records.set(records);
     }
 
-    pub(crate) fn records(&self) -> Result<Arc<dyn Records>, ApiError> {
+    pub(crate) fn records(&self) -> Result<Arc<dyn MonitoringBackend>, ApiError> {
         let missing = || ApiError::unavailable("this API server cannot reach any node");
         self.records.get().cloned().ok_or_else(missing)
     }

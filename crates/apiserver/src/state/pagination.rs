@@ -6,26 +6,26 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use store::{Recent, Revision, View};
+use store::{RecentCache, Revision, View};
 use tokio::time::Instant;
 
 /// Number of snapshots that can be in use within one [`IDLE_TTL`] before older ones are evicted early.
-const VIEWS: usize = 16;
+const MAX_SNAPSHOTS: usize = 16;
 
 /// Minimum time that a snapshot is retained after its last page. It is dropped within three times this.
-const PATIENCE: Duration = Duration::from_secs(10);
+const IDLE_TTL: Duration = Duration::from_secs(10);
 
 /// The snapshots of paginated lists in progress, by revision.
 #[derive(Debug)]
-pub(crate) struct Begun(Mutex<Recent<Revision, View>>);
+pub(crate) struct PaginationSnapshots(Mutex<RecentCache<Revision, View>>);
 
-impl Default for Begun {
+impl Default for PaginationSnapshots {
     fn default() -> Self {
-        Self(Mutex::new(Recent::new(VIEWS, PATIENCE)))
+        Self(Mutex::new(RecentCache::new(MAX_SNAPSHOTS, IDLE_TTL)))
     }
 }
 
-impl Begun {
+impl PaginationSnapshots {
     /// Retains a snapshot for the next page.
     pub(crate) fn keep(&self, view: &View) {
         self.0.lock().put(view.revision(), view.clone(), 1);
@@ -39,8 +39,8 @@ impl Begun {
     /// Drops unused snapshots periodically. Never returns.
     pub(crate) async fn expire(&self) {
         loop {
-            clock::tick(PATIENCE / 2).await;
-            self.0.lock().pass(Instant::now().into_std());
+            clock::tick(IDLE_TTL / 2).await;
+            self.0.lock().expire(Instant::now().into_std());
         }
     }
 }
@@ -54,11 +54,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn retains_snapshot_while_pages_are_requested() {
-        let (begun, view) = (Begun::default(), State::default().view());
-        begun.keep(&view);
-        for (pause, is_kept) in [(PATIENCE, true), (PATIENCE, true), (PATIENCE, true), (PATIENCE * 3, false)] {
-            timeout(pause, begun.expire()).await.expect_err("it never returns");
-            assert_eq!(begun.view(view.revision()).is_some(), is_kept, "{pause:?}");
+        let (snapshots, view) = (PaginationSnapshots::default(), State::default().view());
+        snapshots.keep(&view);
+        for (pause, is_retained) in [(IDLE_TTL, true), (IDLE_TTL, true), (IDLE_TTL, true), (IDLE_TTL * 3, false)] {
+            timeout(pause, snapshots.expire()).await.expect_err("it never returns");
+            assert_eq!(snapshots.view(view.revision()).is_some(), is_retained, "{pause:?}");
         }
     }
 }

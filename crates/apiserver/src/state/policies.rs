@@ -2,23 +2,19 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::{
-        Kind,
-        admission_policy::{
-            MUTATING_ADMISSION_POLICY, MUTATING_ADMISSION_POLICY_BINDING, VALIDATING_ADMISSION_POLICY,
-            VALIDATING_ADMISSION_POLICY_BINDING,
-        },
-        read::{items, text},
-    },
-    meta,
+use api::kinds::Kind;
+use api::kinds::admission_policy::{
+    MUTATING_ADMISSION_POLICY, MUTATING_ADMISSION_POLICY_BINDING, VALIDATING_ADMISSION_POLICY,
+    VALIDATING_ADMISSION_POLICY_BINDING,
 };
+use api::kinds::read::{items, text};
+use api::meta;
+use api_cel::Rule;
 use parking_lot::Mutex;
-use rules::Rule;
 use serde_json::Value;
 use store::{Revision, View};
 
-use super::match_rules::Matching;
+use super::match_rules::MatchCriteria;
 use crate::object;
 
 /// A parsed policy and its bindings.
@@ -29,16 +25,16 @@ pub(crate) struct Policy {
     /// Whether `reinvocationPolicy` is `IfNeeded`.
     pub(crate) reinvoked: bool,
     /// Whether `failurePolicy` is `Ignore`.
-    pub(crate) may_fail: bool,
+    pub(crate) ignore_failure: bool,
     /// The API version and kind of the parameters.
     pub(crate) parameters: Option<(String, String)>,
-    pub(crate) matching: Matching,
+    pub(crate) matching: MatchCriteria,
     pub(crate) conditions: Vec<Rule>,
     pub(crate) variables: Vec<(String, Rule)>,
     pub(crate) validations: Vec<Validation>,
     /// Audit annotations: each key and its value expression.
-    pub(crate) notes: Vec<(String, Rule)>,
-    pub(crate) mutations: Vec<(How, Rule)>,
+    pub(crate) audit_annotations: Vec<(String, Rule)>,
+    pub(crate) mutations: Vec<(MutationType, Rule)>,
     pub(crate) bindings: Vec<Binding>,
 }
 
@@ -48,7 +44,7 @@ pub(crate) struct Binding {
     pub(crate) name: String,
     /// `paramRef`.
     pub(crate) parameters: Option<Value>,
-    pub(crate) matching: Option<Matching>,
+    pub(crate) matching: Option<MatchCriteria>,
     pub(crate) denies: bool,
     pub(crate) warns: bool,
     pub(crate) audits: bool,
@@ -60,13 +56,13 @@ pub(crate) struct Validation {
     pub(crate) rule: Rule,
     pub(crate) text: String,
     pub(crate) message: String,
-    pub(crate) composed: Option<Rule>,
+    pub(crate) message_expression: Option<Rule>,
     pub(crate) reason: &'static str,
 }
 
 /// How the result of a mutation expression is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum How {
+pub(crate) enum MutationType {
     /// As a JSON patch.
     Patch,
     /// As a partial object to merge.
@@ -75,10 +71,10 @@ pub(crate) enum How {
 
 /// Caches the policies of the most recently used view.
 #[derive(Debug, Default)]
-pub struct Registry(Mutex<Known>);
+pub struct Registry(Mutex<CachedPolicies>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedPolicies {
     read: Vec<(store::Key, Revision)>,
     policies: Arc<[Policy]>,
 }
@@ -94,21 +90,21 @@ impl Registry {
     pub(crate) fn of(&self, view: &View) -> Arc<[Policy]> {
         let prefixes = KINDS.map(|(policy, binding)| [policy, binding].map(|kind| object::prefix(kind, "")));
         let records = || prefixes.iter().flatten().flat_map(|prefix| view.range(prefix, None));
-        let mut known = self.0.lock();
-        let same = records().count() == known.read.len()
-            && records().zip(&known.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
+        let mut cached = self.0.lock();
+        let same = records().count() == cached.read.len()
+            && records().zip(&cached.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
         if !same {
             let all = |prefix: &str| view.range(prefix, None).map(|record| object::decode(record)).collect::<Vec<_>>();
             let policies = prefixes.iter().flat_map(|[policies, bindings]| {
                 let bindings = all(bindings);
                 all(policies).iter().filter_map(|policy| Policy::read(policy, &bindings)).collect::<Vec<_>>()
             });
-            *known = Known {
+            *cached = CachedPolicies {
                 policies: policies.collect(),
                 read: records().map(|record| (record.key.clone(), record.modified)).collect(),
             };
         }
-        known.policies.clone()
+        cached.policies.clone()
     }
 }
 
@@ -130,16 +126,16 @@ impl Policy {
             name: meta::name(policy).to_owned(),
             mutates: meta::kind(policy) == MUTATING_ADMISSION_POLICY.kind,
             reinvoked: text(policy, "/spec/reinvocationPolicy") == "IfNeeded",
-            may_fail: text(policy, "/spec/failurePolicy") == "Ignore",
+            ignore_failure: text(policy, "/spec/failurePolicy") == "Ignore",
             parameters: kind.map(|kind| (text(kind, "/apiVersion").to_owned(), text(kind, "/kind").to_owned())),
-            matching: Matching::read(&policy["spec"]["matchConstraints"]),
+            matching: MatchCriteria::read(&policy["spec"]["matchConstraints"]),
             conditions: items(policy, "/spec/matchConditions")
                 .iter()
                 .filter_map(|one| rule(one, "expression"))
                 .collect(),
             variables: items(policy, "/spec/variables").iter().filter_map(named).collect(),
             validations: items(policy, "/spec/validations").iter().filter_map(Validation::read).collect(),
-            notes: items(policy, "/spec/auditAnnotations")
+            audit_annotations: items(policy, "/spec/auditAnnotations")
                 .iter()
                 .filter_map(|one| Some((text(one, "/key").to_owned(), rule(one, "valueExpression")?)))
                 .collect(),
@@ -149,10 +145,10 @@ impl Policy {
     }
 }
 
-fn mutation(one: &Value) -> Option<(How, Rule)> {
+fn mutation(one: &Value) -> Option<(MutationType, Rule)> {
     match text(one, "/patchType") {
-        "JSONPatch" => Some((How::Patch, rule(one.get("jsonPatch")?, "expression")?)),
-        _ => Some((How::Merge, rule(one.get("applyConfiguration")?, "expression")?)),
+        "JSONPatch" => Some((MutationType::Patch, rule(one.get("jsonPatch")?, "expression")?)),
+        _ => Some((MutationType::Merge, rule(one.get("applyConfiguration")?, "expression")?)),
     }
 }
 
@@ -164,7 +160,7 @@ impl Binding {
         Self {
             name: meta::name(binding).to_owned(),
             parameters: given("paramRef").cloned(),
-            matching: given("matchResources").map(Matching::read),
+            matching: given("matchResources").map(MatchCriteria::read),
             denies: does("Deny"),
             warns: does("Warn"),
             audits: does("Audit"),
@@ -175,13 +171,13 @@ impl Binding {
 impl Validation {
     fn read(one: &Value) -> Option<Self> {
         const REASONS: [&str; 4] = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
-        let said = text(one, "/reason");
+        let configured = text(one, "/reason");
         Some(Self {
             rule: rule(one, "expression")?,
             text: text(one, "/expression").trim().to_owned(),
             message: text(one, "/message").trim().to_owned(),
-            composed: rule(one, "messageExpression"),
-            reason: REASONS.into_iter().find(|reason| *reason == said).unwrap_or("Invalid"),
+            message_expression: rule(one, "messageExpression"),
+            reason: REASONS.into_iter().find(|reason| *reason == configured).unwrap_or("Invalid"),
         })
     }
 }

@@ -3,25 +3,22 @@
 //! A tenant is a user, or all ServiceAccounts of one namespace, because anyone who controls one of those can usually
 //! create more. While a response waits for its client, it holds no shared resource except its own memory.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use api::status::Status;
 use auth::user::split_service_account;
 use bytes::Bytes;
+use monitoring_promql::Budget;
 use parking_lot::Mutex;
-use promql::Budget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::status::ApiError;
 
-/// Evaluations that run at once on this server. Each can use one core and [`promql::MEMORY_BYTES_MAX`].
+/// Evaluations that run at once on this server. Each can use one core and [`monitoring_promql::MEMORY_BYTES_MAX`].
 const EVALUATIONS_MAX: usize = 2;
 
 /// How long the evaluation of a query may run.

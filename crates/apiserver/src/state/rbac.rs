@@ -1,31 +1,27 @@
 //! The RBAC and node authorizer indexes, and the task that keeps them in sync with the store.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::meta;
-use auth::{
-    Answer, Attributes, Authorizer, Chain,
-    decision::{AlwaysAllowed, Masters, Usage},
-    node::{NodeAuthorizer, NodeIndex, static_rules},
-    rbac::{RbacIndex, Rule},
-};
+use auth::decision::{AlwaysAllowed, Masters, MetricsAuthorizer};
+use auth::node::{NodeAuthorizer, NodeIndex, static_rules};
+use auth::rbac::{RbacIndex, Rule};
+use auth::{Attributes, Authorizer, AuthzResult, Chain};
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::RwLock;
 use store::{Event, Freshness, Scope, View};
-use tokio::{sync::watch, time::Instant};
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::ServerState;
-use crate::{
-    http::query::Query,
-    object,
-    request::{
-        User,
-        attributes::attributes,
-        route::{Target, Verb},
-    },
-    status::ApiError,
-};
+use crate::http::query::Query;
+use crate::object;
+use crate::request::User;
+use crate::request::attributes::attributes;
+use crate::request::route::{Target, Verb};
+use crate::status::ApiError;
 
 /// Key prefix of all RBAC objects.
 const PREFIX: &str = "rbac.authorization.k8s.io/";
@@ -40,35 +36,35 @@ const VOLUMES: &str = "core/persistentvolumes/";
 const ATTACHMENTS: &str = "storage.k8s.io/volumeattachments/";
 
 /// Delay before the indexes are rebuilt after a store watch ends.
-const RESTART: Duration = Duration::from_millis(200);
+const REBUILD_DELAY: Duration = Duration::from_millis(200);
 
 /// The authorizers and their indexes, which may lag slightly behind the store.
 #[derive(Debug)]
-pub struct Rules {
+pub struct Authorizers {
     index: RwLock<RbacIndex>,
     nodes: RwLock<NodeIndex>,
     node_rules: Vec<Rule>,
     built: watch::Sender<bool>,
     /// Counts requests to sync the indexes with the local store. `completed_syncs` is the last request that was
     /// fulfilled.
-    wanted: watch::Sender<u64>,
-    reached: watch::Sender<u64>,
+    requested_syncs: watch::Sender<u64>,
+    completed_syncs: watch::Sender<u64>,
 }
 
-impl Default for Rules {
+impl Default for Authorizers {
     fn default() -> Self {
         Self {
             index: RwLock::default(),
             nodes: RwLock::default(),
             node_rules: static_rules(),
             built: watch::Sender::new(false),
-            wanted: watch::Sender::new(0),
-            reached: watch::Sender::new(0),
+            requested_syncs: watch::Sender::new(0),
+            completed_syncs: watch::Sender::new(0),
         }
     }
 }
 
-impl Rules {
+impl Authorizers {
     /// Waits until the indexes have been built for the first time.
     pub async fn built(&self) {
         let mut built = self.built.subscribe();
@@ -83,7 +79,7 @@ impl Rules {
 
     /// Runs the authorizer chain.
     #[must_use]
-    pub fn ask(&self, request: &Attributes<'_>) -> Answer {
+    pub fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         self.with(|_, all| all.authorize(request))
     }
 
@@ -91,17 +87,17 @@ impl Rules {
     ///
     /// # Errors
     /// 403 if the request is denied.
-    pub(crate) fn may(&self, user: &User, verb: Verb, target: &Target, query: &Query) -> Result<(), ApiError> {
-        let asked = attributes(user, Some(verb), target, query);
-        let told = granted(self.ask(&asked));
-        told.map_err(|answer| ApiError::forbidden(target.kind, &target.name, answer.message(&asked)))
+    pub(crate) fn check_target(&self, user: &User, verb: Verb, target: &Target, query: &Query) -> Result<(), ApiError> {
+        let attrs = attributes(user, Some(verb), target, query);
+        let result = granted(self.authorize(&attrs));
+        result.map_err(|decision| ApiError::forbidden(target.kind, &target.name, decision.message(&attrs)))
     }
 
     /// Calls `run` with the RBAC index and the authorizer chain.
     pub fn with<T>(&self, run: impl FnOnce(&RbacIndex, &dyn Authorizer) -> T) -> T {
         let (index, nodes) = (self.index.read(), self.nodes.read());
         let node = NodeAuthorizer { index: &nodes, rules: &self.node_rules };
-        run(&index, &Chain(&[&Masters, &AlwaysAllowed, &node, &Usage(&*index), &*index]))
+        run(&index, &Chain(&[&Masters, &AlwaysAllowed, &node, &MetricsAuthorizer(&*index), &*index]))
     }
 
     /// Calls `run` with the index of the objects that each node uses.
@@ -111,53 +107,53 @@ impl Rules {
 
     /// Waits until the indexes reflect everything that was in the store when this was called.
     pub(crate) async fn caught_up(&self) {
-        let mut mine = 0;
-        self.wanted.send_modify(|wanted| {
-            *wanted += 1;
-            mine = *wanted;
+        let mut sync_id = 0;
+        self.requested_syncs.send_modify(|counter| {
+            *counter += 1;
+            sync_id = *counter;
         });
-        _ = self.reached.subscribe().wait_for(|reached| *reached >= mine).await;
+        _ = self.completed_syncs.subscribe().wait_for(|reached| *reached >= sync_id).await;
     }
 
     fn apply(&self, event: &Event) {
         let object = object::decode(event.subject());
         let (namespace, name) = (meta::namespace(&object), meta::name(&object));
-        let (key, is_there) = (&event.subject().key, event.new.is_some());
+        let (key, exists) = (&event.subject().key, event.new.is_some());
         match (key.starts_with(PODS), key.starts_with(VOLUMES)) {
-            (true, _) if is_there => self.nodes.write().put(&object),
+            (true, _) if exists => self.nodes.write().put(&object),
             (true, _) => self.nodes.write().remove(namespace, name),
-            (_, true) if is_there => self.nodes.write().put_volume(&object),
+            (_, true) if exists => self.nodes.write().put_volume(&object),
             (_, true) => self.nodes.write().remove_volume(name),
-            _ if key.starts_with(ATTACHMENTS) && is_there => self.nodes.write().put_attachment(&object),
+            _ if key.starts_with(ATTACHMENTS) && exists => self.nodes.write().put_attachment(&object),
             _ if key.starts_with(ATTACHMENTS) => self.nodes.write().remove_attachment(name),
-            _ if is_there => _ = self.index.write().put(&object),
+            _ if exists => _ = self.index.write().put(&object),
             _ => self.index.write().remove(meta::kind(&object), namespace, name),
         }
     }
 }
 
 /// Keeps the indexes in sync with the store until the server stops.
-pub(crate) async fn follow(shared: Arc<ServerState>) {
-    let mut told = false;
+pub(crate) async fn run_sync(shared: Arc<ServerState>) {
+    let mut warned = false;
     loop {
         let started = Instant::now();
         tokio::select! {
             () = shared.closing.cancelled() => return,
-            ended = follow_once(&shared) => if let Err(error) = ended {
+            outcome = sync_until_error(&shared) => if let Err(error) = outcome {
                 // Warn only once per series of consecutive failures.
-                told &= started.elapsed() < RESTART;
-                if !std::mem::replace(&mut told, true) {
+                warned &= started.elapsed() < REBUILD_DELAY;
+                if !std::mem::replace(&mut warned, true) {
                     warn!(%error, "rebuilding the RBAC index");
                 }
             },
         }
-        tokio::time::sleep(RESTART).await;
+        tokio::time::sleep(REBUILD_DELAY).await;
     }
 }
 
-async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
-    let rules = &shared.rules;
-    let mut wanted = rules.wanted.subscribe();
+async fn sync_until_error(shared: &ServerState) -> Result<(), ApiError> {
+    let rules = &shared.authorizers;
+    let mut sync_requests = rules.requested_syncs.subscribe();
     let view = shared.storage.read(Freshness::Any).await?;
     let watch = |prefix: &str| shared.storage.watch(Scope { prefix: prefix.into(), index: None }, view.revision());
     let mut events = stream::select_all([watch(PREFIX)?, watch(PODS)?, watch(VOLUMES)?, watch(ATTACHMENTS)?]);
@@ -168,18 +164,18 @@ async fn follow_once(shared: &ServerState) -> Result<(), ApiError> {
     loop {
         // The store delivers events before it exposes the state that contains them. Draining the queued events
         // therefore brings the indexes up to date.
-        let asked = *wanted.borrow_and_update();
+        let sync_id = *sync_requests.borrow_and_update();
         while let Some(batch) = events.next().now_or_never() {
             let Some(batch) = batch else { return Ok(()) };
             batch?.iter().for_each(|event| rules.apply(event));
         }
-        rules.reached.send_if_modified(|reached| std::mem::replace(reached, asked) != asked);
+        rules.completed_syncs.send_if_modified(|reached| std::mem::replace(reached, sync_id) != sync_id);
         tokio::select! {
             batch = events.next() => match batch {
                 Some(batch) => batch?.iter().for_each(|event| rules.apply(event)),
                 None => return Ok(()),
             },
-            _ = wanted.changed() => {}
+            _ = sync_requests.changed() => {}
         }
     }
 }
@@ -194,6 +190,6 @@ fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     (index, nodes)
 }
 
-pub(crate) fn granted(answer: Answer) -> Result<(), Answer> {
-    if answer.is_allowed() { Ok(()) } else { Err(answer) }
+pub(crate) fn granted(decision: AuthzResult) -> Result<(), AuthzResult> {
+    if decision.is_allowed() { Ok(()) } else { Err(decision) }
 }

@@ -1,21 +1,23 @@
 //! The CPU and memory usage that the nodes reported last.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use serde_json::Value;
-use tokio::{sync::Mutex, time::Instant};
+use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 /// The most recently fetched usage.
 #[derive(Debug, Default)]
-pub(crate) struct Asked(pub(crate) Mutex<Option<(Instant, Arc<Told>)>>);
+pub(crate) struct UsageCache(pub(crate) Mutex<Option<(Instant, Arc<ClusterUsage>)>>);
 
 /// Resource usage by node name.
 #[derive(Debug, Default)]
-pub(crate) struct Told(pub(crate) HashMap<String, OfNode>);
+pub(crate) struct ClusterUsage(pub(crate) HashMap<String, NodeUsage>);
 
 #[derive(Debug)]
-pub(crate) struct OfNode {
-    pub(crate) itself: Value,
+pub(crate) struct NodeUsage {
+    pub(crate) node: Value,
     /// By namespace and name.
     pub(crate) pods: HashMap<String, Value>,
 }

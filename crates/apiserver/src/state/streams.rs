@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::{node_client::kubelet::Kubelets, status::ApiError};
+use crate::node_client::kubelet::Kubelets;
+use crate::status::ApiError;
 
 /// Maximum number of open streams. A busy stream uses about 100 KiB.
 const STREAMS_MAX: usize = 2048;
@@ -12,30 +13,30 @@ const STREAMS_MAX: usize = 2048;
 /// The state shared by all streams.
 pub struct Streams {
     kubelets: OnceLock<Arc<dyn Kubelets>>,
-    pub(crate) places: Arc<Semaphore>,
+    pub(crate) permits: Arc<Semaphore>,
 }
 
 impl std::fmt::Debug for Streams {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Streams({} permits free)", self.places.available_permits())
+        write!(f, "Streams({} permits free)", self.permits.available_permits())
     }
 }
 
 impl Default for Streams {
     fn default() -> Self {
-        Self { kubelets: OnceLock::new(), places: Arc::new(Semaphore::new(STREAMS_MAX)) }
+        Self { kubelets: OnceLock::new(), permits: Arc::new(Semaphore::new(STREAMS_MAX)) }
     }
 }
 
 impl Streams {
     /// Sets the kubelet backend. Only the first call has an effect.
-    pub(crate) fn reach(&self, kubelets: Arc<dyn Kubelets>) {
+    pub(crate) fn set_kubelets(&self, kubelets: Arc<dyn Kubelets>) {
         let _ = self.kubelets.set(kubelets);
     }
 
     /// Takes a permit for one more stream.
-    pub(crate) fn place(&self) -> Result<OwnedSemaphorePermit, ApiError> {
-        Arc::clone(&self.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())
+    pub(crate) fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, ApiError> {
+        Arc::clone(&self.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())
     }
 
     pub(crate) fn kubelets(&self) -> Result<Arc<dyn Kubelets>, ApiError> {

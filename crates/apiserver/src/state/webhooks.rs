@@ -2,22 +2,20 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::{
-        Kind,
-        read::{items, text},
-        webhook_configuration::{MUTATING, VALIDATING},
-    },
-    meta,
-};
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use api::kinds::Kind;
+use api::kinds::read::{items, text};
+use api::kinds::webhook_configuration::{MUTATING, VALIDATING};
+use api::meta;
+use api_cel::Rule;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
-use rules::Rule;
 use serde_json::Value;
 use store::{Revision, View};
 
-use super::match_rules::Matching;
-use crate::{object, status::ApiError};
+use super::match_rules::MatchCriteria;
+use crate::object;
+use crate::status::ApiError;
 
 /// A parsed admission webhook.
 #[derive(Debug)]
@@ -27,25 +25,25 @@ pub(crate) struct Webhook {
     /// Whether `reinvocationPolicy` is `IfNeeded`.
     pub(crate) reinvoked: bool,
     /// Whether `failurePolicy` is `Ignore`.
-    pub(crate) may_fail: bool,
-    pub(crate) may_be_dry: bool,
+    pub(crate) ignore_failure: bool,
+    pub(crate) supports_dry_run: bool,
     /// The AdmissionReview version to send.
     pub(crate) review: &'static str,
     pub(crate) seconds: u64,
     /// `clientConfig`.
     pub(crate) client: Value,
     /// The CA bundle in PEM. Empty means the system's roots.
-    pub(crate) authority: Vec<u8>,
-    pub(crate) matching: Matching,
+    pub(crate) ca_bundle: Vec<u8>,
+    pub(crate) matching: MatchCriteria,
     pub(crate) conditions: Vec<Rule>,
 }
 
 /// Caches the webhooks of the most recently used view.
 #[derive(Debug, Default)]
-pub struct Registry(Mutex<Known>);
+pub struct Registry(Mutex<CachedWebhooks>);
 
 #[derive(Debug, Default)]
-struct Known {
+struct CachedWebhooks {
     read: Vec<(store::Key, Revision)>,
     webhooks: Arc<[Webhook]>,
 }
@@ -56,21 +54,21 @@ impl Registry {
         let kinds: [&'static Kind; 2] = [&MUTATING, &VALIDATING];
         let prefixes = kinds.map(|kind| object::prefix(kind, ""));
         let records = || prefixes.iter().flat_map(|prefix| view.range(prefix, None));
-        let mut known = self.0.lock();
-        let same = records().count() == known.read.len()
-            && records().zip(&known.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
+        let mut cached = self.0.lock();
+        let same = records().count() == cached.read.len()
+            && records().zip(&cached.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
         if !same {
             let configured = records().flat_map(|record| {
                 let object = object::decode(record);
                 let mutates = meta::kind(&object) == MUTATING.kind;
                 items(&object, "/webhooks").iter().map(|webhook| Webhook::read(webhook, mutates)).collect::<Vec<_>>()
             });
-            *known = Known {
+            *cached = CachedWebhooks {
                 webhooks: configured.collect(),
                 read: records().map(|record| (record.key.clone(), record.modified)).collect(),
             };
         }
-        known.webhooks.clone()
+        cached.webhooks.clone()
     }
 }
 
@@ -82,13 +80,13 @@ impl Webhook {
             name: text(webhook, "/name").to_owned(),
             mutates,
             reinvoked: text(webhook, "/reinvocationPolicy") == "IfNeeded",
-            may_fail: text(webhook, "/failurePolicy") == "Ignore",
-            may_be_dry: ["None", "NoneOnDryRun"].contains(&text(webhook, "/sideEffects")),
+            ignore_failure: text(webhook, "/failurePolicy") == "Ignore",
+            supports_dry_run: ["None", "NoneOnDryRun"].contains(&text(webhook, "/sideEffects")),
             review: if versions.iter().any(|version| version == "v1") { "v1" } else { "v1beta1" },
             seconds: webhook.get("timeoutSeconds").and_then(Value::as_u64).unwrap_or(10),
             client: webhook["clientConfig"].clone(),
-            authority: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
-            matching: Matching::read(webhook),
+            ca_bundle: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
+            matching: MatchCriteria::read(webhook),
             conditions: conditions.map(|one| Rule::stored(text(one, "/expression"))).collect(),
         }
     }

@@ -6,13 +6,11 @@ use api::kinds::read::text;
 use serde_json::Value;
 use store::Freshness;
 
-use crate::{
-    node_client::kubelet::{Place, whole},
-    object,
-    request::route::Target,
-    state::ServerState,
-    status::ApiError,
-};
+use crate::node_client::kubelet::{Seat, of_pod};
+use crate::object;
+use crate::request::route::Target;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The container lists in a pod's spec, each with its status list.
 const LISTS: [(&str, &str); 3] = [
@@ -30,16 +28,16 @@ pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Va
 }
 
 /// Resolves a container. `requested` may be `None` if the pod has only one.
-pub(super) fn find(pod: &Value, wanted: Option<&str>) -> Result<Place, ApiError> {
-    Ok(Place { container: container(pod, wanted)?, ..whole(pod) })
+pub(super) fn find(pod: &Value, requested: Option<&str>) -> Result<Seat, ApiError> {
+    Ok(Seat { container: container(pod, requested)?, ..of_pod(pod) })
 }
 
-fn container(pod: &Value, wanted: Option<&str>) -> Result<String, ApiError> {
+fn container(pod: &Value, requested: Option<&str>) -> Result<String, ApiError> {
     let name = text(pod, "/metadata/name");
-    if let Some(wanted) = wanted {
-        return match LISTS.iter().any(|(list, _)| names(pod, list).any(|name| name == wanted)) {
-            true => Ok(wanted.to_owned()),
-            false => Err(ApiError::bad_request(format!("container {wanted} is not valid for pod {name}"))),
+    if let Some(requested) = requested {
+        return match LISTS.iter().any(|(list, _)| names(pod, list).any(|name| name == requested)) {
+            true => Ok(requested.to_owned()),
+            false => Err(ApiError::bad_request(format!("container {requested} is not valid for pod {name}"))),
         };
     }
     let containers: Vec<&str> = names(pod, LISTS[0].0).collect();
@@ -69,26 +67,26 @@ pub(super) fn status<'a>(pod: &'a Value, container: &str) -> Option<&'a Value> {
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::pod::MIRROR;
     use serde_json::json;
 
     use super::*;
-    use crate::node_client::kubelet::whole;
-    use api::kinds::pod::MIRROR;
+    use crate::node_client::kubelet::of_pod;
 
-    fn check(containers: &[&str], init: &[&str], wanted: Option<&str>, expect: Result<&str, &str>) {
+    fn check(containers: &[&str], init: &[&str], requested: Option<&str>, expect: Result<&str, &str>) {
         let list = |names: &[&str]| names.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>();
         let spec = json!({ "containers": list(containers), "initContainers": list(init), "nodeName": "n" });
         let pod = json!({ "metadata": { "name": "p" }, "spec": spec });
-        let found = find(&pod, wanted).map(|place| place.container).map_err(|error| error.to_string());
+        let found = find(&pod, requested).map(|place| place.container).map_err(|error| error.to_string());
         assert_eq!(found, expect.map(str::to_owned).map_err(str::to_owned));
     }
 
     #[test]
     fn mirror_pod_resolves_to_static_pod_uid() {
         let mut pod = json!({ "metadata": { "name": "p", "uid": "u" }, "spec": { "nodeName": "n" } });
-        assert_eq!(whole(&pod).uid, "u");
+        assert_eq!(of_pod(&pod).uid, "u");
         pod["metadata"]["annotations"] = json!({ MIRROR: "hash" });
-        assert_eq!(whole(&pod).uid, "hash");
+        assert_eq!(of_pod(&pod).uid, "hash");
     }
 
     #[test]

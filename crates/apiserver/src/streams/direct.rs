@@ -3,22 +3,23 @@
 use std::sync::Arc;
 
 use futures::future::{self, BoxFuture};
-use http::{Response, request::Parts};
+use http::Response;
+use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
 use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{container, exec, log, port_forward, upgrade::Way};
-use crate::{
-    http::{body::ReplyBody, query::Query},
-    node_client::kubelet::{self, Command, Kubelets, Place},
-    request::head::Head,
-    status::ApiError,
-};
+use super::upgrade::Transport;
+use super::{container, exec, log, port_forward};
+use crate::http::body::ReplyBody;
+use crate::http::query::Query;
+use crate::node_client::kubelet::{self, Command, Kubelets, Seat};
+use crate::request::head::Head;
+use crate::status::ApiError;
 
 /// The kind of stream that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum StreamKind {
     /// Run a command.
     Exec(Command),
     /// Attach to a running container.
@@ -28,11 +29,11 @@ pub enum Wanted {
 }
 
 /// A client whose upgrade has been negotiated.
-pub(super) struct Client {
-    pub(super) way: Way,
+pub(super) struct UpgradedClient {
+    pub(super) transport: Transport,
     pub(super) upgrade: OnUpgrade,
     /// Counts the stream against the limit.
-    pub(super) kept: OwnedSemaphorePermit,
+    pub(super) permit: OwnedSemaphorePermit,
     /// Resolves when the stream must be closed.
     pub(super) until: BoxFuture<'static, ()>,
 }
@@ -54,8 +55,8 @@ pub async fn log(
 ///
 /// # Errors
 /// Fails if the pod has no such container.
-pub fn place(pod: &Value, container: &str) -> Result<Place, ApiError> {
-    if container.is_empty() { Ok(kubelet::whole(pod)) } else { container::find(pod, Some(container)) }
+pub fn resolve_target(pod: &Value, container: &str) -> Result<Seat, ApiError> {
+    if container.is_empty() { Ok(kubelet::of_pod(pod)) } else { container::find(pod, Some(container)) }
 }
 
 /// Starts a stream and returns the upgrade response.
@@ -64,26 +65,26 @@ pub fn place(pod: &Value, container: &str) -> Result<Place, ApiError> {
 /// Fails if the request is not an upgrade to a supported protocol, or requests no stream.
 pub fn connect(
     kubelets: Arc<dyn Kubelets>,
-    place: Place,
-    wanted: Wanted,
-    mut asked: Parts,
-    kept: OwnedSemaphorePermit,
+    destination: Seat,
+    stream_kind: StreamKind,
+    mut parts: Parts,
+    permit: OwnedSemaphorePermit,
 ) -> Result<Response<ReplyBody>, ApiError> {
-    let upgrade = asked.extensions.remove::<OnUpgrade>();
+    let upgrade = parts.extensions.remove::<OnUpgrade>();
     let upgrade = upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
-    let head = Head::of(asked);
-    let client = |way| Client { way, upgrade, kept, until: Box::pin(future::pending()) };
-    let (runs, command) = match wanted {
-        Wanted::Exec(command) => (true, command),
-        Wanted::Attach(command) => (false, command),
-        Wanted::Forward => {
-            let (way, ports, response) = port_forward::agree(&head)?;
-            port_forward::carry(client(way), kubelets, place, ports);
+    let head = Head::of(parts);
+    let client = |transport| UpgradedClient { transport, upgrade, permit, until: Box::pin(future::pending()) };
+    let (is_exec, command) = match stream_kind {
+        StreamKind::Exec(command) => (true, command),
+        StreamKind::Attach(command) => (false, command),
+        StreamKind::Forward => {
+            let (transport, ports, response) = port_forward::negotiate(&head)?;
+            port_forward::spawn_session(client(transport), kubelets, destination, ports);
             return Ok(response);
         }
     };
-    exec::check(&command, runs)?;
-    let (way, response) = exec::agree(&head)?;
-    exec::carry(client(way), kubelets, place, (runs, command));
+    exec::check(&command, is_exec)?;
+    let (transport, response) = exec::negotiate(&head)?;
+    exec::spawn_session(client(transport), kubelets, destination, (is_exec, command));
     Ok(response)
 }

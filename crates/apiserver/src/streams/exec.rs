@@ -6,97 +6,106 @@
 mod channels;
 mod streams;
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use http::Response;
 use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 use tracing::debug;
 
-use super::{
-    Asked, container,
-    direct::Client,
-    session::{self, QUEUE},
-    upgrade::{self, Way},
-};
-use crate::{
-    authorizer,
-    http::{body::ReplyBody, query::Query},
-    node_client::kubelet::{self, Command, Kubelets, Place},
-    request::{head::Head, route::Verb},
-    state::ServerState,
-    status::ApiError,
-};
+use super::direct::UpgradedClient;
+use super::session::{self, QUEUE};
+use super::upgrade::{self, Transport};
+use super::{StreamRequest, container};
+use crate::authorizer;
+use crate::http::body::ReplyBody;
+use crate::http::query::Query;
+use crate::node_client::kubelet::{self, Command, Kubelets, Seat};
+use crate::request::head::Head;
+use crate::request::route::Verb;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Handles an exec or attach request.
-pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    may_connect(shared, &asked).await?;
-    let runs = asked.target.sub.is_some_and(|sub| sub.name == "exec");
-    let command = command(&asked.head.query, runs)?;
-    let pod = container::pod(shared, &asked.target).await?;
-    let place = container::find(&pod, asked.head.query.get("container"))?;
-    has_node(&place)?;
-    let (way, response) = agree(asked.head)?;
-    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    authorize_connect(shared, &req).await?;
+    let is_exec = req.target.sub.is_some_and(|sub| sub.name == "exec");
+    let command = command(&req.head.query, is_exec)?;
+    let pod = container::pod(shared, &req.target).await?;
+    let destination = container::find(&pod, req.head.query.get("container"))?;
+    require_node(&destination)?;
+    let (transport, response) = negotiate(req.head)?;
+    let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = shared.streams.kubelets()?;
-    let upgrade = asked.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
-    carry(Client { way, upgrade, kept, until: Box::pin(asked.lease.ended()) }, kubelets, place, (runs, command));
+    let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+    spawn_session(
+        UpgradedClient { transport, upgrade, permit, until: Box::pin(req.lifetime.ended()) },
+        kubelets,
+        destination,
+        (is_exec, command),
+    );
     Ok(response)
 }
 
 /// Negotiates the transport and subprotocol.
-pub(super) fn agree(head: &Head) -> Result<(Way, Response<ReplyBody>), ApiError> {
-    upgrade::agree(head, channels::PROTOCOLS, streams::PROTOCOLS)
+pub(super) fn negotiate(head: &Head) -> Result<(Transport, Response<ReplyBody>), ApiError> {
+    upgrade::negotiate(head, channels::PROTOCOLS, streams::PROTOCOLS)
 }
 
 /// Spawns the task that runs the exec or attach session until it ends.
-pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, (runs, command): (bool, Command)) {
-    let Client { way, upgrade, kept, until } = client;
+pub(super) fn spawn_session(
+    client: UpgradedClient,
+    kubelets: Arc<dyn Kubelets>,
+    destination: Seat,
+    (is_exec, command): (bool, Command),
+) {
+    let UpgradedClient { transport, upgrade, permit, until } = client;
     tokio::spawn(async move {
-        let _kept = kept;
+        let _permit = permit;
         let served = async {
             let io = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
             let started = command.clone();
             let start = async move {
-                match runs {
-                    true => kubelets.exec(&place, &started).await,
-                    false => kubelets.attach(&place, &started).await,
+                match is_exec {
+                    true => kubelets.exec(&destination, &started).await,
+                    false => kubelets.attach(&destination, &started).await,
                 }
             };
             let ((input, from), (to, output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
             let running = session::run(command.clone(), start, from, to);
-            let spoken = async {
-                match way {
-                    Way::WebSocket(protocol) => channels::serve(io, protocol, &command, input, output).await,
-                    Way::Spdy(protocol) => streams::serve(io, protocol, &command, input, output).await,
+            let client_io = async {
+                match transport {
+                    Transport::WebSocket(protocol) => channels::serve(io, protocol, &command, input, output).await,
+                    Transport::Spdy(protocol) => streams::serve(io, protocol, &command, input, output).await,
                 }
             };
-            tokio::join!(running, spoken).1
+            tokio::join!(running, client_io).1
         };
         tokio::select! {
-            ended = served => drop(ended.inspect_err(|error| debug!(%error, "exec or attach stream failed"))),
+            outcome = served => drop(outcome.inspect_err(|error| debug!(%error, "exec or attach stream failed"))),
             () = until => {}
         }
     });
 }
 
 /// Connecting requires the `create` verb, whatever the HTTP method.
-pub(super) async fn may_connect(shared: &ServerState, asked: &Asked<'_>) -> Result<(), ApiError> {
-    match asked.verb != Verb::Create {
-        true => authorizer::target(shared, &asked.user, Verb::Create, &asked.target, &asked.head.query).await,
+pub(super) async fn authorize_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
+    match req.verb != Verb::Create {
+        true => authorizer::target(shared, &req.user, Verb::Create, &req.target, &req.head.query).await,
         false => Ok(()),
     }
 }
 
 /// Checks that the pod has been scheduled.
-pub(super) fn has_node(place: &kubelet::Place) -> Result<(), ApiError> {
-    match place.node.is_empty() {
-        true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", place.pod))),
+pub(super) fn require_node(destination: &kubelet::Seat) -> Result<(), ApiError> {
+    match destination.node.is_empty() {
+        true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", destination.pod))),
         false => Ok(()),
     }
 }
 
-fn command(query: &Query, runs: bool) -> Result<Command, ApiError> {
+fn command(query: &Query, is_exec: bool) -> Result<Command, ApiError> {
     let tty = query.flag("tty");
     let command = Command {
         command: query.all("command").map(str::to_owned).collect(),
@@ -106,16 +115,16 @@ fn command(query: &Query, runs: bool) -> Result<Command, ApiError> {
         stderr: query.flag("stderr") && !tty,
         tty,
     };
-    check(&command, runs)?;
+    check(&command, is_exec)?;
     Ok(command)
 }
 
 /// Checks that at least one stream is requested, and that an exec has a command.
-pub(super) fn check(command: &Command, runs: bool) -> Result<(), ApiError> {
+pub(super) fn check(command: &Command, is_exec: bool) -> Result<(), ApiError> {
     if !command.stdin && !command.stdout && !command.stderr {
         return Err(ApiError::bad_request("you must specify at least 1 of stdin, stdout, stderr"));
     }
-    if runs && command.command.is_empty() {
+    if is_exec && command.command.is_empty() {
         return Err(ApiError::bad_request("you must specify at least one command for the container"));
     }
     Ok(())

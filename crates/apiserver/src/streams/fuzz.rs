@@ -1,9 +1,7 @@
 //! Entry points to the private SPDY and WebSocket readers, only for the fuzz targets in `tests/fuzz`.
 
-use super::{
-    spdy,
-    websocket::{Message, Reader},
-};
+use super::spdy;
+use super::websocket::{Message, Reader};
 
 /// Reads `bytes` as the client side of a SPDY connection. Returns the number of streams opened.
 pub async fn spdy(bytes: &[u8]) -> usize {

@@ -5,60 +5,55 @@
 
 use std::sync::Arc;
 
-use api::{
-    field::{Errors, Path},
-    gotext::quote,
-    kinds::read::text,
-    meta,
-    status::Status,
-};
+use api::field::{Errors, Path};
+use api::gotext::quote;
+use api::kinds::read::text;
+use api::meta;
+use api::status::Status;
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, stream::BoxStream};
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
 use http::{Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::{
-    Asked, container,
-    messages::{self, Form},
-    upgrade,
-};
-use crate::{
-    http::{body::ReplyBody, query::Query},
-    node_client::kubelet::{Kubelets, LogOptions, Place, StreamError},
-    request::head,
-    response::plain,
-    state::ServerState,
-    status::ApiError,
-};
+use super::messages::{self, Form};
+use super::{StreamRequest, container, upgrade};
+use crate::http::body::ReplyBody;
+use crate::http::query::Query;
+use crate::node_client::kubelet::{Kubelets, LogOptions, Seat, StreamError};
+use crate::request::head;
+use crate::response::plain;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Valid values of `stream`.
 const STREAMS: [&str; 3] = ["All", "Stdout", "Stderr"];
 
 /// Handles a log request.
-pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let query = &asked.head.query;
-    let options = options(query, &asked.target.name, clock::now())?;
-    let pod = container::pod(shared, &asked.target).await?;
-    let place = container::find(&pod, query.get("container"))?;
-    if place.node.is_empty() {
+pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    let query = &req.head.query;
+    let options = options(query, &req.target.name, clock::now())?;
+    let pod = container::pod(shared, &req.target).await?;
+    let destination = container::find(&pod, query.get("container"))?;
+    if destination.node.is_empty() {
         return Ok(empty());
     }
-    let wanted = head::is_websocket(asked.head).then(|| upgrade::agree(asked.head, messages::PROTOCOLS, &[]));
-    let wanted = wanted.transpose()?;
+    let negotiated = head::is_websocket(req.head).then(|| upgrade::negotiate(req.head, messages::PROTOCOLS, &[]));
+    let negotiated = negotiated.transpose()?;
     let streams = &shared.streams;
-    let kept = Arc::clone(&streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let permit = Arc::clone(&streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = streams.kubelets()?;
-    let log = open(&*kubelets, &pod, &place, options, query.flag("previous")).await?;
-    let log = log.take_until(asked.lease.clone().ended().boxed()).map(move |part| {
-        let _kept = &kept;
+    let log = open(&*kubelets, &pod, &destination, options, query.flag("previous")).await?;
+    let log = log.take_until(req.lifetime.clone().ended().boxed()).map(move |part| {
+        let _permit = &permit;
         part
     });
-    match wanted {
+    match negotiated {
         None => Ok(plain(200, "text/plain", ReplyBody::Stream(log.boxed()))),
-        Some((way, response)) => {
-            let upgrade = asked.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
-            tokio::spawn(messages::send(upgrade, Form::of(&way), log.boxed()));
+        Some((transport, response)) => {
+            let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+            tokio::spawn(messages::send(upgrade, Form::of(&transport), log.boxed()));
             Ok(response)
         }
     }
@@ -68,15 +63,15 @@ pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Resul
 async fn open(
     kubelets: &dyn Kubelets,
     pod: &Value,
-    place: &Place,
+    destination: &Seat,
     mut options: LogOptions,
     before: bool,
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {
     if before {
-        options.container_id = Some(previous(pod, &place.container)?);
+        options.container_id = Some(previous(pod, &destination.container)?);
     }
-    kubelets.logs(place, &options).await.map_err(|error| match error {
-        StreamError::NotStarted => waiting(pod, &place.container),
+    kubelets.logs(destination, &options).await.map_err(|error| match error {
+        StreamError::NotStarted => waiting(pod, &destination.container),
         // No `Retry-After`, because an unreachable node is unlikely to return that soon.
         StreamError::Unreachable(_) => Status::service_unavailable(error.to_string()).into(),
         other => ApiError::internal(other),
@@ -91,8 +86,8 @@ pub(super) async fn text_of(
     query: &Query,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let options = options(query, text(pod, "/metadata/name"), clock::now())?;
-    let place = container::find(pod, Some(container))?;
-    let log = open(kubelets, pod, &place, options, query.flag("previous")).await?;
+    let destination = container::find(pod, Some(container))?;
+    let log = open(kubelets, pod, &destination, options, query.flag("previous")).await?;
     Ok(plain(200, "text/plain", ReplyBody::Stream(log)))
 }
 
@@ -106,10 +101,10 @@ fn empty() -> Response<ReplyBody> {
 /// Parses and validates the log options.
 fn options(query: &Query, pod: &str, now: Timestamp) -> Result<LogOptions, ApiError> {
     let mut errors = Errors::new();
-    let mut at_least = |name: &'static str, least: i64, words: &str| {
+    let mut at_least = |name: &'static str, least: i64, message: &str| {
         let Some(number) = query.get(name).map(number).transpose()? else { return Ok(None) };
         if number < least {
-            errors.invalid(&Path::new(name), number, words);
+            errors.invalid(&Path::new(name), number, message);
         }
         Ok::<_, ApiError>(Some(number))
     };

@@ -2,28 +2,26 @@
 
 use std::io;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream::BoxStream};
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::mpsc,
-    time::timeout,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tracing::debug;
 
-use super::{
-    upgrade::{UNNAMED, Way},
-    websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer},
-};
+use super::upgrade::{Transport, UNNAMED};
+use super::websocket::{CLOSE_TIMEOUT, Message, NORMAL, Reader, Writer};
 
 /// The subprotocol for text-only clients: messages are base64.
-pub(super) const IN_TEXT: &str = "base64.binary.k8s.io";
+pub(super) const TEXT_PROTOCOL: &str = "base64.binary.k8s.io";
 
 /// All supported subprotocols.
-pub(super) const PROTOCOLS: &[&str] = &["binary.k8s.io", IN_TEXT, UNNAMED];
+pub(super) const PROTOCOLS: &[&str] = &["binary.k8s.io", TEXT_PROTOCOL, UNNAMED];
 
 /// The message format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +36,8 @@ pub(super) enum Form {
 
 impl Form {
     /// Returns the log format for the negotiated subprotocol.
-    pub(super) fn of(way: &Way) -> Self {
-        if *way == Way::WebSocket(IN_TEXT) { Self::Base64 } else { Self::Bytes }
+    pub(super) fn of(transport: &Transport) -> Self {
+        if *transport == Transport::WebSocket(TEXT_PROTOCOL) { Self::Base64 } else { Self::Bytes }
     }
 }
 
@@ -84,7 +82,7 @@ async fn serve<S: AsyncRead + AsyncWrite>(io: S, form: Form, parts: impl Stream<
         written = writing => written?,
     }
     // Wait for the client's close frame, because closing first could discard what was sent.
-    timeout(GOODBYE_TIMEOUT, reading).await.unwrap_or(Ok(()))
+    timeout(CLOSE_TIMEOUT, reading).await.unwrap_or(Ok(()))
 }
 
 async fn write<W: AsyncWrite + Unpin>(writer: &mut Writer<W>, form: Form, part: &[u8]) -> io::Result<()> {
@@ -105,15 +103,15 @@ mod tests {
     async fn check(form: Form, expect: &[u8]) {
         let (server, mut client) = duplex(1 << 10);
         let reading = async {
-            let mut said = vec![0; expect.len()];
-            client.read_exact(&mut said).await.expect("the log");
+            let mut received = vec![0; expect.len()];
+            client.read_exact(&mut received).await.expect("the log");
             client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.expect("taken");
-            said
+            received
         };
         let log = stream::iter([Bytes::from_static(b"a\n"), Bytes::from_static(b"b\n")]);
-        let (served, said) = tokio::join!(serve(server, form, log), reading);
+        let (served, received) = tokio::join!(serve(server, form, log), reading);
         served.expect("serving succeeds");
-        assert_eq!(said, expect);
+        assert_eq!(received, expect);
     }
 
     #[tokio::test]

@@ -5,39 +5,35 @@
 
 mod channels;
 
-use std::{collections::HashMap, io, sync::Arc};
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use http::Response;
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream},
-    sync::{Semaphore, mpsc},
-    task::JoinSet,
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
 use tracing::debug;
 
-use super::{
-    Asked, container,
-    direct::Client,
-    exec::{has_node, may_connect},
-    session::Idle,
-    spdy::{self, Stream},
-    upgrade::{self, UNNAMED, Way},
-    websocket::{Message, NORMAL, Reader, Writer},
-};
-use crate::{
-    http::body::ReplyBody,
-    node_client::kubelet::{self, Kubelets, Place},
-    request::head::Head,
-    state::ServerState,
-    status::ApiError,
-};
+use super::direct::UpgradedClient;
+use super::exec::{authorize_connect, require_node};
+use super::session::Idle;
+use super::spdy::{self, Stream};
+use super::upgrade::{self, Transport, UNNAMED};
+use super::websocket::{Message, NORMAL, Reader, Writer};
+use super::{StreamRequest, container};
+use crate::http::body::ReplyBody;
+use crate::node_client::kubelet::{self, Kubelets, Seat};
+use crate::request::head::Head;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The subprotocol that tunnels SPDY through WebSocket messages.
 const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
 const OVER_SPDY: &[&str] = &["portforward.k8s.io", UNNAMED];
-const OVER_WEBSOCKET: &[&str] = &[TUNNEL, channels::IN_BYTES, channels::IN_TEXT, UNNAMED];
+const OVER_WEBSOCKET: &[&str] = &[TUNNEL, channels::BINARY_PROTOCOL, channels::TEXT_PROTOCOL, UNNAMED];
 
 /// Maximum number of concurrent connections per port forward.
 const CONNECTIONS_MAX: usize = 256;
@@ -50,52 +46,57 @@ const TUNNEL_BYTES: usize = 64 << 10;
 const READ_BYTES: usize = 32 << 10;
 
 /// Handles a port forward request.
-pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    may_connect(shared, &asked).await?;
-    let pod = container::pod(shared, &asked.target).await?;
-    let place = kubelet::whole(&pod);
-    has_node(&place)?;
-    let (way, ports, response) = agree(asked.head)?;
-    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    authorize_connect(shared, &req).await?;
+    let pod = container::pod(shared, &req.target).await?;
+    let destination = kubelet::of_pod(&pod);
+    require_node(&destination)?;
+    let (transport, ports, response) = negotiate(req.head)?;
+    let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let kubelets = shared.streams.kubelets()?;
-    let upgrade = asked.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
-    carry(Client { way, upgrade, kept, until: Box::pin(asked.lease.ended()) }, kubelets, place, ports);
+    let upgrade = req.upgrade.ok_or_else(|| ApiError::bad_request("Upgrade request required"))?;
+    spawn_session(
+        UpgradedClient { transport, upgrade, permit, until: Box::pin(req.lifetime.ended()) },
+        kubelets,
+        destination,
+        ports,
+    );
     Ok(response)
 }
 
 /// Negotiates the transport. Only the WebSocket channel protocols specify their ports up front.
-pub(super) fn agree(head: &Head) -> Result<(Way, Vec<u16>, Response<ReplyBody>), ApiError> {
-    let (way, response) = upgrade::agree(head, OVER_WEBSOCKET, OVER_SPDY)?;
-    let ports = match way {
-        Way::WebSocket(protocol) if protocol != TUNNEL => channels::ports(&head.query)?,
+pub(super) fn negotiate(head: &Head) -> Result<(Transport, Vec<u16>, Response<ReplyBody>), ApiError> {
+    let (transport, response) = upgrade::negotiate(head, OVER_WEBSOCKET, OVER_SPDY)?;
+    let ports = match transport {
+        Transport::WebSocket(protocol) if protocol != TUNNEL => channels::ports(&head.query)?,
         _ => Vec::new(),
     };
-    Ok((way, ports, response))
+    Ok((transport, ports, response))
 }
 
 /// Spawns the task that forwards ports until the client disconnects.
-pub(super) fn carry(client: Client, kubelets: Arc<dyn Kubelets>, place: Place, ports: Vec<u16>) {
-    let Client { way, upgrade, kept, until } = client;
+pub(super) fn spawn_session(client: UpgradedClient, kubelets: Arc<dyn Kubelets>, destination: Seat, ports: Vec<u16>) {
+    let UpgradedClient { transport, upgrade, permit, until } = client;
     tokio::spawn(async move {
-        let _kept = kept;
+        let _permit = permit;
         let served = async {
             let io = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
-            match way {
-                Way::Spdy(_) => forward(io, &kubelets, &place).await,
-                Way::WebSocket(protocol) if protocol != TUNNEL => {
-                    channels::serve(io, protocol == channels::IN_TEXT, &ports, &kubelets, &place).await
+            match transport {
+                Transport::Spdy(_) => forward(io, &kubelets, &destination).await,
+                Transport::WebSocket(protocol) if protocol != TUNNEL => {
+                    channels::serve(io, protocol == channels::TEXT_PROTOCOL, &ports, &kubelets, &destination).await
                 }
-                Way::WebSocket(_) => {
+                Transport::WebSocket(_) => {
                     let (ours, theirs) = tokio::io::duplex(TUNNEL_BYTES);
                     tokio::select! {
-                        ended = tunnel(io, theirs) => ended,
-                        ended = forward(ours, &kubelets, &place) => ended,
+                        outcome = tunnel(io, theirs) => outcome,
+                        outcome = forward(ours, &kubelets, &destination) => outcome,
                     }
                 }
             }
         };
         tokio::select! {
-            ended = served => drop(ended.inspect_err(|error| debug!(%error, "port forward stream failed"))),
+            outcome = served => drop(outcome.inspect_err(|error| debug!(%error, "port forward stream failed"))),
             () = until => {}
         }
     });
@@ -129,11 +130,11 @@ async fn tunnel<S: AsyncRead + AsyncWrite>(io: S, inner: DuplexStream) -> io::Re
             }
         }
     };
-    tokio::select! { ended = reading => ended, ended = writing => ended }
+    tokio::select! { outcome = reading => outcome, outcome = writing => outcome }
 }
 
 /// Pairs the error and data streams of each connection, and connects them to the pod.
-async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>, place: &Place) -> io::Result<()> {
+async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>, destination: &Seat) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
     let (idle, slots) = (Idle::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
     let pairing = async {
@@ -151,12 +152,12 @@ async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>,
             };
             let is_error = |stream: &Stream| stream.header("streamtype") == "error";
             let (error, data) = if is_error(&stream) { (stream, other) } else { (other, stream) };
-            let (kubelets, place, idle) = (kubelets.clone(), place.clone(), idle.clone());
+            let (kubelets, destination, idle) = (kubelets.clone(), destination.clone(), idle.clone());
             connections.spawn(async move {
                 let _slot = slot;
                 let port = data.header("port").to_owned();
-                if let Err(why) = join(&*kubelets, &place, &port, data, &idle).await {
-                    error.output.data(refusal(&place, &port, &why)).await;
+                if let Err(why) = join(&*kubelets, &destination, &port, data, &idle).await {
+                    error.output.data(forward_error(&destination, &port, &why)).await;
                 }
                 error.output.finish().await;
             });
@@ -164,25 +165,31 @@ async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>,
         std::future::pending::<()>().await;
     };
     tokio::select! {
-        ended = connection => ended,
+        outcome = connection => outcome,
         () = pairing => Ok(()),
         () = idle.expired() => Ok(()),
     }
 }
 
 /// Returns the error message for a port that could not be forwarded.
-fn refusal(place: &Place, port: &str, why: &str) -> Bytes {
-    let Place { pod, namespace, uid, .. } = place;
+fn forward_error(destination: &Seat, port: &str, why: &str) -> Bytes {
+    let Seat { pod, namespace, uid, .. } = destination;
     debug!(%pod, %namespace, %why, "cannot forward port");
     format!("error forwarding port {port} to pod {uid}, uid : {why}").into()
 }
 
-async fn join(kubelets: &dyn Kubelets, place: &Place, port: &str, mut data: Stream, idle: &Idle) -> Result<(), String> {
+async fn join(
+    kubelets: &dyn Kubelets,
+    destination: &Seat,
+    port: &str,
+    mut data: Stream,
+    idle: &Idle,
+) -> Result<(), String> {
     let number = port.parse().ok().filter(|port: &u16| *port > 0);
     let joined = match number {
         Some(number) => {
             let output = Sink::Stream(data.output.clone());
-            splice(kubelets, (place, number), &mut data.input, &output, idle).await
+            splice(kubelets, (destination, number), &mut data.input, &output, idle).await
         }
         None => Err(format!("{port:?} is not a valid port")),
     };
@@ -197,10 +204,10 @@ enum Sink {
 }
 
 impl Sink {
-    async fn give(&self, bytes: Bytes) {
+    async fn write(&self, bytes: Bytes) {
         match self {
             Self::Stream(output) => output.data(bytes).await,
-            Self::Channel(channel) => channel.give(bytes).await,
+            Self::Channel(channel) => channel.write(bytes).await,
         }
     }
 }
@@ -208,12 +215,12 @@ impl Sink {
 /// Connects to a port and copies data in both directions until the pod closes its side.
 async fn splice(
     kubelets: &dyn Kubelets,
-    (place, port): (&Place, u16),
+    (destination, port): (&Seat, u16),
     input: &mut mpsc::Receiver<Bytes>,
     output: &Sink,
     idle: &Idle,
 ) -> Result<(), String> {
-    let opened = kubelets.port_forward(place, port).await.map_err(|error| error.to_string())?;
+    let opened = kubelets.port_forward(destination, port).await.map_err(|error| error.to_string())?;
     let (mut from, mut to) = tokio::io::split(opened);
     let sending = async {
         while let Some(bytes) = input.recv().await {
@@ -231,12 +238,12 @@ async fn splice(
                 return Ok::<_, io::Error>(());
             }
             idle.touch();
-            output.give(buffer.split().freeze()).await;
+            output.write(buffer.split().freeze()).await;
         }
     };
     tokio::pin!(sending);
     tokio::pin!(receiving);
-    let ended = tokio::select! {
+    let outcome = tokio::select! {
         // The client has finished sending, but the pod may still respond.
         sent = &mut sending => match sent {
             Ok(()) => receiving.await,
@@ -244,5 +251,5 @@ async fn splice(
         },
         received = &mut receiving => received,
     };
-    ended.map_err(|error| error.to_string())
+    outcome.map_err(|error| error.to_string())
 }

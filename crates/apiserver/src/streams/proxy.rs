@@ -14,67 +14,66 @@ pub(crate) mod relay;
 use std::sync::Arc;
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
-use hyper::{body::Incoming, client::conn::http1};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use tokio::{sync::OwnedSemaphorePermit, time::timeout};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
 
-use self::{headers::Asked as Headers, path::Place};
-use super::{Asked, IDLE_TIMEOUT};
-use crate::{
-    egress::{
-        backend,
-        dial::{connect, unreachable},
-    },
-    http::body::ReplyBody,
-    node_client::kubelet::Duplex,
-    response::header_value,
-    state::ServerState,
-    status::ApiError,
-};
+use self::headers::ForwardedHeaders as Headers;
+use self::path::ProxyPath;
+use super::{IDLE_TIMEOUT, StreamRequest};
+use crate::egress::backend;
+use crate::egress::dial::{connect, unreachable};
+use crate::http::body::ReplyBody;
+use crate::node_client::kubelet::Duplex;
+use crate::response::header_value;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Limit on the backend's response headers, and the read buffer size.
 const HEAD_BYTES: usize = 64 << 10;
 
 /// Forwards the request and returns the backend's response.
-pub(super) async fn answer(shared: &Arc<ServerState>, asked: Asked<'_>) -> Result<Response<ReplyBody>, ApiError> {
-    let backend = backend::find(shared, &asked.target).await?;
-    let head = asked.head;
-    let place = Place::of(head.uri.path());
-    let headers = Headers::of(&head.headers, asked.upgrade.is_some());
+pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) -> Result<Response<ReplyBody>, ApiError> {
+    let backend = backend::find(shared, &req.target).await?;
+    let head = req.head;
+    let proxy_path = ProxyPath::of(head.uri.path());
+    let headers = Headers::of(&head.headers, req.upgrade.is_some());
     let reads = matches!(head.method, Method::GET | Method::HEAD);
-    if place.rest.is_empty() && reads && headers.upgrade.is_none() {
-        return Ok(redirect(&place, head.uri.query()));
+    if proxy_path.rest.is_empty() && reads && headers.upgrade.is_none() {
+        return Ok(redirect(&proxy_path, head.uri.query()));
     }
-    let kept = Arc::clone(&shared.streams.places).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
+    let permit = Arc::clone(&shared.streams.permits).try_acquire_owned().map_err(|_| ApiError::too_many_requests())?;
     let authority = head.uri.authority().map(|authority| authority.as_str());
     let host = head.text(header::HOST).or(authority).unwrap_or_default().to_owned();
-    let wants = headers.upgrade.is_some();
-    let mut request = Request::new(asked.body);
+    let wants_upgrade = headers.upgrade.is_some();
+    let mut request = Request::new(req.body);
     *request.method_mut() = head.method.clone();
     *request.version_mut() = Version::HTTP_11;
-    *request.uri_mut() = place.target(head.uri.query()).map_err(ApiError::bad_request)?;
-    *request.headers_mut() = headers.for_pod(&host, &place);
-    let mut response = send(shared, connect(shared, &backend).await?, request, kept).await?;
+    *request.uri_mut() = proxy_path.target(head.uri.query()).map_err(ApiError::bad_request)?;
+    *request.headers_mut() = headers.for_pod(&host, &proxy_path);
+    let mut response = send(shared, connect(shared, &backend).await?, request, permit).await?;
     let fields = std::mem::take(response.headers_mut());
     let upgrades = response.status() == StatusCode::SWITCHING_PROTOCOLS;
-    let link = move |to: &str| place.location(to, &backend.authority(), &host);
-    let mut answer_headers = headers::for_client(fields, upgrades, &link);
+    let link = move |to: &str| proxy_path.location(to, &backend.authority(), &host);
+    let mut response_headers = headers::for_client(fields, upgrades, &link);
     let status = response.status();
-    let body = match (upgrades, asked.upgrade.filter(|_| wants)) {
-        (true, Some(client)) => relay::join(asked.lease, client, response),
+    let body = match (upgrades, req.upgrade.filter(|_| wants_upgrade)) {
+        (true, Some(client)) => relay::join(req.lifetime, client, response),
         (true, None) => return Err(unreachable("the backend switched protocols without an upgrade request")),
-        (false, _) => page::rewrite(&mut answer_headers, relay::body(asked.lease, response), link),
+        (false, _) => page::rewrite(&mut response_headers, relay::body(req.lifetime, response), link),
     };
-    let mut answer = Response::new(body);
-    *answer.status_mut() = status;
-    *answer.headers_mut() = answer_headers;
-    Ok(answer)
+    let mut client_response = Response::new(body);
+    *client_response.status_mut() = status;
+    *client_response.headers_mut() = response_headers;
+    Ok(client_response)
 }
 
 /// Keeps the backend connection and the stream permit alive while the response exists.
-struct Kept {
+struct ConnectionGuard {
     _sender: http1::SendRequest<Incoming>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// Sends a request over a dedicated connection that lives as long as the response.
@@ -85,7 +84,7 @@ pub(crate) async fn send(
     shared: &ServerState,
     connection: impl Duplex + 'static,
     request: Request<Incoming>,
-    kept: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> Result<Response<Incoming>, ApiError> {
     let io = TokioIo::new(connection);
     let (mut sender, connection) =
@@ -99,13 +98,13 @@ pub(crate) async fn send(
         }
     });
     let sent = timeout(IDLE_TIMEOUT, sender.send_request(request)).await;
-    let mut response = sent.map_err(unreachable)?.map_err(|error| unreachable(told(&error)))?;
-    response.extensions_mut().insert(Arc::new(Kept { _sender: sender, _place: kept }));
+    let mut response = sent.map_err(unreachable)?.map_err(|error| unreachable(root_cause(&error)))?;
+    response.extensions_mut().insert(Arc::new(ConnectionGuard { _sender: sender, _permit: permit }));
     Ok(response)
 }
 
 /// Returns the underlying cause, without hyper's wrapper text.
-fn told(error: &hyper::Error) -> String {
+fn root_cause(error: &hyper::Error) -> String {
     if error.is_incomplete_message() {
         return "EOF".to_owned();
     }
@@ -113,12 +112,12 @@ fn told(error: &hyper::Error) -> String {
 }
 
 /// Redirects to the path with a trailing slash, which relative links need.
-fn redirect(place: &Place, query: Option<&str>) -> Response<ReplyBody> {
+fn redirect(proxy_path: &ProxyPath, query: Option<&str>) -> Response<ReplyBody> {
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let mut response = Response::new(ReplyBody::from(Vec::new()));
     *response.status_mut() = StatusCode::MOVED_PERMANENTLY;
     let headers = response.headers_mut();
-    headers.insert(header::LOCATION, header_value(&format!("{}/{query}", place.prefix)));
+    headers.insert(header::LOCATION, header_value(&format!("{}/{query}", proxy_path.prefix)));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static(headers::UNCACHED));
     response
 }

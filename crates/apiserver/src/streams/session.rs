@@ -1,21 +1,19 @@
 //! An exec or attach session between a node and a client, independent of the client's transport.
 
-use std::{future::Future, sync::Arc, time::Duration};
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::status::{Cause, Details, Outcome, Status};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWriteExt},
-    sync::mpsc,
-    time::Instant,
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 use super::IDLE_TIMEOUT;
-use crate::{
-    node_client::kubelet::{Command, Exit, Process, Size, StreamError},
-    status::ApiError,
-};
+use crate::node_client::kubelet::{Command, Exit, Process, Size, StreamError};
+use crate::status::ApiError;
 
 /// Stream numbers, as used by WebSocket clients and nodes.
 pub(super) const STDIN: u8 = 0;
@@ -59,19 +57,19 @@ pub(super) enum Outgoing {
 
 /// How the exit is reported to the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum ExitFormat {
     /// Always as a Status.
     Status,
     /// As plain text, and only on failure. The oldest protocols support only this.
-    Sentence,
+    PlainText,
 }
 
-impl Ending {
+impl ExitFormat {
     /// Encodes the exit status, or returns `None` if nothing is to be sent.
     pub(super) fn write(self, status: &Status) -> Option<Bytes> {
         match self {
             Self::Status => Some(serde_json::to_vec(status).unwrap_or_default().into()),
-            Self::Sentence => (status.status == Outcome::Failure).then(|| status.message.clone().into()),
+            Self::PlainText => (status.status == Outcome::Failure).then(|| status.message.clone().into()),
         }
     }
 }
@@ -117,7 +115,7 @@ pub(super) async fn run(
     let ended = async {
         let (_, _, exit) =
             tokio::join!(copy(STDOUT, stdout, &output, &idle), copy(STDERR, stderr, &output, &idle), exit);
-        end(&output, told(&command, exit)).await;
+        end(&output, exit_status(&command, exit)).await;
     };
     tokio::select! {
         () = ended => {}
@@ -184,13 +182,13 @@ async fn end(output: &mpsc::Sender<Outgoing>, status: Status) {
 }
 
 /// Converts an exit to the Status from which the client reads the exit code.
-fn told(command: &Command, exit: Exit) -> Status {
+fn exit_status(command: &Command, exit: Exit) -> Status {
     match exit {
         Exit::Code(0) => Status::success(None),
         Exit::Code(code) => {
-            let words = command.command.join(" ");
+            let command_line = command.command.join(" ");
             let message = format!(
-                "command terminated with non-zero exit code: error executing command [{words}], exit code {code}"
+                "command terminated with non-zero exit code: error executing command [{command_line}], exit code {code}"
             );
             let cause = Cause { reason: "ExitCode".into(), message: code.to_string(), field: String::new() };
             let details = Details { causes: vec![cause], ..Details::default() };
@@ -218,18 +216,22 @@ mod tests {
     #[test]
     fn encodes_exit_status_for_clients() {
         let command = Command { command: vec!["sh".into(), "-c".into(), "exit 3".into()], ..Command::default() };
-        let json = |exit| serde_json::to_value(told(&command, exit)).expect("JSON");
+        let json = |exit| serde_json::to_value(exit_status(&command, exit)).expect("JSON");
         assert_eq!(json(Exit::Code(0))["status"], "Success");
         let three = json(Exit::Code(3));
         assert_eq!(three["reason"], "NonZeroExitCode");
         assert_eq!(three["details"]["causes"], json!([{ "reason": "ExitCode", "message": "3" }]));
-        let words = "command terminated with non-zero exit code: error executing command [sh -c exit 3], exit code 3";
-        assert_eq!(three["message"], words);
+        let command_line =
+            "command terminated with non-zero exit code: error executing command [sh -c exit 3], exit code 3";
+        assert_eq!(three["message"], command_line);
         let failed = json(Exit::Failed("no such file".into()));
         assert_eq!(failed["message"], "Internal error occurred: error executing command in container: no such file");
         assert_eq!(failed["code"], 500);
-        let first = |exit| Ending::Sentence.write(&told(&command, exit));
-        assert_eq!((first(Exit::Code(0)), first(Exit::Code(3))), (None, Some(Bytes::from_static(words.as_bytes()))));
+        let first = |exit| ExitFormat::PlainText.write(&exit_status(&command, exit));
+        assert_eq!(
+            (first(Exit::Code(0)), first(Exit::Code(3))),
+            (None, Some(Bytes::from_static(command_line.as_bytes())))
+        );
     }
 
     #[tokio::test(start_paused = true)]

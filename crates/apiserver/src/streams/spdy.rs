@@ -6,15 +6,15 @@
 
 mod frame;
 
-use std::{collections::HashMap, future::Future, io};
+use std::collections::HashMap;
+use std::future::Future;
+use std::io;
 
 use bytes::Bytes;
-use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
-    sync::mpsc,
-};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use tokio::sync::mpsc;
 
-use self::frame::{Frame, Headers, Packer, Unpacker};
+use self::frame::{Frame, HeaderCompressor, HeaderDecompressor, Headers};
 
 /// Maximum number of open streams per connection. Each forwarded connection uses two.
 const STREAMS_MAX: usize = 1024;
@@ -87,7 +87,7 @@ pub(super) fn serve<S: AsyncRead + AsyncWrite>(
 }
 
 async fn read<R: AsyncRead + Unpin>(mut from: R, new: mpsc::Sender<Stream>, to: mpsc::Sender<Frame>) -> io::Result<()> {
-    let mut unpacker = Unpacker::default();
+    let mut unpacker = HeaderDecompressor::default();
     let mut open: HashMap<u32, mpsc::Sender<Bytes>> = HashMap::new();
     while let Some(frame) = frame::read(&mut from, &mut unpacker).await? {
         match frame {
@@ -125,7 +125,7 @@ async fn read<R: AsyncRead + Unpin>(mut from: R, new: mpsc::Sender<Stream>, to: 
 }
 
 async fn write<W: AsyncWrite + Unpin>(mut to: W, mut frames: mpsc::Receiver<Frame>) -> io::Result<()> {
-    let mut packer = Packer::new()?;
+    let mut packer = HeaderCompressor::new()?;
     while let Some(frame) = frames.recv().await {
         let (head, data) = frame::encode(frame, &mut packer)?;
         to.write_all(&head).await?;
@@ -145,7 +145,7 @@ mod tests {
         let (mut streams, connection) = serve(ours);
         let (mut reader, mut writer) = tokio::io::split(theirs);
         let client = async {
-            let (mut packer, mut unpacker) = (Packer::new().expect("packs"), Unpacker::default());
+            let (mut packer, mut unpacker) = (HeaderCompressor::new().expect("packs"), HeaderDecompressor::default());
             let headers = vec![("streamtype".to_owned(), "stdin".to_owned())];
             let sent = [
                 Frame::Open { stream: 1, end: false, headers },

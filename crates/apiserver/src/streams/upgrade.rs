@@ -4,14 +4,17 @@ use api::status::Status;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 
 use super::websocket;
-use crate::{http::body::ReplyBody, request::head::Head, response::header_value, status::ApiError};
+use crate::http::body::ReplyBody;
+use crate::request::head::Head;
+use crate::response::header_value;
+use crate::status::ApiError;
 
 /// The header that names the SPDY subprotocol.
 const STREAM_PROTOCOL: &str = "x-stream-protocol-version";
 
 /// The negotiated transport.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Transport {
     /// WebSocket with this subprotocol.
     WebSocket(&'static str),
     /// SPDY/3.1 with this subprotocol.
@@ -22,11 +25,11 @@ pub(super) enum Way {
 pub(super) const UNNAMED: &str = "";
 
 /// Picks the client's first supported subprotocol and builds the upgrade response.
-pub(super) fn agree(
+pub(super) fn negotiate(
     head: &Head,
     over_websocket: &[&'static str],
     over_spdy: &[&'static str],
-) -> Result<(Way, Response<ReplyBody>), ApiError> {
+) -> Result<(Transport, Response<ReplyBody>), ApiError> {
     let upgrade = head.text(header::UPGRADE).unwrap_or_default().to_ascii_lowercase();
     let mut response = Response::new(ReplyBody::from(Vec::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -38,13 +41,13 @@ pub(super) fn agree(
         headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         headers.insert(header::SEC_WEBSOCKET_ACCEPT, header_value(&websocket::accept(key)));
         name(headers, header::SEC_WEBSOCKET_PROTOCOL, protocol);
-        return Ok((Way::WebSocket(protocol), response));
+        return Ok((Transport::WebSocket(protocol), response));
     }
     if upgrade == "spdy/3.1" {
         let protocol = choose(head, STREAM_PROTOCOL, over_spdy)?;
         headers.insert(header::UPGRADE, HeaderValue::from_static("SPDY/3.1"));
         name(headers, HeaderName::from_static(STREAM_PROTOCOL), protocol);
-        return Ok((Way::Spdy(protocol), response));
+        return Ok((Transport::Spdy(protocol), response));
     }
     Err(ApiError::bad_request("Upgrade request required"))
 }

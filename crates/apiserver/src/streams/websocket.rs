@@ -1,14 +1,14 @@
 //! Server-side WebSocket framing (RFC 6455). Extensions are not supported, and text is not validated as UTF-8.
 
-use std::{io, time::Duration};
+use std::io;
+use std::time::Duration;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tungstenite::protocol::frame::{
-    FrameHeader,
-    coding::{Control, Data, OpCode},
-};
+use tungstenite::protocol::frame::FrameHeader;
+use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 
 /// Maximum message size. Clients send about 32 KiB at a time.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
@@ -17,7 +17,7 @@ const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// How long to wait for the client's close frame.
-pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The possible sizes of a masked frame header: with a 7-bit, a 16-bit and a 64-bit payload length.
 const HEADER_SIZES: [usize; 3] = [6, 8, 14];
@@ -44,12 +44,12 @@ pub(super) fn accept(key: &str) -> String {
 pub(super) struct Reader<R> {
     from: R,
     /// The fragments of the current message.
-    begun: BytesMut,
+    fragments: BytesMut,
 }
 
 impl<R: AsyncRead + Unpin> Reader<R> {
     pub(super) fn new(from: R) -> Self {
-        Self { from, begun: BytesMut::new() }
+        Self { from, fragments: BytesMut::new() }
     }
 
     /// Returns the next message, or `None` when the client has closed the connection.
@@ -68,12 +68,12 @@ impl<R: AsyncRead + Unpin> Reader<R> {
                 (OpCode::Control(_), _) => {}
                 (OpCode::Data(Data::Text | Data::Binary), true) => return Ok(Some(Message::Data(payload))),
                 (OpCode::Data(_), fin) => {
-                    if self.begun.len() + payload.len() > MESSAGE_BYTES_MAX {
+                    if self.fragments.len() + payload.len() > MESSAGE_BYTES_MAX {
                         return Err(too_large());
                     }
-                    self.begun.extend_from_slice(&payload);
+                    self.fragments.extend_from_slice(&payload);
                     if fin {
-                        return Ok(Some(Message::Data(self.begun.split().freeze())));
+                        return Ok(Some(Message::Data(self.fragments.split().freeze())));
                     }
                 }
             }

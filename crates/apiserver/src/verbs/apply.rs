@@ -4,24 +4,19 @@
 
 use std::sync::Arc;
 
-use api::{
-    field::{Errors, Path},
-    meta,
-};
+use api::field::{Errors, Path};
+use api::meta;
 use serde_json::Value;
 
-use super::{
-    create, managed_fields,
-    upsert::{self, Ways},
-};
-use crate::{
-    request::{Reply, Request, decode, options::WriteOptions},
-    state::ServerState,
-    status::ApiError,
-};
+use super::upsert::{self, UpsertSteps};
+use super::{create, managed_fields};
+use crate::request::options::WriteOptions;
+use crate::request::{Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Handles an apply patch.
-pub(super) async fn answer(
+pub(super) async fn handle(
     shared: &Arc<ServerState>,
     request: &Request,
     options: &WriteOptions,
@@ -32,21 +27,21 @@ pub(super) async fn answer(
         return Err(ApiError::invalid("meta.k8s.io", "PatchOptions", "", &errors));
     }
     let (mut config, warnings) = decode::object(request, options.validation)?;
-    decode::check_place(&request.target, &mut config)?;
-    let ways = Ways {
+    decode::check_name_and_namespace(&request.target, &mut config)?;
+    let steps = UpsertSteps {
         change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
-        make: |uid: &str| made(request, options, &config, uid),
+        make: |uid: &str| new_object(request, options, &config, uid),
         // Apply has already recorded field ownership.
-        changed: |_, _, _, _| Ok(()),
-        made: |_, _, _| Ok(()),
+        own_update: |_, _, _, _| Ok(()),
+        own_create: |_, _, _| Ok(()),
     };
-    let reply = upsert::answer(shared, request, options, ways).await?;
-    let told = if reply.code == 201 { (request.target.kind.hooks.warnings)(&config) } else { Vec::new() };
-    Ok(reply.warn(warnings).warn(told))
+    let reply = upsert::handle(shared, request, options, steps).await?;
+    let kind_warnings = if reply.code == 201 { (request.target.kind.hooks.warnings)(&config) } else { Vec::new() };
+    Ok(reply.warn(warnings).warn(kind_warnings))
 }
 
 /// Builds a new object from an apply configuration.
-fn made(request: &Request, options: &WriteOptions, config: &Value, uid: &str) -> Result<Value, ApiError> {
+fn new_object(request: &Request, options: &WriteOptions, config: &Value, uid: &str) -> Result<Value, ApiError> {
     let target = &request.target;
     if target.sub.is_some() || !meta::uid(config).is_empty() {
         return Err(ApiError::not_found(target.kind, &target.name));

@@ -5,38 +5,33 @@
 
 use std::sync::Arc;
 
-use api::{
-    field::Errors,
-    kinds::{
-        node::NODE,
-        pod::{
-            POD,
-            binding::{bind, validate},
-        },
-    },
-    meta,
-    status::{GroupResource, Status},
-};
+use api::field::Errors;
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::pod::binding::{bind, validate};
+use api::meta;
+use api::status::{GroupResource, Status};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use store::{Guard, View};
 
 use super::commit::{self, Step, Write};
-use crate::{
-    admission::{plugins::pod_topology_labels::inherit, webhooks},
-    object,
-    request::{Object, Reply, Request, decode, options::WriteOptions},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::admission::plugins::pod_topology_labels::inherit_topology;
+use crate::admission::webhooks;
+use crate::object;
+use crate::request::options::WriteOptions;
+use crate::request::{Object, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Binds a pod to a node.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (mut binding, mut warnings) = decode::object(&request, options.validation)?;
-    decode::check_place(&request.target, &mut binding)?;
-    let (binding, told) = webhooks::consider(shared, &request, (false, options.dry_run), binding).await?;
-    warnings.extend(told);
+    decode::check_name_and_namespace(&request.target, &mut binding)?;
+    let (binding, admission_warnings) =
+        webhooks::admit_unstored(shared, &request, (false, options.dry_run), binding).await?;
+    warnings.extend(admission_warnings);
     let name = meta::name(&binding).to_owned();
     let mut errors = Errors::new();
     validate(&binding, &mut errors);
@@ -49,18 +44,18 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(&POD, &name))?;
         let mut pod = object::decode(record);
         check_version(&binding, &pod)?;
-        bound(view, &mut pod, binding.clone(), request.now)?;
+        bind_to_node(view, &mut pod, binding.clone(), request.now)?;
         let guards = vec![Guard::Unchanged(Arc::clone(&key), record.modified)];
         let ops = vec![object::put(&POD, Arc::clone(&key), &pod)];
         Ok(Step::Write(Write { guards, ops, reply: Box::new(|_, _| success()) }))
     };
-    commit::run(shared, options.terms(), contended, decide).await.map(|reply| reply.warn(warnings))
+    commit::run(shared, options.commit_options(), contended, decide).await.map(|reply| reply.warn(warnings))
 }
 
 /// Returns a 201 with a plain success Status.
 pub(super) fn success() -> Reply {
     let status = json!({ "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Success", "code": 201 });
-    Reply::created(Object::Made(status))
+    Reply::created(Object::Served(status))
 }
 
 /// Checks the binding's optional UID and resource version against the pod.
@@ -69,19 +64,20 @@ fn check_version(binding: &Value, pod: &Value) -> Result<(), ApiError> {
         ("UID", meta::uid(binding), meta::uid(pod)),
         ("ResourceVersion", meta::resource_version(binding), meta::resource_version(pod)),
     ];
-    match named.into_iter().find(|(_, wanted, actual)| !wanted.is_empty() && wanted != actual) {
-        Some((what, wanted, actual)) => {
-            let why = format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {actual}");
+    match named.into_iter().find(|(_, expected, actual)| !expected.is_empty() && expected != actual) {
+        Some((what, expected, actual)) => {
+            let why =
+                format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
             Err(conflict(meta::name(pod), &why))
         }
         None => Ok(()),
     }
 }
 
-fn bound(view: &View, pod: &mut Value, mut binding: Value, now: Timestamp) -> Result<(), ApiError> {
+fn bind_to_node(view: &View, pod: &mut Value, mut binding: Value, now: Timestamp) -> Result<(), ApiError> {
     let node = binding.pointer("/target/name").and_then(Value::as_str).unwrap_or_default().to_owned();
     if let Some(record) = view.get(&object::key(&NODE, "", &node)) {
-        inherit(&mut binding, &object::decode(record));
+        inherit_topology(&mut binding, &object::decode(record));
     }
     bind(pod, &binding, now).map_err(|error| conflict(meta::name(pod), &error.to_string()))
 }

@@ -5,20 +5,16 @@ use std::sync::Arc;
 use store::Freshness;
 
 use super::{delete, list};
-use crate::{
-    object,
-    request::{
-        Answer, Items, Reply, Request,
-        options::DeleteOptions,
-        route::{Target, Verb},
-        selectors::Selection,
-    },
-    state::ServerState,
-    status::ApiError,
-};
+use crate::object;
+use crate::request::options::DeleteOptions;
+use crate::request::route::{Target, Verb};
+use crate::request::selectors::Selection;
+use crate::request::{Items, Payload, Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Deletes the objects that exist now. Objects created in the meantime are kept.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
@@ -37,7 +33,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         }
     }
     let items = Items { continue_token: String::new(), remaining: None, ..items };
-    Ok(Reply { code: 200, answer: Answer::List(items), warnings: Vec::new() })
+    Ok(Reply { code: 200, payload: Payload::List(items), warnings: Vec::new() })
 }
 
 fn namespace_of(key: &str) -> String {

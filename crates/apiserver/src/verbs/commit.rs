@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use serde_json::Value;
-use store::{Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Revision, View};
+use store::{Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Revision, View};
 
-use crate::{
-    admission::{matching::Change, webhooks::Attention},
-    request::{Reply, options::Terms},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::admission::matching::Change;
+use crate::admission::webhooks::DynamicAdmission;
+use crate::request::Reply;
+use crate::request::options::CommitOptions;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Attempts before the client gets a conflict error. Only heavy contention on one object reaches this limit.
 const MAX_TRIES: usize = 16;
@@ -44,11 +44,11 @@ pub enum Step {
 /// See [`run_with_admission`].
 pub async fn run(
     shared: &Arc<ServerState>,
-    terms: Terms,
+    options: CommitOptions,
     contended: impl Fn() -> ApiError + Send,
     mut decide: impl FnMut(&View) -> Result<Step, ApiError> + Send,
 ) -> Result<Reply, ApiError> {
-    attended(shared, terms, contended, None, |view, _| decide(view)).await
+    run_with_admission(shared, options, contended, None, |view, _| decide(view)).await
 }
 
 /// Runs the write loop, calling admission webhooks on the object to be written. If a webhook mutates the object, the
@@ -56,19 +56,19 @@ pub async fn run(
 ///
 /// # Errors
 /// An error from the decision, a webhook or the store. `contended` after too many conflicts.
-pub async fn attended(
+pub async fn run_with_admission(
     shared: &Arc<ServerState>,
-    terms: Terms,
+    options: CommitOptions,
     contended: impl Fn() -> ApiError + Send,
-    mut attention: Option<Attention<'_>>,
+    mut admission: Option<DynamicAdmission<'_>>,
     mut decide: impl FnMut(&View, Option<&Value>) -> Result<Step, ApiError> + Send,
 ) -> Result<Reply, ApiError> {
     let (mut freshness, mut changed) = (Freshness::Any, None);
     for _ in 0..MAX_TRIES {
         let view = shared.storage.read(freshness).await?;
         let decided = decide(&view, changed.as_ref());
-        if let Some(attention) = attention.as_ref().filter(|attention| attention.lacks()) {
-            Box::pin(attention.convert(shared)).await?;
+        if let Some(admission) = admission.as_ref().filter(|admission| admission.needs_conversion()) {
+            Box::pin(admission.convert(shared)).await?;
             continue;
         }
         let (write, finalized) = match decided {
@@ -83,38 +83,38 @@ pub async fn attended(
                 continue;
             }
         };
-        if let Some(attention) = attention.as_mut().filter(|attention| attention.is_due(shared, &view)) {
-            let seen = attention.change(&view, &write.ops);
-            if attention.lacks() {
-                Box::pin(attention.convert(shared)).await?;
+        if let Some(admission) = admission.as_mut().filter(|admission| admission.may_apply(shared, &view)) {
+            let seen = admission.change(&view, &write.ops);
+            if admission.needs_conversion() {
+                Box::pin(admission.convert(shared)).await?;
                 continue;
             }
             let (new, old) = seen?;
             let new = finalized.unwrap_or(new);
-            let asked = Box::pin(attention.ask(shared, &view, Change { new: &new, old: &old })).await;
-            if attention.lacks() {
-                Box::pin(attention.convert(shared)).await?;
+            let admitted = Box::pin(admission.admit(shared, &view, Change { new: &new, old: &old })).await;
+            if admission.needs_conversion() {
+                Box::pin(admission.convert(shared)).await?;
                 continue;
             }
-            if let Some(other) = asked? {
+            if let Some(other) = admitted? {
                 changed = Some(other);
                 continue;
             }
         }
-        let told = attention.as_mut().map(|attention| std::mem::take(&mut attention.warnings)).unwrap_or_default();
-        if terms.dry_run {
-            let revision = standing(&write).unwrap_or_else(|| view.revision());
-            return Ok((write.reply)(revision, write.ops).warn(told));
+        let warnings = admission.as_mut().map(|admission| std::mem::take(&mut admission.warnings)).unwrap_or_default();
+        if options.dry_run {
+            let revision = current_revision(&write).unwrap_or_else(|| view.revision());
+            return Ok((write.reply)(revision, write.ops).warn(warnings));
         }
-        if let Some(reply) = propose(shared, terms, write).await? {
-            return Ok(reply.warn(told));
+        if let Some(reply) = propose(shared, options, write).await? {
+            return Ok(reply.warn(warnings));
         }
     }
     Err(contended())
 }
 
 /// Returns the current revision of the written object, which a dry run reports unchanged.
-fn standing(write: &Write) -> Option<Revision> {
+fn current_revision(write: &Write) -> Option<Revision> {
     let (Op::Put { key, .. } | Op::Delete(key)) = write.ops.first()? else { return None };
     write.guards.iter().find_map(|guard| match guard {
         Guard::Unchanged(other, revision) if other == key => Some(*revision),
@@ -125,24 +125,30 @@ fn standing(write: &Write) -> Option<Revision> {
 fn done(step: Result<Step, ApiError>) -> Result<Reply, ApiError> {
     match step? {
         Step::Done(reply) => Ok(reply),
-        Step::Write(_) | Step::Finalize(..) => Err(ApiError::internal("expected a reply, but the decision was a write")),
+        Step::Write(_) | Step::Finalize(..) => {
+            Err(ApiError::internal("expected a reply, but the decision was a write"))
+        }
     }
 }
 
 /// Proposes the write. Returns `None` if a precondition failed.
-async fn propose(shared: &Arc<ServerState>, terms: Terms, mut write: Write) -> Result<Option<Reply>, ApiError> {
-    if let Some(term) = terms.term {
+async fn propose(
+    shared: &Arc<ServerState>,
+    options: CommitOptions,
+    mut write: Write,
+) -> Result<Option<Reply>, ApiError> {
+    if let Some(term) = options.term {
         write.guards.push(Guard::Term(term));
     }
-    let fenced = terms.term.map(|_| write.guards.len() - 1);
+    let fenced = options.term.map(|_| write.guards.len() - 1);
     let command = Command { request: RequestId(rand::random()), guards: write.guards, ops: write.ops.clone() };
     match shared.storage.propose(command).await? {
         Outcome::Applied { revision } => Ok(Some((write.reply)(revision, write.ops))),
-        Outcome::Refused(Refusal::Guard(i)) if Some(i) == fenced => {
+        Outcome::Refused(CommandRejection::Guard(i)) if Some(i) == fenced => {
             Err(ApiError::unavailable("the leadership term that issued this write has ended"))
         }
-        Outcome::Refused(Refusal::Guard(_) | Refusal::Claimed { .. }) => Ok(None),
-        Outcome::Refused(Refusal::Ceiling { name, value }) => {
+        Outcome::Refused(CommandRejection::Guard(_) | CommandRejection::Claimed { .. }) => Ok(None),
+        Outcome::Refused(CommandRejection::Ceiling { name, value }) => {
             let message = format!("exceeded quota: {name}, used: {value}");
             Err(api::status::Status::failure(403, "Forbidden", message, None).into())
         }

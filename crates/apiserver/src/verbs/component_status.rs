@@ -5,24 +5,23 @@ use std::sync::Arc;
 use api::kinds::component_status::{COMPONENTS, of};
 use store::{Freshness, Op, Revision};
 
-use crate::{
-    object,
-    request::{Answer, Items, Object, Reply, Request, route::Verb},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::object;
+use crate::request::route::Verb;
+use crate::request::{Items, Object, Payload, Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 const WARNING: &str = "v1 ComponentStatus is deprecated in v1.19+";
 
 /// Reports all control plane components as healthy if there is a quorum.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let state = shared.storage.read(Freshness::Linearizable).await.map_err(|error| error.to_string());
     let (revision, error) = match &state {
         Ok(view) => (view.revision(), None),
         Err(why) => (Revision(0), Some(why.as_str())),
     };
     let all = COMPONENTS.iter().map(|name| of(name, error));
-    let answer = match request.verb {
+    let payload = match request.verb {
         Verb::List => {
             let records = all.filter_map(|one| {
                 let key = api::meta::name(&one).into();
@@ -35,13 +34,18 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: &Request) -> Resu
                 };
                 object::record(put, None, Revision(0))
             });
-            Answer::List(Items { revision, records: records.collect(), continue_token: String::new(), remaining: None })
+            Payload::List(Items {
+                revision,
+                records: records.collect(),
+                continue_token: String::new(),
+                remaining: None,
+            })
         }
         _ => {
             let found = all.into_iter().find(|one| api::meta::name(one) == request.target.name);
             let found = found.ok_or_else(|| ApiError::not_found(request.target.kind, &request.target.name))?;
-            Answer::Object(Object::Made(found))
+            Payload::Object(Object::Served(found))
         }
     };
-    Ok(Reply { code: 200, answer, warnings: vec![WARNING.to_owned()] })
+    Ok(Reply { code: 200, payload, warnings: vec![WARNING.to_owned()] })
 }

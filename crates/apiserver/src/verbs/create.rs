@@ -1,32 +1,29 @@
 //! CREATE. Spec: <https://kubernetes.io/docs/reference/using-api/api-concepts/#generated-values>.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
+use std::sync::Arc;
 
-use api::{
-    kinds::{Ctx, Kind},
-    meta, names,
-};
+use api::kinds::{Ctx, Kind};
+use api::{meta, names};
 use serde_json::Value;
 use store::{Guard, View};
 
-use super::{
-    commit::{self, Step, Write},
-    managed_fields,
-};
-use crate::{
-    admission::{self, plugins::namespace_lifecycle, webhooks::Attention},
-    object,
-    request::{Answer, Object, Reply, Request, decode, options::WriteOptions},
-    service_allocation,
-    state::ServerState,
-    status::ApiError,
-};
+use super::commit::{self, Step, Write};
+use super::managed_fields;
+use crate::admission::plugins::namespace_lifecycle;
+use crate::admission::webhooks::DynamicAdmission;
+use crate::admission::{self};
+use crate::request::options::WriteOptions;
+use crate::request::{Object, Payload, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::{object, service_allocation};
 
 /// Number of names to try for a `generateName` before returning a conflict, as upstream.
 const MAX_NAMES: usize = 8;
 
 /// Handles a create request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (object, mut warnings) = decode::object(&request, options.validation)?;
     warnings.extend((request.target.kind.hooks.warnings)(&object));
@@ -41,12 +38,12 @@ pub(crate) async fn create(
     object: Value,
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
-    if kind.hooks.custom.is_some() && shared.catalogs.now().is_ending(kind) {
-        return Err(ApiError::ending(kind));
+    if kind.hooks.custom.is_some() && shared.catalogs.current().is_terminating(kind) {
+        return Err(ApiError::crd_terminating(kind));
     }
     let generated = meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty();
     let mut object = prepare(request, object, &object::uid())?;
-    admission::plugins::certificates::identify(request, &mut object);
+    admission::plugins::certificates::set_requester(request, &mut object);
     if !generated {
         return create_named(shared, request, options, object).await;
     }
@@ -71,24 +68,25 @@ async fn create_named(
     let kind = request.target.kind;
     // If the result does not depend on other objects, compute it once instead of on every attempt.
     let early = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let early = early.then(|| finish(request, options, object.clone(), managed_fields::created)).transpose()?;
+    let early = early.then(|| finish(request, options, object.clone(), managed_fields::record_create)).transpose()?;
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, changed: Option<&Value>| match (&early, changed) {
         (Some(object), None) => decide(shared, view, request, object, Vec::new()),
         (_, changed) => {
             let object = changed.unwrap_or(&object).clone();
-            complete_and_decide(shared, view, request, options, object, managed_fields::created)
+            complete_and_decide(shared, view, request, options, object, managed_fields::record_create)
         }
     };
     admission::plugins::service_account::default_account::await_default(shared, kind, &object).await;
-    let _turn = admission::plugins::resource_quota::turn(shared, kind, meta::namespace(&object)).await?;
-    let attention = Some(Attention::new(request, false, options.dry_run));
-    let made = commit::attended(shared, options.terms(), contended, attention, settle).await;
+    let _quota_lock =
+        admission::plugins::resource_quota::lock_namespace(shared, kind, meta::namespace(&object)).await?;
+    let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
+    let made = commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, settle).await;
     made.map(|reply| unversioned(kind, options, reply))
 }
 
 /// Records field ownership for a new object.
-pub(super) type Own = fn(&Request, &WriteOptions, &mut Value) -> Result<(), ApiError>;
+pub(super) type RecordOwnership = fn(&Request, &WriteOptions, &mut Value) -> Result<(), ApiError>;
 
 /// Runs mutating admission on a new object, finishes it and decides the write.
 pub(super) fn complete_and_decide(
@@ -97,35 +95,35 @@ pub(super) fn complete_and_decide(
     request: &Request,
     options: &WriteOptions,
     mut object: Value,
-    own: Own,
+    record_ownership: RecordOwnership,
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
     // A webhook may have changed the object since `prepare`.
     decode::check_lists(kind, &object, None)?;
     if admission::mutates(kind) {
         // Report a missing namespace before any other error.
-        namespace_lifecycle::namespace_open(view, kind, meta::namespace(&object), meta::name(&object))?;
+        namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
         kind.default(&mut object);
         // Record ownership first. Fields added by admission have no manager, so a later apply that omits them does not
         // remove them.
-        own(request, options, &mut object)?;
+        record_ownership(request, options, &mut object)?;
         let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
         let object = finish(request, options, object, |_, _, _| Ok(()))?;
         return decide(shared, view, request, &object, guards);
     }
-    let object = finish(request, options, object, own)?;
+    let object = finish(request, options, object, record_ownership)?;
     decide(shared, view, request, &object, Vec::new())
 }
 
 /// Removes the resource version from the result of a dry-run create.
 pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Reply) -> Reply {
-    let Answer::Object(Object::Stored(record)) = &reply.answer else { return reply };
+    let Payload::Object(Object::Stored(record)) = &reply.payload else { return reply };
     if !options.dry_run || reply.code != 201 {
         return reply;
     }
     let mut object = object::served(kind, record);
     meta::set_resource_version(&mut object, "");
-    Reply { answer: Answer::Object(Object::Made(object)), ..reply }
+    Reply { payload: Payload::Object(Object::Served(object)), ..reply }
 }
 
 /// Sets the server-controlled metadata. The name may still be unset.
@@ -133,7 +131,7 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
     if !meta::resource_version(&object).is_empty() {
         return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
     }
-    decode::check_place(&request.target, &mut object)?;
+    decode::check_name_and_namespace(&request.target, &mut object)?;
     decode::check_lists(request.target.kind, &object, None)?;
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink", "managedFields"] {
         meta::set(&mut object, field, None);
@@ -144,11 +142,16 @@ pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result
 }
 
 /// Defaults and validates the object, and converts it to its stored form.
-fn finish(request: &Request, options: &WriteOptions, mut object: Value, own: Own) -> Result<Value, ApiError> {
+fn finish(
+    request: &Request,
+    options: &WriteOptions,
+    mut object: Value,
+    record_ownership: RecordOwnership,
+) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     kind.default(&mut object);
     // Fields that the kind adds, such as a Job's selector, have no manager.
-    own(request, options, &mut object)?;
+    record_ownership(request, options, &mut object)?;
     (kind.hooks.prepare_create)(&mut object, &Ctx { now: request.now });
     if kind.hooks.custom.is_some() {
         // A status that was dropped on create may still have defaults.
@@ -171,24 +174,29 @@ fn decide(
     let kind = request.target.kind;
     let (namespace, name) = (meta::namespace(object), meta::name(object));
     let key = object::key(kind, namespace, name);
-    guards.extend(namespace_lifecycle::namespace_open(view, kind, namespace, name)?);
+    guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
     if let Some(record) = view.get(&key) {
-        let is_ending = meta::is_being_deleted(&object::decode(record));
-        return Err(if is_ending { ApiError::still_exists(kind, name) } else { ApiError::already_exists(kind, name) });
+        let is_terminating = meta::is_being_deleted(&object::decode(record));
+        return Err(if is_terminating {
+            ApiError::still_exists(kind, name)
+        } else {
+            ApiError::already_exists(kind, name)
+        });
     }
     guards.extend(admission::create(shared, view, request, object)?);
     guards.push(Guard::Absent(Arc::clone(&key)));
-    let (unchanged, counted) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
-    guards.extend(unchanged);
+    let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
+    guards.extend(quota_guards);
     let mut object = Cow::Borrowed(object);
-    let (held, given) = service_allocation::written(&shared.pools, view, request.now, kind, None, &mut object)?;
-    guards.extend(held);
+    let (allocation_guards, allocation_ops) =
+        service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;
+    guards.extend(allocation_guards);
     let reply = Box::new(|revision, ops: Vec<store::Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));
         Reply::created(Object::Stored(record.expect("a create puts one record")))
     });
     let mut ops = vec![object::put(kind, key, &object)];
-    ops.extend(given);
-    ops.extend(counted);
+    ops.extend(allocation_ops);
+    ops.extend(quota_ops);
     Ok(Step::Write(Write { guards, ops, reply }))
 }

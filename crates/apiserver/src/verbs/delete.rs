@@ -5,25 +5,21 @@
 
 use std::sync::Arc;
 
-use api::{kinds::Kind, meta, status::Status};
+use api::kinds::Kind;
+use api::meta;
+use api::status::Status;
 use serde_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
-use super::{
-    commit::{self, Step, Write},
-    lifecycle,
-};
-use crate::{
-    admission::{self, webhooks::Attention},
-    object,
-    request::{
-        Object, Reply, Request,
-        options::{DeleteOptions, Propagation, Terms},
-    },
-    service_allocation,
-    state::ServerState,
-    status::{ApiError, resource},
-};
+use super::commit::{self, Step, Write};
+use super::lifecycle;
+use crate::admission::webhooks::DynamicAdmission;
+use crate::admission::{self};
+use crate::request::options::{CommitOptions, DeleteOptions, Propagation};
+use crate::request::{Object, Reply, Request};
+use crate::state::ServerState;
+use crate::status::{ApiError, resource};
+use crate::{object, service_allocation};
 
 /// The finalizer that orphans dependents.
 const ORPHAN: &str = "orphan";
@@ -32,15 +28,15 @@ const ORPHAN: &str = "orphan";
 const FOREGROUND: &str = "foregroundDeletion";
 
 /// The warning for deleting a Job without a propagation policy.
-const PODS_STAY: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
+const JOB_PODS_WARNING: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to remove them \
                          or set propagationPolicy=Orphan to suppress this warning";
 
 /// Handles a delete request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
     let is_job = (request.target.kind.group, request.target.kind.plural) == ("batch", "jobs");
-    let told = (is_job && options.propagation.is_none()).then(|| PODS_STAY.to_owned());
-    Ok(delete(shared, &request, &options).await?.warn(told))
+    let warning = (is_job && options.propagation.is_none()).then(|| JOB_PODS_WARNING.to_owned());
+    Ok(delete(shared, &request, &options).await?.warn(warning))
 }
 
 /// Deletes the request's target.
@@ -51,14 +47,14 @@ pub(super) async fn delete(
 ) -> Result<Reply, ApiError> {
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
-    let terms = Terms { dry_run: options.dry_run, term: request.term, now: request.now };
+    let commit_options = CommitOptions { dry_run: options.dry_run, term: request.term, now: request.now };
     let contended = || ApiError::contended(target.kind, &target.name);
     let decide = |view: &View, _: Option<&Value>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         step(shared, view, request, options, record, |_| {})
     };
-    let attention = Some(Attention::new(request, true, options.dry_run));
-    commit::attended(shared, terms, contended, attention, decide).await
+    let admission_chain = Some(DynamicAdmission::new(request, true, options.dry_run));
+    commit::run_with_admission(shared, commit_options, contended, admission_chain, decide).await
 }
 
 /// Decides the write for a deletion. If the object is not removed immediately, `annotate` can record the reason on it.
@@ -68,7 +64,7 @@ pub(super) fn step(
     request: &Request,
     options: &DeleteOptions,
     record: &Arc<Record>,
-    last: impl FnOnce(&mut Value),
+    annotate: impl FnOnce(&mut Value),
 ) -> Result<Step, ApiError> {
     let kind = request.target.kind;
     let old = object::decode(record);
@@ -76,20 +72,20 @@ pub(super) fn step(
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
     let mut new = old.clone();
-    finalizers(&mut new, options.propagation.or_else(|| by_kind(kind, &old)));
+    finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
     if !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old) {
         let others = meta::finalizers(&new).filter(|one| *one != kind.hooks.cleanup);
         let all: Value = others.chain([kind.hooks.cleanup]).collect();
         meta::set(&mut new, "finalizers", Some(all));
     }
-    if lifecycle::end(kind, &mut new, options.grace_seconds, request.now) {
+    if lifecycle::begin_deletion(kind, &mut new, options.grace_seconds, request.now) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
-        ops.extend(service_allocation::removed(kind, &old));
+        ops.extend(service_allocation::on_delete(kind, &old));
         let reply = if is_returned(kind) { returned(new) } else { removed(kind, &old) };
         return Ok(Step::Write(Write { guards, ops, reply }));
     }
-    last(&mut new);
-    let code = if options.accepts { 202 } else { 200 };
+    annotate(&mut new);
+    let code = if options.responds_accepted { 202 } else { 200 };
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
         return Ok(Step::Done(Reply { code, ..Reply::ok(Object::Stored(Arc::clone(record))) }));
@@ -105,9 +101,10 @@ pub(super) fn step(
 fn preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<(), ApiError> {
     let checks =
         [("UID", &options.uid, meta::uid(old)), ("ResourceVersion", &options.version, meta::resource_version(old))];
-    for (what, wanted, actual) in checks {
-        if let Some(wanted) = wanted.as_ref().filter(|w| *w != actual) {
-            let why = format!("Precondition failed: {what} in precondition: {wanted}, {what} in object meta: {actual}");
+    for (what, expected, actual) in checks {
+        if let Some(expected) = expected.as_ref().filter(|w| *w != actual) {
+            let why =
+                format!("Precondition failed: {what} in precondition: {expected}, {what} in object meta: {actual}");
             return Err(ApiError::conflict(kind, meta::name(old), &why));
         }
     }
@@ -118,9 +115,9 @@ fn preconditions(kind: &Kind, options: &DeleteOptions, old: &Value) -> Result<()
 const ORPHANING: [(&str, &str); 2] = [("", "replicationcontrollers"), ("batch", "jobs")];
 
 /// Returns the kind's default propagation policy, unless the object's finalizers already specify one.
-fn by_kind(kind: &Kind, object: &Value) -> Option<Propagation> {
-    let says = meta::finalizers(object).any(|one| one == ORPHAN || one == FOREGROUND);
-    (!says && ORPHANING.contains(&(kind.group, kind.plural))).then_some(Propagation::Orphan)
+fn default_propagation(kind: &Kind, object: &Value) -> Option<Propagation> {
+    let has_policy = meta::finalizers(object).any(|one| one == ORPHAN || one == FOREGROUND);
+    (!has_policy && ORPHANING.contains(&(kind.group, kind.plural))).then_some(Propagation::Orphan)
 }
 
 /// Sets the garbage collector's finalizers for `propagation`. `None` leaves them unchanged.
@@ -159,7 +156,7 @@ fn is_returned(kind: &Kind) -> bool {
 fn returned(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     Box::new(move |revision, _| {
         meta::set_resource_version(&mut last, revision.0.to_string());
-        Reply::ok(Object::Made(last))
+        Reply::ok(Object::Served(last))
     })
 }
 
@@ -177,6 +174,6 @@ fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, 
             details["group"] = of.group.into();
         }
         status["details"] = details;
-        Reply::ok(Object::Made(status))
+        Reply::ok(Object::Served(status))
     })
 }

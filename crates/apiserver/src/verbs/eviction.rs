@@ -6,29 +6,21 @@
 
 use std::sync::Arc;
 
-use api::{
-    kinds::pod::{self, Condition, set_condition},
-    meta,
-};
+use api::kinds::pod::{self, Condition, set_condition};
+use api::meta;
 use serde_json::Value;
 use store::{Freshness, Guard, View};
 
 use self::budget::{Budget, Verdict};
-use super::{
-    binding::success,
-    commit::{self, Step},
-    delete,
-};
-use crate::{
-    admission::webhooks,
-    object,
-    request::{
-        Reply, Request, decode,
-        options::{DeleteOptions, Terms, WriteOptions},
-    },
-    state::ServerState,
-    status::ApiError,
-};
+use super::binding::success;
+use super::commit::{self, Step};
+use super::delete;
+use crate::admission::webhooks;
+use crate::object;
+use crate::request::options::{CommitOptions, DeleteOptions, WriteOptions};
+use crate::request::{Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 mod budget;
 
@@ -42,27 +34,28 @@ const CONDITION: Condition<'static> = Condition {
 };
 
 /// Handles an eviction request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let write = WriteOptions::of(&request, "CreateOptions")?;
     let (eviction, mut warnings) = decode::object(&request, write.validation)?;
     let target = &request.target;
     if meta::name(&eviction) != target.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
-    let (eviction, told) = webhooks::consider(shared, &request, (false, write.dry_run), eviction).await?;
-    warnings.extend(told);
-    let asked = eviction.get("deleteOptions").unwrap_or(&Value::Null);
-    let mut options = DeleteOptions::read(asked, &request.query)?;
+    let (eviction, admission_warnings) =
+        webhooks::admit_unstored(shared, &request, (false, write.dry_run), eviction).await?;
+    warnings.extend(admission_warnings);
+    let delete_options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
+    let mut options = DeleteOptions::read(delete_options, &request.query)?;
     options.dry_run |= write.dry_run;
-    let terms = Terms { dry_run: options.dry_run, ..write.terms() };
+    let commit_options = CommitOptions { dry_run: options.dry_run, ..write.commit_options() };
     // Preconditions only cover budgets that were read. Catch up first, so that a new budget is not missed.
     shared.storage.read(Freshness::Linearizable).await?;
-    let mut last = None;
+    let mut last_budget = None;
     let decided = {
-        let decide = |view: &View| step(shared, view, &request, &options, &mut last);
-        commit::run(shared, terms, || ApiError::contended(target.kind, &target.name), decide).await
+        let decide = |view: &View| step(shared, view, &request, &options, &mut last_budget);
+        commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), decide).await
     };
-    match (decided, last) {
+    match (decided, last_budget) {
         (Ok(_), _) => Ok(success().warn(warnings)),
         // Contention on the budget, or on a pod that is becoming ready. The client can only retry.
         (Err(error), Some(budget)) if is_contended(&error, &options) => Err(budget::busy(&budget)),
@@ -81,21 +74,21 @@ fn step(
     view: &View,
     request: &Request,
     options: &DeleteOptions,
-    last: &mut Option<String>,
+    last_budget: &mut Option<String>,
 ) -> Result<Step, ApiError> {
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
     let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
     let evicted = object::decode(record);
-    let budget = if is_free(&evicted) { None } else { Budget::of(view, &evicted)? };
-    *last = budget.as_ref().map(|budget| budget.name().to_owned());
+    let budget = if is_exempt(&evicted) { None } else { Budget::of(view, &evicted)? };
+    *last_budget = budget.as_ref().map(|budget| budget.name().to_owned());
     let taken = match &budget {
         Some(budget) => budget.verdict(&evicted, request.now)?,
         None => Verdict::Free,
     };
     let mut step =
         delete::step(shared, view, request, options, record, |pod| set_condition(pod, CONDITION, request.now))?;
-    if let (Step::Write(write), Some(budget), Verdict::Takes(changed)) = (&mut step, &budget, taken) {
+    if let (Step::Write(write), Some(budget), Verdict::Consumes(changed)) = (&mut step, &budget, taken) {
         write.guards.push(Guard::Unchanged(Arc::clone(&budget.record.key), budget.record.modified));
         write.ops.push(budget::put(&budget.record, &changed));
     }
@@ -103,7 +96,7 @@ fn step(
 }
 
 /// Returns whether budgets do not apply, because the pod is pending, finished or already terminating.
-fn is_free(evicted: &Value) -> bool {
+fn is_exempt(evicted: &Value) -> bool {
     let phase = evicted.pointer("/status/phase").and_then(Value::as_str);
     phase == Some("Pending") || pod::is_terminal(evicted) || meta::is_being_deleted(evicted)
 }

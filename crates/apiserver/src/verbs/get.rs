@@ -5,15 +5,13 @@ use std::sync::Arc;
 use store::Freshness;
 
 use super::resource_version;
-use crate::{
-    object,
-    request::{Object, Reply, Request},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::object;
+use crate::request::{Object, Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Returns the stored object.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let freshness = resource_version::freshness(request.query.get("resourceVersion"))?;
     let view = shared.storage.read(freshness).await?;

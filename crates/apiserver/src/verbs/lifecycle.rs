@@ -5,10 +5,9 @@
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination> and
 //! <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/namespace-v1/>.
 
-use api::{
-    kinds::{Kind, namespace::NAMESPACE},
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
@@ -20,7 +19,7 @@ fn is_namespace(kind: &Kind) -> bool {
 }
 
 /// Returns whether finalizers or a grace period block removal. Accepts the stored or the served form.
-pub(crate) fn pending(kind: &Kind, object: &Value) -> bool {
+pub(crate) fn is_removal_blocked(kind: &Kind, object: &Value) -> bool {
     let spec = object.pointer("/spec/finalizers").and_then(Value::as_array);
     meta::finalizers(object).next().is_some()
         || (is_namespace(kind) && spec.is_some_and(|f| !f.is_empty()))
@@ -28,16 +27,16 @@ pub(crate) fn pending(kind: &Kind, object: &Value) -> bool {
 }
 
 /// Starts deletion or shortens the grace period. Returns `true` if the object can be removed now.
-pub(crate) fn end(kind: &Kind, object: &mut Value, asked: Option<i64>, now: Timestamp) -> bool {
-    let asked = asked.map(|seconds| if seconds < 0 { SHORTEST_SECONDS } else { seconds });
+pub(crate) fn begin_deletion(kind: &Kind, object: &mut Value, requested: Option<i64>, now: Timestamp) -> bool {
+    let requested = requested.map(|seconds| if seconds < 0 { SHORTEST_SECONDS } else { seconds });
     match kind.hooks.grace {
-        Some(_) if meta::is_being_deleted(object) => hasten(object, asked),
-        Some(grace) => mark(object, grace(object, asked), now),
-        None if !pending(kind, object) => return true,
+        Some(_) if meta::is_being_deleted(object) => shorten_grace_period(object, requested),
+        Some(grace) => mark_with_grace(object, grace(object, requested), now),
+        None if !is_removal_blocked(kind, object) => return true,
         None if meta::is_being_deleted(object) => {}
-        None => begin(kind, object, now),
+        None => mark_for_finalization(kind, object, now),
     }
-    !pending(kind, object)
+    !is_removal_blocked(kind, object)
 }
 
 fn seconds_left(object: &Value) -> i64 {
@@ -46,20 +45,20 @@ fn seconds_left(object: &Value) -> i64 {
 }
 
 /// A grace period can only be shortened.
-fn hasten(object: &mut Value, asked: Option<i64>) {
+fn shorten_grace_period(object: &mut Value, requested: Option<i64>) {
     let given = seconds_left(object);
-    let Some(seconds) = asked.filter(|seconds| *seconds < given) else { return };
-    let Some(ends) = meta::parse_time(meta::deletion_timestamp(object)) else { return };
-    set_end(object, shifted(ends, seconds - given), seconds);
+    let Some(seconds) = requested.filter(|seconds| *seconds < given) else { return };
+    let Some(deadline) = meta::parse_time(meta::deletion_timestamp(object)) else { return };
+    set_deadline(object, shifted(deadline, seconds - given), seconds);
 }
 
-fn mark(object: &mut Value, seconds: i64, now: Timestamp) {
-    set_end(object, shifted(now, seconds), seconds);
-    count(object);
+fn mark_with_grace(object: &mut Value, seconds: i64, now: Timestamp) {
+    set_deadline(object, shifted(now, seconds), seconds);
+    bump_generation(object);
 }
 
-fn set_end(object: &mut Value, ends: Timestamp, seconds: i64) {
-    meta::set_deletion_timestamp(object, meta::time(ends));
+fn set_deadline(object: &mut Value, deadline: Timestamp, seconds: i64) {
+    meta::set_deletion_timestamp(object, meta::time(deadline));
     meta::set(object, "deletionGracePeriodSeconds", Some(json!(seconds)));
 }
 
@@ -67,9 +66,9 @@ fn shifted(time: Timestamp, seconds: i64) -> Timestamp {
     time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-fn begin(kind: &Kind, object: &mut Value, now: Timestamp) {
-    set_end(object, now, 0);
-    count(object);
+fn mark_for_finalization(kind: &Kind, object: &mut Value, now: Timestamp) {
+    set_deadline(object, now, 0);
+    bump_generation(object);
     if is_namespace(kind) {
         meta::set(object, "deletionGracePeriodSeconds", None);
         object["status"]["phase"] = json!("Terminating");
@@ -77,7 +76,7 @@ fn begin(kind: &Kind, object: &mut Value, now: Timestamp) {
 }
 
 /// Deletion increments the generation of objects that have one.
-fn count(object: &mut Value) {
+fn bump_generation(object: &mut Value) {
     let generation = meta::generation(object);
     if generation > 0 {
         meta::set_generation(object, generation + 1);
@@ -86,7 +85,8 @@ fn count(object: &mut Value) {
 
 #[cfg(test)]
 mod tests {
-    use api::kinds::{config_map::CONFIG_MAP, pod::POD};
+    use api::kinds::config_map::CONFIG_MAP;
+    use api::kinds::pod::POD;
 
     use super::*;
 
@@ -94,11 +94,11 @@ mod tests {
 
     /// Checks `(deletionTimestamp, deletionGracePeriodSeconds)` after a delete, and whether the object is removed
     /// immediately.
-    fn check(kind: &Kind, mut object: Value, asked: Option<i64>, expect: (&str, Option<i64>, bool)) -> Value {
-        let told = object.to_string();
-        let gone = end(kind, &mut object, asked, NOW.parse().expect("a time"));
+    fn check(kind: &Kind, mut object: Value, requested: Option<i64>, expect: (&str, Option<i64>, bool)) -> Value {
+        let original = object.to_string();
+        let removed = begin_deletion(kind, &mut object, requested, NOW.parse().expect("a time"));
         let seconds = object["metadata"]["deletionGracePeriodSeconds"].as_i64();
-        assert_eq!((meta::deletion_timestamp(&object), seconds, gone), expect, "{told} {asked:?}");
+        assert_eq!((meta::deletion_timestamp(&object), seconds, removed), expect, "{original} {requested:?}");
         object
     }
 
@@ -136,7 +136,7 @@ mod tests {
         let mut held = pod("n", "Running");
         held["metadata"]["finalizers"] = json!(["example.com/a"]);
         let dying = check(&POD, held, Some(0), (NOW, Some(0), false));
-        assert!(pending(&POD, &dying));
+        assert!(is_removal_blocked(&POD, &dying));
         let plain = json!({ "metadata": { "finalizers": ["example.com/a"] } });
         check(&CONFIG_MAP, plain, Some(30), (NOW, Some(0), false));
         check(&CONFIG_MAP, json!({ "metadata": {} }), None, ("", None, true));

@@ -8,27 +8,27 @@ use api::kinds::Kind;
 use jiff::Timestamp;
 use store::{Freshness, Record, Revision, View};
 
-use super::resource_version::{self, Wanted};
-use crate::{
-    conversion,
-    request::{Answer, Items, Reply, Request, continue_token::Place, selectors::Selection},
-    state::ServerState,
-    status::ApiError,
-};
+use super::resource_version::{self, ListRevision};
+use crate::conversion;
+use crate::request::continue_token::ContinueToken;
+use crate::request::selectors::Selection;
+use crate::request::{Items, Payload, Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Handles a list request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
     let limit = limit(request.query.get("limit"))?;
-    let (view, place) = start(shared, &request, &selection).await?;
-    let items = select(shared, target.kind, &view, &selection, limit, place.as_ref(), request.now).await?;
+    let (view, position) = start(shared, &request, &selection).await?;
+    let items = select(shared, target.kind, &view, &selection, limit, position.as_ref(), request.now).await?;
     if !items.continue_token.is_empty() {
-        shared.begun.keep(&view);
+        shared.pagination.keep(&view);
     }
     let stale = request.query.get("resourceVersion") == Some("0");
     let warnings = stale.then(|| resource_version::age_warning(shared)).flatten();
-    Ok(Reply { code: 200, answer: Answer::List(items), warnings: warnings.into_iter().collect() })
+    Ok(Reply { code: 200, payload: Payload::List(items), warnings: warnings.into_iter().collect() })
 }
 
 fn limit(text: Option<&str>) -> Result<usize, ApiError> {
@@ -44,37 +44,37 @@ async fn start(
     shared: &Arc<ServerState>,
     request: &Request,
     selection: &Selection,
-) -> Result<(View, Option<Place>), ApiError> {
-    let wanted = resource_version::of_list(&request.query)?;
+) -> Result<(View, Option<ContinueToken>), ApiError> {
+    let requested = resource_version::of_list(&request.query)?;
     let Some(token) = request.query.get("continue") else {
-        return Ok((view(shared, wanted).await?, None));
+        return Ok((view(shared, requested).await?, None));
     };
     if request.query.get("resourceVersion").is_some_and(|v| v != "0") {
         return Err(ApiError::bad_request("specifying resource version is not allowed when using continue"));
     }
-    let place = Place::parse(token, &selection.scope.prefix)?;
-    let view = match place.revision {
-        _ if place.is_old(request.now.as_second()) => return Err(place.expired()),
+    let position = ContinueToken::parse(token, &selection.scope.prefix)?;
+    let view = match position.revision {
+        _ if position.is_expired(request.now.as_second()) => return Err(position.expired()),
         None => shared.storage.read(Freshness::Linearizable).await?,
-        Some(revision) => exactly(shared, revision).await?.ok_or_else(|| place.expired())?,
+        Some(revision) => view_at(shared, revision).await?.ok_or_else(|| position.expired())?,
     };
-    Ok((view, Some(place)))
+    Ok((view, Some(position)))
 }
 
-async fn view(shared: &Arc<ServerState>, wanted: Wanted) -> Result<View, ApiError> {
-    match wanted {
-        Wanted::Newest(freshness) => Ok(shared.storage.read(freshness).await?),
-        Wanted::Exactly(revision) => {
-            let view = exactly(shared, revision).await?;
+async fn view(shared: &Arc<ServerState>, requested: ListRevision) -> Result<View, ApiError> {
+    match requested {
+        ListRevision::Newest(freshness) => Ok(shared.storage.read(freshness).await?),
+        ListRevision::Exactly(revision) => {
+            let view = view_at(shared, revision).await?;
             view.ok_or_else(|| ApiError::expired("The resourceVersion for the provided list is too old."))
         }
     }
 }
 
 /// Returns the view at `revision`, whichever node served the first page, or `None` if it is too old.
-async fn exactly(shared: &Arc<ServerState>, revision: Revision) -> Result<Option<View>, ApiError> {
+async fn view_at(shared: &Arc<ServerState>, revision: Revision) -> Result<Option<View>, ApiError> {
     shared.storage.read(Freshness::AtLeast(revision)).await?;
-    Ok(shared.begun.view(revision).or_else(|| shared.storage.as_of(revision)))
+    Ok(shared.pagination.view(revision).or_else(|| shared.storage.as_of(revision)))
 }
 
 /// Returns one page of the selected objects. A `limit` of 0 means no limit.
@@ -87,38 +87,42 @@ pub(crate) async fn select(
     view: &View,
     selection: &Selection,
     limit: usize,
-    place: Option<&Place>,
+    position: Option<&ContinueToken>,
     now: Timestamp,
 ) -> Result<Items, ApiError> {
-    if !selection.is_late {
-        return Ok(page(view, selection, limit, place, now));
+    if !selection.needs_conversion {
+        return Ok(page(view, selection, limit, position, now));
     }
-    let mut items = page(view, &selection.early(), 0, place, now);
-    items.records = conversion::restored(shared, kind, items.records).await?;
-    items.records.retain(|record| selection.takes(record));
+    let mut items = page(view, &selection.without_fields(), 0, position, now);
+    items.records = conversion::convert_for_selection(shared, kind, items.records).await?;
+    items.records.retain(|record| selection.matches(record));
     if limit > 0 && items.records.len() > limit {
         items.records.truncate(limit);
-        items.continue_token = next(view, items.records.last(), place, now).token();
+        items.continue_token = next(view, items.records.last(), position, now).token();
     }
     Ok(items)
 }
 
 /// Returns the token for the page after `last`.
-fn next(view: &View, last: Option<&Arc<Record>>, place: Option<&Place>, now: Timestamp) -> Place {
+fn next(view: &View, last: Option<&Arc<Record>>, position: Option<&ContinueToken>, now: Timestamp) -> ContinueToken {
     // A list that continues after its revision expired is consistent from this page on.
-    let begun = place.and_then(|place| Some((place.revision?, place.since)));
-    let (revision, since) = begun.unwrap_or_else(|| (view.revision(), now.as_second()));
-    Place { revision: Some(revision), after: last.map(|record| record.key.to_string()).unwrap_or_default(), since }
+    let started = position.and_then(|position| Some((position.revision?, position.since)));
+    let (revision, since) = started.unwrap_or_else(|| (view.revision(), now.as_second()));
+    ContinueToken {
+        revision: Some(revision),
+        after: last.map(|record| record.key.to_string()).unwrap_or_default(),
+        since,
+    }
 }
 
 /// Returns one page. A `limit` of 0 means no limit.
-fn page(view: &View, selection: &Selection, limit: usize, place: Option<&Place>, now: Timestamp) -> Items {
-    let after = place.map(|p| p.after.as_str());
-    let mut wanted = candidates(view, selection, after).filter(|record| selection.takes(record));
-    let most = if limit == 0 { usize::MAX } else { limit };
-    let records: Vec<Arc<Record>> = wanted.by_ref().take(most).cloned().collect();
-    let more = limit > 0 && records.len() == limit && wanted.next().is_some();
-    let next = next(view, records.last(), place, now);
+fn page(view: &View, selection: &Selection, limit: usize, position: Option<&ContinueToken>, now: Timestamp) -> Items {
+    let after = position.map(|p| p.after.as_str());
+    let mut selected = candidates(view, selection, after).filter(|record| selection.matches(record));
+    let max = if limit == 0 { usize::MAX } else { limit };
+    let records: Vec<Arc<Record>> = selected.by_ref().take(max).cloned().collect();
+    let more = limit > 0 && records.len() == limit && selected.next().is_some();
+    let next = next(view, records.last(), position, now);
     let revision = next.revision.unwrap_or_else(|| view.revision());
     let remaining = (more && selection.is_all()).then(|| view.count(&selection.scope.prefix, Some(&next.after)));
     Items { revision, records, continue_token: if more { next.token() } else { String::new() }, remaining }

@@ -2,26 +2,28 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
-use api::{
-    facts::Type,
-    kinds::Kind,
-    managed::{self, Writer},
-    meta,
-};
+use api::kinds::Kind;
+use api::managed::{self, Writer};
+use api::meta;
+use api::type_info::Type;
 use serde_json::Value;
 
-use crate::{
-    request::{Request, decode, options::WriteOptions},
-    status::ApiError,
-};
+use crate::request::options::WriteOptions;
+use crate::request::{Request, decode};
+use crate::status::ApiError;
 
 /// Records the creator as the manager of a new object's fields.
-pub(crate) fn created(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
+pub(crate) fn record_create(request: &Request, options: &WriteOptions, object: &mut Value) -> Result<(), ApiError> {
     record(request, options, |ty, writer| managed::update(None, object, ty, writer))
 }
 
 /// Records the writer as the manager of the fields that it changed.
-pub(crate) fn updated(request: &Request, options: &WriteOptions, old: &Value, new: &mut Value) -> Result<(), ApiError> {
+pub(crate) fn record_update(
+    request: &Request,
+    options: &WriteOptions,
+    old: &Value,
+    new: &mut Value,
+) -> Result<(), ApiError> {
     record(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
 }
 

@@ -3,29 +3,26 @@
 
 use std::sync::Arc;
 
-use api::{
-    field::{Errors, Path},
-    gotext, meta,
-    strict::{DecodeError, Mode},
-};
+use api::field::{Errors, Path};
+use api::strict::{DecodeError, Mode};
+use api::{gotext, meta};
 use serde_json::Value;
 
 use super::{managed_fields, update};
-use crate::{
-    request::{BodyType, Reply, Request, decode, options::WriteOptions},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::request::options::WriteOptions;
+use crate::request::{BodyType, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The patch types that custom resources support.
 const PATCHES_OF_CUSTOM: &[&str] =
     &["application/json-patch+json", "application/merge-patch+json", "application/apply-patch+yaml"];
 
 /// Handles a patch request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "PatchOptions")?;
     if request.body_type == BodyType::Apply {
-        return super::apply::answer(shared, &request, &options).await;
+        return super::apply::handle(shared, &request, &options).await;
     }
     let patch = match request.body_type {
         BodyType::JsonPatch => (Value::Null, Vec::new()),
@@ -37,11 +34,11 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
     };
     let warnings = parking_lot::Mutex::new(Vec::new());
     let change = |old: &Value| {
-        let (new, told) = patched(&request, &options, &patch, old)?;
-        *warnings.lock() = told;
+        let (new, patch_warnings) = patched(&request, &options, &patch, old)?;
+        *warnings.lock() = patch_warnings;
         Ok(new)
     };
-    let reply = update::change(shared, &request, &options, change, managed_fields::updated).await?;
+    let reply = update::change(shared, &request, &options, change, managed_fields::record_update).await?;
     Ok(reply.warn(warnings.into_inner()))
 }
 
@@ -50,7 +47,7 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
 fn patched(
     request: &Request,
     options: &WriteOptions,
-    (patch, twice): &(Value, Vec<String>),
+    (patch, duplicates): &(Value, Vec<String>),
     old: &Value,
 ) -> Result<(Value, Vec<String>), ApiError> {
     let target = &request.target;
@@ -65,20 +62,20 @@ fn patched(
         BodyType::StrategicPatch => gotext::plain(patch),
         _ => new.to_string(),
     };
-    let unknown = target.kind.conform(&mut new).map_err(|error| refused(shown(&new), &error))?;
-    let complaints = [twice.clone(), unknown].concat();
-    if options.validation == Mode::Strict && !complaints.is_empty() {
-        return Err(refused(shown(&new), &DecodeError::Strict(complaints)));
+    let unknown = target.kind.conform(&mut new).map_err(|error| invalid_patch(shown(&new), &error))?;
+    let field_errors = [duplicates.clone(), unknown].concat();
+    if options.validation == Mode::Strict && !field_errors.is_empty() {
+        return Err(invalid_patch(shown(&new), &DecodeError::Strict(field_errors)));
     }
     if meta::api_version(&new) != meta::api_version(old) || meta::kind(&new) != meta::kind(old) {
         return Err(ApiError::bad_request("a patch may not change apiVersion or kind"));
     }
-    decode::check_place(target, &mut new)?;
-    Ok((new, if options.validation == Mode::Warn { complaints } else { Vec::new() }))
+    decode::check_name_and_namespace(target, &mut new)?;
+    Ok((new, if options.validation == Mode::Warn { field_errors } else { Vec::new() }))
 }
 
 /// Returns a 422 that blames the patch rather than a field, as upstream.
-fn refused(shown: String, error: &DecodeError) -> ApiError {
+fn invalid_patch(shown: String, error: &DecodeError) -> ApiError {
     let mut errors = Errors::new();
     errors.invalid(&Path::new("patch"), shown, error.to_string());
     ApiError::invalid("", "", "", &errors)

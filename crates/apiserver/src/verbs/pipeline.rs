@@ -5,13 +5,10 @@ use std::sync::Arc;
 
 use api::kinds::endpoints::ENDPOINTS;
 
-use crate::{
-    authorizer, conversion,
-    request::{Reply, Request},
-    state::ServerState,
-    status::ApiError,
-    verbs,
-};
+use crate::request::{Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::{authorizer, conversion, verbs};
 
 /// Authorizes and handles a request.
 ///
@@ -22,23 +19,23 @@ pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, A
         return Err(ApiError::method_not_allowed());
     }
     authorizer::resource(shared, &request).await?;
-    answer(shared, request).await
+    handle(shared, request).await
 }
 
 /// Handles a request that is already authorized.
 ///
 /// # Errors
 /// The API error for the client.
-pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
-    let old = deprecated(&request);
-    let remarks = request.remarks.clone();
+pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+    let deprecation = deprecated(&request);
+    let admission_warnings = request.admission_warnings.clone();
     let kind = request.target.kind;
-    let reply = verbs::answer(shared, request).await?;
+    let reply = verbs::handle(shared, request).await?;
     let reply = match kind.hooks.custom.is_some_and(|custom| custom.converts) {
         true => Box::pin(conversion::reply(shared, kind, reply)).await?,
         false => reply,
     };
-    Ok(reply.warn(old).warn(remarks.warnings(shared).await))
+    Ok(reply.warn(deprecation).warn(admission_warnings.warnings(shared).await))
 }
 
 /// Returns a deprecation warning if the requested kind or version is deprecated.

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use api::field::{Errors, Path};
 use store::{Freshness, Revision};
 
-use crate::{http::query::Query, state::ServerState, status::ApiError};
+use crate::http::query::Query;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The revision that a list is served from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wanted {
+pub enum ListRevision {
     /// The latest revision with this freshness.
     Newest(Freshness),
     /// Exactly this revision.
@@ -47,28 +49,31 @@ pub fn freshness(version: Option<&str>) -> Result<Freshness, ApiError> {
 ///
 /// # Errors
 /// 400 or 422 if the parameters are inconsistent.
-pub fn of_list(query: &Query) -> Result<Wanted, ApiError> {
+pub fn of_list(query: &Query) -> Result<ListRevision, ApiError> {
     let (version, rule) = (query.get("resourceVersion"), query.get("resourceVersionMatch"));
     let continued = query.get("continue").is_some();
     if query.has("sendInitialEvents") {
-        return Err(refuse("sendInitialEvents", "sendInitialEvents is forbidden for list"));
+        return Err(forbidden_parameter("sendInitialEvents", "sendInitialEvents is forbidden for list"));
     }
     match (version, rule) {
-        (None, None) => Ok(Wanted::Newest(Freshness::Linearizable)),
-        (_, Some(_)) if continued => {
-            Err(refuse("resourceVersionMatch", "resourceVersionMatch is forbidden when continue is provided"))
-        }
-        (None, Some(_)) => {
-            Err(refuse("resourceVersionMatch", "resourceVersionMatch is forbidden unless resourceVersion is provided"))
-        }
-        (Some("0"), Some("Exact")) => {
-            Err(refuse("resourceVersionMatch", "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\""))
-        }
-        (Some(version), Some("Exact")) => Ok(Wanted::Exactly(parse(version)?)),
+        (None, None) => Ok(ListRevision::Newest(Freshness::Linearizable)),
+        (_, Some(_)) if continued => Err(forbidden_parameter(
+            "resourceVersionMatch",
+            "resourceVersionMatch is forbidden when continue is provided",
+        )),
+        (None, Some(_)) => Err(forbidden_parameter(
+            "resourceVersionMatch",
+            "resourceVersionMatch is forbidden unless resourceVersion is provided",
+        )),
+        (Some("0"), Some("Exact")) => Err(forbidden_parameter(
+            "resourceVersionMatch",
+            "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
+        )),
+        (Some(version), Some("Exact")) => Ok(ListRevision::Exactly(parse(version)?)),
         (Some(version), None) if version != "0" && query.get("limit").is_some_and(|l| l != "0") => {
-            Ok(Wanted::Exactly(parse(version)?))
+            Ok(ListRevision::Exactly(parse(version)?))
         }
-        (version, None | Some("NotOlderThan")) => Ok(Wanted::Newest(freshness(version)?)),
+        (version, None | Some("NotOlderThan")) => Ok(ListRevision::Newest(freshness(version)?)),
         (_, Some(other)) => Err(unsupported("resourceVersionMatch", other)),
     }
 }
@@ -77,12 +82,15 @@ pub fn of_list(query: &Query) -> Result<Wanted, ApiError> {
 #[must_use]
 pub fn age_warning(shared: &Arc<ServerState>) -> Option<String> {
     let behind = shared.storage.behind()?;
-    Some(format!("this node has had no contact with a leader for {} s; the response may be stale by that much", behind.as_secs()))
+    Some(format!(
+        "this node has had no contact with a leader for {} s; the response may be stale by that much",
+        behind.as_secs()
+    ))
 }
 
 /// Returns the 422 error for a forbidden parameter.
 #[must_use]
-pub fn refuse(field: &str, why: &str) -> ApiError {
+pub fn forbidden_parameter(field: &str, why: &str) -> ApiError {
     let mut errors = Errors::new();
     errors.forbidden(&Path::new(field), why);
     ApiError::invalid("meta.k8s.io", "ListOptions", "", &errors)
@@ -98,21 +106,24 @@ fn unsupported(field: &str, value: &str) -> ApiError {
 mod tests {
     use super::*;
 
-    fn check(query: &str, expect: Result<Wanted, u16>) {
+    fn check(query: &str, expect: Result<ListRevision, u16>) {
         assert_eq!(of_list(&Query::parse(query)).map_err(|e| e.code()), expect, "{query}");
     }
 
     #[test]
     fn list_semantics_match_upstream() {
         use Freshness::*;
-        check("", Ok(Wanted::Newest(Linearizable)));
-        check("limit=5", Ok(Wanted::Newest(Linearizable)));
-        check("resourceVersion=0", Ok(Wanted::Newest(Any)));
-        check("resourceVersion=0&limit=5", Ok(Wanted::Newest(Any)));
-        check("resourceVersion=7", Ok(Wanted::Newest(AtLeast(Revision(7)))));
-        check("resourceVersion=7&limit=5", Ok(Wanted::Exactly(Revision(7))));
-        check("resourceVersion=7&limit=5&resourceVersionMatch=NotOlderThan", Ok(Wanted::Newest(AtLeast(Revision(7)))));
-        check("resourceVersion=7&resourceVersionMatch=Exact", Ok(Wanted::Exactly(Revision(7))));
+        check("", Ok(ListRevision::Newest(Linearizable)));
+        check("limit=5", Ok(ListRevision::Newest(Linearizable)));
+        check("resourceVersion=0", Ok(ListRevision::Newest(Any)));
+        check("resourceVersion=0&limit=5", Ok(ListRevision::Newest(Any)));
+        check("resourceVersion=7", Ok(ListRevision::Newest(AtLeast(Revision(7)))));
+        check("resourceVersion=7&limit=5", Ok(ListRevision::Exactly(Revision(7))));
+        check(
+            "resourceVersion=7&limit=5&resourceVersionMatch=NotOlderThan",
+            Ok(ListRevision::Newest(AtLeast(Revision(7)))),
+        );
+        check("resourceVersion=7&resourceVersionMatch=Exact", Ok(ListRevision::Exactly(Revision(7))));
         check("resourceVersion=0&resourceVersionMatch=Exact", Err(422));
         check("resourceVersionMatch=Exact", Err(422));
         check("resourceVersion=7&resourceVersionMatch=Odd", Err(422));

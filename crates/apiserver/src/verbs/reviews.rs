@@ -4,55 +4,56 @@
 
 use std::sync::Arc;
 
-use api::{field::Errors, kinds::read::text, meta};
+use api::field::Errors;
+use api::kinds::read::text;
+use api::meta;
 use auth::{User, review};
 use serde_json::Value;
 use store::Freshness;
 
 use super::token_last_used;
-use crate::{
-    authorizer,
-    request::{Object, Reply, Request, decode, options::WriteOptions},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::authorizer;
+use crate::request::options::WriteOptions;
+use crate::request::{Object, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Handles a review request.
-pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
     let (mut object, warnings) = decode::object(&request, options.validation)?;
     if request.target.kind.namespaced {
-        decode::check_place(&request.target, &mut object)?;
+        decode::check_name_and_namespace(&request.target, &mut object)?;
     }
     meta::set(&mut object, "managedFields", None);
-    let answered = answered(shared, &request, object).await?;
-    Ok(Reply::created(Object::Made(answered)).warn(warnings))
+    let reviewed = evaluate(shared, &request, object).await?;
+    Ok(Reply::created(Object::Served(reviewed)).warn(warnings))
 }
 
-async fn answered(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
+async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
     let user = &request.user;
     match request.target.kind.kind {
         "SelfSubjectReview" => Ok(review::self_subject(object, user)),
         "TokenReview" => token(shared, request, object).await,
         "SelfSubjectRulesReview" => rules(shared, object, user).await,
         "SelfSubjectAccessReview" => {
-            valid(request, &object)?;
+            validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(shared.rules.with(|_, all| review::self_access(object, user, all)))
+            Ok(shared.authorizers.with(|_, all| review::self_access(object, user, all)))
         }
         "SubjectAccessReview" | "LocalSubjectAccessReview" => {
-            valid(request, &object)?;
+            validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(shared.rules.with(|_, all| review::subject_access(object, all)))
+            Ok(shared.authorizers.with(|_, all| review::subject_access(object, all)))
         }
         other => Err(ApiError::internal(format!("no handler for review kind {other}"))),
     }
 }
 
-fn valid(request: &Request, object: &Value) -> Result<(), ApiError> {
+fn validate_access_review(request: &Request, object: &Value) -> Result<(), ApiError> {
     let mut errors = Errors::new();
     review::validate_access(object, request.target.kind.kind, &mut errors);
-    decode::refuse(request.target.kind, "", &errors)
+    decode::reject_if_invalid(request.target.kind, "", &errors)
 }
 
 async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value, ApiError> {
@@ -60,7 +61,7 @@ async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value
         return Err(ApiError::bad_request("no namespace on request"));
     }
     authorizer::catch_up(shared, user).await;
-    Ok(shared.rules.with(|index, _| review::self_rules(object, user, index)))
+    Ok(shared.authorizers.with(|index, _| review::self_rules(object, user, index)))
 }
 
 async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
@@ -68,14 +69,14 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
     if bearer.is_empty() {
         return Err(ApiError::bad_request("token is required for TokenReview in authentication"));
     }
-    let wanted = api::kinds::read::items(&object, "/spec/audiences").iter().filter_map(Value::as_str);
-    let wanted: Vec<String> = wanted.map(str::to_owned).collect();
+    let requested = api::kinds::read::items(&object, "/spec/audiences").iter().filter_map(Value::as_str);
+    let requested: Vec<String> = requested.map(str::to_owned).collect();
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let found = shared.tokens.user(&view, &bearer, &wanted, request.now);
+    let found = shared.tokens.user(&view, &bearer, &requested, request.now);
     Ok(match found {
         Ok((user, claims)) => {
-            token_last_used::note(shared, &view, &claims, request.now);
-            let accepted: &[String] = if wanted.is_empty() { shared.tokens.audiences() } else { &wanted };
+            token_last_used::record_last_used(shared, &view, &claims, request.now);
+            let accepted: &[String] = if requested.is_empty() { shared.tokens.audiences() } else { &requested };
             let audiences: Vec<String> = claims.aud.iter().filter(|a| accepted.contains(a)).cloned().collect();
             review::token(object, Ok((&user, &audiences)))
         }

@@ -5,44 +5,37 @@
 
 use std::sync::Arc;
 
-use api::{kinds::secret::SECRET, meta};
-use auth::{
-    User,
-    token::{
-        Claims,
-        secret::{LAST_USED, use_to_note},
-    },
-};
+use api::kinds::secret::SECRET;
+use api::meta;
+use auth::User;
+use auth::token::Claims;
+use auth::token::secret::{LAST_USED, last_used_update};
 use jiff::Timestamp;
 use serde_json::json;
 use store::View;
 use tracing::debug;
 
 use super::pipeline;
-use crate::{
-    credentials::tokens::stored,
-    http::query::Query,
-    request::{
-        BodyType, Request,
-        conversions::Conversions,
-        remarks::Remarks,
-        route::{Target, Verb},
-    },
-    state::ServerState,
-};
+use crate::credentials::tokens::stored;
+use crate::http::query::Query;
+use crate::request::conversions::Conversions;
+use crate::request::remarks::AdmissionWarnings;
+use crate::request::route::{Target, Verb};
+use crate::request::{BodyType, Request};
+use crate::state::ServerState;
 
 /// Records the use of a legacy token in the background, at most once a day.
-pub(crate) fn note(shared: &Arc<ServerState>, view: &View, claims: &Claims, now: Timestamp) {
-    let Some(name) = claims.lies_in() else { return };
+pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &Claims, now: Timestamp) {
+    let Some(name) = claims.legacy_secret_name() else { return };
     let namespace = claims.bound.namespace.clone();
     let Some(secret) = stored(view, "secrets", &namespace, name) else { return };
-    let Some(today) = use_to_note(&secret, now) else { return };
+    let Some(today) = last_used_update(&secret, now) else { return };
     // One update at a time, because many requests can arrive before the day's first update is visible here.
-    let Ok(turn) = Arc::clone(&shared.tokens.noting).try_acquire_owned() else { return };
+    let Ok(permit) = Arc::clone(&shared.tokens.last_used_permit).try_acquire_owned() else { return };
     let shared = Arc::clone(shared);
     let patch = json!({ "metadata": { "uid": meta::uid(&secret), "labels": { LAST_USED: today } } });
     tokio::spawn(async move {
-        let _held = turn;
+        let _held = permit;
         let request = Request {
             user: Arc::new(User::new("system:apiserver", &["system:masters"])),
             verb: Verb::Patch,
@@ -53,8 +46,8 @@ pub(crate) fn note(shared: &Arc<ServerState>, view: &View, claims: &Claims, now:
             user_agent: "kube-apiserver".to_owned(),
             term: None,
             now: clock::now(),
-            remarks: Remarks::default(),
-            lease: shared.lease(None),
+            admission_warnings: AdmissionWarnings::default(),
+            lifetime: shared.request_lifetime(None),
             conversions: Conversions::default(),
         };
         let noted = pipeline::run(&shared, request).await;

@@ -4,46 +4,45 @@
 
 use std::sync::Arc;
 
-use api::{
-    field::Errors,
-    kinds::{self, read::text},
-    meta,
-};
+use api::field::Errors;
+use api::kinds::read::text;
+use api::kinds::{self};
+use api::meta;
 use auth::token::{Reference, TokenSpec, read_request, validate_request};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 use store::{Freshness, View};
 
-use crate::{
-    admission::plugins::node_restriction,
-    object,
-    request::{Object, Reply, Request, decode, options::WriteOptions},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::admission::plugins::node_restriction;
+use crate::object;
+use crate::request::options::WriteOptions;
+use crate::request::{Object, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Handles a TokenRequest.
-pub(crate) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut asked, warnings) = decode::object(&request, options.validation)?;
+    let (mut token_request, warnings) = decode::object(&request, options.validation)?;
     let mut errors = Errors::new();
-    validate_request(&asked, &mut errors);
+    validate_request(&token_request, &mut errors);
     if !errors.is_empty() {
         return Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
     }
-    node_restriction::token(shared, &request, &asked).await?;
-    let mut spec = read_request(&asked, shared.tokens.audiences());
+    node_restriction::token(shared, &request, &token_request).await?;
+    let mut spec = read_request(&token_request, shared.tokens.audiences());
     spec.seconds = spec.seconds.min(i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX));
     let view = shared.storage.read(Freshness::Linearizable).await?;
     let token = mint(shared, &request, &view, &mut spec)?;
     let (namespace, name) = (request.target.namespace.as_str(), request.target.name.as_str());
-    meta::set_name(&mut asked, name);
-    meta::set_namespace(&mut asked, namespace);
-    meta::set_creation_timestamp(&mut asked, meta::time(request.now));
-    asked["spec"]["audiences"] = json!(spec.audiences);
-    asked["spec"]["expirationSeconds"] = json!(spec.seconds);
-    asked["status"] = json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });
-    Ok(Reply::created(Object::Made(asked)).warn(warnings))
+    meta::set_name(&mut token_request, name);
+    meta::set_namespace(&mut token_request, namespace);
+    meta::set_creation_timestamp(&mut token_request, meta::time(request.now));
+    token_request["spec"]["audiences"] = json!(spec.audiences);
+    token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
+    token_request["status"] =
+        json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });
+    Ok(Reply::created(Object::Served(token_request)).warn(warnings))
 }
 
 fn expiry(now: Timestamp, seconds: i64) -> Timestamp {
@@ -78,13 +77,13 @@ fn mint(shared: &ServerState, request: &Request, view: &View, spec: &mut TokenSp
     shared.tokens.mint(&claims).map_err(ApiError::internal)
 }
 
-fn check_uid(kind: &kinds::Kind, name: &str, wanted: &Reference, actual: &str) -> Result<(), ApiError> {
-    if wanted.uid.is_empty() || wanted.uid == actual {
+fn check_uid(kind: &kinds::Kind, name: &str, reference: &Reference, actual: &str) -> Result<(), ApiError> {
+    if reference.uid.is_empty() || reference.uid == actual {
         return Ok(());
     }
-    let (asked, found) = (&wanted.uid, actual);
+    let (expected, found) = (&reference.uid, actual);
     let why = format!(
-        "the UID in the bound object reference ({asked}) does not match the UID in record. The object might have been deleted and then recreated ({found})"
+        "the UID in the bound object reference ({expected}) does not match the UID in record. The object might have been deleted and then recreated ({found})"
     );
     Err(ApiError::conflict(kind, name, &why))
 }

@@ -2,49 +2,50 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#update-mechanism-update>.
 
-use std::{borrow::Cow, sync::Arc};
+use std::borrow::Cow;
+use std::sync::Arc;
 
-use api::{
-    field::{Errors, Path},
-    kinds::{Ctx, Kind},
-    meta,
-};
+use api::field::{Errors, Path};
+use api::kinds::{Ctx, Kind};
+use api::meta;
 use serde_json::Value;
 use store::{Guard, Op, Record, View};
 
-use super::{
-    commit::{self, Step, Write},
-    create, lifecycle, managed_fields,
-    upsert::{self, Ways},
-};
-use crate::{
-    admission::{self, webhooks::Attention},
-    object,
-    request::{Object, Reply, Request, decode, options::WriteOptions},
-    service_allocation,
-    state::ServerState,
-    status::ApiError,
-};
+use super::commit::{self, Step, Write};
+use super::upsert::{self, UpsertSteps};
+use super::{create, lifecycle, managed_fields};
+use crate::admission::webhooks::DynamicAdmission;
+use crate::admission::{self};
+use crate::request::options::WriteOptions;
+use crate::request::{Object, Reply, Request, decode};
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::{object, service_allocation};
 
 /// Handles an update request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "UpdateOptions")?;
     let (mut object, warnings) = decode::object(&request, options.validation)?;
-    decode::check_place(&request.target, &mut object)?;
+    decode::check_name_and_namespace(&request.target, &mut object)?;
     let change = |_: &Value| Ok(object.clone());
     if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {
-        let reply = self::change(shared, &request, &options, change, managed_fields::updated).await?;
+        let reply = self::change(shared, &request, &options, change, managed_fields::record_update).await?;
         return Ok(reply.warn(warnings));
     }
-    let make = |uid: &str| made(&request, object.clone(), uid);
-    let ways = Ways { change, make, changed: managed_fields::updated, made: managed_fields::created };
-    let reply = upsert::answer(shared, &request, &options, ways).await?;
-    let told = if reply.code == 201 { (request.target.kind.hooks.warnings)(&object) } else { Vec::new() };
-    Ok(reply.warn(warnings).warn(told))
+    let make = |uid: &str| new_object(&request, object.clone(), uid);
+    let steps = UpsertSteps {
+        change,
+        make,
+        own_update: managed_fields::record_update,
+        own_create: managed_fields::record_create,
+    };
+    let reply = upsert::handle(shared, &request, &options, steps).await?;
+    let kind_warnings = if reply.code == 201 { (request.target.kind.hooks.warnings)(&object) } else { Vec::new() };
+    Ok(reply.warn(warnings).warn(kind_warnings))
 }
 
 /// Prepares the object for a PUT that creates it. Its resource version is ignored.
-fn made(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
+fn new_object(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
     check_uid(request, &object, "")?;
     meta::set(&mut object, "resourceVersion", None);
     create::prepare(request, object, uid)
@@ -76,7 +77,7 @@ fn check_version(kind: &Kind, name: &str, object: &Value, found: &str) -> Result
 
 /// Records field ownership after a change. The arguments are the request, its options, and the old and new objects in
 /// served form.
-pub(crate) type Own = fn(&Request, &WriteOptions, &Value, &mut Value) -> Result<(), ApiError>;
+pub(crate) type RecordOwnership = fn(&Request, &WriteOptions, &Value, &mut Value) -> Result<(), ApiError>;
 
 /// Modifies an existing object. `make` computes the new served form from the old one.
 pub(crate) async fn change(
@@ -84,26 +85,32 @@ pub(crate) async fn change(
     request: &Request,
     options: &WriteOptions,
     make: impl Fn(&Value) -> Result<Value, ApiError> + Send + Sync,
-    own: Own,
+    record_ownership: RecordOwnership,
 ) -> Result<Reply, ApiError> {
     let target = &request.target;
     let key = object::key(target.kind, &target.namespace, &target.name);
     let contended = || ApiError::contended(target.kind, &target.name);
-    let grows = admission::plugins::resource_quota::grows(target.kind, target.sub.map_or("", |sub| sub.name));
-    let _turn = if grows {
-        admission::plugins::resource_quota::turn(shared, target.kind, &target.namespace).await?
+    let grows =
+        admission::plugins::resource_quota::can_increase_usage(target.kind, target.sub.map_or("", |sub| sub.name));
+    let _quota_lock = if grows {
+        admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?
     } else {
         None
     };
     let decide = |view: &View, changed: Option<&Value>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         let old = request.served(record)?;
-        let new =
-            finish(request, options, &old, changed.map_or_else(|| make(&old), |changed| Ok(changed.clone()))?, own)?;
+        let new = finish(
+            request,
+            options,
+            &old,
+            changed.map_or_else(|| make(&old), |changed| Ok(changed.clone()))?,
+            record_ownership,
+        )?;
         step(shared, view, request, record, &old, new)
     };
-    let attention = Some(Attention::new(request, false, options.dry_run));
-    commit::attended(shared, options.terms(), contended, attention, decide).await
+    let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
+    commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, decide).await
 }
 
 /// Carries over metadata, then defaults and validates the object in its served form.
@@ -112,7 +119,7 @@ pub(super) fn finish(
     options: &WriteOptions,
     old: &Value,
     mut new: Value,
-    own: Own,
+    record_ownership: RecordOwnership,
 ) -> Result<Value, ApiError> {
     let (kind, name) = (request.target.kind, request.target.name.as_str());
     check_uid(request, &new, meta::uid(old))?;
@@ -125,11 +132,11 @@ pub(super) fn finish(
         None => (kind.hooks.prepare_update)(&mut new, old),
     }
     (kind.hooks.stamp)(&mut new, old, &Ctx { now: request.now });
-    own(request, options, old, &mut new)?;
+    record_ownership(request, options, old, &mut new)?;
     let mut errors = Errors::new();
     let part = request.target.sub.map_or("", |sub| sub.name);
     decode::check_update(kind, part, &new, old, &mut errors);
-    decode::refuse(kind, name, &errors)?;
+    decode::reject_if_invalid(kind, name, &errors)?;
     Ok(new)
 }
 
@@ -160,45 +167,46 @@ pub(super) fn step(
     let kind = request.target.kind;
     let mut guards = admission::update(shared, view, request, old, &new)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
-    if meta::is_being_deleted(&new) && !lifecycle::pending(kind, &new) {
+    if meta::is_being_deleted(&new) && !lifecycle::is_removal_blocked(kind, &new) {
         let mut ops = vec![Op::Delete(Arc::clone(&record.key))];
-        ops.extend(service_allocation::removed(kind, old));
-        return Ok(Step::Finalize(Write { guards, ops, reply: gone(new.clone()) }, new));
+        ops.extend(service_allocation::on_delete(kind, old));
+        return Ok(Step::Finalize(Write { guards, ops, reply: final_state_reply(new.clone()) }, new));
     }
-    let told = warnings(request, old, &new);
-    let (unchanged, counted) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
-    guards.extend(unchanged);
+    let kind_warnings = warnings(request, old, &new);
+    let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
+    guards.extend(quota_guards);
     let mut new = Cow::Owned(new);
-    let (held, given) = service_allocation::written(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
-    guards.extend(held);
+    let (allocation_guards, allocation_ops) =
+        service_allocation::on_write(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
+    guards.extend(allocation_guards);
     request.to_storage(new.to_mut())?;
     decode::check_depth(kind, &new, Some(old))?;
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
-        return Ok(Step::Done(Reply::ok(Object::Stored(Arc::clone(record))).warn(told)));
+        return Ok(Step::Done(Reply::ok(Object::Stored(Arc::clone(record))).warn(kind_warnings)));
     }
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, Some(created), revision));
-        Reply::ok(Object::Stored(record.expect("an update puts one record"))).warn(told)
+        Reply::ok(Object::Stored(record.expect("an update puts one record"))).warn(kind_warnings)
     });
     let mut ops = vec![put];
-    ops.extend(given);
-    ops.extend(counted);
+    ops.extend(allocation_ops);
+    ops.extend(quota_ops);
     Ok(Step::Write(Write { guards, ops, reply }))
 }
 
 /// Returns the kind's warnings about the updated object.
 fn warnings(request: &Request, old: &Value, new: &Value) -> Vec<String> {
     let hooks = &request.target.kind.hooks;
-    let again = request.target.sub.is_none() && (hooks.warns_again)(new, old);
+    let again = request.target.sub.is_none() && (hooks.warns_on_update)(new, old);
     if again { (hooks.warnings)(new) } else { Vec::new() }
 }
 
 /// Replies with the object's final state.
-fn gone(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
+fn final_state_reply(mut last: Value) -> Box<dyn FnOnce(store::Revision, Vec<Op>) -> Reply + Send> {
     Box::new(move |revision, _| {
         meta::set_resource_version(&mut last, revision.0.to_string());
-        Reply::ok(Object::Made(last))
+        Reply::ok(Object::Served(last))
     })
 }

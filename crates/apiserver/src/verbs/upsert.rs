@@ -6,32 +6,34 @@ use serde_json::Value;
 use store::{Freshness, View};
 
 use super::{commit, create, update};
-use crate::{
-    admission::{self, webhooks::Attention},
-    authorizer, object,
-    request::{Reply, Request, options::WriteOptions, route::Verb},
-    state::{ServerState, rbac::Rules},
-    status::ApiError,
-};
+use crate::admission::webhooks::DynamicAdmission;
+use crate::admission::{self};
+use crate::request::options::WriteOptions;
+use crate::request::route::Verb;
+use crate::request::{Reply, Request};
+use crate::state::ServerState;
+use crate::state::rbac::Authorizers;
+use crate::status::ApiError;
+use crate::{authorizer, object};
 
 /// The callbacks for the update case and the create case.
-pub(super) struct Ways<C, M> {
+pub(super) struct UpsertSteps<C, M> {
     /// Computes the new served form from the existing object.
     pub(super) change: C,
     /// Builds a prepared new object with the given UID.
     pub(super) make: M,
     /// Records field ownership after an update.
-    pub(super) changed: update::Own,
+    pub(super) own_update: update::RecordOwnership,
     /// Records field ownership of a new object.
-    pub(super) made: create::Own,
+    pub(super) own_create: create::RecordOwnership,
 }
 
 /// Updates or creates the request's target.
-pub(super) async fn answer<C, M>(
+pub(super) async fn handle<C, M>(
     shared: &Arc<ServerState>,
     request: &Request,
     options: &WriteOptions,
-    ways: Ways<C, M>,
+    steps: UpsertSteps<C, M>,
 ) -> Result<Reply, ApiError>
 where
     C: Fn(&Value) -> Result<Value, ApiError> + Send + Sync,
@@ -42,29 +44,31 @@ where
     let contended = || ApiError::contended(target.kind, &target.name);
     let uid = uuid::Uuid::new_v4().to_string();
     // A write to a subresource never creates the object.
-    let may_create = |rules: &Rules| match target.sub {
+    let may_create = |rules: &Authorizers| match target.sub {
         Some(_) => Ok(()),
-        None => rules.may(&request.user, Verb::Create, target, &request.query),
+        None => rules.check_target(&request.user, Verb::Create, target, &request.query),
     };
     if shared.storage.read(Freshness::Any).await?.get(&key).is_none() {
         // Authorize before deciding, because a newly granted permission may require waiting for the index.
-        authorizer::ask(shared, &request.user, may_create).await?;
+        authorizer::check_with_retry(shared, &request.user, may_create).await?;
     }
-    let decide = |view: &View, attended: Option<&Value>| match view.get(&key) {
+    let decide = |view: &View, mutated: Option<&Value>| match view.get(&key) {
         Some(record) => {
             let old = request.served(record)?;
-            let new = attended.map_or_else(|| (ways.change)(&old), |attended| Ok(attended.clone()))?;
-            let new = update::finish(request, options, &old, new, ways.changed)?;
+            let new = mutated.map_or_else(|| (steps.change)(&old), |mutated| Ok(mutated.clone()))?;
+            let new = update::finish(request, options, &old, new, steps.own_update)?;
             update::step(shared, view, request, record, &old, new)
         }
         None => {
-            may_create(&shared.rules)?;
-            let new = attended.map_or_else(|| (ways.make)(&uid), |attended| Ok(attended.clone()))?;
-            create::complete_and_decide(shared, view, request, options, new, ways.made)
+            may_create(&shared.authorizers)?;
+            let new = mutated.map_or_else(|| (steps.make)(&uid), |mutated| Ok(mutated.clone()))?;
+            create::complete_and_decide(shared, view, request, options, new, steps.own_create)
         }
     };
-    let _turn = admission::plugins::resource_quota::turn(shared, target.kind, &target.namespace).await?;
-    let attention = Some(Attention::new(request, false, options.dry_run));
-    let reply = commit::attended(shared, options.terms(), contended, attention, decide).await?;
+    let _quota_lock =
+        admission::plugins::resource_quota::lock_namespace(shared, target.kind, &target.namespace).await?;
+    let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
+    let reply =
+        commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, decide).await?;
     Ok(create::unversioned(target.kind, options, reply))
 }

@@ -4,22 +4,25 @@
 //! A [`WatchStream`] yields changes rather than bytes. The HTTP layer renders them, and the in-process client uses them
 //! directly.
 
-use std::{collections::VecDeque, pin::Pin, sync::Arc, time::Duration};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
 
 use api::kinds::Kind;
 use async_trait::async_trait;
-use futures::{FutureExt, StreamExt, future::BoxFuture};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
 use store::{Event, Freshness, Record, Revision, View, Watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep};
 
 use super::{list, resource_version};
-use crate::{
-    conversion,
-    http::query::Query,
-    request::{Answer, Change, ChangeStream, Reply, Request, selectors::Selection},
-    state::ServerState,
-    status::ApiError,
-};
+use crate::conversion;
+use crate::http::query::Query;
+use crate::request::selectors::Selection;
+use crate::request::{Change, ChangeStream, Payload, Reply, Request};
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// A batch stops growing at this many object bytes, because a watcher that does not read holds its rendered batch in
 /// memory.
@@ -32,7 +35,7 @@ const CHUNK_TRANSACTIONS: usize = 64;
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// A running watch.
-pub struct Feed {
+pub struct WatchStream {
     shared: Arc<ServerState>,
     kind: &'static Kind,
     watch: Option<Watch>,
@@ -42,13 +45,16 @@ pub struct Feed {
     seen: Revision,
     bookmarks: Option<Interval>,
     deadline: Pin<Box<Sleep>>,
-    lease: BoxFuture<'static, ()>,
+    lifetime: BoxFuture<'static, ()>,
     failed: Option<ApiError>,
 }
 
-impl std::fmt::Debug for Feed {
+impl std::fmt::Debug for WatchStream {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WatchStream").field("scope", &self.selection.scope).field("seen", &self.seen).finish_non_exhaustive()
+        f.debug_struct("WatchStream")
+            .field("scope", &self.selection.scope)
+            .field("seen", &self.seen)
+            .finish_non_exhaustive()
     }
 }
 
@@ -60,7 +66,7 @@ struct Start {
 }
 
 /// Handles a watch request.
-pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let target = &request.target;
     let selection = Selection::of(target.kind, &target.namespace, &request.query)?;
     let start = start(shared, &request.query).await?;
@@ -68,8 +74,8 @@ pub(super) async fn answer(shared: &Arc<ServerState>, request: Request) -> Resul
         Some(view) => list::select(shared, target.kind, view, &selection, 0, None, request.now).await?.records,
         None => Vec::new(),
     };
-    let feed = Feed::new(shared, selection, &start, initial, request)?;
-    Ok(Reply { code: 200, answer: Answer::Watch(Box::new(feed)), warnings: Vec::new() })
+    let feed = WatchStream::new(shared, selection, &start, initial, request)?;
+    Ok(Reply { code: 200, payload: Payload::Watch(Box::new(feed)), warnings: Vec::new() })
 }
 
 async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiError> {
@@ -77,21 +83,21 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
     match (streaming, query.get("resourceVersionMatch")) {
         (None, Some(_)) => {
             let why = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
-            return Err(resource_version::refuse("resourceVersionMatch", why));
+            return Err(resource_version::forbidden_parameter("resourceVersionMatch", why));
         }
         (Some(_), rule) if rule != Some("NotOlderThan") => {
             let why = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
-            return Err(resource_version::refuse("resourceVersionMatch", why));
+            return Err(resource_version::forbidden_parameter("resourceVersionMatch", why));
         }
         _ => {}
     }
-    let asked = query.get("resourceVersion").map(resource_version::parse).transpose()?;
-    let from_now = asked.is_none_or(|r| r == Revision(0));
+    let requested = query.get("resourceVersion").map(resource_version::parse).transpose()?;
+    let from_now = requested.is_none_or(|r| r == Revision(0));
     if streaming == Some(true) || (streaming.is_none() && from_now) {
         let view = shared.storage.read(resource_version::freshness(query.get("resourceVersion"))?).await?;
         return Ok(Start { after: view.revision(), initial: Some(view), announced: streaming == Some(true) });
     }
-    let after = match asked.filter(|_| !from_now) {
+    let after = match requested.filter(|_| !from_now) {
         Some(revision) => {
             shared.storage.read(Freshness::AtLeast(revision)).await?;
             revision
@@ -102,7 +108,7 @@ async fn start(shared: &Arc<ServerState>, query: &Query) -> Result<Start, ApiErr
 }
 
 #[async_trait]
-impl ChangeStream for Feed {
+impl ChangeStream for WatchStream {
     /// Returns the next non-empty batch of changes, or `None` when the watch has ended.
     async fn next(&mut self) -> Option<Vec<Change>> {
         let changes = self.stored().await?;
@@ -110,7 +116,7 @@ impl ChangeStream for Feed {
     }
 }
 
-impl Feed {
+impl WatchStream {
     fn new(
         shared: &Arc<ServerState>,
         selection: Selection,
@@ -134,7 +140,7 @@ impl Feed {
             seen: start.after,
             bookmarks,
             deadline: Box::pin(tokio::time::sleep(timeout)),
-            lease: Box::pin(request.lease.ended()),
+            lifetime: Box::pin(request.lifetime.ended()),
             selection,
             failed,
         })
@@ -153,7 +159,7 @@ impl Feed {
             let watch = self.watch.as_mut()?;
             let batch = tokio::select! {
                 biased;
-                () = self.lease.as_mut() => return None,
+                () = self.lifetime.as_mut() => return None,
                 batch = watch.next() => batch?,
                 () = self.deadline.as_mut() => return self.last().await,
                 () = tick(self.bookmarks.as_mut()) => match self.bookmark().await {
@@ -209,11 +215,11 @@ impl Feed {
             Err(error) => return self.fail(error.into()),
         };
         self.seen = events.last().map_or(self.seen, |event| event.revision);
-        if !self.selection.is_late {
+        if !self.selection.needs_conversion {
             return events.iter().filter_map(|event| change(&self.selection, event)).collect();
         }
         let records = events.iter().flat_map(|event| [&event.old, &event.new]).flatten().cloned().collect();
-        let mut restored = match conversion::restored(&self.shared, self.kind, records).await {
+        let mut restored = match conversion::convert_for_selection(&self.shared, self.kind, records).await {
             Ok(records) => records.into_iter(),
             Err(error) => return self.fail(error),
         };
@@ -257,8 +263,8 @@ impl Feed {
 
 /// Converts a store event to the change that a watcher with this selection sees.
 fn change(selection: &Selection, event: &Event) -> Option<Change> {
-    let takes = |record: &Option<Arc<Record>>| record.as_ref().filter(|r| selection.takes(r)).cloned();
-    match (takes(&event.old), takes(&event.new)) {
+    let selected = |record: &Option<Arc<Record>>| record.as_ref().filter(|r| selection.matches(r)).cloned();
+    match (selected(&event.old), selected(&event.new)) {
         (None, None) => None,
         (None, Some(new)) => Some(Change::Added(new)),
         (Some(_), Some(new)) => Some(Change::Modified(new)),

@@ -2,21 +2,19 @@
 
 use serde_json::json;
 
-use crate::{
-    cluster::Who,
-    proxy,
-    wire::{Connection, Protocol, ask, check},
-};
+use crate::cluster::ClientIdentity;
+use crate::proxy;
+use crate::wire::{Connection, Protocol, check, http_request};
 
 const SERVICES: &str = "/apis/apiregistration.k8s.io/v1/apiservices";
 
 /// Waits until the `Available` condition has `status`, and returns its message.
 async fn wait(admin: &mut Connection, name: &str, status: &str) -> String {
     loop {
-        let one = check(admin, ask(&format!("GET {SERVICES}/{name}")), 200, name).await.json();
-        let told = &one["status"]["conditions"][0];
-        if told["status"] == status {
-            return told["message"].as_str().unwrap().to_owned();
+        let one = check(admin, http_request(&format!("GET {SERVICES}/{name}")), 200, name).await.json();
+        let condition = &one["status"]["conditions"][0];
+        if condition["status"] == status {
+            return condition["message"].as_str().unwrap().to_owned();
         }
         tokio::task::yield_now().await;
     }
@@ -33,34 +31,39 @@ async fn proxies_group_to_pod_with_user_identity() {
                 "insecureSkipTLSVerify": true, "service": { "namespace": "default", "name": name } },
         })
     };
-    check(&mut admin, ask(&format!("POST {SERVICES}")).json(&service("none")), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {SERVICES}")).json(&service("none")), 201, "").await;
     assert!(wait(&mut admin, "v1.example.com", "False").await.contains("not found"));
-    check(&mut admin, ask("GET /apis/example.com/v1/widgets"), 503, "not found").await;
+    check(&mut admin, http_request("GET /apis/example.com/v1/widgets"), 503, "not found").await;
 
-    let patch = ask(&format!("PATCH {SERVICES}/v1.example.com")).with("content-type", "application/merge-patch+json");
+    let patch =
+        http_request(&format!("PATCH {SERVICES}/v1.example.com")).with("content-type", "application/merge-patch+json");
     check(&mut admin, patch.bytes(service("tls").to_string()), 200, "").await;
     wait(&mut admin, "v1.example.com", "True").await;
-    check(&mut admin, ask("GET /apis"), 200, "example.com/v1").await;
-    let aggregated =
-        ask("GET /apis").with("accept", "application/json;v=v2;g=apidiscovery.k8s.io;as=APIGroupDiscoveryList");
+    check(&mut admin, http_request("GET /apis"), 200, "example.com/v1").await;
+    let aggregated = http_request("GET /apis")
+        .with("accept", "application/json;v=v2;g=apidiscovery.k8s.io;as=APIGroupDiscoveryList");
     check(&mut admin, aggregated, 200, "widgets").await;
     let path = "/apis/example.com/v1/namespaces/a/widgets?watch=1&x=%20";
-    let told = check(&mut admin, ask(&format!("GET {path}")).with("x-remote-user", "forged"), 200, "").await.json();
-    assert_eq!(told["asked"], format!("GET {path}"));
-    assert_eq!(told["headers"]["x-remote-user"], "admin");
-    assert!(told["at"].as_str().unwrap().ends_with(" known"), "the backend trusts this server's front proxy certificate: {told}");
-    assert_eq!(told["headers"]["host"], "tls.default.svc:443");
+    let echoed =
+        check(&mut admin, http_request(&format!("GET {path}")).with("x-remote-user", "forged"), 200, "").await.json();
+    assert_eq!(echoed["asked"], format!("GET {path}"));
+    assert_eq!(echoed["headers"]["x-remote-user"], "admin");
+    assert!(
+        echoed["at"].as_str().unwrap().ends_with(" known"),
+        "the backend trusts this server's front proxy certificate: {echoed}"
+    );
+    assert_eq!(echoed["headers"]["host"], "tls.default.svc:443");
 
-    let mut jane = cluster.connect(&Who::Of(&cluster.authority, "jane"), Protocol::H1).await;
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
     check(
         &mut jane,
-        ask(&format!("GET {path}")),
+        http_request(&format!("GET {path}")),
         403,
         r#"cannot watch resource \"widgets\" in API group \"example.com\""#,
     )
     .await;
-    check(&mut admin, ask(&format!("DELETE {SERVICES}/v1.example.com")), 200, "").await;
-    while admin.send(ask(&format!("GET {path}"))).await.code != 404 {
+    check(&mut admin, http_request(&format!("DELETE {SERVICES}/v1.example.com")), 200, "").await;
+    while admin.send(http_request(&format!("GET {path}"))).await.code != 404 {
         tokio::task::yield_now().await;
     }
 }

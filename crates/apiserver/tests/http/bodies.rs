@@ -2,10 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cluster::Cluster,
-    wire::{Answer, Ask, Protocol, ask, check},
-};
+use crate::cluster::Cluster;
+use crate::wire::{Protocol, TestRequest, TestResponse, check, http_request};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -39,16 +37,16 @@ spec:
           defaultMode: 0400
 ";
 
-fn yaml(line: &str, text: &str) -> Ask {
-    ask(line).with("content-type", "application/yaml").bytes(text.to_owned())
+fn yaml(line: &str, text: &str) -> TestRequest {
+    http_request(line).with("content-type", "application/yaml").bytes(text.to_owned())
 }
 
-fn apply(line: &str, text: &str) -> Ask {
-    ask(line).with("content-type", "application/apply-patch+yaml").bytes(text.to_owned())
+fn apply(line: &str, text: &str) -> TestRequest {
+    http_request(line).with("content-type", "application/apply-patch+yaml").bytes(text.to_owned())
 }
 
-fn warnings(answer: &Answer) -> Vec<&str> {
-    answer.headers.get_all("warning").iter().map(|value| value.to_str().unwrap()).collect()
+fn warnings(reply: &TestResponse) -> Vec<&str> {
+    reply.headers.get_all("warning").iter().map(|value| value.to_str().unwrap()).collect()
 }
 
 #[tokio::test]
@@ -79,7 +77,8 @@ async fn reports_field_errors_in_body_order() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let body = r#"{"metadata":{"name":"a"},"zeta":{"b":1,"b":2},"data":{"k":"v","k":"w"},"alpha":1}"#;
-    let post = |query: &str| ask(&format!("POST {MAPS}{query}")).with("content-type", "application/json").bytes(body);
+    let post =
+        |query: &str| http_request(&format!("POST {MAPS}{query}")).with("content-type", "application/json").bytes(body);
     let why = r#"strict decoding error: unknown field \"zeta\", duplicate field \"data.k\", unknown field \"alpha\""#;
     check(&mut admin, post("?fieldValidation=Strict"), 400, why).await;
     let made = check(&mut admin, post(""), 201, "").await;
@@ -97,13 +96,14 @@ async fn warns_about_shadowed_variable_until_fixed() {
     let selector = json!({ "matchLabels": { "app": "a" } });
     let body =
         json!({ "metadata": { "name": "a" }, "spec": { "replicas": 0, "selector": selector, "template": template } });
-    let told = r#"299 - "spec.template.spec.containers[0].env[1]: hides previous definition of \"PORT\", which may be dropped when using apply""#;
-    let made = check(&mut admin, ask(&format!("POST {DEPLOYMENTS}")).json(&body), 201, "").await;
-    assert_eq!(warnings(&made), [told]);
+    let reported = r#"299 - "spec.template.spec.containers[0].env[1]: hides previous definition of \"PORT\", which may be dropped when using apply""#;
+    let made = check(&mut admin, http_request(&format!("POST {DEPLOYMENTS}")).json(&body), 201, "").await;
+    assert_eq!(warnings(&made), [reported]);
     let mut patch = async |patch: Value| {
-        let asked =
-            ask(&format!("PATCH {DEPLOYMENTS}/a")).json(&patch).with("content-type", "application/merge-patch+json");
-        warnings(&check(&mut admin, asked, 200, "").await).len()
+        let sent = http_request(&format!("PATCH {DEPLOYMENTS}/a"))
+            .json(&patch)
+            .with("content-type", "application/merge-patch+json");
+        warnings(&check(&mut admin, sent, 200, "").await).len()
     };
     assert_eq!(patch(json!({ "metadata": { "labels": { "x": "y" } } })).await, 0, "the pod template is unchanged");
     assert_eq!(patch(json!({ "spec": { "replicas": 1 } })).await, 1);
@@ -113,15 +113,16 @@ async fn warns_about_shadowed_variable_until_fixed() {
 async fn dry_run_reports_no_new_resource_version() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
-    let version = |answer: Answer| answer.json()["metadata"]["resourceVersion"].clone();
+    let version = |reply: TestResponse| reply.json()["metadata"]["resourceVersion"].clone();
     let map = |value: &str| json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": "a" }, "data": { "k": value } });
-    let dry = check(&mut admin, ask(&format!("POST {MAPS}?dryRun=All")).json(&map("v")), 201, "").await;
+    let dry = check(&mut admin, http_request(&format!("POST {MAPS}?dryRun=All")).json(&map("v")), 201, "").await;
     assert_eq!(version(dry), Value::Null);
     let applied = apply(&format!("PATCH {MAPS}/a?fieldManager=t&dryRun=All"), &map("v").to_string());
     assert_eq!(version(check(&mut admin, applied, 201, "").await), Value::Null);
-    let made = version(check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("v")), 201, "").await);
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "b" } })), 201, "").await;
-    let put = ask(&format!("PUT {MAPS}/a?dryRun=All")).json(&map("w"));
+    let made = version(check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("v")), 201, "").await);
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "b" } })), 201, "")
+        .await;
+    let put = http_request(&format!("PUT {MAPS}/a?dryRun=All")).json(&map("w"));
     assert_eq!(version(check(&mut admin, put, 200, "\"k\":\"w\"").await), made);
     let applied = apply(&format!("PATCH {MAPS}/a?fieldManager=t&force=true&dryRun=All"), &map("w").to_string());
     assert_eq!(version(check(&mut admin, applied, 200, "\"k\":\"w\"").await), made);
@@ -137,7 +138,7 @@ async fn migrates_ownership_to_server_side_apply() {
     let mut first = map(json!({ "k": "v", "l": "w" }));
     let last = first.to_string();
     first["metadata"]["annotations"] = json!({ "kubectl.kubernetes.io/last-applied-configuration": last });
-    let post = ask(&format!("POST {MAPS}?fieldManager=kubectl-client-side-apply")).json(&first);
+    let post = http_request(&format!("POST {MAPS}?fieldManager=kubectl-client-side-apply")).json(&first);
     check(&mut admin, post, 201, "").await;
     let line = format!("PATCH {MAPS}/a?fieldManager=kubectl");
     let second = map(json!({ "k": "new" })).to_string();
@@ -153,7 +154,8 @@ async fn migrates_ownership_to_server_side_apply() {
         { "op": "replace", "path": "/metadata/managedFields", "value": entries },
         { "op": "replace", "path": "/metadata/resourceVersion", "value": version },
     ]);
-    let patch = ask(&format!("PATCH {MAPS}/a")).json(&patch).with("content-type", "application/json-patch+json");
+    let patch =
+        http_request(&format!("PATCH {MAPS}/a")).json(&patch).with("content-type", "application/json-patch+json");
     check(&mut admin, patch, 200, "").await;
     let done = check(&mut admin, apply(&line, &second), 200, "").await.json();
     assert_eq!(done["data"], json!({ "k": "new" }));
@@ -163,10 +165,11 @@ async fn migrates_ownership_to_server_side_apply() {
 async fn patch_reports_field_errors() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "")
+        .await;
     let patch = |kind: &str, query: &str, body: &'static str| {
-        let asked = ask(&format!("PATCH {MAPS}/a{query}")).bytes(body);
-        asked.with("content-type", &format!("application/{kind}+json"))
+        let sent = http_request(&format!("PATCH {MAPS}/a{query}")).bytes(body);
+        sent.with("content-type", &format!("application/{kind}+json"))
     };
     let body = r#"{"data":{"k":"v","k":"w"},"more":1}"#;
     let why = r#"strict decoding error: duplicate field \"data.k\", unknown field \"more\""#;

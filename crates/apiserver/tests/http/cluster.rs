@@ -1,29 +1,28 @@
 //! A test server on a loopback port, with certificates for it and its clients.
 
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 
 use apiserver::{ApiServer, Config, FrontProxy, Secrets};
 use auth::certificate::Revoked;
 use rcgen::{BasicConstraints, Certificate, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
-use rustls::{ClientConfig, RootCertStore, pki_types::PrivatePkcs8KeyDer};
-use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::{
-    faulty::Faulty,
-    wire::{Connection, Protocol, Tls, ask},
-};
+use crate::faulty::Faulty;
+use crate::wire::{Connection, Protocol, Tls, http_request};
 
 /// A test CA.
-pub(crate) struct Authority {
+pub(crate) struct TestCa {
     issuer: Issuer<'static, KeyPair>,
     certificate: Certificate,
 }
 
-impl Authority {
+impl TestCa {
     pub(crate) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -68,7 +67,7 @@ impl Authority {
             serving_ca_pem: self.certificate.pem(),
             token_key_pem: KeyPair::generate().unwrap().serialize_pem(),
             more_token_keys_pem: Vec::new(),
-            fading_root: None,
+            retiring_root: None,
             revoked,
             front_proxy: Some(FrontProxy {
                 chain: vec![front.der().clone()],
@@ -80,20 +79,20 @@ impl Authority {
 }
 
 /// A client's identity.
-pub(crate) enum Who<'a> {
+pub(crate) enum ClientIdentity<'a> {
     /// A member of `system:masters`.
     Admin,
     /// No credentials.
     Anonymous,
     /// A user with a certificate from this CA.
-    Of(&'a Authority, &'a str),
+    User(&'a TestCa, &'a str),
 }
 
 /// A running server.
 pub(crate) struct Cluster {
     pub(crate) server: ApiServer,
     pub(crate) storage: Faulty,
-    pub(crate) authority: Authority,
+    pub(crate) authority: TestCa,
     pub(crate) address: SocketAddr,
     pub(crate) stop: CancellationToken,
     pub(crate) running: JoinHandle<()>,
@@ -107,7 +106,7 @@ impl Cluster {
 
     /// Starts a server with a modified configuration and waits until it is ready.
     pub(crate) async fn with(change: impl FnOnce(&mut Config)) -> Self {
-        let authority = Authority::new();
+        let authority = TestCa::new();
         let secrets = authority.secrets(Revoked::default());
         let mut config = Config::default();
         change(&mut config);
@@ -122,7 +121,7 @@ impl Cluster {
         });
         let cluster = Self { server, storage, authority, address, stop, running };
         let mut admin = cluster.admin(Protocol::H1).await;
-        while admin.send(ask("GET /readyz")).await.code != 200 {
+        while admin.send(http_request("GET /readyz")).await.code != 200 {
             tokio::task::yield_now().await;
         }
         cluster
@@ -130,41 +129,41 @@ impl Cluster {
 
     /// Connects as the administrator.
     pub(crate) async fn admin(&self, protocol: Protocol) -> Connection {
-        self.connect(&Who::Admin, protocol).await
+        self.connect(&ClientIdentity::Admin, protocol).await
     }
 
     /// Connects with the given identity.
-    pub(crate) async fn connect(&self, who: &Who<'_>, protocol: Protocol) -> Connection {
-        Connection::new(self.tls(who, protocol).await, protocol).await
+    pub(crate) async fn connect(&self, identity: &ClientIdentity<'_>, protocol: Protocol) -> Connection {
+        Connection::new(self.tls(identity, protocol).await, protocol).await
     }
 
     /// Opens a TLS stream without sending a request.
-    pub(crate) async fn tls(&self, who: &Who<'_>, protocol: Protocol) -> Tls<tokio::net::TcpStream> {
+    pub(crate) async fn tls(&self, identity: &ClientIdentity<'_>, protocol: Protocol) -> Tls<tokio::net::TcpStream> {
         let tcp = tokio::net::TcpStream::connect(self.address).await.unwrap();
-        self.over(tcp, who, protocol).await
+        self.over(tcp, identity, protocol).await
     }
 
     /// Runs the TLS handshake over an existing stream.
     pub(crate) async fn over<S: apiserver::http::listener::Stream>(
         &self,
         stream: S,
-        who: &Who<'_>,
+        identity: &ClientIdentity<'_>,
         protocol: Protocol,
     ) -> Tls<S> {
-        let connector = tokio_rustls::TlsConnector::from(Arc::new(self.client_config(who, protocol)));
+        let connector = tokio_rustls::TlsConnector::from(Arc::new(self.client_config(identity, protocol)));
         connector.connect("localhost".try_into().unwrap(), stream).await.unwrap()
     }
 
-    fn client_config(&self, who: &Who<'_>, protocol: Protocol) -> ClientConfig {
+    fn client_config(&self, identity: &ClientIdentity<'_>, protocol: Protocol) -> ClientConfig {
         let mut roots = RootCertStore::empty();
         roots.add(self.authority.certificate.der().clone()).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let builder = builder.with_root_certificates(roots);
-        let (certificate, key) = match who {
-            Who::Anonymous => return with_alpn(builder.with_no_client_auth(), protocol),
-            Who::Admin => self.authority.leaf("admin", "system:masters"),
-            Who::Of(authority, name) => authority.leaf(name, ""),
+        let (certificate, key) = match identity {
+            ClientIdentity::Anonymous => return with_alpn(builder.with_no_client_auth(), protocol),
+            ClientIdentity::Admin => self.authority.leaf("admin", "system:masters"),
+            ClientIdentity::User(authority, name) => authority.leaf(name, ""),
         };
         let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
         with_alpn(builder.with_client_auth_cert(vec![certificate.der().clone()], key).unwrap(), protocol)

@@ -2,10 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cluster::Cluster,
-    wire::{Connection, Protocol, ask, check},
-};
+use crate::cluster::Cluster;
+use crate::wire::{Connection, Protocol, check, http_request};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
@@ -15,14 +13,14 @@ pub(crate) async fn define(admin: &mut Connection, versions: Value) {
     let spec = json!({ "group": "example.com", "scope": "Cluster", "names": names, "versions": versions });
     let status = json!({ "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }], "storedVersions": ["v1"] });
     let definition = json!({ "metadata": { "name": "notes.example.com" }, "spec": spec, "status": status });
-    check(admin, ask(&format!("POST {DEFINITIONS}")).json(&definition), 201, "").await;
-    let established = ask(&format!("PATCH {DEFINITIONS}/notes.example.com/status"));
+    check(admin, http_request(&format!("POST {DEFINITIONS}")).json(&definition), 201, "").await;
+    let established = http_request(&format!("PATCH {DEFINITIONS}/notes.example.com/status"));
     check(admin, established.json(&definition).with("content-type", "application/merge-patch+json"), 200, "True").await;
 }
 
 async fn redefine(admin: &mut Connection, versions: Value) {
-    let patch =
-        ask(&format!("PATCH {DEFINITIONS}/notes.example.com")).json(&json!({ "spec": { "versions": versions } }));
+    let patch = http_request(&format!("PATCH {DEFINITIONS}/notes.example.com"))
+        .json(&json!({ "spec": { "versions": versions } }));
     check(admin, patch.with("content-type", "application/merge-patch+json"), 200, "notes").await;
 }
 
@@ -48,12 +46,12 @@ async fn stored_objects_are_read_with_current_schema() {
     define(&mut admin, json!([version("v1", true, json!({ "a": text, "b": text }))])).await;
     let notes = "/apis/example.com/v1/notes";
     let old = note("old", "v1", &json!({ "a": "A" }));
-    check(&mut admin, ask(&format!("POST {notes}")).json(&old), 201, r#"{"a":"A","apiVersion""#).await;
+    check(&mut admin, http_request(&format!("POST {notes}")).json(&old), 201, r#"{"a":"A","apiVersion""#).await;
     let later = json!({ "b": { "type": "string", "default": "B" } });
     redefine(&mut admin, json!([version("v1", true, later)])).await;
     let now = r#"{"apiVersion":"example.com/v1","b":"B","kind":"Note""#;
     for path in ["/old", "", "?watch=1&timeoutSeconds=1"] {
-        check(&mut admin, ask(&format!("GET {notes}{path}")), 200, now).await;
+        check(&mut admin, http_request(&format!("GET {notes}{path}")), 200, now).await;
     }
 }
 
@@ -66,10 +64,10 @@ async fn each_version_uses_its_own_schema() {
     define(&mut admin, json!([version("v1", true, one.clone()), version("v2", false, two.clone())])).await;
     let at = |version: &str, rest: &str| format!("/apis/example.com/{version}/notes{rest}");
     let first = note("first", "v1", &json!({ "a": "A", "b": "B" }));
-    check(&mut admin, ask(&format!("POST {}", at("v1", ""))).json(&first), 201, "first").await;
+    check(&mut admin, http_request(&format!("POST {}", at("v1", ""))).json(&first), 201, "first").await;
     let of_two = r#"{"apiVersion":"example.com/v2","b":"B","kind":"Note""#;
-    check(&mut admin, ask(&format!("GET {}", at("v2", "/first"))), 200, of_two).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v2", "/first"))), 200, of_two).await;
     redefine(&mut admin, json!([version("v1", false, one), version("v2", true, two)])).await;
-    check(&mut admin, ask(&format!("GET {}", at("v2", "/first"))), 200, of_two).await;
-    check(&mut admin, ask(&format!("GET {}", at("v2", ""))), 200, of_two).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v2", "/first"))), 200, of_two).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v2", ""))), 200, of_two).await;
 }

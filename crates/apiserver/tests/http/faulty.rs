@@ -1,6 +1,7 @@
 //! An in-memory store with injected faults. The name of the written object selects the fault.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, pending};
 use store::{

@@ -3,57 +3,55 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{
-    StreamExt,
-    channel::{mpsc, oneshot},
-    stream,
-};
+use futures::channel::{mpsc, oneshot};
+use futures::{StreamExt, stream};
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::{
-    cluster::{Cluster, Who},
-    faulty::{HANGS, PANICS},
-    wire::{Ask, BOTH, Connection, Protocol, ask, check},
-};
+use crate::cluster::{ClientIdentity, Cluster};
+use crate::faulty::{HANGS, PANICS};
+use crate::wire::{BOTH, Connection, Protocol, TestRequest, check, http_request};
 
 /// Much longer than any of these tests takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
-fn post(name: &str) -> Ask {
-    ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": name } }))
+fn post(name: &str) -> TestRequest {
+    http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": name } }))
 }
 
 #[tokio::test]
 async fn rejects_body_over_three_mebibytes() {
     let cluster = Cluster::new().await;
     let chunks = stream::repeat(Bytes::from(vec![b' '; 64 << 10]));
-    let endless = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
+    let endless = http_request(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
     let mut admin = cluster.admin(Protocol::H2).await;
     check(&mut admin, endless, 413, "Request entity too large: limit is 3145728").await;
     check(&mut admin, post("after"), 201, "").await;
 
-    let (told, all) = oneshot::channel();
+    let (reported, all) = oneshot::channel();
     let chunks = stream::iter(vec![Bytes::from(vec![b' '; 64 << 10]); 200]).chain(stream::once(async move {
-        _ = told.send(());
+        _ = reported.send(());
         Bytes::new()
     }));
-    let longer = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
+    let longer = http_request(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
     check(&mut admin, longer, 413, "").await;
-    assert!(tokio::time::timeout(PATIENCE, all).await.unwrap().is_ok(), "the rest of the body is discarded without a reset");
+    assert!(
+        tokio::time::timeout(TEST_TIMEOUT, all).await.unwrap().is_ok(),
+        "the rest of the body is discarded without a reset"
+    );
 
-    let mut stream = cluster.tls(&Who::Admin, Protocol::H1).await;
+    let mut stream = cluster.tls(&ClientIdentity::Admin, Protocol::H1).await;
     let head = format!("POST {MAPS} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 3145729\r\n\r\n");
     stream.write_all(head.as_bytes()).await.unwrap();
     assert!(first_line(&mut stream).await.starts_with("HTTP/1.1 413 "));
 }
 
 async fn first_line(stream: &mut (impl tokio::io::AsyncRead + Unpin)) -> String {
-    let mut answer = [0; 64];
-    let read = tokio::time::timeout(PATIENCE, stream.read(&mut answer)).await.unwrap().unwrap();
-    String::from_utf8_lossy(&answer[..read]).into_owned()
+    let mut reply = [0; 64];
+    let read = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut reply)).await.unwrap().unwrap();
+    String::from_utf8_lossy(&reply[..read]).into_owned()
 }
 
 /// Creates a user who may write ConfigMaps, and returns two connections for that user.
@@ -63,9 +61,9 @@ async fn writer(cluster: &Cluster, admin: &mut Connection, name: &str) -> (Conne
         "metadata": { "name": name }, "subjects": [{ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": name }],
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "edit" },
     });
-    check(admin, ask(&format!("POST {group}")).json(&binding), 201, "").await;
-    let who = Who::Of(&cluster.authority, name);
-    (cluster.connect(&who, Protocol::H2).await, cluster.connect(&who, Protocol::H2).await)
+    check(admin, http_request(&format!("POST {group}")).json(&binding), 201, "").await;
+    let identity = ClientIdentity::User(&cluster.authority, name);
+    (cluster.connect(&identity, Protocol::H2).await, cluster.connect(&identity, Protocol::H2).await)
 }
 
 #[tokio::test]
@@ -78,15 +76,19 @@ async fn throttles_excess_writes_except_for_administrators() {
     let mut admin = cluster.admin(Protocol::H2).await;
     let (mut jane, mut other) = writer(&cluster, &mut admin, "jane").await;
     let (mut rest, chunks) = mpsc::channel::<Bytes>(1);
-    let stalled = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
+    let stalled = http_request(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(chunks);
     rest.try_send(Bytes::from_static(b"{\"metadata\":{")).unwrap();
     let stalled = tokio::spawn(async move { other.send(stalled).await });
-    while !check(&mut admin, ask("GET /metrics"), 200, "").await.text().contains("request_kind=\"mutating\"} 1") {
+    while !check(&mut admin, http_request("GET /metrics"), 200, "")
+        .await
+        .text()
+        .contains("request_kind=\"mutating\"} 1")
+    {
         tokio::task::yield_now().await;
     }
     let put_off = check(&mut jane, post("b"), 429, "Too many requests, please try again later.").await;
     assert_eq!(put_off.header("retry-after"), "1");
-    check(&mut jane, ask(&format!("GET {MAPS}")), 200, "").await;
+    check(&mut jane, http_request(&format!("GET {MAPS}")), 200, "").await;
     check(&mut admin, post("b"), 201, "").await;
     rest.try_send(Bytes::from_static(b"\"name\":\"a\"}}")).unwrap();
     drop(rest);
@@ -103,7 +105,8 @@ async fn slow_request_times_out() {
     .await;
     let mut admin = cluster.admin(Protocol::H2).await;
     check(&mut admin, post(HANGS), 504, "request did not complete within the allotted timeout").await;
-    let never = ask(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(stream::pending());
+    let never =
+        http_request(&format!("POST {MAPS}")).with("content-type", "application/json").chunks(stream::pending());
     check(&mut admin, never, 408, "\"reason\":\"Timeout\"").await;
 }
 
@@ -112,9 +115,9 @@ async fn panic_fails_only_one_request() {
     let cluster = Cluster::new().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
-        let answer = admin.send(post(PANICS)).await;
-        assert_eq!((answer.code, &answer.json()["reason"]), (500, &json!("InternalError")));
-        check(&mut admin, ask(&format!("GET {MAPS}")), 200, "").await;
+        let reply = admin.send(post(PANICS)).await;
+        assert_eq!((reply.code, &reply.json()["reason"]), (500, &json!("InternalError")));
+        check(&mut admin, http_request(&format!("GET {MAPS}")), 200, "").await;
     }
 }
 
@@ -129,15 +132,17 @@ async fn disconnects_slow_client() {
         (Protocol::H2, b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"),
     ];
     let rows = rows.map(async |(protocol, start)| {
-        let mut stream = cluster.tls(&Who::Admin, protocol).await;
+        let mut stream = cluster.tls(&ClientIdentity::Admin, protocol).await;
         stream.write_all(start).await.unwrap();
-        let mut answer = Vec::new();
-        let ended = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer)).await;
+        let mut reply = Vec::new();
+        let ended = tokio::time::timeout(TEST_TIMEOUT, stream.read_to_end(&mut reply)).await;
         assert!(ended.is_ok(), "{protocol:?} {:?} is still open", String::from_utf8_lossy(start));
     });
     futures::future::join_all(rows).await;
     let mut tcp = tokio::net::TcpStream::connect(cluster.address).await.unwrap();
     tcp.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
-    let mut answer = Vec::new();
-    _ = tokio::time::timeout(PATIENCE, tcp.read_to_end(&mut answer)).await.expect("the connection closes without a TLS handshake");
+    let mut reply = Vec::new();
+    _ = tokio::time::timeout(TEST_TIMEOUT, tcp.read_to_end(&mut reply))
+        .await
+        .expect("the connection closes without a TLS handshake");
 }

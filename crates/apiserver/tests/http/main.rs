@@ -3,11 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod aggregation;
-mod answers;
+mod authorization;
 mod bodies;
 mod cluster;
 mod custom;
-mod endings;
 mod faulty;
 mod identity;
 mod limits;
@@ -17,8 +16,9 @@ mod policies;
 mod protobuf;
 mod proxy;
 mod replay;
-mod rights;
+mod responses;
 mod routes;
+mod shutdown;
 mod streams;
 mod watches;
 mod webhooks;

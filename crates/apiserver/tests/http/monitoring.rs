@@ -2,52 +2,51 @@
 
 use std::sync::Arc;
 
-use apiserver::monitoring::{Node, Question, Records, RecordsError};
+use apiserver::monitoring::{MonitoringBackend, Node, NodeQuery, NodeQueryError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream::BoxStream};
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    cluster::{Cluster, Who},
-    wire::{Connection, Protocol, ask, check},
-};
+use crate::cluster::{ClientIdentity, Cluster};
+use crate::wire::{Connection, Protocol, check, http_request};
 
 const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 
 /// One node that remembers its queries and responds to each with the same parts.
 #[derive(Default)]
 struct FakeNode {
-    questions: Mutex<Vec<Question>>,
+    queries: Mutex<Vec<NodeQuery>>,
     parts: Vec<Bytes>,
 }
 
 #[async_trait]
-impl Records for FakeNode {
+impl MonitoringBackend for FakeNode {
     fn nodes(&self) -> Vec<Node> {
-        vec![Node { name: "n1".to_owned(), silence: None }]
+        vec![Node { name: "n1".to_owned(), unreachable_for: None }]
     }
 
-    async fn ask(
+    async fn query(
         &self,
         _: &str,
-        question: &Question,
-    ) -> Result<BoxStream<'static, Result<Bytes, RecordsError>>, RecordsError> {
-        self.questions.lock().push(question.clone());
+        node_query: &NodeQuery,
+    ) -> Result<BoxStream<'static, Result<Bytes, NodeQueryError>>, NodeQueryError> {
+        self.queries.lock().push(node_query.clone());
         Ok(futures::stream::iter(self.parts.clone()).map(Ok).boxed())
     }
 }
 
 async fn create(admin: &mut Connection, path: &str, object: Value) -> Value {
-    check(admin, ask(&format!("POST {path}")).json(&object), 201, "").await.json()
+    check(admin, http_request(&format!("POST {path}")).json(&object), 201, "").await.json()
 }
 
 async fn merge(admin: &mut Connection, path: &str, patch: Value) {
     check(
         admin,
-        ask(&format!("PATCH {path}")).json(&patch).with("content-type", "application/merge-patch+json"),
+        http_request(&format!("PATCH {path}")).json(&patch).with("content-type", "application/merge-patch+json"),
         200,
         "",
     )
@@ -67,16 +66,16 @@ async fn tenant(cluster: &Cluster, name: &str) -> (Value, Connection) {
         "roleRef": { "apiGroup": "rbac.authorization.k8s.io", "kind": "Role", "name": "r" },
     });
     create(&mut admin, &format!("{RBAC}/namespaces/{name}/rolebindings"), binding).await;
-    (namespace, cluster.connect(&Who::Of(&cluster.authority, name), Protocol::H2).await)
+    (namespace, cluster.connect(&ClientIdentity::User(&cluster.authority, name), Protocol::H2).await)
 }
 
 #[tokio::test]
 async fn role_binding_grants_access_only_since_namespace_creation() {
     let (cluster, node) = (Cluster::new().await, Arc::new(FakeNode::default()));
-    cluster.server.recall(node.clone());
+    cluster.server.set_monitoring_backend(node.clone());
     let (namespace, mut user) = tenant(&cluster, "a").await;
     let text = |field: &str| namespace["metadata"][field].as_str().unwrap();
-    let created = logs::Creation {
+    let created = monitoring_logs::Creation {
         time: text("creationTimestamp").parse().unwrap(),
         revision: text("resourceVersion").parse().unwrap(),
     };
@@ -92,16 +91,16 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
         "prometheus/api/v1/series",
     ] {
         for (client, expect) in [(&mut user, Some(created)), (&mut admin, None)] {
-            check(client, ask(&format!("GET /mesh/{path}")), 200, "").await;
-            let questions = std::mem::take(&mut *node.questions.lock());
-            assert!(!questions.is_empty(), "{path}");
-            for question in questions {
-                match question {
-                    Question::Logs(one) | Question::Events(one) => {
+            check(client, http_request(&format!("GET /mesh/{path}")), 200, "").await;
+            let queries = std::mem::take(&mut *node.queries.lock());
+            assert!(!queries.is_empty(), "{path}");
+            for node_query in queries {
+                match node_query {
+                    NodeQuery::Logs(one) | NodeQuery::Events(one) => {
                         assert_eq!(one.created.get("a").copied(), expect, "{path}")
                     }
-                    Question::Counts(one) => assert_eq!(one.lines.created.get("a").copied(), expect, "{path}"),
-                    Question::Figures(one) => {
+                    NodeQuery::Counts(one) => assert_eq!(one.lines.created.get("a").copied(), expect, "{path}"),
+                    NodeQuery::Figures(one) => {
                         assert_eq!(
                             one.created.get("a").copied(),
                             expect.map(|one| one.time.as_millisecond()),
@@ -139,8 +138,8 @@ async fn prometheus_rule_is_confined_unless_namespace_is_labeled() {
         "spec": { "groups": [{ "rules": [{ "record": "b:errors", "expr": "vector(42)", "labels": { "namespace": "b" } }] }] },
     });
     create(&mut admin, "/apis/monitoring.coreos.com/v1/namespaces/a/prometheusrules", rules).await;
-    let query = || ask("GET /mesh/prometheus/api/v1/query?query=b:errors");
-    cluster.server.recall(Arc::new(FakeNode::default()));
+    let query = || http_request("GET /mesh/prometheus/api/v1/query?query=b:errors");
+    cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
     check(&mut a, query(), 200, r#""namespace":"a""#).await;
     check(&mut admin, query(), 200, r#""namespace":"a""#).await;
     check(&mut b, query(), 200, r#""result":[]"#).await;
@@ -164,12 +163,15 @@ async fn stalled_readers_do_not_block_state_metrics() {
         let (ours, theirs) = tokio::io::duplex(4096);
         let server = cluster.server.clone();
         tokio::spawn(async move { server.serve_stream(theirs, None).await });
-        let mut reader = Connection::new(cluster.over(ours, &Who::Admin, Protocol::H1).await, Protocol::H1).await;
-        let response = reader.begin(ask("GET /mesh/v1/state-metrics")).await.unwrap();
+        let mut reader =
+            Connection::new(cluster.over(ours, &ClientIdentity::Admin, Protocol::H1).await, Protocol::H1).await;
+        let response = reader.begin(http_request("GET /mesh/v1/state-metrics")).await.unwrap();
         assert_eq!(response.status(), 200);
         stalled.push((reader, response));
     }
-    let whole = check(&mut admin, ask("GET /mesh/v1/state-metrics"), 200, "# TYPE kube_namespace_labels gauge\n").await;
+    let whole =
+        check(&mut admin, http_request("GET /mesh/v1/state-metrics"), 200, "# TYPE kube_namespace_labels gauge\n")
+            .await;
     assert!(whole.body.len() > 3 << 20 && whole.text().contains(r#"kube_namespace_labels{namespace="n99""#));
 }
 
@@ -177,20 +179,22 @@ async fn stalled_readers_do_not_block_state_metrics() {
 async fn samples_are_merged_across_hours_and_charged_to_the_query() {
     let hour = |hour: i64, series: usize| {
         let labels = |pod: usize| vec![("__name__".to_owned(), "m".to_owned()), ("pod".to_owned(), pod.to_string())];
-        let runs = (0..series).map(|pod| history::Run { labels: labels(pod), first: 0, values: vec![1.0; 120] });
+        let runs =
+            (0..series).map(|pod| monitoring_tsdb::Run { labels: labels(pod), first: 0, values: vec![1.0; 120] });
         let ticks = (1..=120).map(|tick| hour * 3_600_000 + tick * 30_000).collect();
-        Bytes::from(history::Block { ticks, runs: runs.collect() }.encode())
+        Bytes::from(monitoring_tsdb::Block { ticks, runs: runs.collect() }.encode())
     };
     let query = "GET /mesh/prometheus/api/v1/query?query=sum(count_over_time(m%5B1d%5D))&time=86400";
     let (small, large) = (vec![hour(0, 3), hour(1, 2)], vec![hour(0, 1000); 60]);
     for (parts, code, expect) in [(small, 200, r#"[86400,"600"]"#), (large, 422, "192 MiB of memory")] {
         let cluster = Cluster::new().await;
-        cluster.server.recall(Arc::new(FakeNode { parts, ..FakeNode::default() }));
+        cluster.server.set_monitoring_backend(Arc::new(FakeNode { parts, ..FakeNode::default() }));
         let mut admin = cluster.admin(Protocol::H2).await;
-        let response = admin.send(ask(query)).await;
+        let response = admin.send(http_request(query)).await;
         assert!(response.code == code && response.text().contains(expect), "{}", response.text());
         if code == 200 {
-            check(&mut admin, ask("GET /mesh/prometheus/api/v1/label/pod/values"), 200, r#"["0","1","2"]"#).await;
+            check(&mut admin, http_request("GET /mesh/prometheus/api/v1/label/pod/values"), 200, r#"["0","1","2"]"#)
+                .await;
         }
     }
 }
@@ -198,19 +202,20 @@ async fn samples_are_merged_across_hours_and_charged_to_the_query() {
 #[tokio::test]
 async fn stream_ends_when_namespace_is_deleted() {
     let cluster = Cluster::new().await;
-    cluster.server.recall(Arc::new(FakeNode::default()));
+    cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
     let (_, mut user) = tenant(&cluster, "a").await;
     let mut streams = Vec::new();
     for records in ["logs", "events"] {
-        streams.push(user.begin(ask(&format!("GET /mesh/v1/{records}?namespace=a&follow=true"))).await.unwrap());
+        streams
+            .push(user.begin(http_request(&format!("GET /mesh/v1/{records}?namespace=a&follow=true"))).await.unwrap());
     }
     let mut admin = cluster.admin(Protocol::H2).await;
-    let mut namespace = check(&mut admin, ask("DELETE /api/v1/namespaces/a"), 200, "Terminating").await.json();
+    let mut namespace = check(&mut admin, http_request("DELETE /api/v1/namespaces/a"), 200, "Terminating").await.json();
     // The namespace controller does not run here.
     namespace["spec"]["finalizers"] = json!([]);
-    check(&mut admin, ask("PUT /api/v1/namespaces/a/finalize").json(&namespace), 200, "").await;
-    _ = admin.send(ask("DELETE /api/v1/namespaces/a")).await;
-    check(&mut admin, ask("GET /api/v1/namespaces/a"), 404, "").await;
+    check(&mut admin, http_request("PUT /api/v1/namespaces/a/finalize").json(&namespace), 200, "").await;
+    _ = admin.send(http_request("DELETE /api/v1/namespaces/a")).await;
+    check(&mut admin, http_request("GET /api/v1/namespaces/a"), 404, "").await;
     for stream in streams {
         let body = stream.into_body().collect().await.unwrap().to_bytes();
         assert!(String::from_utf8_lossy(&body).contains("a namespace was deleted"), "{body:?}");

@@ -2,10 +2,8 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cluster::Cluster,
-    wire::{Answer, Connection, Protocol, ask, check},
-};
+use crate::cluster::Cluster;
+use crate::wire::{Connection, Protocol, TestResponse, check, http_request};
 
 const LEVEL: &str = "pod-security.kubernetes.io/enforce";
 
@@ -21,19 +19,20 @@ fn deployment(name: &str) -> Value {
 /// Creates a namespace with these labels, and the default ServiceAccount that its controller would create.
 async fn namespace(admin: &mut Connection, name: &str, labels: Value) {
     let object = json!({ "metadata": { "name": name, "labels": labels } });
-    check(admin, ask("POST /api/v1/namespaces").json(&object), 201, "").await;
+    check(admin, http_request("POST /api/v1/namespaces").json(&object), 201, "").await;
     let account = json!({ "metadata": { "name": "default" } });
-    check(admin, ask(&format!("POST /api/v1/namespaces/{name}/serviceaccounts")).json(&account), 201, "").await;
+    check(admin, http_request(&format!("POST /api/v1/namespaces/{name}/serviceaccounts")).json(&account), 201, "")
+        .await;
 }
 
-fn warnings(answer: &Answer) -> Vec<String> {
-    let all = answer.headers.get_all("warning").iter().map(|one| one.to_str().unwrap().replace('\\', ""));
+fn warnings(reply: &TestResponse) -> Vec<String> {
+    let all = reply.headers.get_all("warning").iter().map(|one| one.to_str().unwrap().replace('\\', ""));
     all.collect()
 }
 
 async fn label(admin: &mut Connection, name: &str, level: &str, code: u16, expect: &str) -> Vec<String> {
     let patch = json!({ "metadata": { "labels": { LEVEL: level } } });
-    let patch = ask(&format!("PATCH /api/v1/namespaces/{name}")).json(&patch);
+    let patch = http_request(&format!("PATCH /api/v1/namespaces/{name}")).json(&patch);
     warnings(&check(admin, patch.with("content-type", "application/merge-patch+json"), code, expect).await)
 }
 
@@ -43,10 +42,10 @@ async fn rejects_pods_and_warns_about_workloads() {
     let mut admin = cluster.admin(Protocol::H2).await;
     namespace(&mut admin, "strict", json!({ LEVEL: "baseline" })).await;
     let pod = |name: &str| json!({ "metadata": { "name": name }, "spec": spec("c") });
-    let pods = |namespace: &str| ask(&format!("POST /api/v1/namespaces/{namespace}/pods"));
+    let pods = |namespace: &str| http_request(&format!("POST /api/v1/namespaces/{namespace}/pods"));
     let why = r#"pods \"p\" is forbidden: violates PodSecurity \"baseline:latest\": privileged (container \"c\" must not set securityContext.privileged=true)"#;
     check(&mut admin, pods("strict").json(&pod("p")), 403, why).await;
-    let made = ask("POST /apis/apps/v1/namespaces/strict/deployments").json(&deployment("d"));
+    let made = http_request("POST /apis/apps/v1/namespaces/strict/deployments").json(&deployment("d"));
     let would = r#"299 - "would violate PodSecurity "baseline:latest": privileged (container "c" must not set securityContext.privileged=true)""#;
     assert_eq!(warnings(&check(&mut admin, made, 201, "").await), [would]);
 
@@ -65,7 +64,7 @@ async fn rejects_pods_and_warns_about_workloads() {
     let wrong = r#"metadata.labels[pod-security.kubernetes.io/enforce]: Invalid value: \"x\": must be one of privileged, baseline, restricted"#;
     label(&mut admin, "free", "x", 422, wrong).await;
     let counted = r#"pod_security_evaluations_total{decision="deny",mode="enforce",policy_level="baseline",policy_version="latest",request_operation="create",resource="pod",subresource=""} 1"#;
-    check(&mut admin, ask("GET /metrics"), 200, counted).await;
+    check(&mut admin, http_request("GET /metrics"), 200, counted).await;
 }
 
 #[tokio::test]
@@ -78,6 +77,6 @@ async fn cluster_default_applies_to_unlabeled_namespaces() {
     {
         namespace(&mut admin, name, labels).await;
         let pod = json!({ "metadata": { "name": "p" }, "spec": spec("c") });
-        check(&mut admin, ask(&format!("POST /api/v1/namespaces/{name}/pods")).json(&pod), code, "").await;
+        check(&mut admin, http_request(&format!("POST /api/v1/namespaces/{name}/pods")).json(&pod), code, "").await;
     }
 }

@@ -2,12 +2,10 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    cluster::{Cluster, Who},
-    proxy,
-    rights::grant,
-    wire::{Connection, Protocol, ask, check},
-};
+use crate::authorization::grant;
+use crate::cluster::{ClientIdentity, Cluster};
+use crate::proxy;
+use crate::wire::{Connection, Protocol, check, http_request};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
@@ -15,7 +13,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 async fn make(admin: &mut Connection, plural: &str, name: &str, spec: Value) {
     let object = json!({ "metadata": { "name": name }, "spec": spec });
-    check(admin, ask(&format!("POST {GROUP}/{plural}")).json(&object), 201, name).await;
+    check(admin, http_request(&format!("POST {GROUP}/{plural}")).json(&object), 201, name).await;
 }
 
 /// Matches creates and updates of ConfigMaps.
@@ -32,7 +30,7 @@ async fn policy_denies_according_to_parameters() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let limit = map("limit", &json!({ "most": "1" }));
-    check(&mut admin, ask("POST /api/v1/namespaces/kube-system/configmaps").json(&limit), 201, "").await;
+    check(&mut admin, http_request("POST /api/v1/namespaces/kube-system/configmaps").json(&limit), 201, "").await;
     let policy = json!({
         "paramKind": { "apiVersion": "v1", "kind": "ConfigMap" }, "matchConstraints": maps(),
         "matchConditions": [{ "name": "has-data", "expression": "has(object.data)" }],
@@ -42,7 +40,7 @@ async fn policy_denies_according_to_parameters() {
     });
     make(&mut admin, "validatingadmissionpolicies", "size", policy).await;
     let two = json!({ "a": "", "b": "" });
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("unbound", &two)), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("unbound", &two)), 201, "").await;
     let binding = |actions: &[&str]| {
         json!({
             "policyName": "size", "validationActions": actions,
@@ -50,16 +48,17 @@ async fn policy_denies_according_to_parameters() {
         })
     };
     make(&mut admin, "validatingadmissionpolicybindings", "warns", binding(&["Warn"])).await;
-    let warned = check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("warned", &two)), 201, "").await;
+    let warned = check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("warned", &two)), 201, "").await;
     assert!(warned.header("warning").contains("at most 1 in default"), "{}", warned.header("warning"));
     make(&mut admin, "validatingadmissionpolicybindings", "denies", binding(&["Deny"])).await;
     let why = "ValidatingAdmissionPolicy 'size' with binding 'denies' denied request: at most 1 in default";
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("denied", &two)), 422, why).await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("small", &json!({ "a": "" }))), 201, "").await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "empty" } })), 201, "").await;
-    check(&mut admin, ask("DELETE /api/v1/namespaces/kube-system/configmaps/limit"), 200, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("denied", &two)), 422, why).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("small", &json!({ "a": "" }))), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "empty" } })), 201, "")
+        .await;
+    check(&mut admin, http_request("DELETE /api/v1/namespaces/kube-system/configmaps/limit"), 200, "").await;
     let why = "failed to configure binding: no params found for policy binding with `Deny` parameterNotFoundAction";
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("lost", &json!({ "a": "" }))), 422, why).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("lost", &json!({ "a": "" }))), 422, why).await;
 }
 
 #[tokio::test]
@@ -81,10 +80,12 @@ async fn mutating_policy_runs_before_validation() {
     make(&mut admin, "validatingadmissionpolicies", "judge", judge).await;
     let binding = json!({ "policyName": "judge", "validationActions": ["Deny"] });
     make(&mut admin, "validatingadmissionpolicybindings", "judge", binding).await;
-    let made = check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("good", &json!({ "x": "y" }))), 201, "").await;
+    let made =
+        check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("good", &json!({ "x": "y" }))), 201, "")
+            .await;
     assert_eq!(made.json()["metadata"]["labels"], json!({ "a/b": "c", "team": "good" }));
     let why = "failed expression: object.metadata.labels.team != 'bad'";
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("bad", &json!({ "x": "y" }))), 422, why).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("bad", &json!({ "x": "y" }))), 422, why).await;
 }
 
 #[tokio::test]
@@ -108,11 +109,11 @@ async fn policy_matches_equivalent_versions_and_uses_authorizer() {
     let scaler = json!({ "metadata": { "name": "web" }, "spec": { "maxReplicas": 2, "scaleTargetRef": target } });
     let path = "/apis/autoscaling/v1/namespaces/default/horizontalpodautoscalers";
     // An administrator may delete it.
-    check(&mut admin, ask(&format!("POST {path}")).json(&scaler), 422, "denied request: no").await;
-    let mut jane = cluster.connect(&Who::Of(&cluster.authority, "jane"), Protocol::H1).await;
+    check(&mut admin, http_request(&format!("POST {path}")).json(&scaler), 422, "denied request: no").await;
+    let mut jane = cluster.connect(&ClientIdentity::User(&cluster.authority, "jane"), Protocol::H1).await;
     let rules = json!([{ "apiGroups": ["autoscaling"], "resources": ["*"], "verbs": ["*"] }]);
     grant(&mut admin, "jane", rules).await;
-    check(&mut jane, ask(&format!("POST {path}")).json(&scaler), 201, "autoscaling/v1").await;
+    check(&mut jane, http_request(&format!("POST {path}")).json(&scaler), 201, "autoscaling/v1").await;
 }
 
 #[tokio::test]
@@ -128,11 +129,13 @@ async fn policy_applies_to_connect_and_eviction() {
     let binding = json!({ "policyName": "pods", "validationActions": ["Deny"] });
     make(&mut admin, "validatingadmissionpolicybindings", "pods", binding).await;
     let pod = "/api/v1/namespaces/default/pods/p";
-    check(&mut admin, ask(&format!("POST {pod}/exec?command=sh&stdout=1")), 422, "denied request: not here").await;
-    let others = admin.send(ask(&format!("POST {pod}/exec?command=id&stdout=1"))).await;
+    check(&mut admin, http_request(&format!("POST {pod}/exec?command=sh&stdout=1")), 422, "denied request: not here")
+        .await;
+    let others = admin.send(http_request(&format!("POST {pod}/exec?command=id&stdout=1"))).await;
     assert!(!others.text().contains("not here"), "{}", others.text());
     let eviction = json!({ "apiVersion": "policy/v1", "kind": "Eviction", "metadata": { "name": "p" } });
-    check(&mut admin, ask(&format!("POST {pod}/eviction")).json(&eviction), 422, "denied request: not here").await;
+    check(&mut admin, http_request(&format!("POST {pod}/eviction")).json(&eviction), 422, "denied request: not here")
+        .await;
 }
 
 #[tokio::test]
@@ -156,8 +159,10 @@ async fn failed_variable_denies_only_requests_that_read_it() {
     make(&mut admin, "validatingadmissionpolicies", "costly", policy).await;
     let binding = json!({ "policyName": "costly", "validationActions": ["Deny"] });
     make(&mut admin, "validatingadmissionpolicybindings", "costly", binding).await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "empty" } })), 201, "").await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("unread", &json!({ "a": "" }))), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "empty" } })), 201, "")
+        .await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("unread", &json!({ "a": "" }))), 201, "").await;
     let why = "fails to evaluate: operation cancelled: actual cost limit exceeded";
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("read", &json!({ "read": "yes" }))), 422, why).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("read", &json!({ "read": "yes" }))), 422, why)
+        .await;
 }

@@ -1,14 +1,11 @@
 //! Protobuf responses, as requested by client-go. Each must match the JSON response.
 
 use api::protobuf::{self, MEDIA};
+use read::{Frames, decode_list, fields, object, open_envelope};
 use serde_json::{Value, json};
 
-use read::{Frames, fields, listed, object, opened};
-
-use crate::{
-    cluster::Cluster,
-    wire::{Answer, Ask, BOTH, Connection, Protocol, ask, check},
-};
+use crate::cluster::Cluster;
+use crate::wire::{BOTH, Connection, Protocol, TestRequest, TestResponse, check, http_request};
 
 mod read;
 
@@ -21,24 +18,24 @@ const ACCEPT: &str = "application/vnd.kubernetes.protobuf,application/json";
 const METADATA: &str =
     "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
-fn reading(line: &str) -> Ask {
-    ask(line).with("accept", ACCEPT)
+fn protobuf_request(line: &str) -> TestRequest {
+    http_request(line).with("accept", ACCEPT)
 }
 
 fn map(name: &str) -> Value {
     json!({ "metadata": { "name": name, "labels": { "a": "b" } }, "data": { "k": "v" } })
 }
 
-async fn told(connection: &mut Connection, ask: Ask, code: u16) -> Value {
-    let answer = check(connection, ask, code, "").await;
-    assert_eq!(answer.header("content-type"), MEDIA, "{}", answer.text());
-    let (api_version, kind, message) = opened(&answer.body);
+async fn fetch_protobuf(connection: &mut Connection, req: TestRequest, code: u16) -> Value {
+    let reply = check(connection, req, code, "").await;
+    assert_eq!(reply.header("content-type"), MEDIA, "{}", reply.text());
+    let (api_version, kind, message) = open_envelope(&reply.body);
     // The legacy discovery document has no `apiVersion`, in JSON either.
     object(if api_version.is_empty() { "v1" } else { &api_version }, &kind, message)
 }
 
-async fn json(connection: &mut Connection, line: &str) -> Answer {
-    check(connection, ask(line), 200, "{").await
+async fn json(connection: &mut Connection, line: &str) -> TestResponse {
+    check(connection, http_request(line), 200, "{").await
 }
 
 #[tokio::test]
@@ -51,31 +48,35 @@ async fn every_verb_responds_in_protobuf() {
         let sent =
             json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": { "k": "v" } });
         let body = protobuf::encode(&sent).unwrap();
-        let made =
-            told(&mut admin, reading(&format!("POST {MAPS}")).with("content-type", MEDIA).bytes(body), 201).await;
+        let made = fetch_protobuf(
+            &mut admin,
+            protobuf_request(&format!("POST {MAPS}")).with("content-type", MEDIA).bytes(body),
+            201,
+        )
+        .await;
         assert_eq!(made, json(&mut admin, &format!("GET {path}")).await.json());
         assert_eq!((&made["kind"], &made["data"]["k"]), (&json!("ConfigMap"), &json!("v")));
-        let patch = reading(&format!("PATCH {path}")).with("content-type", "application/merge-patch+json");
-        let patched = told(&mut admin, patch.bytes(r#"{"data":{"k":"w"}}"#), 200).await;
-        assert_eq!(patched, told(&mut admin, reading(&format!("GET {path}")), 200).await);
+        let patch = protobuf_request(&format!("PATCH {path}")).with("content-type", "application/merge-patch+json");
+        let patched = fetch_protobuf(&mut admin, patch.bytes(r#"{"data":{"k":"w"}}"#), 200).await;
+        assert_eq!(patched, fetch_protobuf(&mut admin, protobuf_request(&format!("GET {path}")), 200).await);
         assert_eq!(patched["data"]["k"], "w");
-        let put = told(&mut admin, reading(&format!("PUT {path}")).json(&map(&name)), 200).await;
+        let put = fetch_protobuf(&mut admin, protobuf_request(&format!("PUT {path}")).json(&map(&name)), 200).await;
         assert_eq!(put["metadata"]["labels"]["a"], "b");
         let dry = json!({ "metadata": { "name": name }, "data": { "k": "dry" } });
-        let dry = told(&mut admin, reading(&format!("PUT {path}?dryRun=All")).json(&dry), 200).await;
+        let dry = fetch_protobuf(&mut admin, protobuf_request(&format!("PUT {path}?dryRun=All")).json(&dry), 200).await;
         assert_eq!(dry["data"]["k"], "dry");
-        assert_eq!(told(&mut admin, reading(&format!("GET {path}")), 200).await, put);
+        assert_eq!(fetch_protobuf(&mut admin, protobuf_request(&format!("GET {path}")), 200).await, put);
         let named = format!("GET {MAPS}?fieldSelector=metadata.name%3D{name}");
-        assert_eq!(listed(&check(&mut admin, reading(&named), 200, "").await.body, "ConfigMap").0, [put]);
+        assert_eq!(decode_list(&check(&mut admin, protobuf_request(&named), 200, "").await.body, "ConfigMap").0, [put]);
         let stale = json!({ "metadata": { "name": name, "resourceVersion": "1" } });
-        let refused = told(&mut admin, reading(&format!("PUT {path}")).json(&stale), 409).await;
+        let refused = fetch_protobuf(&mut admin, protobuf_request(&format!("PUT {path}")).json(&stale), 409).await;
         assert_eq!(
             (&refused["kind"], &refused["reason"], &refused["code"]),
             (&json!("Status"), &json!("Conflict"), &json!(409))
         );
-        let deleted = told(&mut admin, reading(&format!("DELETE {path}")), 200).await;
+        let deleted = fetch_protobuf(&mut admin, protobuf_request(&format!("DELETE {path}")), 200).await;
         assert_eq!((&deleted["status"], &deleted["details"]["kind"]), (&json!("Success"), &json!("configmaps")));
-        let absent = told(&mut admin, reading(&format!("GET {path}")), 404).await;
+        let absent = fetch_protobuf(&mut admin, protobuf_request(&format!("GET {path}")), 404).await;
         assert_eq!(absent["message"], format!("configmaps {name:?} not found"));
     }
 }
@@ -87,7 +88,7 @@ async fn each_response_has_its_own_type() {
     let dry = "/api/v1/namespaces/default/serviceaccounts/a/token?dryRun=All";
     check(
         &mut admin,
-        ask("POST /api/v1/namespaces/default/serviceaccounts").json(&json!({ "metadata": { "name": "a" } })),
+        http_request("POST /api/v1/namespaces/default/serviceaccounts").json(&json!({ "metadata": { "name": "a" } })),
         201,
         "",
     )
@@ -98,8 +99,8 @@ async fn each_response_has_its_own_type() {
     let deployment = json!({ "metadata": { "name": "d" }, "spec": { "replicas": 3,
         "selector": { "matchLabels": { "a": "b" } }, "template": template } });
     let deployments = "/apis/apps/v1/namespaces/default/deployments";
-    let post = |path: &str, body: &Value| reading(&format!("POST {path}")).json(body);
-    let get = |path: &str| reading(&format!("GET {path}"));
+    let post = |path: &str, body: &Value| protobuf_request(&format!("POST {path}")).json(body);
+    let get = |path: &str| protobuf_request(&format!("GET {path}"));
     let rows = [
         (post(dry, &json!({ "spec": {} })), 201, "TokenRequest", "/spec/expirationSeconds", json!(3600)),
         (
@@ -141,15 +142,15 @@ async fn each_response_has_its_own_type() {
         (get(&format!("{MAPS}?watch=1&resourceVersion=x")), 400, "Status", "/status", json!("Failure")),
     ];
     for (request, code, kind, pointer, expect) in rows {
-        let answer = told(&mut admin, request, code).await;
-        assert_eq!((&answer["kind"], answer.pointer(pointer)), (&json!(kind), Some(&expect)), "{answer}");
+        let reply = fetch_protobuf(&mut admin, request, code).await;
+        assert_eq!((&reply["kind"], reply.pointer(pointer)), (&json!(kind), Some(&expect)), "{reply}");
     }
     let plain = check(&mut admin, get("/version"), 200, "\"major\": \"1\"").await;
     assert_eq!(plain.header("content-type"), "application/json");
     let table =
         "application/vnd.kubernetes.protobuf;as=Table;g=meta.k8s.io;v=v1,application/json;as=Table;g=meta.k8s.io;v=v1";
-    check(&mut admin, ask(&format!("GET {MAPS}")).with("accept", table), 200, "\"kind\":\"Table\"").await;
-    let yaml = ask(&format!("GET {MAPS}?watch=1")).with("accept", "application/yaml");
+    check(&mut admin, http_request(&format!("GET {MAPS}")).with("accept", table), 200, "\"kind\":\"Table\"").await;
+    let yaml = http_request(&format!("GET {MAPS}?watch=1")).with("accept", "application/yaml");
     check(&mut admin, yaml, 406, "application/vnd.kubernetes.protobuf;stream=watch").await;
 }
 
@@ -159,22 +160,22 @@ async fn list_contains_its_items() {
     let mut admin = cluster.admin(Protocol::H2).await;
     for (number, size) in [(1, 1), (2, 200 << 10), (3, 1), (4, 200 << 10), (5, 1)] {
         let large = json!({ "metadata": { "name": format!("m{number}") }, "data": { "k": "v".repeat(size) } });
-        check(&mut admin, ask(&format!("POST {MAPS}")).json(&large), 201, "").await;
+        check(&mut admin, http_request(&format!("POST {MAPS}")).json(&large), 201, "").await;
     }
     for query in ["", "?limit=1", "?limit=3", "?labelSelector=none", "?fieldSelector=metadata.name%3Dm2"] {
-        let wanted = json(&mut admin, &format!("GET {MAPS}{query}")).await.json();
-        let zipped = reading(&format!("GET {MAPS}{query}")).with("accept-encoding", "gzip");
+        let expected = json(&mut admin, &format!("GET {MAPS}{query}")).await.json();
+        let zipped = protobuf_request(&format!("GET {MAPS}{query}")).with("accept-encoding", "gzip");
         let zipped = check(&mut admin, zipped, 200, "").await;
-        let answer = check(&mut admin, reading(&format!("GET {MAPS}{query}")), 200, "").await;
-        assert_eq!(answer.header("content-type"), MEDIA);
-        let (items, metadata) = listed(&answer.body, "ConfigMap");
-        assert_eq!((&items, &metadata), (wanted["items"].as_array().unwrap(), &wanted["metadata"]), "{query}");
-        assert_eq!(zipped.header("content-encoding") == "gzip", answer.body.len() >= 128 << 10, "{query}");
+        let reply = check(&mut admin, protobuf_request(&format!("GET {MAPS}{query}")), 200, "").await;
+        assert_eq!(reply.header("content-type"), MEDIA);
+        let (items, metadata) = decode_list(&reply.body, "ConfigMap");
+        assert_eq!((&items, &metadata), (expected["items"].as_array().unwrap(), &expected["metadata"]), "{query}");
+        assert_eq!(zipped.header("content-encoding") == "gzip", reply.body.len() >= 128 << 10, "{query}");
         let partial =
-            ask(&format!("GET {MAPS}{query}")).with("accept", &METADATA.replace("Metadata;", "MetadataList;"));
-        let answer = check(&mut admin, partial, 200, "").await;
-        assert_eq!(opened(&answer.body).0, "meta.k8s.io/v1");
-        let raw = opened(&answer.body).2;
+            http_request(&format!("GET {MAPS}{query}")).with("accept", &METADATA.replace("Metadata;", "MetadataList;"));
+        let reply = check(&mut admin, partial, 200, "").await;
+        assert_eq!(open_envelope(&reply.body).0, "meta.k8s.io/v1");
+        let raw = open_envelope(&reply.body).2;
         let names =
             fields(raw).into_iter().filter(|(number, _)| *number == 2).map(|(_, item)| object("v1", "ConfigMap", item));
         let expect =
@@ -194,16 +195,16 @@ async fn each_watch_event_is_a_frame() {
         let from = format!("resourceVersion={}", start["metadata"]["resourceVersion"].as_str().unwrap());
         let mut frames = Frames::open(&mut watcher, &from, ACCEPT).await;
         let mut metadata = Frames::open(&mut other, &from, METADATA).await;
-        let made = check(&mut admin, ask(&format!("POST {MAPS}")).json(&map(&name)), 201, "").await.json();
+        let made = check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map(&name)), 201, "").await.json();
         assert_eq!(frames.event().await, ("ADDED".to_owned(), made.clone()));
         let (kind, partial) = metadata.next().await.unwrap();
-        let (api_version, object_kind, raw) = opened(&partial);
+        let (api_version, object_kind, raw) = open_envelope(&partial);
         assert_eq!((&*kind, &*api_version, &*object_kind), ("ADDED", "meta.k8s.io/v1", "PartialObjectMetadata"));
         assert_eq!(object("v1", "ConfigMap", raw)["metadata"], made["metadata"]);
-        let patch = ask(&format!("PATCH {MAPS}/{name}")).with("content-type", "application/merge-patch+json");
+        let patch = http_request(&format!("PATCH {MAPS}/{name}")).with("content-type", "application/merge-patch+json");
         let patched = check(&mut admin, patch.bytes(r#"{"data":null}"#), 200, "").await.json();
         assert_eq!(frames.event().await, ("MODIFIED".to_owned(), patched));
-        check(&mut admin, ask(&format!("DELETE {MAPS}/{name}")), 200, "").await;
+        check(&mut admin, http_request(&format!("DELETE {MAPS}/{name}")), 200, "").await;
         let (kind, gone) = frames.event().await;
         assert_eq!((&*kind, &gone["metadata"]["name"]), ("DELETED", &json!(name)));
         assert_ne!(gone["metadata"]["resourceVersion"], made["metadata"]["resourceVersion"]);
@@ -225,7 +226,7 @@ async fn bookmarks_and_errors_are_frames() {
     assert_eq!(initial["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
     assert_eq!((&**kind, &last["kind"]), ("BOOKMARK", &json!("ConfigMap")));
     assert!(last["metadata"]["resourceVersion"].is_string());
-    check(&mut watcher, ask(&format!("POST {MAPS}")).json(&map("seen")), 201, "").await;
+    check(&mut watcher, http_request(&format!("POST {MAPS}")).json(&map("seen")), 201, "").await;
     let mut frames = Frames::open(&mut watcher, "resourceVersion=1", ACCEPT).await;
     assert_eq!(frames.event().await.0, "ADDED", "the history covers the start revision");
     cluster.storage.memory.disconnect_all();

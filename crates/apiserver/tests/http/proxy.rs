@@ -1,25 +1,29 @@
 //! Requests that are proxied to a pod's port.
 
-use std::{convert::Infallible, sync::Arc};
+use std::convert::Infallible;
+use std::sync::Arc;
 
-use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Place, Process, StreamError};
+use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Process, Seat, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use hyper::{body::Incoming, server::conn::http1, service::service_fn};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rcgen::{CertificateParams, KeyPair};
-use rustls::{RootCertStore, ServerConfig, pki_types::PrivatePkcs8KeyDer, server::WebPkiClientVerifier};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{RootCertStore, ServerConfig};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 
-use crate::{
-    cluster::{Cluster, Who},
-    wire::{BOTH, Protocol, ask, check},
-};
+use crate::cluster::{ClientIdentity, Cluster};
+use crate::wire::{BOTH, Protocol, check, http_request};
 
 const NAMESPACE: &str = "/api/v1/namespaces/default";
 
@@ -28,25 +32,25 @@ struct Pods(Arc<RootCertStore>);
 
 #[async_trait]
 impl Kubelets for Pods {
-    async fn logs(&self, _: &Place, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, _: &Seat, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         Err(StreamError::NotStarted)
     }
 
-    async fn exec(&self, place: &Place, _: &Command) -> Result<Process, StreamError> {
-        Err(StreamError::NoContainer(place.container.clone()))
+    async fn exec(&self, target: &Seat, _: &Command) -> Result<Process, StreamError> {
+        Err(StreamError::NoContainer(target.container.clone()))
     }
 
-    async fn attach(&self, place: &Place, _: &Command) -> Result<Process, StreamError> {
-        Err(StreamError::NoContainer(place.container.clone()))
+    async fn attach(&self, target: &Seat, _: &Command) -> Result<Process, StreamError> {
+        Err(StreamError::NoContainer(target.container.clone()))
     }
 
-    async fn port_forward(&self, place: &Place, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
-        let address = format!("{}:{port}", place.address);
+    async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+        let address = format!("{}:{port}", target.address);
         if port == 9 {
             return Err(StreamError::Failed(format!("dial tcp {address}: connect: connection refused")));
         }
         let (ours, theirs) = tokio::io::duplex(1 << 16);
-        let at = format!("{}/{} {address}", place.node, place.pod);
+        let at = format!("{}/{} {address}", target.node, target.pod);
         let acceptor = self_signed(self.0.clone());
         tokio::spawn(async move {
             let server = http1::Builder::new();
@@ -111,10 +115,10 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
         _ => {
             let (parts, body) = request.into_parts();
             let length = body.collect().await.unwrap().to_bytes().len();
-            let told: Value =
+            let echoed: Value =
                 parts.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
-            let told = json!({ "at": at, "asked": format!("{} {}", parts.method, parts.uri), "length": length, "headers": told });
-            *response.body_mut() = Full::from(told.to_string());
+            let echoed = json!({ "at": at, "asked": format!("{} {}", parts.method, parts.uri), "length": length, "headers": echoed });
+            *response.body_mut() = Full::from(echoed.to_string());
         }
     }
     Ok(response)
@@ -123,7 +127,7 @@ async fn pod(at: String, mut request: Request<Incoming>) -> Result<Response<Full
 /// Starts a server with a pod `p`, a Service `s` for it, and a Service `tls` for its TLS port.
 pub(crate) async fn cluster() -> Cluster {
     let cluster = Cluster::new().await;
-    cluster.server.reach(Arc::new(Pods(cluster.authority.roots())));
+    cluster.server.set_kubelets(Arc::new(Pods(cluster.authority.roots())));
     let mut admin = cluster.admin(Protocol::H1).await;
     let container = json!({ "name": "c", "image": "i", "ports": [{ "containerPort": 8080 }] });
     let spec = json!({ "nodeName": "n", "containers": [container], "automountServiceAccountToken": false });
@@ -148,9 +152,10 @@ pub(crate) async fn cluster() -> Cluster {
         (slices.to_owned(), slice("s", 8080)),
         (slices.to_owned(), slice("tls", 443)),
     ] {
-        check(&mut admin, ask(&format!("POST {path}")).json(&object), 201, "").await;
+        check(&mut admin, http_request(&format!("POST {path}")).json(&object), 201, "").await;
     }
-    let patch = ask(&format!("PATCH {NAMESPACE}/pods/p/status")).with("content-type", "application/merge-patch+json");
+    let patch =
+        http_request(&format!("PATCH {NAMESPACE}/pods/p/status")).with("content-type", "application/merge-patch+json");
     check(&mut admin, patch.bytes(status.to_string()), 200, "10.42.0.5").await;
     cluster
 }
@@ -160,7 +165,7 @@ async fn forwards_request_to_pod() {
     let cluster = cluster().await;
     for protocol in BOTH {
         let mut admin = cluster.admin(protocol).await;
-        for (line, at, asked) in [
+        for (line, at, sent) in [
             ("GET /pods/p/proxy/", "n/p 10.42.0.5:8080", "GET /"),
             ("GET /pods/p:9090/proxy/a/../b/?x=%20&watch=1", "n/p 10.42.0.5:9090", "GET /b/?x=%20&watch=1"),
             ("DELETE /services/s:80/proxy/x", "n/p 10.42.0.5:8080", "DELETE /x"),
@@ -170,23 +175,24 @@ async fn forwards_request_to_pod() {
             ("GET /pods/https:p:443/proxy/x", "n/p 10.42.0.5:443", "GET /x"),
         ] {
             let (method, path) = line.split_once(' ').unwrap();
-            let asking = ask(&format!("{method} {NAMESPACE}{path}")).with("authorization", "Bearer secret");
+            let asking = http_request(&format!("{method} {NAMESPACE}{path}")).with("authorization", "Bearer secret");
             let body = stream::repeat(Bytes::from(vec![b'x'; 1 << 16])).take(if method == "GET" { 0 } else { 64 });
-            let answer = check(&mut admin, asking.with("x-mine", "1").chunks(body), 200, asked).await;
-            let told = answer.json();
-            assert_eq!((&told["at"], &told["asked"]), (&json!(at), &json!(asked)), "{line}");
-            assert_eq!(told["length"], if method == "GET" { 0 } else { 64 << 16 }, "{line}: larger than any object");
-            assert_eq!((&told["headers"]["x-mine"], &told["headers"]["host"]), (&json!("1"), &json!("localhost")));
-            assert_eq!(told["headers"]["authorization"], Value::Null, "{line}");
+            let reply = check(&mut admin, asking.with("x-mine", "1").chunks(body), 200, sent).await;
+            let echoed = reply.json();
+            assert_eq!((&echoed["at"], &echoed["asked"]), (&json!(at), &json!(sent)), "{line}");
+            assert_eq!(echoed["length"], if method == "GET" { 0 } else { 64 << 16 }, "{line}: larger than any object");
+            assert_eq!((&echoed["headers"]["x-mine"], &echoed["headers"]["host"]), (&json!("1"), &json!("localhost")));
+            assert_eq!(echoed["headers"]["authorization"], Value::Null, "{line}");
         }
-        let answer = check(&mut admin, ask(&format!("GET {NAMESPACE}/pods/p/proxy?a=b")), 301, "").await;
-        assert_eq!(answer.header("location"), format!("{NAMESPACE}/pods/p/proxy/?a=b"));
-        let place = format!("{NAMESPACE}/pods/p/proxy");
-        let page = format!("<a href={place}/x>/x</a><img src='{place}/y'><a href=//example.com/>");
-        let answer = check(&mut admin, ask(&format!("GET {place}/page")), 200, &page).await;
-        assert_eq!(answer.text(), page);
-        let answer = check(&mut admin, ask(&format!("GET {NAMESPACE}/services/s:80/proxy/away")), 302, "").await;
-        assert_eq!(answer.header("location"), format!("{NAMESPACE}/services/s:80/proxy/home?x=1"));
+        let reply = check(&mut admin, http_request(&format!("GET {NAMESPACE}/pods/p/proxy?a=b")), 301, "").await;
+        assert_eq!(reply.header("location"), format!("{NAMESPACE}/pods/p/proxy/?a=b"));
+        let target = format!("{NAMESPACE}/pods/p/proxy");
+        let page = format!("<a href={target}/x>/x</a><img src='{target}/y'><a href=//example.com/>");
+        let reply = check(&mut admin, http_request(&format!("GET {target}/page")), 200, &page).await;
+        assert_eq!(reply.text(), page);
+        let reply =
+            check(&mut admin, http_request(&format!("GET {NAMESPACE}/services/s:80/proxy/away")), 302, "").await;
+        assert_eq!(reply.header("location"), format!("{NAMESPACE}/services/s:80/proxy/home?x=1"));
     }
 }
 
@@ -204,21 +210,21 @@ async fn reports_why_backend_is_unreachable() {
         ("services/empty:80/proxy/", 503, "no endpoints available for service \\\"empty\\\""),
     ] {
         let why = if why.contains('\\') { why.to_owned() } else { why.replace('"', "\\\"") };
-        check(&mut admin, ask(&format!("GET {NAMESPACE}/{path}")), code, &why).await;
+        check(&mut admin, http_request(&format!("GET {NAMESPACE}/{path}")), code, &why).await;
     }
-    let mut nobody = cluster.connect(&Who::Anonymous, Protocol::H1).await;
+    let mut nobody = cluster.connect(&ClientIdentity::Anonymous, Protocol::H1).await;
     let refused = "cannot create resource \\\"services/proxy\\\" in API group";
-    check(&mut nobody, ask(&format!("POST {NAMESPACE}/services/s:80/proxy/x")), 403, refused).await;
+    check(&mut nobody, http_request(&format!("POST {NAMESPACE}/services/s:80/proxy/x")), 403, refused).await;
 }
 
 #[tokio::test]
 async fn joins_upgraded_connection_to_pod() {
     let cluster = cluster().await;
-    let mut tls = cluster.tls(&Who::Admin, Protocol::H1).await;
-    let asked = format!(
+    let mut tls = cluster.tls(&ClientIdentity::Admin, Protocol::H1).await;
+    let sent = format!(
         "GET {NAMESPACE}/pods/p/proxy/echo HTTP/1.1\r\nhost: localhost\r\nconnection: Upgrade\r\nupgrade: echo\r\n\r\n"
     );
-    tls.write_all(asked.as_bytes()).await.unwrap();
+    tls.write_all(sent.as_bytes()).await.unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(tls.read_u8().await.unwrap());
@@ -226,7 +232,7 @@ async fn joins_upgraded_connection_to_pod() {
     let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
     assert!(head.starts_with("http/1.1 101 ") && head.contains("upgrade: echo"), "{head}");
     tls.write_all(b"hello").await.unwrap();
-    let mut said = [0; 5];
-    tls.read_exact(&mut said).await.unwrap();
-    assert_eq!(&said, b"hello");
+    let mut received = [0; 5];
+    tls.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"hello");
 }

@@ -6,7 +6,10 @@
 use std::collections::BTreeMap;
 
 use api::kinds::config_map::CONFIG_MAP;
-use apiserver::{Client, client::PatchType, object::name_of, request::Change};
+use apiserver::Client;
+use apiserver::client::PatchType;
+use apiserver::object::name_of;
+use apiserver::request::Change;
 use auth::User;
 use serde_json::{Value, json};
 use store::{Record, Revision};
@@ -83,7 +86,7 @@ async fn replay(client: &Client, lists: &[(Revision, State)]) {
 #[tokio::test]
 async fn list_and_watch_reproduce_every_revision() {
     let cluster = Cluster::new().await;
-    let client = cluster.server.client().of(User::new("admin", &["system:masters"]), "test");
+    let client = cluster.server.client().as_user(User::new("admin", &["system:masters"]), "test");
     let mut lists = vec![list(&client).await];
     let mut draw = 1u64;
     for _ in 0..WRITES {

@@ -2,20 +2,17 @@
 
 use std::sync::Arc;
 
-use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, Place, Process, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, Process, Seat, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::{StreamExt, stream, stream::BoxStream};
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
 use serde_json::json;
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    sync::mpsc,
-};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
 
-use crate::{
-    cluster::{Cluster, Who},
-    wire::{Protocol, ask, check},
-};
+use crate::cluster::{ClientIdentity, Cluster};
+use crate::wire::{Protocol, check, http_request};
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
@@ -24,54 +21,54 @@ struct Node;
 
 #[async_trait]
 impl Kubelets for Node {
-    async fn logs(&self, _: &Place, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, _: &Seat, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         Ok(stream::iter([Bytes::from_static(b"hi")]).boxed())
     }
 
-    async fn exec(&self, _: &Place, _: &Command) -> Result<Process, StreamError> {
+    async fn exec(&self, _: &Seat, _: &Command) -> Result<Process, StreamError> {
         let exit = Box::pin(async { Exit::Code(0) });
         let (resize, _) = mpsc::channel(1);
         Ok(Process { stdin: None, stdout: Some(Box::new(&b"hi"[..])), stderr: None, resize, exit })
     }
 
-    async fn attach(&self, place: &Place, command: &Command) -> Result<Process, StreamError> {
-        self.exec(place, command).await
+    async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+        self.exec(target, command).await
     }
 
-    async fn port_forward(&self, place: &Place, _: u16) -> Result<Box<dyn Duplex>, StreamError> {
-        Err(StreamError::NoContainer(place.container.clone()))
+    async fn port_forward(&self, target: &Seat, _: u16) -> Result<Box<dyn Duplex>, StreamError> {
+        Err(StreamError::NoContainer(target.container.clone()))
     }
 }
 
 /// Opens a WebSocket with an optional subprotocol. Returns the response head and all data after the upgrade.
-async fn opened(cluster: &Cluster, path: &str, protocol: Option<&str>) -> (String, Vec<u8>) {
-    let mut tls = cluster.tls(&Who::Admin, Protocol::H1).await;
+async fn open_websocket(cluster: &Cluster, path: &str, protocol: Option<&str>) -> (String, Vec<u8>) {
+    let mut tls = cluster.tls(&ClientIdentity::Admin, Protocol::H1).await;
     let named = protocol.map(|protocol| format!("sec-websocket-protocol: {protocol}\r\n")).unwrap_or_default();
-    let asked = format!(
+    let handshake = format!(
         "GET {PODS}{path} HTTP/1.1\r\nhost: localhost\r\nconnection: Upgrade\r\nupgrade: websocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n{named}\r\n"
     );
-    tls.write_all(asked.as_bytes()).await.unwrap();
+    tls.write_all(handshake.as_bytes()).await.unwrap();
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         head.push(tls.read_u8().await.unwrap());
     }
     let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
-    let mut said = Vec::new();
-    while head.starts_with("http/1.1 101 ") && !said.ends_with(&[0x88, 2, 3, 0xe8]) {
-        assert_ne!(tls.read_buf(&mut said).await.unwrap(), 0, "no close frame after {said:?}");
+    let mut received = Vec::new();
+    while head.starts_with("http/1.1 101 ") && !received.ends_with(&[0x88, 2, 3, 0xe8]) {
+        assert_ne!(tls.read_buf(&mut received).await.unwrap(), 0, "no close frame after {received:?}");
     }
-    (head, said)
+    (head, received)
 }
 
 #[tokio::test]
 async fn serves_every_subprotocol_version() {
     let cluster = Cluster::new().await;
-    cluster.server.reach(Arc::new(Node));
+    cluster.server.set_kubelets(Arc::new(Node));
     let mut admin = cluster.admin(Protocol::H1).await;
     let spec = json!({ "nodeName": "n", "containers": [{ "name": "c", "image": "i" }], "automountServiceAccountToken": false });
     let pod = json!({ "metadata": { "name": "p" }, "spec": spec });
-    check(&mut admin, ask(&format!("POST {PODS}")).json(&pod), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {PODS}")).json(&pod), 201, "").await;
     let exec = "/p/exec?command=x&stdout=1";
     for (path, protocol, expect) in [
         ("/p/log", None, &b"\x82\x00\x82\x02hi"[..]),
@@ -82,13 +79,13 @@ async fn serves_every_subprotocol_version() {
         (exec, Some("base64.channel.k8s.io"), b"\x81\x011\x81\x051aGk="),
         (exec, Some("unheard.of, channel.k8s.io"), b"\x82\x01\x01\x82\x03\x01hi"),
     ] {
-        let (head, said) = opened(&cluster, path, protocol).await;
-        let told = head.split("sec-websocket-protocol: ").nth(1).and_then(|rest| rest.lines().next());
-        assert_eq!(told, protocol.and_then(|named| named.rsplit(", ").next()), "{path}: {head}");
-        assert_eq!(said, [expect, &[0x88, 2, 3, 0xe8]].concat(), "{path} {protocol:?}");
+        let (head, received) = open_websocket(&cluster, path, protocol).await;
+        let negotiated = head.split("sec-websocket-protocol: ").nth(1).and_then(|rest| rest.lines().next());
+        assert_eq!(negotiated, protocol.and_then(|named| named.rsplit(", ").next()), "{path}: {head}");
+        assert_eq!(received, [expect, &[0x88, 2, 3, 0xe8]].concat(), "{path} {protocol:?}");
     }
     for path in ["/p/log", exec] {
-        let (head, _) = opened(&cluster, path, Some("unheard.of")).await;
+        let (head, _) = open_websocket(&cluster, path, Some("unheard.of")).await;
         assert!(head.starts_with("http/1.1 403 "), "{path}: {head}");
     }
 }
@@ -99,14 +96,14 @@ async fn watches_over_websocket() {
     let mut admin = cluster.admin(Protocol::H1).await;
     for name in ["a", "b"] {
         let pod = json!({ "metadata": { "name": name }, "spec": { "containers": [{ "name": "c", "image": "i" }] } });
-        check(&mut admin, ask(&format!("POST {PODS}")).json(&pod), 201, "").await;
+        check(&mut admin, http_request(&format!("POST {PODS}")).json(&pod), 201, "").await;
     }
-    let (head, said) = opened(&cluster, "?watch=1&timeoutSeconds=1", Some("base64.binary.k8s.io")).await;
+    let (head, received) = open_websocket(&cluster, "?watch=1&timeoutSeconds=1", Some("base64.binary.k8s.io")).await;
     assert!(head.starts_with("http/1.1 101 "), "{head}");
-    let events: Vec<_> = said.split(|byte| *byte == b'\n').collect();
+    let events: Vec<_> = received.split(|byte| *byte == b'\n').collect();
     // Each event is a text message with a two-byte length.
-    assert!(events.len() == 3 && events[..2].iter().all(|event| event.starts_with(&[0x81, 126])), "{said:?}");
+    assert!(events.len() == 3 && events[..2].iter().all(|event| event.starts_with(&[0x81, 126])), "{received:?}");
     assert!(events[..2].iter().all(|event| event[4..].starts_with(br#"{"type":"ADDED""#) && event.ends_with(b"}")));
-    let (head, _) = opened(&cluster, "?watch=1&resourceVersion=x", None).await;
+    let (head, _) = open_websocket(&cluster, "?watch=1&resourceVersion=x", None).await;
     assert!(head.starts_with("http/1.1 400 "), "{head}");
 }

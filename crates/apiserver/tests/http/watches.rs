@@ -5,10 +5,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::{Value, json};
 
-use crate::{
-    cluster::Cluster,
-    wire::{BOTH, Connection, Protocol, ask, check},
-};
+use crate::cluster::Cluster;
+use crate::wire::{BOTH, Connection, Protocol, check, http_request};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
@@ -24,8 +22,8 @@ impl Lines {
     }
 
     async fn open_as(connection: &mut Connection, parameters: &str, accept: &str) -> Self {
-        let asked = ask(&format!("GET {MAPS}?watch=true&{parameters}")).with("accept", accept);
-        let response = connection.begin(asked).await.unwrap();
+        let sent = http_request(&format!("GET {MAPS}?watch=true&{parameters}")).with("accept", accept);
+        let response = connection.begin(sent).await.unwrap();
         let media_type = accept.split(';').next().unwrap();
         assert_eq!(
             (response.status().as_u16(), &response.headers()["content-type"]),
@@ -58,7 +56,7 @@ impl Lines {
     }
 }
 
-fn told(kind: &str, name: &str) -> Option<(String, String)> {
+fn expected_event(kind: &str, name: &str) -> Option<(String, String)> {
     Some((kind.to_owned(), name.to_owned()))
 }
 
@@ -69,17 +67,17 @@ async fn sends_each_event_immediately_as_a_line() {
         let mut admin = cluster.admin(Protocol::H2).await;
         let mut watcher = cluster.admin(protocol).await;
         let name = format!("a{}", protocol.alpn().len());
-        let start = check(&mut admin, ask(&format!("GET {MAPS}")), 200, "").await.json();
+        let start = check(&mut admin, http_request(&format!("GET {MAPS}")), 200, "").await.json();
         let from = start["metadata"]["resourceVersion"].as_str().unwrap();
         let mut lines = Lines::open(&mut watcher, &format!("resourceVersion={from}")).await;
         let map = json!({ "metadata": { "name": name }, "data": { "text": "two\nlines" } });
-        check(&mut admin, ask(&format!("POST {MAPS}")).json(&map), 201, "").await;
-        assert_eq!(lines.event().await, told("ADDED", &name));
-        let patch = ask(&format!("PATCH {MAPS}/{name}")).with("content-type", "application/merge-patch+json");
+        check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map), 201, "").await;
+        assert_eq!(lines.event().await, expected_event("ADDED", &name));
+        let patch = http_request(&format!("PATCH {MAPS}/{name}")).with("content-type", "application/merge-patch+json");
         check(&mut admin, patch.bytes(r#"{"data":null}"#), 200, "").await;
-        assert_eq!(lines.event().await, told("MODIFIED", &name));
-        check(&mut admin, ask(&format!("DELETE {MAPS}/{name}")), 200, "").await;
-        assert_eq!(lines.event().await, told("DELETED", &name));
+        assert_eq!(lines.event().await, expected_event("MODIFIED", &name));
+        check(&mut admin, http_request(&format!("DELETE {MAPS}/{name}")), 200, "").await;
+        assert_eq!(lines.event().await, expected_event("DELETED", &name));
     }
 }
 
@@ -87,14 +85,15 @@ async fn sends_each_event_immediately_as_a_line() {
 async fn table_rows_show_age_at_event_time() {
     let cluster = Cluster::new().await;
     let (mut admin, mut watcher) = (cluster.admin(Protocol::H2).await, cluster.admin(Protocol::H2).await);
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&json!({ "metadata": { "name": "a" } })), 201, "")
+        .await;
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
     let only = "resourceVersion=0&fieldSelector=metadata.name%3Da";
     let mut lines = Lines::open_as(&mut watcher, only, table).await;
     lines.next().await.expect("the initial event");
     for hours in [3, 5] {
         clock::set_offset_millis(hours * 3_600_000);
-        let patch = ask(&format!("PATCH {MAPS}/a")).with("content-type", "application/merge-patch+json");
+        let patch = http_request(&format!("PATCH {MAPS}/a")).with("content-type", "application/merge-patch+json");
         check(&mut admin, patch.bytes(format!(r#"{{"data":{{"h":"{hours}"}}}}"#)), 200, "").await;
         let event: Value = serde_json::from_slice(&lines.next().await.unwrap()).unwrap();
         let age = event["object"]["rows"][0]["cells"][2].as_str().unwrap();
@@ -126,7 +125,7 @@ async fn failed_watch_ends_with_error_event() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     let map = json!({ "metadata": { "name": "seen" } });
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map), 201, "").await;
     let mut lines = Lines::open(&mut admin, "resourceVersion=1").await;
     assert!(lines.event().await.is_some(), "the history covers the start revision");
     cluster.storage.memory.disconnect_all();

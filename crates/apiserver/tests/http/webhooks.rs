@@ -1,27 +1,31 @@
 //! Webhooks over real TLS: mutation, denial, conversion and outages.
 
-use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
+use std::convert::Infallible;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http_body_util::{BodyExt, Full};
-use hyper::{Request, Response, body::Incoming, service::service_fn};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
-use rustls::{ServerConfig, pki_types::PrivatePkcs8KeyDer};
+use rustls::ServerConfig;
+use rustls::pki_types::PrivatePkcs8KeyDer;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::{
-    cluster::{Authority, Cluster},
-    custom::{define, version},
-    wire::{Connection, Protocol, ask, check},
-};
+use crate::cluster::{Cluster, TestCa};
+use crate::custom::{define, version};
+use crate::wire::{Connection, Protocol, check, http_request};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
 /// Starts a webhook server that runs until the test ends, and returns its port.
-async fn serve(authority: &Authority) -> u16 {
+async fn serve(authority: &TestCa) -> u16 {
     let (certificate, key) = authority.leaf("webhook", "");
     serve_as(&certificate, &key).await
 }
@@ -39,7 +43,7 @@ async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16
             let acceptor = acceptor.clone();
             tokio::spawn(async move {
                 let stream = TokioIo::new(acceptor.accept(stream).await.unwrap());
-                hyper::server::conn::http1::Builder::new().serve_connection(stream, service_fn(answer)).await
+                hyper::server::conn::http1::Builder::new().serve_connection(stream, service_fn(handle_review)).await
             });
         }
     });
@@ -48,18 +52,21 @@ async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16
 
 /// `/label` adds a label, `/add` adds two fields, `/judge` denies objects named `bad`, and `/convert` converts between
 /// versions.
-async fn answer(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
+async fn handle_review(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
     let review: Value = serde_json::from_slice(&body).unwrap();
-    let asked = &review["request"];
+    let review_request = &review["request"];
     if path == "/convert" {
-        return Ok(Response::new(Full::new(converted(asked).to_string().into())));
+        return Ok(Response::new(Full::new(converted(review_request).to_string().into())));
     }
-    let mut response = json!({ "uid": asked["uid"], "allowed": true });
+    let mut response = json!({ "uid": review_request["uid"], "allowed": true });
     if path == "/label" {
-        let seen =
-            format!("{}-{}", asked["operation"].as_str().unwrap(), asked["userInfo"]["username"].as_str().unwrap());
+        let seen = format!(
+            "{}-{}",
+            review_request["operation"].as_str().unwrap(),
+            review_request["userInfo"]["username"].as_str().unwrap()
+        );
         let patch = json!([{ "op": "add", "path": "/metadata/labels", "value": { "seen": seen } }]);
         response["patchType"] = "JSONPatch".into();
         response["patch"] = STANDARD.encode(patch.to_string()).into();
@@ -73,30 +80,32 @@ async fn answer(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes
         response["patchType"] = "JSONPatch".into();
         response["patch"] =
             STANDARD.encode(json!([{ "op": "add", "path": "/data/a/a", "value": deep }]).to_string()).into();
-    } else if asked["name"] == "bad" {
+    } else if review_request["name"] == "bad" {
         response["allowed"] = false.into();
         response["status"] = json!({ "code": 403, "message": "bad by name" });
     } else {
-        response["warnings"] =
-            json!([format!("{} with {}", asked["object"]["kind"], asked["object"]["metadata"]["labels"])]);
+        response["warnings"] = json!([format!(
+            "{} with {}",
+            review_request["object"]["kind"], review_request["object"]["metadata"]["labels"]
+        )]);
     }
     let review = json!({ "apiVersion": "admission.k8s.io/v1", "kind": "AdmissionReview", "response": response });
     Ok(Response::new(Full::new(review.to_string().into())))
 }
 
 /// Converts between `spec.size` in v1 and `spec.replicas` in v2.
-fn converted(asked: &Value) -> Value {
-    let wanted = asked["desiredAPIVersion"].as_str().unwrap();
-    let (from, to) = if wanted.ends_with("/v2") { ("size", "replicas") } else { ("replicas", "size") };
-    let mut objects = asked["objects"].as_array().unwrap().clone();
+fn converted(review_request: &Value) -> Value {
+    let desired = review_request["desiredAPIVersion"].as_str().unwrap();
+    let (from, to) = if desired.ends_with("/v2") { ("size", "replicas") } else { ("replicas", "size") };
+    let mut objects = review_request["objects"].as_array().unwrap().clone();
     for object in &mut objects {
-        assert_ne!(object["apiVersion"], wanted, "no conversion to the same version is requested");
-        object["apiVersion"] = wanted.into();
+        assert_ne!(object["apiVersion"], desired, "no conversion to the same version is requested");
+        object["apiVersion"] = desired.into();
         let size = object["spec"].as_object_mut().unwrap().remove(from);
         object["spec"][to] = size.unwrap_or_default();
     }
     json!({ "kind": "ConversionReview", "apiVersion": "apiextensions.k8s.io/v1",
-        "response": { "uid": asked["uid"], "result": { "status": "Success" }, "convertedObjects": objects } })
+        "response": { "uid": review_request["uid"], "result": { "status": "Success" }, "convertedObjects": objects } })
 }
 
 fn webhook(cluster: &Cluster, port: u16, path: &str, more: &Value) -> Value {
@@ -115,7 +124,7 @@ fn webhook(cluster: &Cluster, port: u16, path: &str, more: &Value) -> Value {
 async fn configure(admin: &mut Connection, kind: &str, name: &str, webhook: Value) {
     let object = json!({ "metadata": { "name": name }, "webhooks": [webhook] });
     let path = format!("{GROUP}/{kind}webhookconfigurations");
-    check(admin, ask(&format!("POST {path}")).json(&object), 201, name).await;
+    check(admin, http_request(&format!("POST {path}")).json(&object), 201, name).await;
 }
 
 fn map(name: &str) -> Value {
@@ -130,16 +139,16 @@ async fn mutating_webhooks_run_before_validating() {
     let rule = json!({ "operations": ["CREATE", "UPDATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"] });
     configure(&mut admin, "mutating", "first", webhook(&cluster, port, "/label", &json!({ "rules": [rule] }))).await;
     configure(&mut admin, "validating", "second", webhook(&cluster, port, "/judge", &json!({}))).await;
-    let made = check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("good")), 201, "CREATE-admin").await;
+    let made = check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("good")), 201, "CREATE-admin").await;
     assert!(made.header("warning").contains("CREATE-admin"), "validating webhooks see the mutated object");
     let why = r#"admission webhook \"maps.example.com\" denied the request: bad by name"#;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("bad")), 403, why).await;
-    check(&mut admin, ask(&format!("POST {MAPS}?dryRun=All")).json(&map("bad")), 403, why).await;
-    check(&mut admin, ask(&format!("GET {MAPS}/bad")), 404, "not found").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("bad")), 403, why).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}?dryRun=All")).json(&map("bad")), 403, why).await;
+    check(&mut admin, http_request(&format!("GET {MAPS}/bad")), 404, "not found").await;
     let changed = json!({ "metadata": { "name": "good" }, "data": { "a": "b" } });
-    check(&mut admin, ask(&format!("PUT {MAPS}/good")).json(&changed), 200, "UPDATE-admin").await;
-    check(&mut admin, ask(&format!("DELETE {MAPS}/good")), 200, "Success").await;
-    check(&mut admin, ask("POST /api/v1/namespaces/default/secrets").json(&map("other")), 201, "other").await;
+    check(&mut admin, http_request(&format!("PUT {MAPS}/good")).json(&changed), 200, "UPDATE-admin").await;
+    check(&mut admin, http_request(&format!("DELETE {MAPS}/good")), 200, "Success").await;
+    check(&mut admin, http_request("POST /api/v1/namespaces/default/secrets").json(&map("other")), 201, "other").await;
 }
 
 #[tokio::test]
@@ -154,9 +163,9 @@ async fn webhook_sees_scale_object() {
     let spec = json!({ "selector": { "matchLabels": { "a": "b" } }, "template": template });
     let path = "/apis/apps/v1/namespaces/default/deployments";
     let made = json!({ "metadata": { "name": "web" }, "spec": spec });
-    check(&mut admin, ask(&format!("POST {path}")).json(&made), 201, "web").await;
+    check(&mut admin, http_request(&format!("POST {path}")).json(&made), 201, "web").await;
     let scale = json!({ "metadata": { "name": "web" }, "spec": { "replicas": 3 } });
-    let scaled = check(&mut admin, ask(&format!("PUT {path}/web/scale")).json(&scale), 200, "replicas").await;
+    let scaled = check(&mut admin, http_request(&format!("PUT {path}/web/scale")).json(&scale), 200, "replicas").await;
     assert!(scaled.header("warning").contains("Scale"), "{}", scaled.header("warning"));
 }
 
@@ -166,17 +175,18 @@ async fn unreachable_webhook_blocks_writes_but_not_its_own_configuration() {
     let mut admin = cluster.admin(Protocol::H1).await;
     let away = |more: Value| webhook(&cluster, 1, "/", &more);
     configure(&mut admin, "validating", "ignored", away(json!({ "failurePolicy": "Ignore" }))).await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("one")), 201, "one").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("one")), 201, "one").await;
     let everything = json!([{ "operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*/*"] }]);
     configure(&mut admin, "validating", "needed", away(json!({ "rules": everything }))).await;
     let why = r#"failed calling webhook \"maps.example.com\": failed to call webhook: Post \"https://localhost:1/?timeout=5s\""#;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("two")), 500, why).await;
-    check(&mut admin, ask(&format!("DELETE {GROUP}/validatingwebhookconfigurations/needed")), 200, "Success").await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("two")), 201, "two").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("two")), 500, why).await;
+    check(&mut admin, http_request(&format!("DELETE {GROUP}/validatingwebhookconfigurations/needed")), 200, "Success")
+        .await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("two")), 201, "two").await;
     let conditions = json!([{ "name": "big", "expression": "object.metadata.name.startsWith('big')" }]);
     configure(&mut admin, "validating", "chosen", away(json!({ "matchConditions": conditions }))).await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("small")), 201, "small").await;
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&map("big")), 500, "failed calling webhook").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("small")), 201, "small").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("big")), 500, "failed calling webhook").await;
 }
 
 #[tokio::test]
@@ -202,9 +212,9 @@ async fn conversion_webhook_converts_versions() {
         // The naming controller does not run here.
         "status": { "acceptedNames": names, "conditions": [{ "type": "Established", "status": "True" }], "storedVersions": ["v1"] },
     });
-    check(&mut admin, ask(&format!("POST {DEFINITIONS}")).json(&definition), 201, "").await;
+    check(&mut admin, http_request(&format!("POST {DEFINITIONS}")).json(&definition), 201, "").await;
     let merge = "application/merge-patch+json";
-    let established = ask(&format!("PATCH {DEFINITIONS}/tabs.example.com/status"));
+    let established = http_request(&format!("PATCH {DEFINITIONS}/tabs.example.com/status"));
     check(&mut admin, established.json(&definition).with("content-type", merge), 200, "True").await;
     configure(&mut admin, "validating", "judge", {
         let rule = json!({ "operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["tabs"] });
@@ -214,23 +224,23 @@ async fn conversion_webhook_converts_versions() {
     let at = |version: &str, name: &str| format!("/apis/example.com/{version}/namespaces/default/tabs{name}");
     let tab = |size: u32| json!({ "apiVersion": "example.com/v2", "kind": "Tab", "metadata": { "name": "a" }, "spec": { "replicas": size } });
     let (two, one) = (r#""spec":{"replicas":3}"#, r#""spec":{"size":3}"#);
-    check(&mut admin, ask(&format!("POST {}", at("v2", ""))).json(&tab(3)), 201, two).await;
-    check(&mut admin, ask(&format!("GET {}", at("v1", "/a"))), 200, one).await;
-    check(&mut admin, ask(&format!("GET {}", at("v2", "/a"))), 200, two).await;
-    check(&mut admin, ask(&format!("GET {}", at("v2", ""))), 200, two).await;
-    check(&mut admin, ask(&format!("GET {}?watch=1&timeoutSeconds=1", at("v2", ""))), 200, two).await;
+    check(&mut admin, http_request(&format!("POST {}", at("v2", ""))).json(&tab(3)), 201, two).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v1", "/a"))), 200, one).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v2", "/a"))), 200, two).await;
+    check(&mut admin, http_request(&format!("GET {}", at("v2", ""))), 200, two).await;
+    check(&mut admin, http_request(&format!("GET {}?watch=1&timeoutSeconds=1", at("v2", ""))), 200, two).await;
     for (selector, found) in [("spec.replicas%3D3", two), ("spec.replicas%3D4", r#""items":[]"#)] {
-        check(&mut admin, ask(&format!("GET {}?fieldSelector={selector}", at("v2", ""))), 200, found).await;
+        check(&mut admin, http_request(&format!("GET {}?fieldSelector={selector}", at("v2", ""))), 200, found).await;
     }
     let watch = format!("GET {}?watch=1&timeoutSeconds=1&fieldSelector=spec.replicas%3D3", at("v2", ""));
-    check(&mut admin, ask(&watch), 200, two).await;
-    let merge = ask(&format!("PATCH {}", at("v2", "/a"))).with("content-type", "application/merge-patch+json");
+    check(&mut admin, http_request(&watch), 200, two).await;
+    let merge = http_request(&format!("PATCH {}", at("v2", "/a"))).with("content-type", "application/merge-patch+json");
     check(&mut admin, merge.bytes(r#"{"spec":{"replicas":4}}"#), 200, r#""spec":{"replicas":4}"#).await;
-    check(&mut admin, ask(&format!("GET {}", at("v1", "/a"))), 200, r#""spec":{"size":4}"#).await;
-    let apply = ask(&format!("PATCH {}?fieldManager=me&force=true", at("v2", "/a")))
+    check(&mut admin, http_request(&format!("GET {}", at("v1", "/a"))), 200, r#""spec":{"size":4}"#).await;
+    let apply = http_request(&format!("PATCH {}?fieldManager=me&force=true", at("v2", "/a")))
         .with("content-type", "application/apply-patch+yaml");
     check(&mut admin, apply.bytes(tab(5).to_string()), 200, r#""spec":{"replicas":5}"#).await;
-    check(&mut admin, ask(&format!("DELETE {}", at("v2", "/a"))), 200, "Success").await;
+    check(&mut admin, http_request(&format!("DELETE {}", at("v2", "/a"))), 200, "Success").await;
 }
 
 #[tokio::test]
@@ -244,7 +254,7 @@ async fn prunes_unknown_fields_added_by_webhook() {
     configure(&mut admin, "mutating", "adds", webhook(&cluster, port, "/add", &json!({ "rules": [rule] }))).await;
     let note = json!({ "apiVersion": "example.com/v1", "kind": "Note", "metadata": { "name": "one" } });
     let expect = r#"{"a":"new","apiVersion":"example.com/v1","kind":"Note""#;
-    check(&mut admin, ask("POST /apis/example.com/v1/notes").json(&note), 201, expect).await;
+    check(&mut admin, http_request("POST /apis/example.com/v1/notes").json(&note), 201, expect).await;
 }
 
 #[tokio::test]
@@ -259,11 +269,11 @@ async fn self_signed_webhook_sees_last_finalizer_removed() {
     let mut admin = cluster.admin(Protocol::H1).await;
     configure(&mut admin, "validating", "own", hook).await;
     let held = json!({ "metadata": { "name": "held", "finalizers": ["example.com/f"] } });
-    check(&mut admin, ask(&format!("POST {MAPS}")).json(&held), 201, "held").await;
-    check(&mut admin, ask(&format!("DELETE {MAPS}/held")), 200, "deletionTimestamp").await;
-    let released = check(&mut admin, ask(&format!("PUT {MAPS}/held")).json(&map("held")), 200, "held").await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&held), 201, "held").await;
+    check(&mut admin, http_request(&format!("DELETE {MAPS}/held")), 200, "deletionTimestamp").await;
+    let released = check(&mut admin, http_request(&format!("PUT {MAPS}/held")).json(&map("held")), 200, "held").await;
     assert!(released.header("warning").contains("ConfigMap"), "{}", released.header("warning"));
-    check(&mut admin, ask(&format!("GET {MAPS}/held")), 404, "not found").await;
+    check(&mut admin, http_request(&format!("GET {MAPS}/held")), 404, "not found").await;
 }
 
 #[tokio::test]
@@ -275,5 +285,6 @@ async fn webhook_cannot_nest_object_too_deep() {
     let rule = json!({ "operations": ["CREATE"], "apiGroups": ["apps"], "apiVersions": ["v1"], "resources": ["*"] });
     configure(&mut admin, "mutating", "deep", webhook(&cluster, port, "/deepen", &json!({ "rules": [rule] }))).await;
     let revision = json!({ "metadata": { "name": "r" }, "revision": 1, "data": { "a": {} } });
-    check(&mut admin, ask(&format!("POST {REVISIONS}")).json(&revision), 500, "more than 100 levels deep").await;
+    check(&mut admin, http_request(&format!("POST {REVISIONS}")).json(&revision), 500, "more than 100 levels deep")
+        .await;
 }

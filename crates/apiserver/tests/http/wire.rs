@@ -5,11 +5,10 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderMap, Method, Request, Response};
-use http_body_util::{BodyExt, Full, StreamBody, combinators::UnsyncBoxBody};
-use hyper::{
-    body::{Frame, Incoming},
-    client::conn::{http1, http2},
-};
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -39,20 +38,20 @@ impl Protocol {
 pub(crate) const BOTH: [Protocol; 2] = [Protocol::H1, Protocol::H2];
 
 /// A request to send.
-pub(crate) struct Ask {
+pub(crate) struct TestRequest {
     what: String,
     request: Request<Body>,
 }
 
 /// Builds a request without a body from a line such as `GET /path`.
-pub(crate) fn ask(line: &str) -> Ask {
+pub(crate) fn http_request(line: &str) -> TestRequest {
     let (method, path) = line.split_once(' ').unwrap();
     let builder = Request::builder().method(Method::from_bytes(method.as_bytes()).unwrap());
     let request = builder.uri(format!("https://localhost{path}")).body(Full::default().boxed_unsync()).unwrap();
-    Ask { what: line.to_owned(), request }
+    TestRequest { what: line.to_owned(), request }
 }
 
-impl Ask {
+impl TestRequest {
     pub(crate) fn with(self, name: &'static str, value: &str) -> Self {
         self.header(name, value.parse().unwrap())
     }
@@ -80,13 +79,13 @@ impl Ask {
 
 /// A complete response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct TestResponse {
     pub(crate) code: u16,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
 }
 
-impl Answer {
+impl TestResponse {
     pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
@@ -125,8 +124,8 @@ impl Connection {
     }
 
     /// Sends a request and returns once the response headers have arrived.
-    pub(crate) async fn begin(&mut self, ask: Ask) -> hyper::Result<Response<Incoming>> {
-        let mut request = ask.request;
+    pub(crate) async fn begin(&mut self, req: TestRequest) -> hyper::Result<Response<Incoming>> {
+        let mut request = req.request;
         match self {
             Self::H1(sender) => {
                 *request.uri_mut() = request.uri().path_and_query().unwrap().as_str().parse().unwrap();
@@ -141,23 +140,23 @@ impl Connection {
         }
     }
 
-    pub(crate) async fn send(&mut self, ask: Ask) -> Answer {
-        let what = ask.what.clone();
-        let (head, body) = self.begin(ask).await.unwrap_or_else(|e| panic!("{what}: {e:?}")).into_parts();
+    pub(crate) async fn send(&mut self, req: TestRequest) -> TestResponse {
+        let what = req.what.clone();
+        let (head, body) = self.begin(req).await.unwrap_or_else(|e| panic!("{what}: {e:?}")).into_parts();
         let body = body.collect().await.unwrap().to_bytes();
-        Answer { code: head.status.as_u16(), headers: head.headers, body }
+        TestResponse { code: head.status.as_u16(), headers: head.headers, body }
     }
 }
 
 /// Sends a request, and asserts that the response has `code` and that its body contains `expect`.
-pub(crate) async fn check(connection: &mut Connection, ask: Ask, code: u16, expect: &str) -> Answer {
-    let what = ask.what.clone();
-    let answer = connection.send(ask).await;
-    assert_eq!(answer.code, code, "{what}: {}", answer.text());
-    assert!(answer.text().contains(expect), "{what}: {}", answer.text());
-    if code >= 400 && answer.header("content-type") == "application/json" {
-        assert_eq!(answer.json()["code"], code, "{what}: the Status has the same code");
+pub(crate) async fn check(connection: &mut Connection, req: TestRequest, code: u16, expect: &str) -> TestResponse {
+    let what = req.what.clone();
+    let reply = connection.send(req).await;
+    assert_eq!(reply.code, code, "{what}: {}", reply.text());
+    assert!(reply.text().contains(expect), "{what}: {}", reply.text());
+    if code >= 400 && reply.header("content-type") == "application/json" {
+        assert_eq!(reply.json()["code"], code, "{what}: the Status has the same code");
     }
-    assert!(!answer.header("audit-id").is_empty(), "{what}: every response has an audit ID");
-    answer
+    assert!(!reply.header("audit-id").is_empty(), "{what}: every response has an audit ID");
+    reply
 }

@@ -1,7 +1,10 @@
 //! Limits of a write: depth, list items and selectors.
 
-use api::kinds::{config_map::CONFIG_MAP, controller_revision::CONTROLLER_REVISION as REVISION, pod::POD};
-use apiserver::{Config, client::PatchType, object};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::controller_revision::CONTROLLER_REVISION as REVISION;
+use api::kinds::pod::POD;
+use apiserver::client::PatchType;
+use apiserver::{Config, object};
 use serde_json::{Value, json};
 use store::{Command, MemoryStorage, RequestId, State};
 

@@ -25,12 +25,12 @@ pub(crate) async fn cluster_on(storage: &MemoryStorage, config: Config) -> (ApiS
         serving_ca_pem: certificate.pem(),
         token_key_pem: KeyPair::generate().unwrap().serialize_pem(),
         more_token_keys_pem: Vec::new(),
-        fading_root: None,
+        retiring_root: None,
         revoked: Default::default(),
         front_proxy: None,
     };
     let server = ApiServer::new(Arc::new(storage.clone()), config, &secrets).unwrap();
     server.bootstrap(&certificate.pem()).await.unwrap();
-    let admin = server.client().of(User::new("admin", &["system:masters"]), "test");
+    let admin = server.client().as_user(User::new("admin", &["system:masters"]), "test");
     (server, admin)
 }

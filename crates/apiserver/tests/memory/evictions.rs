@@ -1,7 +1,9 @@
 //! Evictions and PodDisruptionBudgets.
 
-use api::kinds::{pod::POD, pod_disruption_budget::POD_DISRUPTION_BUDGET as BUDGET};
-use apiserver::{ApiError, Client, client::PatchType};
+use api::kinds::pod::POD;
+use api::kinds::pod_disruption_budget::POD_DISRUPTION_BUDGET as BUDGET;
+use apiserver::client::PatchType;
+use apiserver::{ApiError, Client};
 use serde_json::{Value, json};
 
 use crate::cluster::cluster;
@@ -28,7 +30,7 @@ async fn budget(client: &Client, name: &str, spec: Value, status: Value) {
         .unwrap();
 }
 
-fn worked_out(allowed: i64, current: i64, desired: i64) -> Value {
+fn budget_status(allowed: i64, current: i64, desired: i64) -> Value {
     json!({
         "observedGeneration": 1, "disruptionsAllowed": allowed, "currentHealthy": current, "desiredHealthy": desired,
     })
@@ -36,15 +38,15 @@ fn worked_out(allowed: i64, current: i64, desired: i64) -> Value {
 
 async fn evict(client: &Client, name: &str, options: Value) -> Result<Value, ApiError> {
     let eviction = json!({ "metadata": { "name": name }, "deleteOptions": options });
-    client.create_part(&POD, "default", name, "eviction", &eviction).await
+    client.create_subresource(&POD, "default", name, "eviction", &eviction).await
 }
 
-async fn is_leaving(client: &Client, name: &str) -> bool {
+async fn is_terminating(client: &Client, name: &str) -> bool {
     let pod = client.get(&POD, "default", name).await;
     pod.map_or(true, |pod| pod["metadata"]["deletionTimestamp"].is_string())
 }
 
-fn refused(error: &ApiError, why: &str, retry_after: Option<u32>) {
+fn assert_rejected(error: &ApiError, why: &str, retry_after: Option<u32>) {
     let status = error.to_json();
     assert_eq!((&status["code"], &status["reason"]), (&json!(429), &json!("TooManyRequests")), "{status}");
     assert_eq!(status["message"], VIOLATION);
@@ -57,13 +59,13 @@ async fn evicts_pod_without_budget_and_sets_condition() {
     let (_server, admin) = cluster().await;
     pod(&admin, "p", "Running", "True").await;
     evict(&admin, "p", json!({ "dryRun": ["All"] })).await.unwrap();
-    assert!(!is_leaving(&admin, "p").await);
+    assert!(!is_terminating(&admin, "p").await);
     let other = evict(&admin, "p", json!({ "preconditions": { "uid": "other" } })).await.unwrap_err();
     assert_eq!(other.code(), 409);
     assert_eq!(evict(&admin, "p", json!({})).await.unwrap()["status"], "Success");
     let left = admin.get(&POD, "default", "p").await.unwrap();
-    let said = left["status"]["conditions"].as_array().unwrap();
-    assert!(said.iter().any(|one| one["type"] == "DisruptionTarget" && one["reason"] == "EvictionByEvictionAPI"));
+    let reported = left["status"]["conditions"].as_array().unwrap();
+    assert!(reported.iter().any(|one| one["type"] == "DisruptionTarget" && one["reason"] == "EvictionByEvictionAPI"));
     assert_eq!(evict(&admin, "gone", json!({})).await.unwrap_err().code(), 404);
 }
 
@@ -73,7 +75,7 @@ async fn eviction_decrements_budget_atomically() {
     for name in ["p", "q"] {
         pod(&admin, name, "Running", "True").await;
     }
-    budget(&admin, "b", json!({ "minAvailable": 1 }), worked_out(1, 2, 1)).await;
+    budget(&admin, "b", json!({ "minAvailable": 1 }), budget_status(1, 2, 1)).await;
     evict(&admin, "p", json!({ "dryRun": ["All"] })).await.unwrap();
     evict(&admin, "p", json!({})).await.unwrap();
     let after = admin.get(&BUDGET, "default", "b").await.unwrap();
@@ -81,8 +83,8 @@ async fn eviction_decrements_budget_atomically() {
     assert!(after["status"]["disruptedPods"]["p"].is_string(), "{after}");
     assert_eq!(after["status"]["conditions"][0]["reason"], "InsufficientPods");
     let error = evict(&admin, "q", json!({})).await.unwrap_err();
-    refused(&error, "The disruption budget b does not allow evicting pods currently", None);
-    assert!(!is_leaving(&admin, "q").await);
+    assert_rejected(&error, "The disruption budget b does not allow evicting pods currently", None);
+    assert!(!is_terminating(&admin, "q").await);
     evict(&admin, "p", json!({})).await.unwrap();
 }
 
@@ -90,18 +92,19 @@ async fn eviction_decrements_budget_atomically() {
 async fn exhausted_stale_or_ambiguous_budget_rejects() {
     let (_server, admin) = cluster().await;
     pod(&admin, "p", "Running", "True").await;
-    budget(&admin, "b", json!({ "minAvailable": 1 }), worked_out(0, 1, 1)).await;
+    budget(&admin, "b", json!({ "minAvailable": 1 }), budget_status(0, 1, 1)).await;
     let error = evict(&admin, "p", json!({})).await.unwrap_err();
-    refused(&error, "The disruption budget b needs 1 healthy pods and has 1 currently", None);
+    assert_rejected(&error, "The disruption budget b needs 1 healthy pods and has 1 currently", None);
     let more = json!({ "spec": { "minAvailable": 2 } });
     admin.patch(&BUDGET, "default", "b", "", &more, PatchType::MergePatch).await.unwrap();
     let error = evict(&admin, "p", json!({})).await.unwrap_err();
-    refused(&error, "The disruption budget b is still being processed by the server.", Some(10));
+    assert_rejected(&error, "The disruption budget b is still being processed by the server.", Some(10));
     budget(&admin, "c", json!({}), json!({})).await;
     let error = evict(&admin, "p", json!({})).await.unwrap_err();
-    let words = "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
-    assert_eq!((error.code(), error.to_string().as_str()), (500, words));
-    assert!(!is_leaving(&admin, "p").await);
+    let expected_message =
+        "This pod has more than one PodDisruptionBudget, which the eviction subresource does not support.";
+    assert_eq!((error.code(), error.to_string().as_str()), (500, expected_message));
+    assert!(!is_terminating(&admin, "p").await);
 }
 
 #[tokio::test]
@@ -114,7 +117,7 @@ async fn unready_pods_are_evicted_without_counting() {
         let after = admin.get(&BUDGET, "default", "b").await.unwrap();
         assert_eq!(after["status"]["disruptedPods"], Value::Null);
     };
-    let (none, always) = (|| worked_out(0, 0, 1), json!({ "unhealthyPodEvictionPolicy": "AlwaysAllow" }));
+    let (none, always) = (|| budget_status(0, 0, 1), json!({ "unhealthyPodEvictionPolicy": "AlwaysAllow" }));
     for phase in ["Pending", "Succeeded", "Failed"] {
         check(phase, "False", json!({}), none(), true).await;
     }
@@ -122,8 +125,8 @@ async fn unready_pods_are_evicted_without_counting() {
     check("Running", "True", always.clone(), none(), false).await;
     check("Running", "False", json!({}), none(), false).await;
     check("Running", "False", always, none(), true).await;
-    check("Running", "False", json!({}), worked_out(0, 1, 1), true).await;
-    check("Running", "False", json!({}), worked_out(0, 0, 0), false).await;
+    check("Running", "False", json!({}), budget_status(0, 1, 1), true).await;
+    check("Running", "False", json!({}), budget_status(0, 0, 0), false).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,8 +138,8 @@ async fn concurrent_evictions_never_exceed_budget() {
     for name in &names {
         pod(&admin, name, "Running", "True").await;
     }
-    budget(&admin, "b", json!({ "maxUnavailable": 3 }), worked_out(3, 12, 9)).await;
-    let asked: Vec<_> = names
+    budget(&admin, "b", json!({ "maxUnavailable": 3 }), budget_status(3, 12, 9)).await;
+    let sent: Vec<_> = names
         .iter()
         .map(|name| {
             let (admin, name) = (admin.clone(), name.clone());
@@ -144,12 +147,12 @@ async fn concurrent_evictions_never_exceed_budget() {
         })
         .collect();
     let mut granted = 0;
-    for answer in asked {
-        granted += usize::from(answer.await.unwrap());
+    for reply in sent {
+        granted += usize::from(reply.await.unwrap());
     }
     let mut leaving = 0;
     for name in &names {
-        leaving += usize::from(is_leaving(&admin, name).await);
+        leaving += usize::from(is_terminating(&admin, name).await);
     }
     assert_eq!((granted, leaving), (ALLOWED, ALLOWED));
     let after = admin.get(&BUDGET, "default", "b").await.unwrap();

@@ -1,13 +1,13 @@
 //! The generic request pipeline.
 
-use api::kinds::{
-    Kind, config_map::CONFIG_MAP, namespace::NAMESPACE, rbac, secret::SECRET, service_account::SERVICE_ACCOUNT,
-};
-use apiserver::{
-    ApiError, Config,
-    client::PatchType,
-    request::{Change, ChangeStream},
-};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::secret::SECRET;
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::kinds::{Kind, rbac};
+use apiserver::client::PatchType;
+use apiserver::request::{Change, ChangeStream};
+use apiserver::{ApiError, Config};
 use auth::User;
 use serde_json::{Value, json};
 use store::{MemoryStorage, State};
@@ -18,7 +18,7 @@ fn config_map(name: &str, data: &Value) -> Value {
     json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name, "labels": { "app": name } }, "data": data })
 }
 
-fn told(result: Result<Value, ApiError>) -> (u16, String) {
+fn code_and_text(result: Result<Value, ApiError>) -> (u16, String) {
     result.map_or_else(
         |error| (error.code(), error.to_string()),
         |value| (200, value["kind"].as_str().unwrap_or_default().to_owned()),
@@ -28,8 +28,9 @@ fn told(result: Result<Value, ApiError>) -> (u16, String) {
 #[tokio::test]
 async fn errors_match_upstream() {
     let (_server, admin) = cluster().await;
-    let create =
-        async |kind: &'static Kind, namespace: &str, object: Value| told(admin.create(kind, namespace, &object).await);
+    let create = async |kind: &'static Kind, namespace: &str, object: Value| {
+        code_and_text(admin.create(kind, namespace, &object).await)
+    };
     let cases = [
         (create(&CONFIG_MAP, "default", config_map("a", &json!({}))).await, 200, "ConfigMap"),
         (create(&CONFIG_MAP, "default", config_map("a", &json!({}))).await, 409, "configmaps \"a\" already exists"),
@@ -44,14 +45,14 @@ async fn errors_match_upstream() {
             422,
             "ConfigMap \"\" is invalid: metadata.name: Required value: name or generateName is required",
         ),
-        (told(admin.get(&CONFIG_MAP, "default", "none").await), 404, "configmaps \"none\" not found"),
+        (code_and_text(admin.get(&CONFIG_MAP, "default", "none").await), 404, "configmaps \"none\" not found"),
         (
-            told(admin.delete(&NAMESPACE, "", "default", &Value::Null).await),
+            code_and_text(admin.delete(&NAMESPACE, "", "default", &Value::Null).await),
             403,
             "namespaces \"default\" is forbidden: this namespace may not be deleted",
         ),
         (
-            told(admin.delete(&CONFIG_MAP, "default", "a", &json!({ "preconditions": { "uid": "x" } })).await),
+            code_and_text(admin.delete(&CONFIG_MAP, "default", "a", &json!({ "preconditions": { "uid": "x" } })).await),
             409,
             "Operation cannot be fulfilled on configmaps \"a\": Precondition failed: UID in precondition: x",
         ),
@@ -71,7 +72,7 @@ async fn no_op_write_creates_no_revision() {
     let patch = json!({ "data": { "k": "w" } });
     let changed = admin.patch(&CONFIG_MAP, "default", "a", "", &patch, PatchType::MergePatch).await.unwrap();
     assert_ne!(changed["metadata"]["resourceVersion"], made["metadata"]["resourceVersion"]);
-    let stale = told(admin.update(&CONFIG_MAP, "", &made).await);
+    let stale = code_and_text(admin.update(&CONFIG_MAP, "", &made).await);
     assert_eq!(stale.0, 409, "{}", stale.1);
 }
 
@@ -103,7 +104,7 @@ async fn finalizers_delay_deletion() {
     assert!(dying["metadata"]["deletionTimestamp"].is_string());
     let free = json!({ "metadata": { "finalizers": null } });
     admin.patch(&CONFIG_MAP, "default", "a", "", &free, PatchType::MergePatch).await.unwrap();
-    assert_eq!(told(admin.get(&CONFIG_MAP, "default", "a").await).0, 404);
+    assert_eq!(code_and_text(admin.get(&CONFIG_MAP, "default", "a").await).0, 404);
 }
 
 #[tokio::test]
@@ -154,14 +155,14 @@ async fn any_server_serves_pages_within_history_then_only_the_first() {
 async fn next(feed: &mut Box<dyn ChangeStream>) -> Vec<String> {
     let changes = feed.next().await.unwrap();
     let name = |record: &store::Record| apiserver::object::name_of(&record.key).to_owned();
-    let told = changes.iter().map(|change| match change {
+    let described = changes.iter().map(|change| match change {
         Change::Added(record) => format!("added {}", name(record)),
         Change::Modified(record) => format!("modified {}", name(record)),
         Change::Deleted(record, _) => format!("deleted {}", name(record)),
         Change::Bookmark { initial, .. } => format!("bookmark {initial}"),
         Change::Failed(error) => format!("failed {error}"),
     });
-    told.collect()
+    described.collect()
 }
 
 #[tokio::test]
@@ -191,9 +192,9 @@ async fn selecting_watch_sees_objects_enter_and_leave() {
 #[tokio::test]
 async fn denies_what_no_role_grants() {
     let (server, admin) = cluster().await;
-    let follower = tokio::spawn(async move { server.follow().await });
-    let account = admin.of(User::service_account("default", "s", ""), "test");
-    assert_eq!(told(account.get(&SECRET, "default", "a").await).0, 403);
+    let follower = tokio::spawn(async move { server.run_sync().await });
+    let account = admin.as_user(User::service_account("default", "s", ""), "test");
+    assert_eq!(code_and_text(account.get(&SECRET, "default", "a").await).0, 403);
     let role = json!({ "metadata": { "name": "r" }, "rules": [{ "apiGroups": [""], "resources": ["secrets"], "verbs": ["get"] }] });
     admin.create(&rbac::ROLE, "default", &role).await.unwrap();
     let binding = json!({
@@ -203,13 +204,13 @@ async fn denies_what_no_role_grants() {
     });
     admin.create(&rbac::ROLE_BINDING, "default", &binding).await.unwrap();
     let allowed = async {
-        while told(account.get(&SECRET, "default", "a").await).0 == 403 {
+        while code_and_text(account.get(&SECRET, "default", "a").await).0 == 403 {
             tokio::task::yield_now().await;
         }
-        told(account.get(&SECRET, "default", "a").await).0
+        code_and_text(account.get(&SECRET, "default", "a").await).0
     };
     assert_eq!(tokio::time::timeout(std::time::Duration::from_secs(10), allowed).await.unwrap(), 404);
-    assert_eq!(told(account.get(&SERVICE_ACCOUNT, "default", "default").await).0, 403);
+    assert_eq!(code_and_text(account.get(&SERVICE_ACCOUNT, "default", "default").await).0, 403);
     follower.abort();
 }
 
@@ -227,10 +228,10 @@ async fn new_permission_applies_immediately_on_every_server() {
     let storage = MemoryStorage::new(State::default());
     let (one, admin) = cluster_on(&storage, Config::default()).await;
     let (two, _) = cluster_on(&storage, Config::default()).await;
-    let followers = [one, two.clone()].map(|server| tokio::spawn(async move { server.follow().await }));
+    let followers = [one, two.clone()].map(|server| tokio::spawn(async move { server.run_sync().await }));
     for number in 0..50 {
         let (name, user) = (format!("r{number}"), format!("u{number}"));
-        let asks = two.client().of(User::new(&user, &["system:authenticated"]), "test");
+        let asks = two.client().as_user(User::new(&user, &["system:authenticated"]), "test");
         assert_eq!(asks.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 403);
         let rule = json!({ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"] });
         let role = json!({ "metadata": { "name": name }, "rules": [rule] });

@@ -1,14 +1,14 @@
 //! The pod lifecycle in the API: creation, binding, kubelet access and deletion.
 
-use api::kinds::{
-    config_map::CONFIG_MAP,
-    node::NODE,
-    pod::{POD, binding::BINDING},
-    priority_class::PRIORITY_CLASS,
-    secret::SECRET,
-    service_account::SERVICE_ACCOUNT,
-};
-use apiserver::{ApiError, Client, client::PatchType};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::pod::binding::BINDING;
+use api::kinds::priority_class::PRIORITY_CLASS;
+use api::kinds::secret::SECRET;
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use apiserver::client::PatchType;
+use apiserver::{ApiError, Client};
 use auth::User;
 use serde_json::{Value, json};
 
@@ -27,15 +27,15 @@ async fn create(client: &Client, name: &str, spec: Value) -> Result<Value, ApiEr
 
 async fn bind(client: &Client, name: &str, node: &str) -> Result<Value, ApiError> {
     let binding = json!({ "metadata": { "name": name }, "target": { "kind": "Node", "name": node } });
-    client.create_part(&POD, "default", name, "binding", &binding).await
+    client.create_subresource(&POD, "default", name, "binding", &binding).await
 }
 
 async fn patch(client: &Client, name: &str, part: &str, patch: Value) -> Result<Value, ApiError> {
     client.patch(&POD, "default", name, part, &patch, PatchType::MergePatch).await
 }
 
-fn told(answer: Result<Value, ApiError>) -> (u16, String) {
-    answer.map_or_else(|error| (error.code(), error.to_string()), |value| (200, value.to_string()))
+fn code_and_text(outcome: Result<Value, ApiError>) -> (u16, String) {
+    outcome.map_or_else(|error| (error.code(), error.to_string()), |value| (200, value.to_string()))
 }
 
 #[tokio::test]
@@ -86,15 +86,16 @@ async fn explicit_pod_settings_are_kept() {
         json!({ "metadata": { "name": "usual" }, "value": 7, "globalDefault": true, "preemptionPolicy": "Never" });
     admin.create(&PRIORITY_CLASS, "", &class).await.unwrap();
     let usual = create(&admin, "usual", json!({})).await.unwrap();
-    let told = (&usual["spec"]["priority"], &usual["spec"]["priorityClassName"], &usual["spec"]["preemptionPolicy"]);
-    assert_eq!(told, (&json!(7), &json!("usual"), &json!("Never")));
+    let code_and_text =
+        (&usual["spec"]["priority"], &usual["spec"]["priorityClassName"], &usual["spec"]["preemptionPolicy"]);
+    assert_eq!(code_and_text, (&json!(7), &json!("usual"), &json!("Never")));
 }
 
 #[tokio::test]
 async fn rejects_invalid_pods() {
     let (_server, admin) = cluster().await;
     let check = async |spec: Value, code: u16, expect: &str| {
-        let (got, message) = told(create(&admin, "p", spec).await);
+        let (got, message) = code_and_text(create(&admin, "p", spec).await);
         assert_eq!((got, message.as_str()), (code, expect));
     };
     let message =
@@ -108,7 +109,7 @@ async fn rejects_invalid_pods() {
     check(json!({ "priority": 5 }), 403, message).await;
     let message = r#"Pod "p" is invalid: spec.containers: Required value"#;
     check(json!({ "containers": null }), 422, message).await;
-    let nowhere = told(admin.create(&POD, "nowhere", &pod("p", json!({ "serviceAccountName": "no" }))).await);
+    let nowhere = code_and_text(admin.create(&POD, "nowhere", &pod("p", json!({ "serviceAccountName": "no" }))).await);
     assert_eq!(nowhere, (404, r#"namespaces "nowhere" not found"#.to_owned()));
 }
 
@@ -126,10 +127,10 @@ async fn pod_is_bound_only_once() {
     let pod = admin.get(&POD, "default", "p").await.unwrap();
     assert_eq!((&pod["spec"]["nodeName"], &pod["metadata"]["labels"]), (&json!("n1"), &zone));
     assert_eq!(pod["status"]["conditions"][0]["type"], "PodScheduled");
-    let again = told(bind(&admin, "p", "n2").await);
+    let again = code_and_text(bind(&admin, "p", "n2").await);
     let message = r#"Operation cannot be fulfilled on pods/binding "p": pod p is already assigned to node "n1""#;
     assert_eq!(again, (409, message.to_owned()));
-    assert_eq!(told(bind(&admin, "none", "n1").await), (404, r#"pods "none" not found"#.to_owned()));
+    assert_eq!(code_and_text(bind(&admin, "none", "n1").await), (404, r#"pods "none" not found"#.to_owned()));
     create(&admin, "q", json!({})).await.unwrap();
     let old_way = json!({ "metadata": { "name": "q" }, "target": { "name": "n2" } });
     admin.create(&BINDING, "default", &old_way).await.unwrap();
@@ -151,28 +152,28 @@ async fn scheduled_pod_gets_grace_period() {
     bind(&admin, "q", "n1").await.unwrap();
     let gone = admin.delete(&POD, "default", "free", &Value::Null).await.unwrap();
     assert_eq!((&gone["kind"], &gone["metadata"]["deletionGracePeriodSeconds"]), (&json!("Pod"), &json!(0)));
-    assert_eq!(told(admin.get(&POD, "default", "free").await).0, 404);
+    assert_eq!(code_and_text(admin.get(&POD, "default", "free").await).0, 404);
 
     let dying = admin.delete(&POD, "default", "p", &Value::Null).await.unwrap();
     assert_eq!(dying["metadata"]["deletionGracePeriodSeconds"], 30);
     assert_eq!(dying["metadata"]["generation"], 2);
     let status = patch(&admin, "p", "status", json!({ "status": { "phase": "Succeeded" } })).await.unwrap();
     assert_eq!(status["metadata"]["deletionTimestamp"], dying["metadata"]["deletionTimestamp"]);
-    assert_eq!(told(bind(&admin, "p", "n2").await).0, 409);
+    assert_eq!(code_and_text(bind(&admin, "p", "n2").await).0, 409);
     let other = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": "other" } });
-    assert_eq!(told(admin.delete(&POD, "default", "p", &other).await).0, 409);
+    assert_eq!(code_and_text(admin.delete(&POD, "default", "p", &other).await).0, 409);
     let this = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": dying["metadata"]["uid"] } });
     admin.delete(&POD, "default", "p", &this).await.unwrap();
-    assert_eq!(told(admin.get(&POD, "default", "p").await).0, 404);
+    assert_eq!(code_and_text(admin.get(&POD, "default", "p").await).0, 404);
 
     let eviction = json!({ "metadata": { "name": "q" }, "deleteOptions": { "gracePeriodSeconds": 5 } });
-    let answer = admin.create_part(&POD, "default", "q", "eviction", &eviction).await.unwrap();
-    assert_eq!((&answer["status"], &answer["code"]), (&json!("Success"), &json!(201)));
+    let outcome = admin.create_subresource(&POD, "default", "q", "eviction", &eviction).await.unwrap();
+    assert_eq!((&outcome["status"], &outcome["code"]), (&json!("Success"), &json!(201)));
     let evicted = admin.get(&POD, "default", "q").await.unwrap();
     assert_eq!(evicted["metadata"]["deletionGracePeriodSeconds"], 5);
     assert_eq!(evicted["status"]["conditions"][1]["reason"], "EvictionByEvictionAPI");
     let wrong = json!({ "metadata": { "name": "x" } });
-    assert_eq!(told(admin.create_part(&POD, "default", "q", "eviction", &wrong).await).0, 400);
+    assert_eq!(code_and_text(admin.create_subresource(&POD, "default", "q", "eviction", &wrong).await).0, 400);
 }
 
 #[tokio::test]
@@ -185,7 +186,7 @@ async fn pod_fields_change_through_their_subresources() {
     )
     .await
     .unwrap();
-    let refused = told(patch(&admin, "p", "", json!({ "spec": { "hostname": "h" } })).await);
+    let refused = code_and_text(patch(&admin, "p", "", json!({ "spec": { "hostname": "h" } })).await);
     assert_eq!(refused.0, 422);
     let start = r#"Pod "p" is invalid: spec: Forbidden: pod updates may not change fields other than `spec.containers[*].image`"#;
     assert!(refused.1.starts_with(start), "{}", refused.1);
@@ -199,7 +200,7 @@ async fn pod_fields_change_through_their_subresources() {
     );
     let debug =
         json!({ "spec": { "ephemeralContainers": [{ "name": "e", "image": "i", "targetContainerName": "a" }] } });
-    assert_eq!(told(patch(&admin, "p", "", debug.clone()).await).0, 422);
+    assert_eq!(code_and_text(patch(&admin, "p", "", debug.clone()).await).0, 422);
     let debugged =
         admin.patch(&POD, "default", "p", "ephemeralcontainers", &debug, PatchType::StrategicPatch).await.unwrap();
     assert_eq!(debugged["spec"]["ephemeralContainers"][0]["imagePullPolicy"], "Always");
@@ -214,11 +215,11 @@ async fn pod_fields_change_through_their_subresources() {
 #[tokio::test]
 async fn go_client_can_write_back_what_it_read() {
     let (_server, admin) = cluster().await;
-    let said = json!({ "nodeName": "", "containers": [{
+    let reported = json!({ "nodeName": "", "containers": [{
         "name": "a", "image": "i:1", "tty": false, "env": [{ "name": "E", "value": "" }],
         "ports": [{ "containerPort": 80, "hostPort": 0, "protocol": "" }],
     }] });
-    let made = create(&admin, "p", said).await.unwrap();
+    let made = create(&admin, "p", reported).await.unwrap();
     let read = &made["spec"]["containers"][0];
     assert_eq!((&read["env"], &read["tty"]), (&json!([{ "name": "E" }]), &Value::Null));
     assert_eq!(read["ports"], json!([{ "containerPort": 80, "protocol": "TCP" }]));
@@ -232,8 +233,8 @@ async fn go_client_can_write_back_what_it_read() {
 #[tokio::test]
 async fn kubelet_accesses_only_pods_on_its_node() {
     let (server, admin) = cluster().await;
-    let follower = tokio::spawn(async move { server.follow().await });
-    let kubelet = admin.of(User::new("system:node:n1", &["system:nodes"]), "kubelet");
+    let follower = tokio::spawn(async move { server.run_sync().await });
+    let kubelet = admin.as_user(User::new("system:node:n1", &["system:nodes"]), "kubelet");
     admin.create(&NODE, "", &json!({ "metadata": { "name": "n1" } })).await.unwrap();
     for name in ["s", "other"] {
         admin.create(&SECRET, "default", &json!({ "metadata": { "name": name } })).await.unwrap();
@@ -246,40 +247,41 @@ async fn kubelet_accesses_only_pods_on_its_node() {
 
     kubelet.get(&SECRET, "default", "s").await.unwrap();
     kubelet.get(&POD, "default", "own").await.unwrap();
-    assert_eq!(told(kubelet.get(&SECRET, "default", "other").await).0, 403);
-    assert_eq!(told(kubelet.get(&POD, "default", "foreign").await).0, 403);
-    assert_eq!(told(kubelet.get(&CONFIG_MAP, "default", "kube-root-ca.crt").await).0, 404);
+    assert_eq!(code_and_text(kubelet.get(&SECRET, "default", "other").await).0, 403);
+    assert_eq!(code_and_text(kubelet.get(&POD, "default", "foreign").await).0, 403);
+    assert_eq!(code_and_text(kubelet.get(&CONFIG_MAP, "default", "kube-root-ca.crt").await).0, 404);
     let mine = kubelet.list(&POD, "", &[("fieldSelector", "spec.nodeName=n1")]).await.unwrap();
     assert_eq!(mine.records.len(), 1);
     assert_eq!(kubelet.list(&POD, "", &[]).await.unwrap_err().code(), 403);
 
     patch(&kubelet, "own", "status", json!({ "status": { "phase": "Running", "podIP": "10.0.0.1" } })).await.unwrap();
     let message = r#"pods "foreign" is forbidden: node "n1" can only update pod status for pods with spec.nodeName set to itself"#;
-    let foreign = told(patch(&kubelet, "foreign", "status", json!({ "status": { "phase": "Running" } })).await);
+    let foreign =
+        code_and_text(patch(&kubelet, "foreign", "status", json!({ "status": { "phase": "Running" } })).await);
     assert_eq!(foreign, (403, message.to_owned()));
     let evict = async |name: &str| {
         let eviction = json!({ "metadata": { "name": name } });
-        told(kubelet.create_part(&POD, "default", name, "eviction", &eviction).await)
+        code_and_text(kubelet.create_subresource(&POD, "default", name, "eviction", &eviction).await)
     };
     assert_eq!(evict("foreign").await.0, 403);
 
     let token = async |pod: &str, uid: &Value| {
         let bound = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod, "uid": uid });
-        let asked = json!({ "spec": { "audiences": [], "expirationSeconds": 3607, "boundObjectRef": bound } });
-        kubelet.create_part(&SERVICE_ACCOUNT, "default", "default", "token", &asked).await
+        let sent = json!({ "spec": { "audiences": [], "expirationSeconds": 3607, "boundObjectRef": bound } });
+        kubelet.create_subresource(&SERVICE_ACCOUNT, "default", "default", "token", &sent).await
     };
     let given = token("own", &own["metadata"]["uid"]).await.unwrap();
     assert!(given["status"]["token"].as_str().is_some_and(|token| token.matches('.').count() == 2));
-    assert_eq!(told(token("own", &json!("another")).await).0, 409);
-    assert_eq!(told(token("foreign", &json!("another")).await).0, 403);
+    assert_eq!(code_and_text(token("own", &json!("another")).await).0, 409);
+    assert_eq!(code_and_text(token("foreign", &json!("another")).await).0, 403);
 
-    assert_eq!(told(create(&kubelet, "made", json!({ "nodeName": "n1" })).await).0, 403);
+    assert_eq!(code_and_text(create(&kubelet, "made", json!({ "nodeName": "n1" })).await).0, 403);
     assert_eq!(evict("own").await.0, 200);
     let now = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": own["metadata"]["uid"] } });
     kubelet.delete(&POD, "default", "own", &now).await.unwrap();
-    assert_eq!(told(kubelet.delete(&POD, "default", "foreign", &now).await).0, 409);
+    assert_eq!(code_and_text(kubelet.delete(&POD, "default", "foreign", &now).await).0, 409);
     let any = json!({ "gracePeriodSeconds": 0 });
-    assert_eq!(told(kubelet.delete(&POD, "default", "foreign", &any).await).0, 403);
+    assert_eq!(code_and_text(kubelet.delete(&POD, "default", "foreign", &any).await).0, 403);
     follower.abort();
 }
 
@@ -290,15 +292,15 @@ async fn token_is_invalid_after_pod_deletion() {
     let pod = create(&admin, "p", json!({})).await.unwrap();
     let token = async |account: &str, pod: &str, uid: &Value| {
         let bound = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod, "uid": uid });
-        let asked = json!({ "spec": { "boundObjectRef": bound } });
-        admin.create_part(&SERVICE_ACCOUNT, "default", account, "token", &asked).await
+        let sent = json!({ "spec": { "boundObjectRef": bound } });
+        admin.create_subresource(&SERVICE_ACCOUNT, "default", account, "token", &sent).await
     };
-    assert_eq!(told(token("default", "none", &Value::Null).await).0, 404);
-    assert_eq!(told(token("s", "p", &Value::Null).await).0, 400);
+    assert_eq!(code_and_text(token("default", "none", &Value::Null).await).0, 404);
+    assert_eq!(code_and_text(token("s", "p", &Value::Null).await).0, 400);
     let given = token("default", "p", &pod["metadata"]["uid"]).await.unwrap();
     let review = async || {
-        let question = json!({ "metadata": {}, "spec": { "token": given["status"]["token"] } });
-        admin.create(&api::kinds::token::TOKEN_REVIEW, "", &question).await.unwrap()["status"].clone()
+        let review_body = json!({ "metadata": {}, "spec": { "token": given["status"]["token"] } });
+        admin.create(&api::kinds::token::TOKEN_REVIEW, "", &review_body).await.unwrap()["status"].clone()
     };
     let status = review().await;
     assert_eq!(status["user"]["username"], "system:serviceaccount:default:default");
@@ -321,5 +323,5 @@ async fn resize_stays_within_limit_range() {
     create(&admin, "p", sized("1")).await.unwrap();
     patch(&admin, "p", "resize", json!({ "spec": sized("2") })).await.unwrap();
     let why = r#"pods "p" is forbidden: maximum cpu usage per Container is 2, but limit is 3"#;
-    assert_eq!(told(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
+    assert_eq!(code_and_text(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
 }

@@ -1,8 +1,10 @@
 //! ResourceQuotas and LimitRanges.
 
-use api::kinds::{
-    config_map::CONFIG_MAP, limit_range::LIMIT_RANGE, pod::POD, resource_quota::RESOURCE_QUOTA, service::SERVICE,
-};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::limit_range::LIMIT_RANGE;
+use api::kinds::pod::POD;
+use api::kinds::resource_quota::RESOURCE_QUOTA;
+use api::kinds::service::SERVICE;
 use apiserver::Client;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -35,8 +37,9 @@ async fn concurrent_clients_cannot_exceed_quota() {
     let (fine, refused): (Vec<_>, Vec<_>) = made.into_iter().partition(Result::is_ok);
     assert_eq!((fine.len(), used(&admin).await), (10, json!({ "configmaps": "10" })));
     for error in refused.into_iter().map(Result::unwrap_err) {
-        let words = "exceeded quota: q, requested: configmaps=1, used: configmaps=10, limited: configmaps=10";
-        assert!(error.code() == 403 && error.to_string().contains(words), "{error}");
+        let expected_message =
+            "exceeded quota: q, requested: configmaps=1, used: configmaps=10, limited: configmaps=10";
+        assert!(error.code() == 403 && error.to_string().contains(expected_message), "{error}");
     }
 }
 
@@ -46,8 +49,8 @@ async fn quota_without_status_rejects() {
     let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "configmaps": "1" } } });
     admin.create(&RESOURCE_QUOTA, "default", &quota).await.unwrap();
     let error = admin.create(&CONFIG_MAP, "default", &named("c")).await.unwrap_err();
-    let words = "configmaps \"c\" is forbidden: status unknown for quota: q, resources: configmaps";
-    assert_eq!((error.code(), error.to_string().as_str()), (403, words));
+    let expected_message = "configmaps \"c\" is forbidden: status unknown for quota: q, resources: configmaps";
+    assert_eq!((error.code(), error.to_string().as_str()), (403, expected_message));
 }
 
 #[tokio::test]
@@ -71,8 +74,8 @@ async fn limit_range_sets_defaults_and_rejects() {
     assert_eq!(range["spec"]["limits"][0]["default"], json!({ "cpu": "1" }));
     let pod = |resources: Value| json!({ "metadata": { "name": "p" }, "spec": { "containers": [{ "name": "c", "image": "a:1", "resources": resources }] } });
     let error = admin.create(&POD, "default", &pod(json!({ "limits": { "cpu": "2" } }))).await.unwrap_err();
-    let words = "pods \"p\" is forbidden: maximum cpu usage per Container is 1, but limit is 2";
-    assert_eq!((error.code(), error.to_string().as_str()), (403, words));
+    let expected_message = "pods \"p\" is forbidden: maximum cpu usage per Container is 1, but limit is 2";
+    assert_eq!((error.code(), error.to_string().as_str()), (403, expected_message));
     let made = admin.create(&POD, "default", &pod(json!({}))).await.unwrap();
     let resources = &made["spec"]["containers"][0]["resources"];
     assert_eq!(*resources, json!({ "limits": { "cpu": "1" }, "requests": { "cpu": "100m" } }));

@@ -1,7 +1,10 @@
 //! Allocation and release of Service addresses and node ports.
 
-use api::kinds::{ip_address::IP_ADDRESS, service::SERVICE, service_cidr::SERVICE_CIDR};
-use apiserver::{ApiError, ApiServer, Client, Config, client::PatchType};
+use api::kinds::ip_address::IP_ADDRESS;
+use api::kinds::service::SERVICE;
+use api::kinds::service_cidr::SERVICE_CIDR;
+use apiserver::client::PatchType;
+use apiserver::{ApiError, ApiServer, Client, Config};
 use serde_json::{Value, json};
 use store::{MemoryStorage, State};
 
@@ -22,8 +25,8 @@ async fn change(client: &Client, name: &str, spec: Value) -> Result<Value, ApiEr
     client.patch(&SERVICE, "default", name, "", &json!({ "spec": spec }), PatchType::MergePatch).await
 }
 
-fn refusal(answer: Result<Value, ApiError>) -> String {
-    answer.unwrap_err().to_string()
+fn error_message(outcome: Result<Value, ApiError>) -> String {
+    outcome.unwrap_err().to_string()
 }
 
 async fn addresses(client: &Client) -> Vec<String> {
@@ -47,11 +50,11 @@ async fn address_is_exclusive_until_released() {
     let address = admin.get(&IP_ADDRESS, "", "10.0.0.3").await.unwrap();
     assert_eq!(address["spec"]["parentRef"], json!({ "resource": "services", "namespace": "default", "name": "a" }));
     assert_eq!(
-        refusal(create(&admin, "b", json!({ "ports": ports, "clusterIP": "10.0.0.3" })).await),
+        error_message(create(&admin, "b", json!({ "ports": ports, "clusterIP": "10.0.0.3" })).await),
         r#"Service "b" is invalid: spec.clusterIPs: Invalid value: ["10.0.0.3"]: failed to allocate IP 10.0.0.3: provided IP is already allocated"#
     );
     assert_eq!(
-        refusal(create(&admin, "b", json!({ "ports": ports, "clusterIP": "10.0.0.9" })).await),
+        error_message(create(&admin, "b", json!({ "ports": ports, "clusterIP": "10.0.0.9" })).await),
         r#"Service "b" is invalid: spec.clusterIPs: Invalid value: ["10.0.0.9"]: failed to allocate IP 10.0.0.9: the provided network does not match the current range"#
     );
     for name in ["b", "c", "d", "e", "f"] {
@@ -59,7 +62,7 @@ async fn address_is_exclusive_until_released() {
     }
     assert_eq!(addresses(&admin).await, ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4", "10.0.0.5", "10.0.0.6"]);
     assert!(
-        refusal(create(&admin, "g", json!({ "ports": ports })).await)
+        error_message(create(&admin, "g", json!({ "ports": ports })).await)
             .ends_with("failed to allocate a serviceIP: range is full")
     );
     let gone = admin.delete(&SERVICE, "default", "a", &Value::Null).await.unwrap();
@@ -79,11 +82,11 @@ async fn allocates_and_releases_node_ports() {
     let named = create(&admin, "a", spec(json!({ "port": 80, "nodePort": 30001 }))).await.unwrap();
     assert_eq!(named["spec"]["ports"][0]["nodePort"], 30001);
     assert_eq!(
-        refusal(create(&admin, "b", spec(json!({ "port": 80, "nodePort": 30001 }))).await),
+        error_message(create(&admin, "b", spec(json!({ "port": 80, "nodePort": 30001 }))).await),
         r#"Service "b" is invalid: spec.ports[0].nodePort: Invalid value: 30001: provided port is already allocated"#
     );
     assert_eq!(
-        refusal(create(&admin, "b", spec(json!({ "port": 80, "nodePort": 80 }))).await),
+        error_message(create(&admin, "b", spec(json!({ "port": 80, "nodePort": 80 }))).await),
         r#"Service "b" is invalid: spec.ports[0].nodePort: Invalid value: 80: provided port is not in the valid range. The range of valid ports is 30000-30002"#
     );
     let both = json!({ "type": "NodePort", "ports": [
@@ -96,7 +99,7 @@ async fn allocates_and_releases_node_ports() {
     let balancer = create(&admin, "c", balancer).await.unwrap();
     assert!((30_000..=30_002).contains(&balancer["spec"]["healthCheckNodePort"].as_i64().unwrap()));
     let full = create(&admin, "d", spec(json!({ "port": 80 }))).await;
-    assert!(refusal(full).ends_with("failed to allocate a nodePort: range is full"));
+    assert!(error_message(full).ends_with("failed to allocate a nodePort: range is full"));
     let plain = change(&admin, "a", json!({ "type": "ClusterIP" })).await.unwrap();
     assert_eq!(plain["spec"]["ports"][0].get("nodePort"), None);
     let heir = create(&admin, "d", spec(json!({ "port": 80 }))).await.unwrap();

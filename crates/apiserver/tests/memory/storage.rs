@@ -1,12 +1,12 @@
 //! Admission of claims, volumes and storage classes.
 
-use api::{
-    kinds::{
-        Kind, limit_range::LIMIT_RANGE, persistent_volume::PERSISTENT_VOLUME,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, resource_quota::RESOURCE_QUOTA, storage_class::STORAGE_CLASS,
-    },
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::limit_range::LIMIT_RANGE;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::resource_quota::RESOURCE_QUOTA;
+use api::kinds::storage_class::STORAGE_CLASS;
+use api::meta;
 use apiserver::Client;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -106,8 +106,8 @@ async fn bound_claim_expands_if_class_allows() {
     };
     assert_eq!(grow("a", "growing").await.unwrap()["spec"]["resources"]["requests"]["storage"], "2Gi");
     let error = grow("b", "fixed").await.unwrap_err();
-    let words = "persistentvolumeclaims \"b\" is forbidden: only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
-    assert_eq!((error.code(), error.to_string().as_str()), (403, words));
+    let expected_message = "persistentvolumeclaims \"b\" is forbidden: only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
+    assert_eq!((error.code(), error.to_string().as_str()), (403, expected_message));
     let error = grow("c", "").await.unwrap_err();
     assert_eq!(error.code(), 403, "{error}");
 }
@@ -123,8 +123,8 @@ async fn claims_respect_limit_ranges() {
     let mut large = claim("b", "growing".into());
     large["spec"]["resources"]["requests"]["storage"] = "3Gi".into();
     let error = admin.create(CLAIM, "default", &large).await.unwrap_err();
-    let words = "persistentvolumeclaims \"b\" is forbidden: maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi";
-    assert_eq!((error.code(), error.to_string().as_str()), (403, words));
+    let expected_message = "persistentvolumeclaims \"b\" is forbidden: maximum storage usage per PersistentVolumeClaim is 2Gi, but request is 3Gi";
+    assert_eq!((error.code(), error.to_string().as_str()), (403, expected_message));
     let mut bound = bind(&admin, made).await;
     bound["spec"]["resources"]["requests"]["storage"] = "3Gi".into();
     let error = admin.update(CLAIM, "", &bound).await.unwrap_err();
@@ -148,11 +148,11 @@ async fn concurrent_claims_cannot_exceed_quota() {
     let used = async || admin.get(&RESOURCE_QUOTA, "default", "q").await.unwrap()["status"]["used"].clone();
     let full = json!({ "persistentvolumeclaims": "5", "requests.storage": "5Gi", OF_CLASS: "5Gi" });
     assert_eq!((fine.len(), used().await), (5, full));
-    let words = format!(
+    let expected_message = format!(
         "exceeded quota: q, requested: {OF_CLASS}=1Gi,requests.storage=1Gi, used: {OF_CLASS}=5Gi,requests.storage=5Gi"
     );
     for error in refused.into_iter().map(Result::unwrap_err) {
-        assert!(error.code() == 403 && error.to_string().contains(&words), "{error}");
+        assert!(error.code() == 403 && error.to_string().contains(&expected_message), "{error}");
     }
     let mut bound = bind(&admin, fine.into_iter().next().unwrap().unwrap()).await;
     bound["spec"]["resources"]["requests"]["storage"] = "2Gi".into();

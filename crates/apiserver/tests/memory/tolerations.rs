@@ -1,7 +1,10 @@
 //! How long pods tolerate an unreachable node by default.
 
-use api::kinds::{persistent_volume::PERSISTENT_VOLUME, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, pod::POD};
-use apiserver::{Client, Config, client::PatchType};
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
+use apiserver::client::PatchType;
+use apiserver::{Client, Config};
 use serde_json::{Value, json};
 use store::{MemoryStorage, State};
 

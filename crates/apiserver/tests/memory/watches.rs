@@ -1,6 +1,7 @@
 //! How a watch ends.
 
-use api::kinds::{config_map::CONFIG_MAP, secret::SECRET};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::secret::SECRET;
 use apiserver::request::Change;
 use serde_json::json;
 

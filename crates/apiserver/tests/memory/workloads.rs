@@ -1,6 +1,7 @@
 //! Workload generations, statuses and the `scale` subresource.
 
-use api::kinds::{deployment::DEPLOYMENT, replica_set::REPLICA_SET};
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::replica_set::REPLICA_SET;
 use apiserver::client::PatchType;
 use serde_json::{Value, json};
 
@@ -33,9 +34,9 @@ async fn reads_and_writes_scale() {
         assert_eq!(admin.update(kind, "scale", &next).await.unwrap()["spec"], json!({}));
         let negative = json!({ "spec": { "replicas": -1 } });
         let error = admin.patch(kind, "default", "web", "scale", &negative, PatchType::MergePatch).await.unwrap_err();
-        let words = "Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value: -1: must be greater than or \
+        let expected_message = "Scale.autoscaling \"web\" is invalid: spec.replicas: Invalid value: -1: must be greater than or \
                      equal to 0";
-        assert_eq!((error.code(), error.to_string().as_str()), (422, words));
+        assert_eq!((error.code(), error.to_string().as_str()), (422, expected_message));
     }
 }
 

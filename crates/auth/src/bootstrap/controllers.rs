@@ -1,12 +1,12 @@
 //! The controller roles, `system:controller:<name>`. Each is bound to the ServiceAccount of that name in kube-system.
 
-use super::{CERTIFICATES, EVENTS, READ, RuleRow, named, on};
+use super::{CERTIFICATES, EVENTS, READ, RuleSpec, named, on};
 
 /// The name prefix of controller roles.
 pub const PREFIX: &str = "system:controller:";
 
 /// Each controller's ServiceAccount name and permissions.
-pub const CONTROLLERS: &[(&str, &[RuleRow])] = &[
+pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     (
         // Mesh-specific: obtains ACME certificates for Ingresses and Gateways.
         "acme-controller",

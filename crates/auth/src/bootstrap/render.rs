@@ -1,18 +1,14 @@
 //! Renders the default roles and bindings as objects, and reconciles them with the existing ones. An administrator's
 //! additions are kept. Missing parts are restored unless the object has `autoupdate: "false"`.
 
-use api::{
-    kinds::read::{child, items},
-    meta,
-};
+use api::kinds::read::{child, items};
+use api::meta;
 use serde_json::{Value, json};
 
-use super::{
-    AUTOUPDATE, BindingRow, LABEL, RoleRow, RuleRow,
-    controllers::{CONTROLLERS, PREFIX},
-    roles::{BINDINGS, NAMESPACED_ROLES, SYSTEM_ROLES},
-    users::USER_ROLES,
-};
+use super::controllers::{CONTROLLERS, PREFIX};
+use super::roles::{BINDINGS, NAMESPACED_ROLES, SYSTEM_ROLES};
+use super::users::USER_ROLES;
+use super::{AUTOUPDATE, BindingSpec, LABEL, RoleSpec, RuleSpec};
 use crate::rbac::{GROUP, Rule, aggregate};
 
 const API_VERSION: &str = "rbac.authorization.k8s.io/v1";
@@ -46,51 +42,53 @@ pub fn desired() -> Vec<Value> {
 /// Returns the changes that restore the defaults. `existing` looks up an object by kind, namespace and name.
 #[must_use]
 pub fn missing<'a>(existing: impl Fn(&str, &str, &str) -> Option<&'a Value>) -> Vec<Change> {
-    let change = |wanted: Value| match existing(meta::kind(&wanted), meta::namespace(&wanted), meta::name(&wanted)) {
-        None => Some(Change::Create(wanted)),
-        Some(present) => repair(present, wanted),
-    };
+    let change =
+        |expected: Value| match existing(meta::kind(&expected), meta::namespace(&expected), meta::name(&expected)) {
+            None => Some(Change::Create(expected)),
+            Some(present) => repair(present, expected),
+        };
     desired().into_iter().filter_map(change).collect()
 }
 
-fn repair(present: &Value, wanted: Value) -> Option<Change> {
+fn repair(present: &Value, expected: Value) -> Option<Change> {
     if meta::annotation(present, AUTOUPDATE) == Some("false") {
         return None;
     }
-    if present.get("roleRef") != wanted.get("roleRef") {
-        return Some(Change::Replace(wanted));
+    if present.get("roleRef") != expected.get("roleRef") {
+        return Some(Change::Replace(expected));
     }
     let mut repaired = present.clone();
     for map in ["labels", "annotations"] {
-        add_entries(&mut repaired, map, &wanted);
+        add_entries(&mut repaired, map, &expected);
     }
-    match wanted.get("aggregationRule") {
+    match expected.get("aggregationRule") {
         Some(rule) => repaired["aggregationRule"] = rule.clone(),
-        None if wanted.get("rules").is_some() => add_rules(&mut repaired, &wanted),
-        None => add_items(&mut repaired, "subjects", items(&wanted, "/subjects")),
+        None if expected.get("rules").is_some() => add_rules(&mut repaired, &expected),
+        None => add_items(&mut repaired, "subjects", items(&expected, "/subjects")),
     }
     (repaired != *present).then_some(Change::Update(repaired))
 }
 
-fn add_entries(object: &mut Value, map: &str, wanted: &Value) {
-    let Some(wanted) = wanted["metadata"][map].as_object() else { return };
+fn add_entries(object: &mut Value, map: &str, expected: &Value) {
+    let Some(expected) = expected["metadata"][map].as_object() else { return };
     let Some(present) = object.get_mut("metadata").and_then(|metadata| child(metadata, map)) else { return };
-    for (key, value) in wanted {
+    for (key, value) in expected {
         present.entry(key.as_str()).or_insert_with(|| value.clone());
     }
 }
 
 /// Adds the rules that the role does not fully cover.
-fn add_rules(object: &mut Value, wanted: &Value) {
+fn add_rules(object: &mut Value, expected: &Value) {
     let held = Rule::of_role(object);
     let covered = |rule: &Rule| rule.atoms().iter().all(|atom| held.iter().any(|own| own.covers(atom)));
-    let lacking: Vec<Value> = Rule::of_role(wanted).iter().filter(|rule| !covered(rule)).map(Rule::to_value).collect();
+    let lacking: Vec<Value> =
+        Rule::of_role(expected).iter().filter(|rule| !covered(rule)).map(Rule::to_value).collect();
     add_items(object, "rules", &lacking);
 }
 
-fn add_items(object: &mut Value, list: &str, wanted: &[Value]) {
+fn add_items(object: &mut Value, list: &str, expected: &[Value]) {
     let present = items(object, &format!("/{list}")).to_vec();
-    let lacking: Vec<Value> = wanted.iter().filter(|item| !present.contains(item)).cloned().collect();
+    let lacking: Vec<Value> = expected.iter().filter(|item| !present.contains(item)).cloned().collect();
     if !lacking.is_empty() {
         object[list] = present.into_iter().chain(lacking).collect();
     }
@@ -109,15 +107,15 @@ fn fill_aggregated(objects: &mut [Value]) {
     }
 }
 
-fn role(row: &RoleRow) -> Value {
+fn role(row: &RoleSpec) -> Value {
     let kind = if row.namespace.is_empty() { "ClusterRole" } else { "Role" };
     let mut role = object(kind, row.namespace, row.name);
     role["rules"] = row.rules.iter().map(rule).collect();
-    if !row.part_of.is_empty() {
-        role["metadata"]["labels"][aggregate_label(row.part_of)] = "true".into();
+    if !row.aggregate_to.is_empty() {
+        role["metadata"]["labels"][aggregate_label(row.aggregate_to)] = "true".into();
     }
-    if !row.made_of.is_empty() {
-        let selector = json!({ "matchLabels": { aggregate_label(row.made_of): "true" } });
+    if !row.aggregates.is_empty() {
+        let selector = json!({ "matchLabels": { aggregate_label(row.aggregates): "true" } });
         role["aggregationRule"] = json!({ "clusterRoleSelectors": [selector] });
     }
     role
@@ -127,25 +125,25 @@ fn aggregate_label(whole: &str) -> String {
     format!("{GROUP}/aggregate-to-{whole}")
 }
 
-fn rule(row: &RuleRow) -> Value {
+fn rule(row: &RuleSpec) -> Value {
     let rule = Rule {
-        verbs: words(row.verbs),
-        api_groups: if row.resources.is_empty() { Vec::new() } else { words(row.groups) },
-        resources: if row.resources.is_empty() { Vec::new() } else { words(row.resources) },
-        resource_names: if row.names.is_empty() { Vec::new() } else { words(row.names) },
-        non_resource_urls: if row.urls.is_empty() { Vec::new() } else { words(row.urls) },
+        verbs: split_list(row.verbs),
+        api_groups: if row.resources.is_empty() { Vec::new() } else { split_list(row.groups) },
+        resources: if row.resources.is_empty() { Vec::new() } else { split_list(row.resources) },
+        resource_names: if row.names.is_empty() { Vec::new() } else { split_list(row.names) },
+        non_resource_urls: if row.urls.is_empty() { Vec::new() } else { split_list(row.urls) },
     };
     rule.to_value()
 }
 
 /// Splits a comma-separated list and sorts it, as upstream does.
-pub(crate) fn words(list: &str) -> Vec<String> {
-    let mut words: Vec<String> = list.split(',').map(str::to_owned).collect();
-    words.sort_unstable();
-    words
+pub(crate) fn split_list(list: &str) -> Vec<String> {
+    let mut entries: Vec<String> = list.split(',').map(str::to_owned).collect();
+    entries.sort_unstable();
+    entries
 }
 
-fn binding(row: &BindingRow) -> Value {
+fn binding(row: &BindingSpec) -> Value {
     let (kind, role) = match row.namespace {
         "" => ("ClusterRoleBinding", "ClusterRole"),
         _ => ("RoleBinding", "Role"),
@@ -165,7 +163,7 @@ fn subject(kind: &str, name: &str) -> Value {
     }
 }
 
-fn controller_role(name: &str, rules: &[RuleRow]) -> Value {
+fn controller_role(name: &str, rules: &[RuleSpec]) -> Value {
     let mut role = object("ClusterRole", "", &format!("{PREFIX}{name}"));
     role["rules"] = rules.iter().map(rule).collect();
     role

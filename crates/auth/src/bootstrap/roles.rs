@@ -1,10 +1,10 @@
 //! The roles of system components, the namespaced roles, and all bindings except those of controllers.
 
-use super::{BindingRow, CERTIFICATES, EVENTS, READ, RoleRow, RuleRow, named, on, role, urls};
+use super::{BindingSpec, CERTIFICATES, EVENTS, READ, RoleSpec, RuleSpec, named, on, role, urls};
 use crate::user::{AUTHENTICATED, MASTERS, UNAUTHENTICATED};
 
 /// The permissions of every kubelet. The node authorizer adds those that depend on the node's pods.
-pub const NODE_RULES: &[RuleRow] = &[
+pub const NODE_RULES: &[RuleSpec] = &[
     on("create", "authentication.k8s.io", "tokenreviews"),
     on("create", "authorization.k8s.io", "subjectaccessreviews,localsubjectaccessreviews"),
     on(READ, "", "services"),
@@ -30,7 +30,7 @@ pub const NODE_RULES: &[RuleRow] = &[
 ];
 
 /// The roles of system components.
-pub const SYSTEM_ROLES: &[RoleRow] = &[
+pub const SYSTEM_ROLES: &[RoleSpec] = &[
     role(
         "system:discovery",
         &[urls("get", "/api,/api/*,/apis,/apis/*,/healthz,/livez,/openapi,/openapi/*,/readyz,/version,/version/")],
@@ -189,22 +189,22 @@ pub const SYSTEM_ROLES: &[RoleRow] = &[
 ];
 
 /// The namespaced roles.
-pub const NAMESPACED_ROLES: &[RoleRow] = &[
-    RoleRow {
+pub const NAMESPACED_ROLES: &[RoleSpec] = &[
+    RoleSpec {
         namespace: "kube-system",
         ..role(
             "extension-apiserver-authentication-reader",
             &[named(READ, "", "configmaps", "extension-apiserver-authentication")],
         )
     },
-    RoleRow {
+    RoleSpec {
         namespace: "kube-system",
         ..role(
             "system::leader-locking-kube-controller-manager",
             &[on("watch", "", "configmaps"), named("get,update", "", "configmaps", "kube-controller-manager")],
         )
     },
-    RoleRow {
+    RoleSpec {
         namespace: "kube-system",
         ..role(
             "system::leader-locking-kube-scheduler",
@@ -217,7 +217,7 @@ const CONTROLLER_MANAGER: (&str, &str) = ("User", "system:kube-controller-manage
 const SCHEDULER: (&str, &str) = ("User", "system:kube-scheduler");
 
 /// All bindings except those of controllers.
-pub const BINDINGS: &[BindingRow] = &[
+pub const BINDINGS: &[BindingSpec] = &[
     cluster("cluster-admin", &[("Group", MASTERS)]),
     cluster("system:monitoring", &[("Group", "system:monitoring")]),
     cluster("system:monitoring:nodes", &[("Group", "system:monitoring")]),
@@ -234,7 +234,7 @@ pub const BINDINGS: &[BindingRow] = &[
     cluster("system:service-account-issuer-discovery", &[("Group", "system:serviceaccounts")]),
     // Kubelets use the node authorizer. This empty binding exists because upstream has it.
     cluster("system:node", &[]),
-    BindingRow {
+    BindingSpec {
         namespace: "kube-system",
         name: "system::extension-apiserver-authentication-reader",
         role: "extension-apiserver-authentication-reader",
@@ -247,10 +247,10 @@ pub const BINDINGS: &[BindingRow] = &[
     leader("system::leader-locking-kube-scheduler", &[SCHEDULER, ("ServiceAccount", "kube-scheduler")]),
 ];
 
-const fn cluster(name: &'static str, subjects: &'static [(&'static str, &'static str)]) -> BindingRow {
-    BindingRow { namespace: "", name, role: name, subjects }
+const fn cluster(name: &'static str, subjects: &'static [(&'static str, &'static str)]) -> BindingSpec {
+    BindingSpec { namespace: "", name, role: name, subjects }
 }
 
-const fn leader(name: &'static str, subjects: &'static [(&'static str, &'static str)]) -> BindingRow {
-    BindingRow { namespace: "kube-system", ..cluster(name, subjects) }
+const fn leader(name: &'static str, subjects: &'static [(&'static str, &'static str)]) -> BindingSpec {
+    BindingSpec { namespace: "kube-system", ..cluster(name, subjects) }
 }

@@ -6,7 +6,9 @@ use api::meta;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{Authorizer, RequestInfo, User, rbac::RbacIndex, user::AUTHENTICATED};
+use crate::rbac::RbacIndex;
+use crate::user::AUTHENTICATED;
+use crate::{Authorizer, RequestInfo, User};
 
 fn find<'a>(objects: &'a [Value], kind: &str, namespace: &str, name: &str) -> Option<&'a Value> {
     objects

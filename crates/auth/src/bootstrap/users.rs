@@ -1,15 +1,15 @@
 //! The user-facing roles: cluster-admin, admin, edit and view.
 
-use super::{READ, READ_WRITE, RoleRow, WRITE, on, role, urls};
+use super::{READ, READ_WRITE, RoleSpec, WRITE, on, role, urls};
 
 /// The user-facing roles, and the roles that aggregate to admin, edit and view.
-pub const USER_ROLES: &[RoleRow] = &[
+pub const USER_ROLES: &[RoleSpec] = &[
     role("cluster-admin", &[on("*", "*", "*"), urls("*", "*")]),
-    RoleRow { made_of: "admin", ..role("admin", &[]) },
-    RoleRow { made_of: "edit", part_of: "admin", ..role("edit", &[]) },
-    RoleRow { made_of: "view", part_of: "edit", ..role("view", &[]) },
-    RoleRow {
-        part_of: "admin",
+    RoleSpec { aggregates: "admin", ..role("admin", &[]) },
+    RoleSpec { aggregates: "edit", aggregate_to: "admin", ..role("edit", &[]) },
+    RoleSpec { aggregates: "view", aggregate_to: "edit", ..role("view", &[]) },
+    RoleSpec {
+        aggregate_to: "admin",
         ..role(
             "system:aggregate-to-admin",
             &[
@@ -18,8 +18,8 @@ pub const USER_ROLES: &[RoleRow] = &[
             ],
         )
     },
-    RoleRow {
-        part_of: "edit",
+    RoleSpec {
+        aggregate_to: "edit",
         ..role(
             "system:aggregate-to-edit",
             &[
@@ -55,8 +55,8 @@ pub const USER_ROLES: &[RoleRow] = &[
             ],
         )
     },
-    RoleRow {
-        part_of: "view",
+    RoleSpec {
+        aggregate_to: "view",
         ..role(
             "system:aggregate-to-view",
             &[

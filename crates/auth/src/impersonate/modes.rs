@@ -7,16 +7,14 @@
 use api::names;
 
 use super::ImpersonationError;
-use crate::{
-    Attributes, Authorizer, User,
-    user::{self, ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED},
-};
+use crate::user::{self, ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, SERVICE_ACCOUNTS, UNAUTHENTICATED};
+use crate::{Attributes, Authorizer, User};
 
 /// The API group of UIDs and extras. In the constrained modes, it is the group of everything impersonated.
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
 /// With at least this many groups or extras, a single wildcard check is tried first.
-const MANY: usize = 4;
+const WILDCARD_THRESHOLD: usize = 4;
 
 /// The extra in a ServiceAccount token that names its pod's node.
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
@@ -31,10 +29,19 @@ struct Mode {
 }
 
 const CONSTRAINED: [Mode; 4] = [
-    Mode { name: ASSOCIATED_NODE, applies: |wanted, by| only_named(wanted) && runs_on(by, node(&wanted.name)) },
-    Mode { name: "arbitrary-node", applies: |wanted, _| only_named(wanted) && node(&wanted.name).is_some() },
-    Mode { name: "serviceaccount", applies: |wanted, _| only_named(wanted) && account(&wanted.name).is_some() },
-    Mode { name: "user-info", applies: |wanted, _| node(&wanted.name).is_none() && account(&wanted.name).is_none() },
+    Mode {
+        name: ASSOCIATED_NODE,
+        applies: |requested, by| only_named(requested) && runs_on(by, node(&requested.name)),
+    },
+    Mode { name: "arbitrary-node", applies: |requested, _| only_named(requested) && node(&requested.name).is_some() },
+    Mode {
+        name: "serviceaccount",
+        applies: |requested, _| only_named(requested) && account(&requested.name).is_some(),
+    },
+    Mode {
+        name: "user-info",
+        applies: |requested, _| node(&requested.name).is_none() && account(&requested.name).is_none(),
+    },
 ];
 
 const ASSOCIATED_NODE: &str = "associated-node";
@@ -44,65 +51,70 @@ const ASSOCIATED_NODE: &str = "associated-node";
 /// # Errors
 /// The permission that the most constrained applicable mode lacks.
 pub(super) fn decide(
-    wanted: &User,
+    requested: &User,
     request: &Attributes<'_>,
     authorizer: &dyn Authorizer,
 ) -> Result<User, ImpersonationError> {
     let mut first = None;
-    for mode in CONSTRAINED.iter().filter(|mode| (mode.applies)(wanted, request.user)) {
+    for mode in CONSTRAINED.iter().filter(|mode| (mode.applies)(requested, request.user)) {
         let verb = format!("impersonate-on:{}:{}", mode.name, request.verb);
-        let on = ask(authorizer, &Attributes { verb: &verb, ..*request });
-        let way = Way { by: request.user, authorizer, mode: Some(mode), verb: format!("impersonate:{}", mode.name) };
-        match on.and_then(|()| way.decide(wanted)) {
+        let on = require(authorizer, &Attributes { verb: &verb, ..*request });
+        let mode_check = ModeCheck {
+            requester: request.user,
+            authorizer,
+            mode: Some(mode),
+            verb: format!("impersonate:{}", mode.name),
+        };
+        match on.and_then(|()| mode_check.decide(requested)) {
             Ok(user) => return Ok(user),
             Err(error) => _ = first.get_or_insert(error),
         }
     }
-    let way = Way { by: request.user, authorizer, mode: None, verb: "impersonate".to_owned() };
-    way.decide(wanted).map_err(|own| first.unwrap_or(own))
+    let mode_check = ModeCheck { requester: request.user, authorizer, mode: None, verb: "impersonate".to_owned() };
+    mode_check.decide(requested).map_err(|own| first.unwrap_or(own))
 }
 
-fn ask(authorizer: &dyn Authorizer, asked: &Attributes<'_>) -> Verdict {
-    let answer = authorizer.authorize(asked);
-    if answer.is_allowed() { Ok(()) } else { Err(forbidden(asked, answer.message(asked))) }
+fn require(authorizer: &dyn Authorizer, attrs: &Attributes<'_>) -> Verdict {
+    let result = authorizer.authorize(attrs);
+    if result.is_allowed() { Ok(()) } else { Err(forbidden(attrs, result.message(attrs))) }
 }
 
-fn forbidden(asked: &Attributes<'_>, message: String) -> ImpersonationError {
+fn forbidden(attrs: &Attributes<'_>, message: String) -> ImpersonationError {
     let own = |text: &str| text.to_owned();
     ImpersonationError::Forbidden {
-        group: own(asked.group),
-        resource: own(asked.resource),
-        name: own(asked.name),
+        group: own(attrs.group),
+        resource: own(attrs.resource),
+        name: own(attrs.name),
         message,
     }
 }
 
 /// The permission checks of one mode for one requester.
-struct Way<'a> {
-    by: &'a User,
+struct ModeCheck<'a> {
+    requester: &'a User,
     authorizer: &'a dyn Authorizer,
     /// `None` for the legacy mode.
     mode: Option<&'static Mode>,
     verb: String,
 }
 
-impl Way<'_> {
-    fn decide(&self, wanted: &User) -> Result<User, ImpersonationError> {
-        let groups = self.name(wanted)?;
-        if !wanted.uid.is_empty() {
-            self.may(AUTHENTICATION, "uids", "", &wanted.uid)?;
+impl ModeCheck<'_> {
+    fn decide(&self, requested: &User) -> Result<User, ImpersonationError> {
+        let groups = self.name(requested)?;
+        if !requested.uid.is_empty() {
+            self.require_on(AUTHENTICATION, "uids", "", &requested.uid)?;
         }
-        self.groups(&wanted.groups)?;
-        self.extra(wanted)?;
-        Ok(belonging(User { groups, ..wanted.clone() }))
+        self.groups(&requested.groups)?;
+        self.extra(requested)?;
+        Ok(with_implied_group(User { groups, ..requested.clone() }))
     }
 
     fn attributes<'a>(&'a self, group: &'a str, resource: &'a str, name: &'a str) -> Attributes<'a> {
-        Attributes::resource(self.by, &self.verb, group, resource, "", name)
+        Attributes::resource(self.requester, &self.verb, group, resource, "", name)
     }
 
-    fn may(&self, group: &str, resource: &str, subresource: &str, name: &str) -> Verdict {
-        ask(self.authorizer, &Attributes { subresource, ..self.attributes(group, resource, name) })
+    fn require_on(&self, group: &str, resource: &str, subresource: &str, name: &str) -> Verdict {
+        require(self.authorizer, &Attributes { subresource, ..self.attributes(group, resource, name) })
     }
 
     /// Returns the API group of users and groups in this mode.
@@ -111,60 +123,62 @@ impl Way<'_> {
     }
 
     /// Authorizes the user name, and returns the groups that go with it.
-    fn name(&self, wanted: &User) -> Result<Vec<String>, ImpersonationError> {
-        if let (Some(mode), Some(node)) = (self.mode, node(&wanted.name)) {
+    fn name(&self, requested: &User) -> Result<Vec<String>, ImpersonationError> {
+        if let (Some(mode), Some(node)) = (self.mode, node(&requested.name)) {
             // Permission to impersonate the associated node does not depend on the node's name.
             let name = if mode.name == ASSOCIATED_NODE { "*" } else { node };
-            self.may(AUTHENTICATION, "nodes", "", name)?;
+            self.require_on(AUTHENTICATION, "nodes", "", name)?;
             return Ok(vec![NODES.to_owned()]);
         }
-        let Some((namespace, name)) = account(&wanted.name) else {
-            self.may(self.group(), "users", "", &wanted.name)?;
-            return Ok(wanted.groups.clone());
+        let Some((namespace, name)) = account(&requested.name) else {
+            self.require_on(self.group(), "users", "", &requested.name)?;
+            return Ok(requested.groups.clone());
         };
-        ask(self.authorizer, &Attributes { namespace, ..self.attributes(self.group(), "serviceaccounts", name) })?;
-        Ok(match wanted.groups.is_empty() {
+        require(self.authorizer, &Attributes { namespace, ..self.attributes(self.group(), "serviceaccounts", name) })?;
+        Ok(match requested.groups.is_empty() {
             true => vec![SERVICE_ACCOUNTS.to_owned(), format!("{SERVICE_ACCOUNTS}:{namespace}")],
-            false => wanted.groups.clone(),
+            false => requested.groups.clone(),
         })
     }
 
     fn groups(&self, groups: &[String]) -> Verdict {
         if self.mode.is_some() {
-            let refused = |name, why: &str| {
-                let asked = self.attributes(AUTHENTICATION, "groups", name);
-                Err(forbidden(&asked, format!("{}: {why}", asked.forbidden())))
+            let deny = |name, why: &str| {
+                let attrs = self.attributes(AUTHENTICATION, "groups", name);
+                Err(forbidden(&attrs, format!("{}: {why}", attrs.forbidden())))
             };
             if groups.iter().any(String::is_empty) {
-                return refused("", "impersonating the empty string group is not allowed");
+                return deny("", "impersonating the empty string group is not allowed");
             }
             if groups.iter().any(|group| group == MASTERS) {
-                return refused(MASTERS, "impersonating the system:masters group is not allowed");
+                return deny(MASTERS, "impersonating the system:masters group is not allowed");
             }
-            if groups.len() >= MANY && self.may(AUTHENTICATION, "groups", "", "*").is_ok() {
+            if groups.len() >= WILDCARD_THRESHOLD && self.require_on(AUTHENTICATION, "groups", "", "*").is_ok() {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|group| self.may(self.group(), "groups", "", group))
+        groups.iter().try_for_each(|group| self.require_on(self.group(), "groups", "", group))
     }
 
-    fn extra(&self, wanted: &User) -> Verdict {
-        let mut all = wanted.extra.iter().flat_map(|(key, values)| values.iter().map(move |value| (key, value)));
+    fn extra(&self, requested: &User) -> Verdict {
+        let mut all = requested.extra.iter().flat_map(|(key, values)| values.iter().map(move |value| (key, value)));
         if self.mode.is_some() {
-            if let Some(why) = all.clone().find_map(|(key, value)| unusual(key, value)) {
-                let asked = self.attributes(AUTHENTICATION, "userextras", "");
-                return Err(forbidden(&asked, format!("{}: {why}", asked.forbidden())));
+            if let Some(why) = all.clone().find_map(|(key, value)| invalid_extra(key, value)) {
+                let attrs = self.attributes(AUTHENTICATION, "userextras", "");
+                return Err(forbidden(&attrs, format!("{}: {why}", attrs.forbidden())));
             }
-            if all.clone().count() >= MANY && self.may(AUTHENTICATION, "userextras", "*", "*").is_ok() {
+            if all.clone().count() >= WILDCARD_THRESHOLD
+                && self.require_on(AUTHENTICATION, "userextras", "*", "*").is_ok()
+            {
                 return Ok(());
             }
         }
-        all.try_for_each(|(key, value)| self.may(AUTHENTICATION, "userextras", key, value))
+        all.try_for_each(|(key, value)| self.require_on(AUTHENTICATION, "userextras", key, value))
     }
 }
 
 /// Adds the authenticated or unauthenticated group.
-fn belonging(mut user: User) -> User {
+fn with_implied_group(mut user: User) -> User {
     let group = if user.name == ANONYMOUS { UNAUTHENTICATED } else { AUTHENTICATED };
     if !user.is_in(group) && !user.is_in(UNAUTHENTICATED) {
         user.groups.push(group.to_owned());
@@ -173,7 +187,7 @@ fn belonging(mut user: User) -> User {
 }
 
 /// Returns the reason that constrained modes reject this extra, if any.
-fn unusual(key: &str, value: &str) -> Option<String> {
+fn invalid_extra(key: &str, value: &str) -> Option<String> {
     let invalid = |part: &str, why: &str| {
         format!(
             "impersonating an invalid key in extra is not allowed: extra.key: Invalid value: {}: {why}",

@@ -3,10 +3,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::{
-    rbac::RbacIndex,
-    user::{MASTERS, NODES},
-};
+use crate::rbac::RbacIndex;
+use crate::user::{MASTERS, NODES};
 
 /// `old` has legacy impersonation permissions. `on` may list pods under constrained impersonation.
 fn index() -> RbacIndex {
@@ -45,13 +43,13 @@ fn index() -> RbacIndex {
 
 /// `line` is `<verb> <resource> as <user> +<group>...`. Expects the user and its groups, or the error.
 fn check(by: &User, line: &str, expect: Result<&str, &str>) {
-    let words: Vec<&str> = line.split(' ').collect();
-    let [verb, resource, "as", name, groups @ ..] = words.as_slice() else { panic!("{line}") };
+    let tokens: Vec<&str> = line.split(' ').collect();
+    let [verb, resource, "as", name, groups @ ..] = tokens.as_slice() else { panic!("{line}") };
     let groups = groups.iter().map(|group| ("impersonate-group", &group.as_bytes()[1..]));
     let headers = groups.chain([("impersonate-user", name.as_bytes())]);
-    let asked = Impersonation::from_headers(headers).unwrap().unwrap();
+    let impersonation = Impersonation::from_headers(headers).unwrap().unwrap();
     let request = Attributes::resource(by, verb, "", resource, "", "");
-    let got = asked.decide(&request, &index()).map(|user| format!("{} {}", user.name, user.groups.join(" ")));
+    let got = impersonation.decide(&request, &index()).map(|user| format!("{} {}", user.name, user.groups.join(" ")));
     let got = got.map_err(|error| error.to_string());
     assert_eq!(got.as_deref().map_err(|error| error.as_str()), expect, "{} {line}", by.name);
 }
@@ -102,7 +100,9 @@ fn agent_impersonates_only_its_own_node() {
 fn rejects_invalid_headers_and_drops_none() {
     let check = |headers: &[(&str, &[u8])], expect: Result<Option<&str>, &str>| {
         let read = Impersonation::from_headers(headers.iter().copied());
-        let read = read.map(|asked| asked.map(|asked| asked.0.name)).map_err(|error| error.to_string());
+        let read = read
+            .map(|impersonation| impersonation.map(|impersonation| impersonation.0.name))
+            .map_err(|error| error.to_string());
         let got = read.as_ref().map(Option::as_deref).map_err(String::as_str);
         assert_eq!(got, expect, "{headers:?}");
     };

@@ -10,30 +10,34 @@ use super::RestrictionError;
 
 /// The verb of the permission to request tokens for other audiences. The resource is the audience, and the name is the
 /// ServiceAccount.
-pub const REQUEST: &str = "request-serviceaccounts-token-audience";
+pub const REQUEST_VERB: &str = "request-serviceaccounts-token-audience";
 
 /// Returns the requested audience if neither the pod's volumes nor its CSI `drivers` name it. Such an audience needs a
 /// separate permission. An empty string means the API's own audience.
 ///
 /// # Errors
 /// Fails if the request has several audiences.
-pub fn unmounted<'a>(request: &'a Value, pod: &Value, drivers: &[Value]) -> Result<Option<&'a str>, RestrictionError> {
-    let asked = match items(request, "/spec/audiences") {
+pub fn unlisted_audience<'a>(
+    request: &'a Value,
+    pod: &Value,
+    drivers: &[Value],
+) -> Result<Option<&'a str>, RestrictionError> {
+    let requested = match items(request, "/spec/audiences") {
         [] => "",
         [one] => one.as_str().unwrap_or_default(),
         _ => return Err(RestrictionError("node may only request 0 or 1 audiences".to_owned())),
     };
     let sources = items(pod, "/spec/volumes").iter().flat_map(|volume| items(volume, "/projected/sources"));
     let mut tokens = sources.filter_map(|source| source.get("serviceAccountToken")).filter(|token| token.is_object());
-    let mut wanted = drivers.iter().flat_map(|driver| items(driver, "/spec/tokenRequests"));
-    let is_named = tokens.any(|token| text(token, "/audience") == asked)
-        || wanted.any(|request| text(request, "/audience") == asked);
-    Ok((!is_named).then_some(asked))
+    let mut driver_requests = drivers.iter().flat_map(|driver| items(driver, "/spec/tokenRequests"));
+    let is_named = tokens.any(|token| text(token, "/audience") == requested)
+        || driver_requests.any(|request| text(request, "/audience") == requested);
+    Ok((!is_named).then_some(requested))
 }
 
 /// Returns the denial message for a user who lacks that permission.
 #[must_use]
-pub fn refusal(user: &str, audience: &str) -> String {
+pub fn denial_message(user: &str, audience: &str) -> String {
     format!(
         "audience {} not found in pod spec volume, {user} is not authorized to request tokens for this audience",
         api::gotext::quote(audience)
@@ -54,7 +58,7 @@ mod tests {
         let check = |audiences: &[&str], pod: &Value, expect: Result<Option<&str>, &str>| {
             let request = json!({ "spec": { "audiences": audiences } });
             let drivers = [json!({ "spec": { "tokenRequests": [{ "audience": "driver" }] } })];
-            let got = unmounted(&request, pod, &drivers).map_err(|error| error.0);
+            let got = unlisted_audience(&request, pod, &drivers).map_err(|error| error.0);
             assert_eq!(got.as_ref().map(|found| *found).map_err(String::as_str), expect, "{audiences:?} {pod}");
         };
         let vault = pod(&[json!({ "emptyDir": {} }), volume(&[json!({ "secret": {} }), token(json!("vault"))])]);

@@ -3,37 +3,33 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::{
-    kinds::{
-        pod::{MIRROR, claim_name},
-        read::{items, text},
-        resource_claim::claims_of_pod,
-    },
-    meta,
-};
+use api::kinds::pod::{MIRROR, claim_name};
+use api::kinds::read::{items, text};
+use api::kinds::resource_claim::claims_of_pod;
+use api::meta;
 use serde_json::Value;
 
 /// A pod's reference to an object in its namespace: the resource and the name.
-type Use = (&'static str, String);
+type ObjectRef = (&'static str, String);
 
 /// The objects that each node uses. Stores a few names per pod.
 #[derive(Clone, Debug, Default)]
 pub struct NodeIndex {
-    pods: HashMap<(String, String), Bound>,
+    pods: HashMap<(String, String), ScheduledPod>,
     /// For each node, the number of its pods that use each object.
-    used: HashMap<String, HashMap<(String, Use), usize>>,
-    volumes: HashMap<String, Claimed>,
+    used: HashMap<String, HashMap<(String, ObjectRef), usize>>,
+    volumes: HashMap<String, BoundVolume>,
     /// The PersistentVolumes that need each Secret on nodes, by the Secret's namespace and name.
-    opened: HashMap<(String, String), HashSet<String>>,
+    volumes_by_secret: HashMap<(String, String), HashSet<String>>,
     /// The node of each VolumeAttachment.
     attachments: HashMap<String, String>,
 }
 
 /// A PersistentVolume that is bound to a claim.
 #[derive(Clone, Debug)]
-struct Claimed {
+struct BoundVolume {
     /// The namespace and name of the claim.
-    by: (String, String),
+    claim: (String, String),
     /// The namespace and name of each Secret that nodes need to mount it.
     secrets: Vec<(String, String)>,
 }
@@ -42,9 +38,9 @@ struct Claimed {
 const VOLUME_SECRETS: &[&str] = &["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
 
 #[derive(Clone, Debug)]
-struct Bound {
+struct ScheduledPod {
     node: String,
-    uses: HashSet<Use>,
+    uses: HashSet<ObjectRef>,
 }
 
 impl NodeIndex {
@@ -69,7 +65,7 @@ impl NodeIndex {
         for of in &uses {
             *used.entry((namespace.to_owned(), of.clone())).or_default() += 1;
         }
-        self.pods.insert((namespace.to_owned(), name.to_owned()), Bound { node, uses });
+        self.pods.insert((namespace.to_owned(), name.to_owned()), ScheduledPod { node, uses });
     }
 
     /// Removes a pod.
@@ -104,19 +100,19 @@ impl NodeIndex {
         let secrets = VOLUME_SECRETS.iter().map(|field| at(&format!("/spec/csi/{field}")));
         let secrets: Vec<(String, String)> = secrets.filter(|(_, name)| !name.is_empty()).collect();
         for secret in &secrets {
-            self.opened.entry(secret.clone()).or_default().insert(name.clone());
+            self.volumes_by_secret.entry(secret.clone()).or_default().insert(name.clone());
         }
-        self.volumes.insert(name, Claimed { by, secrets });
+        self.volumes.insert(name, BoundVolume { claim: by, secrets });
     }
 
     /// Removes a PersistentVolume.
     pub fn remove_volume(&mut self, name: &str) {
-        let Some(gone) = self.volumes.remove(name) else { return };
-        for secret in gone.secrets {
-            if let Some(volumes) = self.opened.get_mut(&secret) {
+        let Some(removed) = self.volumes.remove(name) else { return };
+        for secret in removed.secrets {
+            if let Some(volumes) = self.volumes_by_secret.get_mut(&secret) {
                 volumes.remove(name);
                 if volumes.is_empty() {
-                    self.opened.remove(&secret);
+                    self.volumes_by_secret.remove(&secret);
                 }
             }
         }
@@ -140,8 +136,8 @@ impl NodeIndex {
 
     /// Returns whether the Secret is needed to mount a volume that a pod on the node uses.
     #[must_use]
-    pub fn opens_volume(&self, node: &str, namespace: &str, name: &str) -> bool {
-        let volumes = self.opened.get(&(namespace.to_owned(), name.to_owned()));
+    pub fn needs_volume_secret(&self, node: &str, namespace: &str, name: &str) -> bool {
+        let volumes = self.volumes_by_secret.get(&(namespace.to_owned(), name.to_owned()));
         volumes.is_some_and(|volumes| volumes.iter().any(|volume| self.uses_volume(node, volume)))
     }
 
@@ -149,7 +145,7 @@ impl NodeIndex {
     #[must_use]
     pub fn uses_volume(&self, node: &str, name: &str) -> bool {
         let claim = self.volumes.get(name);
-        claim.is_some_and(|Claimed { by: (namespace, claim), .. }| {
+        claim.is_some_and(|BoundVolume { claim: (namespace, claim), .. }| {
             self.uses(node, "persistentvolumeclaims", namespace, claim)
         })
     }
@@ -187,38 +183,38 @@ pub fn refers_to_secrets(pod: &Value) -> bool {
 }
 
 /// Returns all objects that a pod references.
-pub(super) fn uses(pod: &Value) -> HashSet<Use> {
+pub(super) fn uses(pod: &Value) -> HashSet<ObjectRef> {
     let mut uses = HashSet::new();
-    let mut note = |resource: &'static str, name: &str| {
+    let mut add = |resource: &'static str, name: &str| {
         if !name.is_empty() {
             uses.insert((resource, name.to_owned()));
         }
     };
-    note("serviceaccounts", text(pod, "/spec/serviceAccountName"));
+    add("serviceaccounts", text(pod, "/spec/serviceAccountName"));
     for secret in items(pod, "/spec/imagePullSecrets") {
-        note("secrets", text(secret, "/name"));
+        add("secrets", text(secret, "/name"));
     }
     for volume in items(pod, "/spec/volumes") {
-        VOLUME_USES.iter().for_each(|(pointer, resource)| note(resource, text(volume, pointer)));
+        VOLUME_USES.iter().for_each(|(pointer, resource)| add(resource, text(volume, pointer)));
         for source in items(volume, "/projected/sources") {
-            note("secrets", text(source, "/secret/name"));
-            note("configmaps", text(source, "/configMap/name"));
+            add("secrets", text(source, "/secret/name"));
+            add("configmaps", text(source, "/configMap/name"));
         }
         if let Some(claim) = claim_name(pod, volume) {
-            note("persistentvolumeclaims", &claim);
+            add("persistentvolumeclaims", &claim);
         }
     }
-    claims_of_pod(pod).for_each(|claim| note("resourceclaims", claim));
-    note("resourceclaims", text(pod, "/status/extendedResourceClaimStatus/resourceClaimName"));
+    claims_of_pod(pod).for_each(|claim| add("resourceclaims", claim));
+    add("resourceclaims", text(pod, "/status/extendedResourceClaimStatus/resourceClaimName"));
     let containers = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
     for container in containers.iter().flat_map(|list| items(pod, list)) {
         for source in items(container, "/envFrom") {
-            note("secrets", text(source, "/secretRef/name"));
-            note("configmaps", text(source, "/configMapRef/name"));
+            add("secrets", text(source, "/secretRef/name"));
+            add("configmaps", text(source, "/configMapRef/name"));
         }
         for variable in items(container, "/env") {
-            note("secrets", text(variable, "/valueFrom/secretKeyRef/name"));
-            note("configmaps", text(variable, "/valueFrom/configMapKeyRef/name"));
+            add("secrets", text(variable, "/valueFrom/secretKeyRef/name"));
+            add("configmaps", text(variable, "/valueFrom/configMapKeyRef/name"));
         }
     }
     uses

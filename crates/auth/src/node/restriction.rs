@@ -4,17 +4,14 @@
 
 use std::collections::BTreeSet;
 
-use api::{
-    kinds::{
-        certificate_signing_request,
-        pod::MIRROR,
-        read::{entries, items, text},
-    },
-    meta,
-};
+use api::kinds::certificate_signing_request;
+use api::kinds::pod::MIRROR;
+use api::kinds::read::{entries, items, text};
+use api::meta;
 use serde_json::Value;
 
-use super::{LEASE_NAMESPACE, NodeIndex, index::uses};
+use super::index::uses;
+use super::{LEASE_NAMESPACE, NodeIndex};
 use crate::User;
 
 /// The operation of a write.
@@ -55,7 +52,7 @@ pub struct Write<'a> {
 pub struct RestrictionError(pub String);
 
 /// The labels in Kubernetes' domains that a kubelet may set on its node.
-const OWN_LABELS: &[&str] = &[
+const KUBELET_LABELS: &[&str] = &[
     "beta.kubernetes.io/arch",
     "beta.kubernetes.io/instance-type",
     "beta.kubernetes.io/os",
@@ -72,7 +69,7 @@ const OWN_LABELS: &[&str] = &[
 ];
 
 /// The domains, including subdomains, in which a kubelet may set any label.
-const OWN_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
+const KUBELET_DOMAINS: &[&str] = &["kubelet.kubernetes.io", "node.kubernetes.io"];
 
 /// The label domain that is reserved for administrators.
 const RESTRICTED_DOMAIN: &str = "node-restriction.kubernetes.io";
@@ -91,7 +88,7 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
         ("", "pods", "status") => pod_status(node, write),
         ("", "pods", "eviction") => eviction(node, write),
         ("", "pods", other) => {
-            refuse(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
+            deny(format!("unexpected pod subresource {other:?}, only 'status' and 'eviction' are allowed"))
         }
         ("", "serviceaccounts", "token") => token(node, write, index),
         ("coordination.k8s.io", "leases", _) => lease(node, write),
@@ -103,22 +100,22 @@ pub fn restrict(user: &User, write: &Write<'_>, index: &NodeIndex) -> Verdict {
     }
 }
 
-fn refuse(why: impl Into<String>) -> Verdict {
+fn deny(why: impl Into<String>) -> Verdict {
     Err(RestrictionError(why.into()))
 }
 
 /// The claim status fields that a node may update: the capacity and the progress of an expansion.
-const OF_CLAIM: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
+const CLAIM_STATUS_FIELDS: &[&str] = &["capacity", "conditions", "allocatedResources", "allocatedResourceStatuses"];
 
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
     let others = |claim: Option<&Value>| {
         let mut status = claim.and_then(|claim| claim["status"].as_object().cloned()).unwrap_or_default();
-        OF_CLAIM.iter().for_each(|field| _ = status.remove(*field));
+        CLAIM_STATUS_FIELDS.iter().for_each(|field| _ = status.remove(*field));
         status
     };
     match others(write.new) == others(write.old) {
         true => Ok(()),
-        false => refuse(format!(
+        false => deny(format!(
             "node {node:?} is not allowed to update fields other than status.quantity and status.conditions"
         )),
     }
@@ -135,7 +132,7 @@ fn signing_request(node: &str, write: &Write<'_>) -> Verdict {
     match request.name.strip_prefix("system:node:") {
         Some(named) if named == node => Ok(()),
         None if !KUBELET_SIGNERS.contains(&text(new, "/spec/signerName")) => Ok(()),
-        _ => refuse(format!("can only create a node CSR with CN=system:node:{node}")),
+        _ => deny(format!("can only create a node CSR with CN=system:node:{node}")),
     }
 }
 
@@ -143,7 +140,7 @@ fn csi_node(node: &str, write: &Write<'_>) -> Verdict {
     let name = if write.name.is_empty() { write.new.map(meta::name).unwrap_or_default() } else { write.name };
     match name == node {
         true => Ok(()),
-        false => refuse("can only access CSINode with the same name as the requesting node"),
+        false => deny("can only access CSINode with the same name as the requesting node"),
     }
 }
 
@@ -156,7 +153,7 @@ fn slice(node: &str, write: &Write<'_>) -> Verdict {
     let is_own = |slice: Option<&Value>| slice.is_none_or(|slice| text(slice, "/spec/nodeName") == node);
     match is_own(write.new) && is_own(write.old) {
         true => Ok(()),
-        false => refuse(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")),
+        false => deny(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")),
     }
 }
 
@@ -166,7 +163,7 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
         (name, _) => name,
     };
     if requested != node {
-        return refuse(format!("node {node:?} is not allowed to modify node {requested:?}"));
+        return deny(format!("node {node:?} is not allowed to modify node {requested:?}"));
     }
     match (write.operation, write.new, write.old) {
         (Operation::Create, Some(new), _) => create_node(node, new),
@@ -177,28 +174,28 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
 
 fn create_node(node: &str, new: &Value) -> Verdict {
     if !meta::owner_references(new).is_empty() {
-        return refuse(format!("node {node:?} is not allowed to set ownerReferences"));
+        return deny(format!("node {node:?} is not allowed to set ownerReferences"));
     }
     let labels: Vec<&str> = meta::labels(new).map(|(key, _)| key).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
         return Ok(());
     }
-    refuse(format!("node {node:?} is not allowed to set the following labels: {}", labels.join(", ")))
+    deny(format!("node {node:?} is not allowed to set the following labels: {}", labels.join(", ")))
 }
 
 fn update_node(node: &str, new: &Value, old: &Value) -> Verdict {
     if meta::owner_references(new) != meta::owner_references(old) {
-        return refuse(format!("node {node:?} is not allowed to modify ownerReferences"));
+        return deny(format!("node {node:?} is not allowed to modify ownerReferences"));
     }
     if items(new, "/spec/taints") != items(old, "/spec/taints") {
-        return refuse(format!("node {node:?} is not allowed to modify taints"));
+        return deny(format!("node {node:?} is not allowed to modify taints"));
     }
     let labels: BTreeSet<&str> = changed_labels(new, old).filter(|key| is_forbidden(key)).collect();
     if labels.is_empty() {
         return Ok(());
     }
     let labels: Vec<&str> = labels.into_iter().collect();
-    refuse(format!("is not allowed to modify labels: {}", labels.join(", ")))
+    deny(format!("is not allowed to modify labels: {}", labels.join(", ")))
 }
 
 fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = &'a str> {
@@ -213,7 +210,7 @@ fn is_forbidden(label: &str) -> bool {
         return true;
     }
     let reserved = within("kubernetes.io") || within("k8s.io");
-    reserved && !OWN_LABELS.contains(&label) && !OWN_DOMAINS.iter().any(|own| within(own))
+    reserved && !KUBELET_LABELS.contains(&label) && !KUBELET_DOMAINS.iter().any(|own| within(own))
 }
 
 fn pod(node: &str, write: &Write<'_>) -> Verdict {
@@ -221,62 +218,62 @@ fn pod(node: &str, write: &Write<'_>) -> Verdict {
         (Operation::Create, Some(new), _) => create_pod(node, new),
         (Operation::Delete, _, Some(old)) if text(old, "/spec/nodeName") == node => Ok(()),
         (Operation::Delete, _, Some(_)) => {
-            refuse(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
+            deny(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
         }
         (Operation::Delete, ..) => Ok(()),
-        _ => refuse(format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods")),
+        _ => deny(format!("unexpected operation \"UPDATE\", node {node:?} can only create and delete mirror pods")),
     }
 }
 
 fn create_pod(node: &str, new: &Value) -> Verdict {
     if meta::annotation(new, MIRROR).is_none() {
-        return refuse(format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"));
+        return deny(format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"));
     }
     if text(new, "/spec/nodeName") != node {
-        return refuse(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
+        return deny(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
     }
     let owner = match meta::owner_references(new) {
         [owner] => owner,
-        [] => return refuse(format!("node {node:?} can only create pods with an owner reference set to itself")),
-        _ => return refuse(format!("node {node:?} can only create pods with a single owner reference set to itself")),
+        [] => return deny(format!("node {node:?} can only create pods with an owner reference set to itself")),
+        _ => return deny(format!("node {node:?} can only create pods with a single owner reference set to itself")),
     };
     if text(owner, "/apiVersion") != "v1" || text(owner, "/kind") != "Node" || text(owner, "/name") != node {
-        return refuse(format!("node {node:?} can only create pods with an owner reference set to itself"));
+        return deny(format!("node {node:?} can only create pods with an owner reference set to itself"));
     }
     if owner.get("controller") != Some(&Value::Bool(true)) {
-        return refuse(format!("node {node:?} can only create pods with a controller owner reference set to itself"));
+        return deny(format!("node {node:?} can only create pods with a controller owner reference set to itself"));
     }
     if owner.get("blockOwnerDeletion") == Some(&Value::Bool(true)) {
-        return refuse(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
+        return deny(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
     }
     if !text(new, "/spec/serviceAccountName").is_empty() {
-        return refuse(format!("node {node:?} can not create pods that reference a service account"));
+        return deny(format!("node {node:?} can not create pods that reference a service account"));
     }
     let uses = uses(new);
     for resource in ["secrets", "configmaps", "persistentvolumeclaims"] {
         if uses.iter().any(|(used, _)| *used == resource) {
-            return refuse(format!("node {node:?} can not create pods that reference {resource}"));
+            return deny(format!("node {node:?} can not create pods that reference {resource}"));
         }
     }
     if !items(new, "/spec/resourceClaims").is_empty() {
-        return refuse(format!("node {node:?} can not create pods that reference resourceclaims"));
+        return deny(format!("node {node:?} can not create pods that reference resourceclaims"));
     }
     Ok(())
 }
 
 fn pod_status(node: &str, write: &Write<'_>) -> Verdict {
     let (Operation::Update, Some(new), Some(old)) = (write.operation, write.new, write.old) else {
-        return refuse(format!("unexpected operation, node {node:?} can only update pod status"));
+        return deny(format!("unexpected operation, node {node:?} can only update pod status"));
     };
     if text(old, "/spec/nodeName") != node {
-        return refuse(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"));
+        return deny(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"));
     }
     if old.pointer("/metadata/labels") != new.pointer("/metadata/labels") {
-        return refuse(format!("node {node:?} cannot update labels through pod status"));
+        return deny(format!("node {node:?} cannot update labels through pod status"));
     }
     let claims = |pod| items(pod, "/status/resourceClaimStatuses");
     if claims(old) != claims(new) {
-        return refuse(format!("node {node:?} cannot update resource claim statues"));
+        return deny(format!("node {node:?} cannot update resource claim statues"));
     }
     Ok(())
 }
@@ -284,7 +281,7 @@ fn pod_status(node: &str, write: &Write<'_>) -> Verdict {
 fn eviction(node: &str, write: &Write<'_>) -> Verdict {
     match write.old {
         Some(old) if text(old, "/spec/nodeName") != node => {
-            refuse(format!("node {node:?} can only evict pods with spec.nodeName set to itself"))
+            deny(format!("node {node:?} can only evict pods with spec.nodeName set to itself"))
         }
         _ => Ok(()),
     }
@@ -294,24 +291,24 @@ fn token(node: &str, write: &Write<'_>, index: &NodeIndex) -> Verdict {
     let object = write.new.and_then(|request| request.pointer("/spec/boundObjectRef")).unwrap_or(&Value::Null);
     let (version, kind, name) = (text(object, "/apiVersion"), text(object, "/kind"), text(object, "/name"));
     if (version, kind) != ("v1", "Pod") || name.is_empty() {
-        return refuse("node requested token not bound to a pod");
+        return deny("node requested token not bound to a pod");
     }
     if text(object, "/uid").is_empty() {
-        return refuse("node requested token with a pod binding without a uid");
+        return deny("node requested token with a pod binding without a uid");
     }
     if !index.uses(node, "pods", write.namespace, name) {
-        return refuse("node requested token bound to a pod scheduled on a different node");
+        return deny("node requested token bound to a pod scheduled on a different node");
     }
     Ok(())
 }
 
 fn lease(node: &str, write: &Write<'_>) -> Verdict {
     if write.namespace != LEASE_NAMESPACE {
-        return refuse(format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace"));
+        return deny(format!("can only access leases in the {LEASE_NAMESPACE:?} system namespace"));
     }
     let name = match (write.operation, write.new) {
         (Operation::Create, Some(new)) => meta::name(new),
         _ => write.name,
     };
-    if name == node { Ok(()) } else { refuse("can only access node lease with the same name as the requesting node") }
+    if name == node { Ok(()) } else { deny("can only access node lease with the same name as the requesting node") }
 }

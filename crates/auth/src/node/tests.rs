@@ -27,9 +27,9 @@ fn check(node: &str, method: &str, path: &str, query: &[(&str, &str)], expect: O
     let (index, rules) = (index(), static_rules());
     let user = User::node(node);
     let info = RequestInfo::parse(method, path, query);
-    let answer = NodeAuthorizer { index: &index, rules: &rules }.authorize(&info.attributes(&user));
-    let refused = (!answer.is_allowed()).then_some(answer.reason.as_str());
-    assert_eq!(refused, expect, "{node} {method} {path}");
+    let result = NodeAuthorizer { index: &index, rules: &rules }.authorize(&info.attributes(&user));
+    let denial = (!result.is_allowed()).then_some(result.reason.as_str());
+    assert_eq!(denial, expect, "{node} {method} {path}");
 }
 
 #[test]

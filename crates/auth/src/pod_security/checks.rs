@@ -7,6 +7,7 @@ mod allow_privilege_escalation;
 mod app_armor_profile;
 mod capabilities;
 mod capabilities_dropped;
+mod helpers;
 mod host_namespaces;
 mod host_path_volumes;
 mod host_ports;
@@ -21,7 +22,6 @@ mod seccomp_profile;
 mod seccomp_profile_set;
 mod sysctls;
 mod windows_host_process;
-mod words;
 
 use serde_json::Value;
 
@@ -34,7 +34,7 @@ struct Check {
     /// The implementation for each Kubernetes minor version at which it changed, in ascending order.
     since: &'static [(u32, Test)],
     /// The ID of the baseline check that this one overrides, in versions where this one applies.
-    instead_of: &'static str,
+    overrides: &'static str,
 }
 
 /// Checks a pod or a pod template.
@@ -91,7 +91,7 @@ pub fn evaluate(of: LevelVersion, pod: &Value) -> Vec<Violation> {
         Version::Latest => u32::MAX,
     };
     let restricted: &[&Check] = if of.level == Level::Restricted { &RESTRICTED } else { &[] };
-    let replaced = |check: &Check| restricted.iter().any(|by| by.instead_of == check.id && by.test(minor).is_some());
+    let replaced = |check: &Check| restricted.iter().any(|by| by.overrides == check.id && by.test(minor).is_some());
     let baseline: &[&Check] = if of.level == Level::Privileged { &[] } else { &BASELINE };
     let checks = baseline.iter().filter(|check| !replaced(check)).chain(restricted);
     checks.filter_map(|check| check.test(minor)?(pod)).collect()

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use api::{kinds::read::text, meta};
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
 use super::{Exemptions, LevelVersion, checks};
@@ -12,24 +13,24 @@ pub const PODS_MAX: usize = 3000;
 
 /// Collects the violations of a namespace's existing pods.
 #[derive(Clone, Debug)]
-pub struct Existing<'a> {
+pub struct ExistingPods<'a> {
     level: LevelVersion,
     exemptions: &'a Exemptions,
     seen: usize,
     exempt: usize,
     /// For each violation, the number of pods and the alphabetically first name.
-    broken: BTreeMap<String, (usize, String)>,
+    violations: BTreeMap<String, (usize, String)>,
 }
 
-impl<'a> Existing<'a> {
+impl<'a> ExistingPods<'a> {
     /// Creates an empty collector.
     #[must_use]
     pub fn new(level: LevelVersion, exemptions: &'a Exemptions) -> Self {
-        Self { level, exemptions, seen: 0, exempt: 0, broken: BTreeMap::new() }
+        Self { level, exemptions, seen: 0, exempt: 0, violations: BTreeMap::new() }
     }
 
     /// Checks one pod.
-    pub fn look(&mut self, pod: &Value) {
+    pub fn check(&mut self, pod: &Value) {
         self.seen += 1;
         if self.exemptions.has_class(text(pod, "/spec/runtimeClassName")) {
             self.exempt += 1;
@@ -37,7 +38,7 @@ impl<'a> Existing<'a> {
         }
         let Some(why) = checks::reasons(&checks::evaluate(self.level, pod)) else { return };
         let name = meta::name(pod);
-        let (count, first) = self.broken.entry(why).or_insert_with(|| (0, name.to_owned()));
+        let (count, first) = self.violations.entry(why).or_insert_with(|| (0, name.to_owned()));
         *count += 1;
         if name < first.as_str() {
             name.clone_into(first);
@@ -54,20 +55,20 @@ impl<'a> Existing<'a> {
                 "new PodSecurity enforce level only checked against the first {seen} of {total} existing pods"
             ));
         }
-        if !self.broken.is_empty() {
+        if !self.violations.is_empty() {
             let level = self.level;
             warnings.push(format!(
                 "existing pods in namespace {namespace:?} violate the new PodSecurity enforce level \"{level}\""
             ));
         }
-        let told = self.broken.into_iter().map(|(why, (count, name))| match count {
+        let per_violation = self.violations.into_iter().map(|(why, (count, name))| match count {
             1 => format!("{name}: {why}"),
             2 => format!("{name} (and 1 other pod): {why}"),
             count => format!("{name} (and {} other pods): {why}", count - 1),
         });
-        let mut told: Vec<String> = told.collect();
-        told.sort_unstable();
-        warnings.extend(told);
+        let mut per_violation: Vec<String> = per_violation.collect();
+        per_violation.sort_unstable();
+        warnings.extend(per_violation);
         warnings
     }
 }

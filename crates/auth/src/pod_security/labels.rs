@@ -45,7 +45,7 @@ fn level<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut E
     let text = label(&format!("{PREFIX}{name}"))?;
     let level = Level::of(text);
     if level.is_none() {
-        refuse(name, text, LEVELS, errors);
+        add_invalid(name, text, LEVELS, errors);
     }
     Some(level)
 }
@@ -55,12 +55,12 @@ fn version<'a>(label: impl Fn(&str) -> Option<&'a str>, name: &str, errors: &mut
     let text = label(&format!("{PREFIX}{name}"))?;
     let version = Version::of(text);
     if version.is_none() {
-        refuse(name, text, VERSIONS, errors);
+        add_invalid(name, text, VERSIONS, errors);
     }
     Some(version.unwrap_or_default())
 }
 
-fn refuse(name: &str, text: &str, why: &str, errors: &mut Errors) {
+fn add_invalid(name: &str, text: &str, why: &str, errors: &mut Errors) {
     let (metadata, label) = (Path::new("metadata"), format!("{PREFIX}{name}"));
     errors.invalid(&metadata.child("labels").key(&label), text, why);
 }

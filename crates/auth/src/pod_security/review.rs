@@ -1,9 +1,7 @@
 //! Pod security admission decisions for pods, workload templates and namespace label changes.
 
-use api::{
-    field::Errors,
-    kinds::read::{items, text},
-};
+use api::field::Errors;
+use api::kinds::read::{items, text};
 use serde_json::Value;
 
 use super::{Level, LevelVersion, Policy, Settings, checks, labels};
@@ -12,7 +10,7 @@ use super::{Level, LevelVersion, Policy, Settings, checks, labels};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// The reason for a denial. It follows `<resource> "<name>" is forbidden: `.
-    pub refused: Option<String>,
+    pub denied: Option<String>,
     /// The warning for the client.
     pub warning: Option<String>,
     /// The message for the audit record.
@@ -51,29 +49,29 @@ pub fn template<'a>(group: &str, plural: &str, object: &'a Value) -> Option<&'a 
 
 /// Evaluates a pod (with `enforce` set) or a workload's template, which is never denied.
 #[must_use]
-pub fn judge(policy: &Policy, pod: &Value, enforce: bool) -> Verdict {
-    let broken = |of: LevelVersion| checks::detail(&checks::evaluate(of, pod));
-    let enforced = if enforce { broken(policy.enforce) } else { None };
+pub fn evaluate_pod(policy: &Policy, pod: &Value, enforce: bool) -> Verdict {
+    let violations = |of: LevelVersion| checks::detail(&checks::evaluate(of, pod));
+    let enforced = if enforce { violations(policy.enforce) } else { None };
     let audited = match enforce && policy.audit == policy.enforce {
         true => enforced.clone(),
-        false => broken(policy.audit),
+        false => violations(policy.audit),
     };
     let warned = match policy.warn == policy.audit {
         true => audited.clone(),
-        false => broken(policy.warn),
+        false => violations(policy.warn),
     };
     let would = |of: LevelVersion, why: Option<String>| Some(format!("would violate PodSecurity \"{of}\": {}", why?));
     Verdict {
         audit: would(policy.audit, audited),
         // A denial already contains the reason.
         warning: would(policy.warn, warned).filter(|_| enforced.is_none()),
-        refused: enforced.map(|why| format!("violates PodSecurity \"{}\": {why}", policy.enforce)),
+        denied: enforced.map(|why| format!("violates PodSecurity \"{}\": {why}", policy.enforce)),
     }
 }
 
 /// Returns whether a pod update needs evaluation, because it adds a container or changes an image.
 #[must_use]
-pub fn matters(new: &Value, old: &Value) -> bool {
+pub fn is_significant_update(new: &Value, old: &Value) -> bool {
     let changed = |list: &str| {
         let (new, old) = (items(new, list), items(old, list));
         new.len() != old.len() || new.iter().zip(old).any(|(new, old)| text(new, "/image") != text(old, "/image"))
@@ -126,15 +124,17 @@ fn ignored<'a>(
     label: impl Fn(&str) -> Option<&'a str>,
 ) -> Option<String> {
     let modes = |policy: &Policy| [("enforce", policy.enforce), ("audit", policy.audit), ("warn", policy.warn)];
-    let asks = |of: &LevelVersion| of.level != Level::Privileged;
+    let restricts = |of: &LevelVersion| of.level != Level::Privileged;
     let mut both = modes(policy).into_iter().zip(modes(defaults));
-    if both.all(|((_, now), (_, usual))| now == usual || !asks(&now) && !asks(&usual)) || policy.is_privileged() {
+    if both.all(|((_, now), (_, usual))| now == usual || !restricts(&now) && !restricts(&usual))
+        || policy.is_privileged()
+    {
         return None;
     }
-    let says =
+    let has_label =
         |mode: &str| ["", "-version"].iter().any(|end| label(&format!("{}{mode}{end}", labels::PREFIX)).is_some());
-    let said = modes(policy).into_iter().filter(|(mode, of)| asks(of) && says(mode));
-    let said: Vec<String> = said.map(|(mode, of)| format!("{mode}={of}")).collect();
-    let said = said.join(", ");
-    Some(format!("namespace {name:?} is exempt from Pod Security, and the policy ({said}) will be ignored"))
+    let labeled = modes(policy).into_iter().filter(|(mode, of)| restricts(of) && has_label(mode));
+    let labeled: Vec<String> = labeled.map(|(mode, of)| format!("{mode}={of}")).collect();
+    let labeled = labeled.join(", ");
+    Some(format!("namespace {name:?} is exempt from Pod Security, and the policy ({labeled}) will be ignored"))
 }

@@ -52,7 +52,7 @@ pub struct Exemptions {
 impl Settings {
     /// Returns the first invalid value and how to fix it.
     #[must_use]
-    pub fn wrong(&self) -> Option<(String, &'static str)> {
+    pub fn first_invalid(&self) -> Option<(String, &'static str)> {
         let Exemptions { usernames, runtime_classes, namespaces } = &self.exemptions;
         let namespace = namespaces.iter().find(|name| !names::dns1123_label(name).is_empty());
         let class = runtime_classes.iter().find(|name| !names::dns1123_subdomain(name).is_empty());
@@ -61,7 +61,9 @@ impl Settings {
             .or_else(|| found(class, "must be a valid runtime class name"))
             .or_else(|| found(usernames.iter().find(|name| name.is_empty()), "must be a non-empty user name"))
             .or_else(|| {
-                [usernames, runtime_classes, namespaces].into_iter().find_map(|list| found(twice(list), "must be listed only once"))
+                [usernames, runtime_classes, namespaces]
+                    .into_iter()
+                    .find_map(|list| found(first_duplicate(list), "must be listed only once"))
             })
     }
 
@@ -92,7 +94,7 @@ impl Exemptions {
     }
 }
 
-fn twice(list: &[String]) -> Option<&String> {
+fn first_duplicate(list: &[String]) -> Option<&String> {
     let mut seen = BTreeSet::new();
     list.iter().find(|one| !seen.insert(*one))
 }

@@ -62,8 +62,8 @@ fn policy(text: &str) -> Policy {
 fn violation_is_denied_warned_or_audited() {
     let pod = json!({ "spec": { "hostPID": true, "containers": [{ "name": "c" }] } });
     let check = |text: &str, enforce: bool, expect: [Option<&str>; 3]| {
-        let verdict = judge(&policy(text), &pod, enforce);
-        let got = [verdict.refused, verdict.warning, verdict.audit];
+        let verdict = evaluate_pod(&policy(text), &pod, enforce);
+        let got = [verdict.denied, verdict.warning, verdict.audit];
         assert_eq!(got.each_ref().map(Option::as_deref), expect, "{text} {enforce}");
     };
     let would = Some(r#"would violate PodSecurity "baseline:latest": host namespaces (hostPID=true)"#);
@@ -86,7 +86,9 @@ fn only_image_changes_need_evaluation() {
         let ephemeral: Vec<Value> = ephemeral.iter().map(|name| json!({ "name": name, "image": "e" })).collect();
         json!({ "spec": { "containers": [{ "name": "c", "image": image }], "ephemeralContainers": ephemeral } })
     };
-    let check = |new: Value, old: Value, expect: bool| assert_eq!(review::matters(&new, &old), expect, "{new} {old}");
+    let check = |new: Value, old: Value, expect: bool| {
+        assert_eq!(review::is_significant_update(&new, &old), expect, "{new} {old}")
+    };
     check(pod("a", &[]), pod("a", &[]), false);
     check(pod("a", &[]), pod("b", &[]), true);
     check(pod("a", &["e", "f"]), pod("a", &["e"]), true);
@@ -125,7 +127,7 @@ fn reports_each_existing_violation_once() {
     let (pid, net) =
         (json!({ "hostPID": true }), json!({ "hostNetwork": true, "volumes": [{ "name": "v", "hostPath": {} }] }));
     let exemptions = Exemptions { runtime_classes: vec!["vm".into()], ..Exemptions::default() };
-    let mut existing = Existing::new(policy("enforce=baseline").enforce, &exemptions);
+    let mut existing = ExistingPods::new(policy("enforce=baseline").enforce, &exemptions);
     let pods = [
         ("c", &pid),
         ("b", &pid),
@@ -134,7 +136,7 @@ fn reports_each_existing_violation_once() {
         ("ok", &json!({})),
         ("vm", &json!({ "hostPID": true, "runtimeClassName": "vm" })),
     ];
-    pods.into_iter().for_each(|(name, spec)| existing.look(&pod(name, spec.clone())));
+    pods.into_iter().for_each(|(name, spec)| existing.check(&pod(name, spec.clone())));
     assert_eq!(
         existing.clone().warnings("n", 6),
         [
@@ -145,7 +147,7 @@ fn reports_each_existing_violation_once() {
     );
     let partly = "new PodSecurity enforce level only checked against the first 5 of 8 existing pods";
     assert_eq!(existing.warnings("n", 9)[0], partly);
-    assert!(Existing::new(policy("").enforce, &exemptions).warnings("n", 0).is_empty());
+    assert!(ExistingPods::new(policy("").enforce, &exemptions).warnings("n", 0).is_empty());
 }
 
 #[test]
@@ -154,12 +156,12 @@ fn settings_use_upstream_format() {
         "exemptions": { "usernames": ["ann"], "runtimeClasses": ["vm"], "namespaces": ["kube-system"] } });
     let settings: Settings = serde_json::from_value(text).unwrap();
     assert_eq!(settings.policy().enforce.to_string(), "baseline:v1.30");
-    assert_eq!(settings.wrong(), None);
+    assert_eq!(settings.first_invalid(), None);
     assert!(settings.exemptions.has("kube-system", "") && settings.exemptions.has("a", "ann"));
     let wrong = |list: &[&str]| {
         let namespaces = list.iter().map(ToString::to_string).collect();
         let exemptions = Exemptions { namespaces, ..Exemptions::default() };
-        Settings { exemptions, ..Settings::default() }.wrong().map(|(value, _)| value)
+        Settings { exemptions, ..Settings::default() }.first_invalid().map(|(value, _)| value)
     };
     assert_eq!(wrong(&["A_"]).as_deref(), Some("\"A_\""));
     assert_eq!(wrong(&["a", "a"]).as_deref(), Some("\"a\""));

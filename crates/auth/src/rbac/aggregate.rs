@@ -23,7 +23,7 @@ impl Aggregation {
 
     /// Returns whether a ClusterRole with these labels (a JSON object) is selected.
     #[must_use]
-    pub fn takes(&self, labels: &Value) -> bool {
+    pub fn selects(&self, labels: &Value) -> bool {
         self.selectors.iter().any(|selector| matches(selector, labels))
     }
 }
@@ -43,7 +43,7 @@ pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
     let own = name(role);
     let labels = |role: &Value| role.pointer("/metadata/labels").cloned().unwrap_or_default();
     let mut sources: Vec<&&Value> =
-        all.iter().filter(|other| name(other) != own && aggregation.takes(&labels(other))).collect();
+        all.iter().filter(|other| name(other) != own && aggregation.selects(&labels(other))).collect();
     sources.sort_by_key(|role| name(role));
     let rules: Vec<Vec<Rule>> = sources.iter().map(|role| Rule::of_role(role)).collect();
     Some(union(rules.iter().map(Vec::as_slice)))

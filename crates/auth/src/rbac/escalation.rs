@@ -5,11 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::{kinds::read::text, meta};
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
-use super::{GROUP, RbacIndex, Rule, index::role_not_found, rule::quoted};
-use crate::{Attributes, Authorizer, User, user::MASTERS};
+use super::index::role_not_found;
+use super::rule::quoted;
+use super::{GROUP, RbacIndex, Rule};
+use crate::user::MASTERS;
+use crate::{Attributes, Authorizer, User};
 
 /// Bytes that the rules of a role may take when they are expanded to one rule per verb, group, resource and name.
 const EXPANDED_BYTES_MAX: usize = 32 << 20;
@@ -57,11 +61,11 @@ pub fn check_role(
         return Ok(());
     }
     if empty_is_absent(new.get("aggregationRule")).is_some() && !same("aggregationRule") {
-        confirm(index, user, namespace, &everything()).map_err(|_| {
+        confirm_held(index, user, namespace, &everything()).map_err(|_| {
             EscalationError::Forbidden("must have cluster-admin privileges to use an aggregationRule".to_owned())
         })?;
     }
-    confirm(index, user, namespace, &Rule::of_role(new))
+    confirm_held(index, user, namespace, &Rule::of_role(new))
 }
 
 /// Checks that `user` may write this RoleBinding or ClusterRoleBinding. `old` is the previous object.
@@ -86,7 +90,7 @@ pub fn check_binding(
         return Ok(());
     }
     match index.rules(kind, namespace, name) {
-        Some(rules) => confirm(index, user, namespace, rules),
+        Some(rules) => confirm_held(index, user, namespace, rules),
         None => Err(EscalationError::NoRole { kind: kind.to_owned(), name: name.to_owned() }),
     }
 }
@@ -101,10 +105,10 @@ fn everything() -> [Rule; 2] {
     [resources, Rule { verbs: all(), non_resource_urls: all(), ..Rule::default() }]
 }
 
-fn confirm(index: &RbacIndex, user: &User, namespace: &str, wanted: &[Rule]) -> Result<(), EscalationError> {
+fn confirm_held(index: &RbacIndex, user: &User, namespace: &str, granted: &[Rule]) -> Result<(), EscalationError> {
     let (held, errors) = index.rules_for(user, namespace);
     let held_names: usize = held.iter().map(|rule| lists(rule).map(<[String]>::len).iter().sum::<usize>()).sum();
-    let (atoms, bytes) = expansion(wanted);
+    let (atoms, bytes) = expansion(granted);
     if bytes > EXPANDED_BYTES_MAX || atoms.saturating_mul(held_names) > COMPARISONS_MAX {
         return Err(EscalationError::Forbidden(format!(
             "the role grants {atoms} combinations of verb, group, resource and name, too many to check for privilege \
@@ -112,7 +116,7 @@ fn confirm(index: &RbacIndex, user: &User, namespace: &str, wanted: &[Rule]) -> 
         )));
     }
     let uncovered = |atom: &Rule| !held.iter().any(|rule| rule.covers(atom));
-    let missing: Vec<Rule> = wanted.iter().flat_map(Rule::atoms).filter(uncovered).collect();
+    let missing: Vec<Rule> = granted.iter().flat_map(Rule::atoms).filter(uncovered).collect();
     if missing.is_empty() {
         return Ok(());
     }
@@ -148,7 +152,7 @@ fn expansion(rules: &[Rule]) -> (usize, usize) {
 /// Merges rules that differ only in their verbs.
 fn merged(atoms: Vec<Rule>) -> Vec<Rule> {
     // Each verb with the position of its first occurrence, which is the order in the message.
-    let mut by_thing: BTreeMap<Rule, BTreeMap<String, usize>> = BTreeMap::new();
+    let mut by_target: BTreeMap<Rule, BTreeMap<String, usize>> = BTreeMap::new();
     let mut rest = Vec::new();
     for atom in atoms {
         if atom.resources.is_empty() {
@@ -156,15 +160,15 @@ fn merged(atoms: Vec<Rule>) -> Vec<Rule> {
             continue;
         }
         let verbs = atom.verbs.clone();
-        let known = by_thing.entry(Rule { verbs: Vec::new(), ..atom }).or_default();
+        let known = by_target.entry(Rule { verbs: Vec::new(), ..atom }).or_default();
         for verb in verbs {
             let position = known.len();
             known.entry(verb).or_insert(position);
         }
     }
-    rest.extend(by_thing.into_iter().map(|(thing, verbs)| {
+    rest.extend(by_target.into_iter().map(|(target, verbs)| {
         let ordered: BTreeMap<usize, String> = verbs.into_iter().map(|(verb, position)| (position, verb)).collect();
-        Rule { verbs: ordered.into_values().collect(), ..thing }
+        Rule { verbs: ordered.into_values().collect(), ..target }
     }));
     rest
 }

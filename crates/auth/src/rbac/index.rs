@@ -1,20 +1,18 @@
 //! An index of roles and bindings by subject, so that a decision reads only the bindings of the user and its groups.
 //! Each object replaces its previous version.
 
-use std::{
-    collections::{HashMap, HashSet},
-    fmt,
-    sync::Arc,
-};
+use std::collections::{HashMap, HashSet};
+use std::fmt;
+use std::sync::Arc;
 
-use api::{
-    kinds::read::{items, text},
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::meta;
 use serde_json::Value;
 
-use super::{Rule, aggregate::Aggregation};
-use crate::{User, user::service_account_name};
+use super::Rule;
+use super::aggregate::Aggregation;
+use crate::User;
+use crate::user::service_account_name;
 
 /// All roles and bindings of a cluster. Uses about as much memory as their names and rules.
 #[derive(Clone, Debug, Default)]
@@ -118,13 +116,13 @@ impl RbacIndex {
 
     /// Calls `visitor` for each binding that applies to the user, cluster-wide ones first, until it returns `false`. A
     /// binding is visited once per matching subject.
-    pub fn visit(&self, user: &User, namespace: &str, see: &mut dyn FnMut(Grant<'_>) -> bool) {
+    pub fn visit(&self, user: &User, namespace: &str, visitor: &mut dyn FnMut(Grant<'_>) -> bool) {
         let inner = (!namespace.is_empty()).then(|| self.namespaces.get(namespace)).flatten();
         for scope in [Some(&self.cluster), inner].into_iter().flatten() {
             for entry in scope.entries(user) {
                 let binding = &*entry.binding;
                 let rules = self.rules(&binding.role_kind, &binding.namespace, &binding.role);
-                if !see(Grant { rules, binding, subject: &binding.subjects[entry.subject] }) {
+                if !visitor(Grant { rules, binding, subject: &binding.subjects[entry.subject] }) {
                     return;
                 }
             }
@@ -180,7 +178,7 @@ impl RbacIndex {
         for _ in 0..self.aggregated.len() {
             let mut changed = false;
             for (name, aggregation) in &self.aggregated {
-                let roles = self.labels.iter().filter(|(other, labels)| *other != name && aggregation.takes(labels));
+                let roles = self.labels.iter().filter(|(other, labels)| *other != name && aggregation.selects(labels));
                 let mut names: Vec<&String> = roles.map(|(name, _)| name).collect();
                 names.sort_unstable();
                 let sources = names.iter().filter_map(|name| self.cluster.roles.get(*name));

@@ -78,9 +78,9 @@ impl Rule {
     /// positive.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
-        let all = |own: &[String], wanted: &[String]| wanted.iter().all(|item| has(own, item));
-        let resource = |wanted: &String| {
-            let (resource, part) = wanted.split_once('/').unwrap_or((wanted, ""));
+        let all = |own: &[String], required: &[String]| required.iter().all(|item| has(own, item));
+        let resource = |required: &String| {
+            let (resource, part) = required.split_once('/').unwrap_or((required, ""));
             self.resources.iter().any(|own| resource_matches(own, resource, part))
         };
         let name = |name: &String| self.resource_names.contains(name);
@@ -145,8 +145,8 @@ fn pairs<'a>(left: &'a [String], right: &'a [String]) -> impl Iterator<Item = (&
     left.iter().flat_map(move |left| right.iter().map(move |right| (left, right)))
 }
 
-fn has(list: &[String], wanted: &str) -> bool {
-    list.iter().any(|item| item == ALL || item == wanted)
+fn has(list: &[String], required: &str) -> bool {
+    list.iter().any(|item| item == ALL || item == required)
 }
 
 fn resource_matches(rule: &str, resource: &str, subresource: &str) -> bool {

@@ -41,8 +41,8 @@ fn reader() -> RbacIndex {
 
 fn check(user: &User, method: &str, path: &str, expect: Result<&str, &str>) {
     let info = RequestInfo::parse(method, path, &[]);
-    let answer = reader().authorize(&info.attributes(user));
-    let got = if answer.is_allowed() { Ok(&*answer.reason) } else { Err(&*answer.reason) };
+    let result = reader().authorize(&info.attributes(user));
+    let got = if result.is_allowed() { Ok(&*result.reason) } else { Err(&*result.reason) };
     assert_eq!(got, expect, "{} {method} {path}", user.name);
 }
 

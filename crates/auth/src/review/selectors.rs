@@ -4,11 +4,9 @@
 //! Requirements that cannot be parsed are dropped and reported in the status. This is safe: fewer requirements select
 //! more objects, so the check can only become stricter.
 
-use api::{
-    field::{Errors, Path},
-    kinds::read::{items, text},
-    selector::{self, FieldRequirement, Fields, Labels},
-};
+use api::field::{Errors, Path};
+use api::kinds::read::{items, text};
+use api::selector::{self, FieldRequirement, Fields, Labels};
 use serde_json::Value;
 
 /// The selector fields of `resourceAttributes`.
@@ -29,18 +27,18 @@ impl Selectors {
     pub(super) fn of(attributes: &Value) -> Self {
         let mut read = Self::default();
         if let Some(of) = attributes.get(FIELD) {
-            let (whole, known) = match items(of, "/requirements") {
+            let (whole, parsed) = match items(of, "/requirements") {
                 [] => raw(Fields::parse(text(of, "/rawSelector"))),
-                several => each(several, field, |known| Fields(known).to_string()),
+                several => each(several, field, |parsed| Fields(parsed).to_string()),
             };
-            read.fields = read.note(FIELD, whole, known);
+            read.fields = read.note(FIELD, whole, parsed);
         }
         if let Some(of) = attributes.get(LABEL) {
-            let (whole, known) = match items(of, "/requirements") {
+            let (whole, parsed) = match items(of, "/requirements") {
                 [] => raw(Labels::parse(text(of, "/rawSelector"))),
                 several => each(several, |one| selector::from_expression(one).ok(), |all| Labels::of(all).to_string()),
             };
-            read.labels = read.note(LABEL, whole, known);
+            read.labels = read.note(LABEL, whole, parsed);
         }
         read
     }
@@ -57,13 +55,13 @@ impl Selectors {
 
 /// Returns whether `rawSelector` was parsed, and its canonical form.
 fn raw<T: ToString, E>(read: Result<T, E>) -> (bool, String) {
-    read.map_or_else(|_| (false, String::new()), |known| (true, known.to_string()))
+    read.map_or_else(|_| (false, String::new()), |parsed| (true, parsed.to_string()))
 }
 
 /// Returns whether all requirements were parsed, and the selector made of those that were.
 fn each<T>(all: &[Value], read: impl Fn(&Value) -> Option<T>, write: impl FnOnce(Vec<T>) -> String) -> (bool, String) {
-    let known: Vec<T> = all.iter().filter_map(read).collect();
-    (known.len() == all.len(), write(known))
+    let parsed: Vec<T> = all.iter().filter_map(read).collect();
+    (parsed.len() == all.len(), write(parsed))
 }
 
 /// Field selectors support only a single value.
@@ -130,8 +128,9 @@ mod tests {
         let attributes = json!({ "fieldSelector": field, "labelSelector": label });
         let read = Selectors::of(&attributes);
         assert_eq!((&*read.fields, &*read.labels), (expect.0, expect.1), "{attributes}");
-        let told = expect.2.iter().map(|words| format!("spec.resourceAttributes.{words} due to parse error"));
-        assert_eq!(read.ignored, told.collect::<Vec<_>>(), "{attributes}");
+        let expected_ignored =
+            expect.2.iter().map(|fragment| format!("spec.resourceAttributes.{fragment} due to parse error"));
+        assert_eq!(read.ignored, expected_ignored.collect::<Vec<_>>(), "{attributes}");
     }
 
     #[test]
@@ -153,25 +152,25 @@ mod tests {
         );
     }
 
-    fn refuse(attributes: Value, expect: &[&str]) {
+    fn check_invalid(attributes: Value, expect: &[&str]) {
         let mut errors = Errors::new();
         validate(&attributes, &Path::new("spec").child("resourceAttributes"), &mut errors);
         let found: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-        let expect: Vec<String> = expect.iter().map(|words| format!("spec.resourceAttributes.{words}")).collect();
+        let expect: Vec<String> = expect.iter().map(|fragment| format!("spec.resourceAttributes.{fragment}")).collect();
         assert_eq!(found, expect, "{attributes}");
     }
 
     #[test]
     fn validates_raw_selector_or_requirements() {
-        refuse(json!({ "fieldSelector": { "rawSelector": "&" }, "labelSelector": { "rawSelector": "&" } }), &[]);
-        refuse(
+        check_invalid(json!({ "fieldSelector": { "rawSelector": "&" }, "labelSelector": { "rawSelector": "&" } }), &[]);
+        check_invalid(
             json!({ "fieldSelector": {}, "labelSelector": {} }),
             &[
                 "fieldSelector.requirements: Required value: when spec.resourceAttributes.fieldSelector is specified, requirements or rawSelector is required",
                 "labelSelector.requirements: Required value: when spec.resourceAttributes.labelSelector is specified, requirements or rawSelector is required",
             ],
         );
-        refuse(
+        check_invalid(
             json!({ "fieldSelector": { "rawSelector": "foo", "requirements": [{}, { "key": "k", "operator": "In" }] } }),
             &[
                 r#"fieldSelector.rawSelector: Invalid value: "foo": may not specified at the same time as requirements"#,
@@ -179,7 +178,7 @@ mod tests {
                 "fieldSelector.requirements[1].values: Required value: must be specified when `operator` is 'In' or 'NotIn'",
             ],
         );
-        refuse(
+        check_invalid(
             json!({ "labelSelector": { "requirements": [one("k", "Exists", &["v"]), one("k", "Newer", &["-"])] } }),
             &[
                 "labelSelector.requirements[0].values: Forbidden: may not be specified when `operator` is 'Exists' or 'DoesNotExist'",

@@ -1,6 +1,7 @@
 //! Caches tokens with a verified signature, so that a busy client costs only one verification.
 
-use std::{collections::HashMap, sync::Arc};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 use sha2::{Digest, Sha256};
 
@@ -26,22 +27,22 @@ impl TokenCache {
         &mut self,
         verifier: &Verifier,
         token: &str,
-        wanted: &[String],
+        audiences: &[String],
         now: i64,
     ) -> Result<Arc<Claims>, VerifyError> {
         let digest: [u8; 32] = Sha256::digest(token.as_bytes()).into();
         if let Some(claims) = self.young.get(&digest) {
-            verifier.check(claims, wanted, now)?;
+            verifier.check(claims, audiences, now)?;
             return Ok(Arc::clone(claims));
         }
         let claims = match self.old.get(&digest) {
             Some(claims) => {
-                verifier.check(claims, wanted, now)?;
+                verifier.check(claims, audiences, now)?;
                 Arc::clone(claims)
             }
-            None => Arc::new(verifier.verify(token, wanted, now)?),
+            None => Arc::new(verifier.verify(token, audiences, now)?),
         };
-        self.remember(digest, Arc::clone(&claims));
+        self.insert(digest, Arc::clone(&claims));
         Ok(claims)
     }
 
@@ -50,7 +51,7 @@ impl TokenCache {
         *self = Self::default();
     }
 
-    fn remember(&mut self, digest: [u8; 32], claims: Arc<Claims>) {
+    fn insert(&mut self, digest: [u8; 32], claims: Arc<Claims>) {
         if self.young.len() >= GENERATION {
             self.old = std::mem::take(&mut self.young);
         }

@@ -2,10 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    User,
-    user::{CREDENTIAL_ID, service_account_name},
-};
+use crate::User;
+use crate::user::{CREDENTIAL_ID, service_account_name};
 
 /// The claims of a ServiceAccount token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,21 +63,21 @@ impl Claims {
         let bound = &self.bound;
         let account = &bound.serviceaccount;
         let mut user = User::service_account(&bound.namespace, &account.name, &account.uid);
-        let mut tell = |key: &str, value: &str| {
+        let mut set_extra = |key: &str, value: &str| {
             if !value.is_empty() {
                 user.extra.insert(key.to_owned(), vec![value.to_owned()]);
             }
         };
         if let Some(pod) = &bound.pod {
-            tell("authentication.kubernetes.io/pod-name", &pod.name);
-            tell("authentication.kubernetes.io/pod-uid", &pod.uid);
+            set_extra("authentication.kubernetes.io/pod-name", &pod.name);
+            set_extra("authentication.kubernetes.io/pod-uid", &pod.uid);
         }
         if let Some(node) = &bound.node {
-            tell("authentication.kubernetes.io/node-name", &node.name);
-            tell("authentication.kubernetes.io/node-uid", &node.uid);
+            set_extra("authentication.kubernetes.io/node-name", &node.name);
+            set_extra("authentication.kubernetes.io/node-uid", &node.uid);
         }
         if !self.jti.is_empty() {
-            tell(CREDENTIAL_ID, &format!("JTI={}", self.jti));
+            set_extra(CREDENTIAL_ID, &format!("JTI={}", self.jti));
         }
         user
     }

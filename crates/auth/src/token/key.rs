@@ -2,17 +2,14 @@
 
 use std::fmt;
 
-use jsonwebtoken::{
-    Algorithm, DecodingKey, EncodingKey, Header, Validation,
-    jwk::{Jwk, PublicKeyUse, ThumbprintHash},
-};
-use serde::{Serialize, de::DeserializeOwned};
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse, ThumbprintHash};
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use super::{
-    Claims, provider,
-    secret::{self, SecretClaims},
-};
+use super::secret::{self, SecretClaims};
+use super::{Claims, provider};
 
 /// Maximum token length. Real tokens are below 2 KiB.
 pub const TOKEN_MAX: usize = 16 * 1024;
@@ -103,7 +100,7 @@ impl Signer {
 
     /// Returns whether the token's header has this key's ID. Does not verify the signature.
     #[must_use]
-    pub fn is_named_by(&self, token: &str) -> bool {
+    pub fn matches_key_id(&self, token: &str) -> bool {
         jsonwebtoken::decode_header(token).is_ok_and(|header| header.kid.as_deref() == Some(&self.kid))
     }
 
@@ -132,9 +129,9 @@ impl Verifier {
     ///
     /// # Errors
     /// [`VerifyError`]. Only after [`VerifyError::Other`] should another authenticator be tried.
-    pub fn verify(&self, token: &str, wanted: &[String], now: i64) -> Result<Claims, VerifyError> {
+    pub fn verify(&self, token: &str, audiences: &[String], now: i64) -> Result<Claims, VerifyError> {
         let claims = self.signed_claims(token)?;
-        self.check(&claims, wanted, now)?;
+        self.check(&claims, audiences, now)?;
         Ok(claims)
     }
 
@@ -142,16 +139,16 @@ impl Verifier {
     ///
     /// # Errors
     /// See [`Self::verify`].
-    pub fn check(&self, claims: &Claims, wanted: &[String], now: i64) -> Result<(), VerifyError> {
-        let wanted = if wanted.is_empty() { self.audiences.as_slice() } else { wanted };
+    pub fn check(&self, claims: &Claims, audiences: &[String], now: i64) -> Result<(), VerifyError> {
+        let audiences = if audiences.is_empty() { self.audiences.as_slice() } else { audiences };
         if now + LEEWAY_SECONDS < claims.nbf {
             return Err(VerifyError::NotYet);
         }
         if now - LEEWAY_SECONDS >= claims.exp {
             return Err(VerifyError::Expired);
         }
-        if !claims.aud.iter().any(|audience| wanted.contains(audience)) {
-            return Err(VerifyError::Audience { got: claims.aud.clone(), wanted: wanted.to_vec() });
+        if !claims.aud.iter().any(|audience| audiences.contains(audience)) {
+            return Err(VerifyError::Audience { got: claims.aud.clone(), wanted: audiences.to_vec() });
         }
         Ok(())
     }
@@ -185,20 +182,20 @@ impl Verifier {
             return Err(VerifyError::Other);
         }
         let header = jsonwebtoken::decode_header(token).map_err(|_| VerifyError::Other)?;
-        let unproven =
+        let unverified =
             jsonwebtoken::dangerous::insecure_decode_claims::<Value>(token).map_err(|_| VerifyError::Other)?;
         let kid = header.kid.as_deref();
-        let claims = match unproven.get("iss").and_then(Value::as_str) {
-            Some(issuer) if issuer == self.issuer => self.proven(token, kid)?,
-            Some(secret::ISSUER) => self.proven::<SecretClaims>(token, kid)?.into_claims(&self.audiences),
+        let claims = match unverified.get("iss").and_then(Value::as_str) {
+            Some(issuer) if issuer == self.issuer => self.verified_claims(token, kid)?,
+            Some(secret::ISSUER) => self.verified_claims::<SecretClaims>(token, kid)?.into_claims(&self.audiences),
             _ => return Err(VerifyError::Other),
         };
         if claims.is_consistent() { Ok(claims) } else { Err(VerifyError::Invalid) }
     }
 
     /// Returns the claims if one of the keys signed the token. If it has a key ID, only that key is tried.
-    fn proven<T: DeserializeOwned + Clone>(&self, token: &str, kid: Option<&str>) -> Result<T, VerifyError> {
-        let keys = self.keys.iter().filter(|(own, _)| kid.is_none_or(|wanted| wanted == own));
+    fn verified_claims<T: DeserializeOwned + Clone>(&self, token: &str, kid: Option<&str>) -> Result<T, VerifyError> {
+        let keys = self.keys.iter().filter(|(own, _)| kid.is_none_or(|id| id == own));
         keys.filter_map(|(_, key)| signed_by(token, key)).next().ok_or(VerifyError::Invalid)
     }
 }

@@ -2,10 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/token-request-v1/>.
 
-use api::{
-    field::{Errors, Path},
-    kinds::read::{items, text},
-};
+use api::field::{Errors, Path};
+use api::kinds::read::{items, text};
 use serde_json::Value;
 
 use super::{Bound, Claims, Reference};

@@ -4,13 +4,9 @@
 //! See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/service-accounts-admin/#auto-generated-legacy-serviceaccount-token-clean-up>.
 
-use api::{
-    kinds::{
-        read::text,
-        secret::{ACCOUNT_NAME, ACCOUNT_UID, decoded},
-    },
-    meta,
-};
+use api::kinds::read::text;
+use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, decoded};
+use api::meta;
 use jiff::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -128,14 +124,14 @@ impl SecretClaims {
 impl Claims {
     /// Returns the name of a legacy token's Secret, or `None` for any other token.
     #[must_use]
-    pub fn lies_in(&self) -> Option<&str> {
+    pub fn legacy_secret_name(&self) -> Option<&str> {
         self.bound.secret.as_ref().filter(|_| self.iss == ISSUER).map(|secret| secret.name.as_str())
     }
 }
 
 /// Returns a digest of the token's payload, so that comparison time reveals nothing. The signature is excluded: during
 /// a key rotation the Secret is re-signed, and copies signed with the old key stay valid until that key is removed.
-fn said(token: &[u8]) -> impl PartialEq {
+fn payload_digest(token: &[u8]) -> impl PartialEq {
     Sha256::digest(token.split(|byte| *byte == b'.').nth(1).unwrap_or(token))
 }
 
@@ -151,19 +147,19 @@ pub fn check_secret(
 ) -> Result<(), SecretError> {
     let secret = secret.filter(|secret| !meta::is_being_deleted(secret)).ok_or(SecretError::Gone)?;
     let held = decoded(secret, "token").unwrap_or_default();
-    if said(&held) != said(token.as_bytes()) {
+    if payload_digest(&held) != payload_digest(token.as_bytes()) {
         return Err(SecretError::Other);
     }
-    let (namespace, wanted) = (claims.bound.namespace.clone(), &claims.bound.serviceaccount);
+    let (namespace, claimed) = (claims.bound.namespace.clone(), &claims.bound.serviceaccount);
     let Some(account) = account.filter(|account| !meta::is_being_deleted(account)) else {
-        return Err(SecretError::NoAccount { namespace, name: wanted.name.clone() });
+        return Err(SecretError::NoAccount { namespace, name: claimed.name.clone() });
     };
-    if meta::uid(account) != wanted.uid {
-        return Err(SecretError::OtherAccount { uid: meta::uid(account).to_owned(), claim: wanted.uid.clone() });
+    if meta::uid(account) != claimed.uid {
+        return Err(SecretError::OtherAccount { uid: meta::uid(account).to_owned(), claim: claimed.uid.clone() });
     }
     if meta::label(secret, INVALID_SINCE).is_some_and(|since| !since.is_empty()) {
         let secret = text(secret, "/metadata/name").to_owned();
-        return Err(SecretError::Marked { namespace, secret, account: wanted.name.clone() });
+        return Err(SecretError::Marked { namespace, secret, account: claimed.name.clone() });
     }
     Ok(())
 }
@@ -171,7 +167,7 @@ pub fn check_secret(
 /// Returns the day to write to [`LAST_USED`], or `None` if the label is current. Tomorrow also counts as current,
 /// because another server's clock may be ahead.
 #[must_use]
-pub fn use_to_note(secret: &Value, now: Timestamp) -> Option<String> {
+pub fn last_used_update(secret: &Value, now: Timestamp) -> Option<String> {
     let day = |at: Timestamp| at.strftime("%Y-%m-%d").to_string();
     let (today, tomorrow) = (day(now), now.checked_add(Span::new().hours(24)).map(day));
     let noted = meta::label(secret, LAST_USED).unwrap_or_default();

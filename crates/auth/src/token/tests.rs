@@ -106,9 +106,9 @@ fn cache_rechecks_times() {
     assert_eq!(cache.verify(&verifier, &token, &[], NOW + 9999).unwrap_err(), VerifyError::Expired);
 }
 
-struct World(Vec<(&'static str, &'static str)>);
+struct FakeLookup(Vec<(&'static str, &'static str)>);
 
-impl Lookup for World {
+impl Lookup for FakeLookup {
     fn uid(&self, plural: &str, namespace: &str, name: &str) -> Option<String> {
         let key = format!("{plural}/{namespace}/{name}");
         self.0.iter().find(|(own, _)| *own == key).map(|(_, uid)| (*uid).to_owned())
@@ -118,7 +118,7 @@ impl Lookup for World {
 #[test]
 fn token_is_invalid_without_bound_object() {
     let check = |world: &[(&'static str, &'static str)], expect: Option<&str>| {
-        let got = check_bound(&claims(), &World(world.to_vec())).err().map(|error| error.to_string());
+        let got = check_bound(&claims(), &FakeLookup(world.to_vec())).err().map(|error| error.to_string());
         assert_eq!(got.as_deref(), expect);
     };
     let account = ("serviceaccounts/ns/sa", "su");
@@ -145,14 +145,15 @@ fn token_requests_are_bounded() {
 
 #[test]
 fn legacy_token_is_valid_while_in_secret() {
-    use base64::{Engine, engine::general_purpose::STANDARD};
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
     let signer = signer();
     let verifier = signer.verifier(&[], &["api"]).unwrap();
     let annotations = json!({ "kubernetes.io/service-account.name": "sa", "kubernetes.io/service-account.uid": "su" });
     let mut secret = json!({ "metadata": { "namespace": "ns", "name": "t", "annotations": annotations } });
     let token = signer.mint_for(&secret).unwrap();
     let claims = verifier.verify(&token, &[], NOW * 2).unwrap();
-    assert_eq!((claims.user().name.as_str(), claims.lies_in()), ("system:serviceaccount:ns:sa", Some("t")));
+    assert_eq!((claims.user().name.as_str(), claims.legacy_secret_name()), ("system:serviceaccount:ns:sa", Some("t")));
     assert!(verifier.verify(&token, &["vault".to_owned()], NOW).is_err(), "valid only for the API's audiences");
     let account = json!({ "metadata": { "uid": "su" } });
     let check = |secret: &serde_json::Value, account: Option<&serde_json::Value>, expect: &str| {
@@ -175,10 +176,10 @@ fn last_use_is_recorded_once_a_day() {
     let now = "2026-12-31T10:00:00Z".parse().unwrap();
     let check = |noted: &str, expect: Option<&str>| {
         let secret = json!({ "metadata": { "labels": { secret::LAST_USED: noted } } });
-        assert_eq!(secret::use_to_note(&secret, now).as_deref(), expect, "{noted}");
+        assert_eq!(secret::last_used_update(&secret, now).as_deref(), expect, "{noted}");
     };
     check("2026-12-30", Some("2026-12-31"));
     check("2026-12-31", None);
     check("2027-01-01", None);
-    assert_eq!(secret::use_to_note(&json!({}), now).as_deref(), Some("2026-12-31"));
+    assert_eq!(secret::last_used_update(&json!({}), now).as_deref(), Some("2026-12-31"));
 }

@@ -1,38 +1,35 @@
 //! Runs openraft's storage test suite against an in-memory disk and a real one.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
+use std::sync::Arc;
 
-use openraft::{
-    StorageError,
-    testing::log::{StoreBuilder, Suite},
-};
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
 use store::State;
 use tempfile::TempDir;
 use wal::{Disk, FileDisk, Key, KeyId, KeyRing, MemoryDisk};
 
 use super::*;
-use crate::{
-    config::Config,
-    machine::{Machine, Published},
-    media::Media,
-};
+use crate::config::Config;
+use crate::machine::{Published, StateMachine};
+use crate::media::Media;
 
 /// Builds a new log and state machine on each call.
 struct OnDisk<F>(F);
 
-impl<F, G> StoreBuilder<TypeConfig, LogStore, Machine, G> for OnDisk<F>
+impl<F, G> StoreBuilder<TypeConfig, LogStore, StateMachine, G> for OnDisk<F>
 where
     F: Fn() -> (G, Arc<dyn Disk>) + Send + Sync,
     G: Send + Sync,
 {
-    async fn build(&self) -> Result<(G, LogStore, Machine), StorageError<TypeConfig>> {
+    async fn build(&self) -> Result<(G, LogStore, StateMachine), StorageError<TypeConfig>> {
         let (guard, disk) = (self.0)();
         let media = Media::new(disk, KeyRing::new(KeyId(1), Key::new([7; 32])));
         let timings = Timings::default();
         let timers = Arc::new(Timers::new(&Config::default()));
         let (log, snapshots) = media.open(&Config::default(), &timings, &timers).expect("an empty disk opens");
         let published = Arc::new(Published::new(&State::default()));
-        Ok((guard, log, Machine::new(published, snapshots, timings.apply)))
+        Ok((guard, log, StateMachine::new(published, snapshots, timings.apply)))
     }
 }
 

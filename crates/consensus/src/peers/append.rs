@@ -1,50 +1,48 @@
 //! Pipelines a stream of append requests over one channel. If no response is outstanding at the end, the channel is
 //! saved for the next stream, so that a heartbeat costs one frame each way and no channel setup.
 
-use std::{collections::VecDeque, pin::pin, sync::Arc};
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use net_cluster::{NodeId, channel};
-use openraft::{
-    errors::RPCError,
-    raft::{AppendEntriesRequest, StreamAppendResult},
-};
+use openraft::errors::RPCError;
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use parking_lot::Mutex;
-use tokio::{
-    task::JoinHandle,
-    time::{Instant, sleep, timeout},
-};
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{CallError, Peer, RETRY_PAUSE, broken, unwrap_reply};
-use crate::{
-    codec, convert,
-    transfer::{LARGE_BYTES, REPORT_PERIOD, STALL_LIMIT, Transfers},
-    types::TypeConfig,
-    wire,
-};
+use crate::transfer::{LARGE_BYTES, REPORT_PERIOD, STALL_LIMIT, Transfers};
+use crate::types::TypeConfig;
+use crate::{codec, convert, wire};
 
 /// The reusable channel of a stream that ended with every response received.
-pub(super) type Kept = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
+pub(super) type IdleChannel = Arc<Mutex<Option<(channel::Receiver, channel::Sender)>>>;
 
 /// The send time and size of each outstanding request.
-type Waiting = Arc<Mutex<VecDeque<(Instant, usize)>>>;
+type InFlight = Arc<Mutex<VecDeque<(Instant, usize)>>>;
 
-type Answer = Result<wire::AppendResponse, RPCError<TypeConfig>>;
+type AppendResult = Result<wire::AppendResponse, RPCError<TypeConfig>>;
 
 /// Sends the requests from `input` and yields the responses in order. Dropping the stream closes the channel.
-pub(super) fn answers<S>(
+pub(super) fn responses<S>(
     peer: &Peer,
     input: S,
     receiver: channel::Receiver,
     sender: channel::Sender,
-) -> impl Stream<Item = Answer> + Send + use<S>
+) -> impl Stream<Item = AppendResult> + Send + use<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let (follower, transfers, kept) = (peer.id, peer.shared.transfers.clone(), peer.kept.clone());
-    let waiting = Waiting::default();
-    let pump = Pump { task: tokio::spawn(pump(input, sender, waiting.clone())), ended: false, sender: None };
-    futures::stream::unfold(Some(Exchange { follower, transfers, receiver, waiting, pump, kept }), next_answer)
+    let (follower, transfers, idle_channel) = (peer.id, peer.shared.transfers.clone(), peer.idle_channel.clone());
+    let in_flight = InFlight::default();
+    let pump = Pump { task: tokio::spawn(pump(input, sender, in_flight.clone())), ended: false, sender: None };
+    futures::stream::unfold(
+        Some(Exchange { follower, transfers, receiver, in_flight, pump, idle_channel }),
+        next_response,
+    )
 }
 
 /// The sending task, which is aborted with the response stream.
@@ -73,11 +71,11 @@ impl Drop for Pump {
 async fn pump(
     mut input: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
     mut sender: channel::Sender,
-    waiting: Waiting,
+    in_flight: InFlight,
 ) -> Option<channel::Sender> {
     while let Some(request) = input.next().await {
         let frame = codec::encode(&convert::append_to_wire(request));
-        waiting.lock().push_back((Instant::now(), frame.len()));
+        in_flight.lock().push_back((Instant::now(), frame.len()));
         sender.send(&frame).await.ok()?;
     }
     Some(sender)
@@ -87,22 +85,22 @@ struct Exchange {
     follower: NodeId,
     transfers: Arc<Transfers>,
     receiver: channel::Receiver,
-    waiting: Waiting,
+    in_flight: InFlight,
     pump: Pump,
-    kept: Kept,
+    idle_channel: IdleChannel,
 }
 
-async fn next_answer(state: Option<Exchange>) -> Option<(Answer, Option<Exchange>)> {
+async fn next_response(state: Option<Exchange>) -> Option<(AppendResult, Option<Exchange>)> {
     let mut exchange = state?;
     match exchange.receive().await {
         Ok(None) => {
-            exchange.keep();
+            exchange.save_channel();
             None
         }
-        Ok(Some(answer)) => {
-            let is_taken = StreamAppendResult::<TypeConfig>::from(answer).is_ok();
-            let rest = is_taken.then_some(exchange);
-            Some((Ok(answer), rest))
+        Ok(Some(response)) => {
+            let is_accepted = StreamAppendResult::<TypeConfig>::from(response).is_ok();
+            let rest = is_accepted.then_some(exchange);
+            Some((Ok(response), rest))
         }
         Err(error) => {
             sleep(RETRY_PAUSE).await;
@@ -116,11 +114,11 @@ impl Exchange {
     /// every channel. While it replies to heartbeats the connection is delivering data, and sending again would not
     /// help.
     async fn receive(&mut self) -> Result<Option<wire::AppendResponse>, CallError> {
-        let Self { follower, transfers, receiver, waiting, pump, .. } = self;
+        let Self { follower, transfers, receiver, in_flight, pump, .. } = self;
         let mut frame = pin!(receiver.receive());
         let frame = loop {
             // With no response outstanding, no partial frame has been read, so dropping `frame` loses nothing.
-            if pump.sender.is_some() && waiting.lock().is_empty() {
+            if pump.sender.is_some() && in_flight.lock().is_empty() {
                 return Ok(None);
             }
             tokio::select! {
@@ -129,10 +127,10 @@ impl Exchange {
                 },
                 () = pump.end(), if !pump.ended => {}
             }
-            let Some((sent, bytes)) = waiting.lock().front().copied() else { continue };
+            let Some((sent, bytes)) = in_flight.lock().front().copied() else { continue };
             let last_activity = transfers.last_reply(*follower).map_or(sent, |reply| reply.max(sent));
             if last_activity.elapsed() >= STALL_LIMIT {
-                return Err(CallError::Late(STALL_LIMIT));
+                return Err(CallError::TimedOut(STALL_LIMIT));
             }
             if bytes >= LARGE_BYTES {
                 transfers.record_sending();
@@ -140,14 +138,14 @@ impl Exchange {
         };
         // If the peer closed the channel, the outstanding requests stay unacknowledged.
         let Some(frame) = frame else { return Ok(None) };
-        waiting.lock().pop_front();
+        in_flight.lock().pop_front();
         transfers.record_reply(*follower);
         unwrap_reply(&frame).map(Some)
     }
 
     /// Saves the channel for the next stream, unless requests are still outstanding.
-    fn keep(mut self) {
-        let sender = self.pump.sender.take().filter(|_| self.waiting.lock().is_empty());
-        *self.kept.lock() = sender.map(|sender| (self.receiver, sender));
+    fn save_channel(mut self) {
+        let sender = self.pump.sender.take().filter(|_| self.in_flight.lock().is_empty());
+        *self.idle_channel.lock() = sender.map(|sender| (self.receiver, sender));
     }
 }

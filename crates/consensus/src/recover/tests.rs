@@ -39,7 +39,7 @@ fn voter() -> Media {
 
 #[test]
 fn reads_uncommitted_entries_too() {
-    let recorded = Recorded::read(&voter()).unwrap();
+    let recorded = RecordedState::read(&voter()).unwrap();
     let view = recorded.state.view();
     assert!(view.get("a").is_some() && view.get("b").is_some());
     assert_eq!((recorded.unconfirmed, recorded.term), (1, 5));
@@ -48,10 +48,10 @@ fn reads_uncommitted_entries_too() {
 
 #[test]
 fn new_history_starts_ahead_of_old_and_is_readable() {
-    let (old, new) = (Recorded::read(&voter()).unwrap(), media());
+    let (old, new) = (RecordedState::read(&voter()).unwrap(), media());
     let (revision, index) = (old.state.revision(), old.state.applied().index);
-    found_anew(&new, old, NodeId(2), &put("c", 3), Incarnation(4)).unwrap();
-    let read = Recorded::read(&new).unwrap();
+    start_new_history(&new, old, NodeId(2), &put("c", 3), Incarnation(4)).unwrap();
+    let read = RecordedState::read(&new).unwrap();
     let view = read.state.view();
     assert!(["a", "b", "c"].iter().all(|key| view.get(key).is_some()));
     assert_eq!(view.revision().0, revision.0 + 1 + RECOVERY_JUMP);
@@ -62,20 +62,20 @@ fn new_history_starts_ahead_of_old_and_is_readable() {
 
 #[test]
 fn starts_new_history_from_external_state() {
-    let (disk, new) = (Recorded::read(&voter()).unwrap(), media());
+    let (disk, new) = (RecordedState::read(&voter()).unwrap(), media());
     let term = disk.state.applied().term;
-    found_anew(&new, Recorded::of(disk.state), NodeId(9), &put("c", 3), Incarnation(4)).unwrap();
-    let read = Recorded::read(&new).unwrap();
+    start_new_history(&new, RecordedState::of(disk.state), NodeId(9), &put("c", 3), Incarnation(4)).unwrap();
+    let read = RecordedState::read(&new).unwrap();
     assert_eq!((read.voters, read.term), (BTreeSet::from([NodeId(9)]), term + TERM_JUMP));
 }
 
 #[test]
 fn rejects_empty_disk_and_log_with_gap() {
-    assert!(matches!(Recorded::read(&media()), Err(RecoverError::Empty)));
+    assert!(matches!(RecordedState::read(&media()), Err(RecoverError::Empty)));
     let cut = media();
     let log = cut.log(&Config::default()).unwrap();
     log.append(vec![entry(9, wire::Payload::Blank)]).unwrap();
     log.sync().unwrap();
     drop(log);
-    assert!(matches!(Recorded::read(&cut), Err(RecoverError::Gap(0))));
+    assert!(matches!(RecordedState::read(&cut), Err(RecoverError::Gap(0))));
 }

@@ -45,7 +45,7 @@ fn entry_format_is_stable() {
 fn vote_and_log_id_formats_are_stable() {
     sample(&ID, "0103fb2c01");
     sample(&VOTE, "01030201");
-    sample(&vec![(2_u64, Standing { term: 3, index: 300 })], "01010203fb2c01");
+    sample(&vec![(2_u64, DurablePosition { term: 3, index: 300 })], "01010203fb2c01");
     let meta = SnapshotMeta { last: Some(ID), membership_at: Some(ID), membership: Some(membership()) };
     sample(&meta, "010103fb2c010103fb2c0101020201020202030401020304");
 }
@@ -65,8 +65,8 @@ fn raft_message_formats_are_stable() {
     let meta = SnapshotMeta { last: Some(ID), ..Default::default() };
     sample(&SnapshotHeader { vote: VOTE, meta, length: 7 }, "010302010103fb2c01000007");
     sample(&TransferRequest { from: VOTE, to: 4, last: None }, "010302010400");
-    let standing = Standing { term: 3, index: 300 };
-    sample(&StandingRequest { standing, rewound: true }, "0103fb2c0101");
+    let standing = DurablePosition { term: 3, index: 300 };
+    sample(&PositionReport { standing, rewound: true }, "0103fb2c0101");
     sample(&Reply::Ok(standing), "010003fb2c01");
 }
 

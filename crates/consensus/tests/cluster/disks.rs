@@ -90,7 +90,7 @@ async fn full_disk_rejects_writes_but_serves_reads_across_restart() {
             tokio::task::yield_now().await; // awaited: the node noticing the free space.
         }
     };
-    tokio::time::timeout(PATIENCE, written).await.expect("the free space is noticed");
+    tokio::time::timeout(TIMEOUT, written).await.expect("the free space is noticed");
     assert!(disk.list().expect("live").iter().any(|name| name.starts_with("log-")));
 }
 
@@ -129,6 +129,6 @@ async fn writes_resume_after_deleting_objects_on_full_disk() {
 async fn reports_snapshot_that_does_not_fit() {
     let cluster = Cluster::start(1).await;
     cluster.disks[0].set_faults(Faults { capacity: Some(0), ..Faults::default() });
-    let snapshot = tokio::time::timeout(PATIENCE, cluster.nodes[0].snapshot_now()).await.expect("it does not hang");
+    let snapshot = tokio::time::timeout(TIMEOUT, cluster.nodes[0].snapshot_now()).await.expect("it does not hang");
     assert!(matches!(snapshot, Err(consensus::MembershipError::Refused(_))), "{snapshot:?}");
 }

@@ -1,25 +1,24 @@
 //! Tests the crate's public API with complete nodes in one process, in real time.
 
 mod disks;
-mod rest;
+mod idle;
 mod switchboard;
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Config, Media, Node, Simulated, Syncing};
+use consensus::{Config, Media, Node, Simulated, SyncMode};
 use net_cluster::NodeId;
-use store::{Body, Command, Freshness, Guard, Op, Outcome, Refusal, RequestId, Storage};
+use store::{Body, Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Storage};
 use switchboard::Switchboard;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use wal::{Key, KeyId, KeyRing, MemoryDisk};
 
 /// Generous timeout for loaded machines.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Cluster {
     board: Switchboard,
@@ -66,7 +65,7 @@ async fn start_on(board: &Switchboard, id: NodeId, disk: &MemoryDisk, config: Co
     let mut media = Media::new(Arc::new(disk.clone()), keys);
     // Virtual time would keep advancing while a thread syncs.
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
-        media.syncing = Syncing::Simulated(Simulated { delay: Arc::new(|| Duration::from_millis(1)), bug: None });
+        media.syncing = SyncMode::Simulated(Simulated { delay: Arc::new(|| Duration::from_millis(1)), bug: None });
     }
     let node = Node::start(id, config, media, board.line(id)).await;
     let node = node.expect("the node starts from its disk");
@@ -77,7 +76,7 @@ async fn start_on(board: &Switchboard, id: NodeId, disk: &MemoryDisk, config: Co
 async fn wait_leader(node: &Node) {
     let mut leadership = node.leadership();
     let led = leadership.wait_for(|now| now.own_first_entry_applied);
-    tokio::time::timeout(PATIENCE, led).await.expect("a leader in time").expect("the node is running");
+    tokio::time::timeout(TIMEOUT, led).await.expect("a leader in time").expect("the node is running");
 }
 
 async fn wait(mut until: impl FnMut() -> bool) {
@@ -87,7 +86,7 @@ async fn wait(mut until: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, poll).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, poll).await.expect("in time");
 }
 
 fn put(request: u128, key: &str, value: &str, guards: Vec<Guard>) -> Command {
@@ -146,15 +145,15 @@ async fn writes_continue_after_leader_loss_and_old_term_is_fenced() {
     survivor.propose(put(1, "key", "after", vec![])).await.expect("two of three are a quorum");
     assert!(survivor.leadership().borrow().term > old_term);
     let fenced = survivor.propose(put(2, "key", "late", vec![Guard::Term(old_term)])).await;
-    assert_eq!(fenced, Ok(Outcome::Refused(Refusal::Guard(0))));
+    assert_eq!(fenced, Ok(Outcome::Refused(CommandRejection::Guard(0))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_datagrams_keep_leader_in_place() {
     let cluster = Cluster::start(3).await;
-    let began = cluster.board.pulses.load(Ordering::Relaxed);
+    let began = cluster.board.heartbeats.load(Ordering::Relaxed);
     // Without confirmations only two per second are sent, and this wait would time out.
-    wait(|| cluster.board.pulses.load(Ordering::Relaxed) > began + 45).await;
+    wait(|| cluster.board.heartbeats.load(Ordering::Relaxed) > began + 45).await;
     let terms: BTreeSet<_> = cluster.nodes.iter().map(|node| node.leadership().borrow().term).collect();
     assert_eq!(terms.len(), 1, "no node campaigns: {terms:?}");
 }
@@ -222,7 +221,10 @@ async fn write_after_idle_does_not_wait_for_next_heartbeat_rpc() {
     for turn in 0..12 {
         // awaited: idle periods in virtual time, whose ends are spread over the second between two heartbeat RPCs.
         tokio::time::sleep(Duration::from_millis(3170)).await;
-        assert!(cluster.nodes.iter().all(|node| node.behind().is_none()), "idle period {turn} looks like a lost quorum");
+        assert!(
+            cluster.nodes.iter().all(|node| node.behind().is_none()),
+            "idle period {turn} looks like a lost quorum"
+        );
         let began = tokio::time::Instant::now();
         cluster.nodes[turn % 3].propose(put(turn as u128, "key", "value", vec![])).await.expect("a quorum");
         assert!(began.elapsed() < Duration::from_millis(40), "write {turn} took {:?}", began.elapsed());

@@ -1,12 +1,8 @@
 //! An in-process network: [`net::Dial`] over in-memory pipes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use net_cluster::{Caller, Channel, Dial, DialError, Method, NodeId, Protocol, Role, Serve};
@@ -24,7 +20,7 @@ pub(crate) struct Switchboard {
     services: Arc<Mutex<Services>>,
     plugged: watch::Sender<BTreeSet<NodeId>>,
     /// Number of heartbeat datagrams delivered.
-    pub(crate) pulses: Arc<AtomicUsize>,
+    pub(crate) heartbeats: Arc<AtomicUsize>,
 }
 
 /// One node's connection to the switchboard.
@@ -53,14 +49,14 @@ impl Switchboard {
 }
 
 impl Dial for Line {
-    fn pulse(&self, to: NodeId, protocol: Protocol, word: u64) -> bool {
+    fn send_heartbeat(&self, to: NodeId, protocol: Protocol, payload: u64) -> bool {
         let services = self.board.services.lock();
         let plugged = services.contains_key(&(self.from, protocol as u8));
         let service = services.get(&(to, protocol as u8)).filter(|_| plugged).cloned();
         drop(services);
         service.is_some_and(|service| {
-            service.pulse(self.from, word);
-            self.board.pulses.fetch_add(1, Ordering::Relaxed);
+            service.on_heartbeat(self.from, payload);
+            self.board.heartbeats.fetch_add(1, Ordering::Relaxed);
             true
         })
     }

@@ -42,15 +42,15 @@ fn world(modes: &[&str]) -> World {
     )
 }
 
-fn told(world: &World) -> Vec<String> {
-    world.told(&CONTROLLER, &Key::new("", "v"))
+fn planned(world: &World) -> Vec<String> {
+    world.planned(&CONTROLLER, &Key::new("", "v"))
 }
 
 #[test]
 fn attaches_volume_to_pods_node() {
     let name = attachment_name("h", "d", "n1");
     let create = format!("create volumeattachments {name}");
-    let check = |world: World, expect: &[&str]| assert_eq!(told(&world), expect);
+    let check = |world: World, expect: &[&str]| assert_eq!(planned(&world), expect);
     let once = || world(&["ReadWriteOnce"]);
     check(once().with(&POD, "n", "p", pod("n1", "Pending")), &[&create]);
     check(once().with(&POD, "n", "p", pod("", "Pending")), &[]);
@@ -67,10 +67,11 @@ fn attaches_volume_to_pods_node() {
     check(there().with(&POD, "n", "p", pod("n1", "Running")), &[]);
     let both =
         |world: World| world.with(&POD, "n", "p", pod("n1", "Running")).with(&POD, "n", "q", pod("n2", "Pending"));
-    let told = told(&both(there()));
+    let planned = planned(&both(there()));
     assert!(
-        told.len() == 1 && told[0].contains("Multi-Attach error for volume \"v\" Volume is already used by pod(s) p"),
-        "{told:?}"
+        planned.len() == 1
+            && planned[0].contains("Multi-Attach error for volume \"v\" Volume is already used by pod(s) p"),
+        "{planned:?}"
     );
     let second = format!("create volumeattachments {}", attachment_name("h", "d", "n2"));
     let many = world(&["ReadWriteMany"]).with(
@@ -87,15 +88,16 @@ fn detaches_volume_after_unmount() {
     let check = |node: Value, at: i64, since: Option<&str>, expect: &[&str]| {
         let mut one = attachment("n1", true);
         if let Some(since) = since {
-            one["metadata"] = json!({ "annotations": { SINCE: since } });
+            one["metadata"] = json!({ "annotations": { DETACH_SINCE: since } });
         }
         let world = world(&["ReadWriteOnce"])
             .with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), one)
             .with(&NODE, "", "n1", node)
             .at(at);
-        let told = told(&world);
-        let is_so = told.len() == expect.len() && told.iter().zip(expect).all(|(told, start)| told.starts_with(start));
-        assert!(is_so, "{told:?} is not {expect:?}");
+        let planned = planned(&world);
+        let is_so = planned.len() == expect.len()
+            && planned.iter().zip(expect).all(|(planned, start)| planned.starts_with(start));
+        assert!(is_so, "{planned:?} is not {expect:?}");
     };
     let gone = ["delete volumeattachments csi-"];
     check(node(true, true, false), 0, None, &[]);
@@ -116,8 +118,8 @@ fn updates_volumes_attached() {
             .with(&VOLUME_ATTACHMENT, "", &attachment_name("h", "d", "n1"), attachment("n1", attached))
             .with(&POD, "n", "p", pod("n1", phase))
             .with(&NODE, "", "n1", node(true, before, true));
-        let told = world.told(&CONTROLLER, &Key::new(OF_NODE, "n1"));
-        assert_eq!(told.len(), expect, "{told:?}");
+        let planned = world.planned(&CONTROLLER, &Key::new(OF_NODE, "n1"));
+        assert_eq!(planned.len(), expect, "{planned:?}");
     };
     check(false, "Pending", false, 0);
     check(true, "Pending", false, 2);
@@ -128,7 +130,7 @@ fn updates_volumes_attached() {
 #[test]
 fn pod_deletion_enqueues_unreachable_node() {
     let world = world(&["ReadWriteOnce"]);
-    let keys = |old: Option<Value>, new: Option<Value>| world.woken(&CONTROLLER, &POD, "n", "p", old, new);
+    let keys = |old: Option<Value>, new: Option<Value>| world.enqueued(&CONTROLLER, &POD, "n", "p", old, new);
     let both = [Key::new("", "v"), Key::new(OF_NODE, "n1")];
     assert_eq!(keys(Some(pod("n1", "Running")), None), both);
     assert_eq!(keys(Some(pod("n1", "Running")), Some(pod("n1", "Failed"))), both);
@@ -138,8 +140,8 @@ fn pod_deletion_enqueues_unreachable_node() {
 #[test]
 fn ignores_foreign_attachments() {
     let foreign = |world: World| world.with(&VOLUME_ATTACHMENT, "", "va-1", attachment("n1", true));
-    assert!(told(&foreign(World::default())).is_empty());
-    assert!(told(&foreign(world(&["ReadWriteOnce"]))).is_empty());
-    let elsewhere = told(&foreign(world(&["ReadWriteOnce"])).with(&POD, "n", "p", pod("n2", "Pending")));
+    assert!(planned(&foreign(World::default())).is_empty());
+    assert!(planned(&foreign(world(&["ReadWriteOnce"]))).is_empty());
+    let elsewhere = planned(&foreign(world(&["ReadWriteOnce"])).with(&POD, "n", "p", pod("n2", "Pending")));
     assert!(elsewhere.len() == 1 && elsewhere[0].contains("Multi-Attach error"), "{elsewhere:?}");
 }

@@ -1,20 +1,21 @@
 //! Computes the scheduled times since the last Job, or since the CronJob was created.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#starting-deadline>.
 
-use api::{cron::Schedule, meta};
+use api::cron::Schedule;
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::time;
 
 /// More missed start times than this cause a warning Event.
-const MANY: i64 = 100;
+const TOO_MANY_MISSED: i64 = 100;
 
 /// The maximum number of scheduled times to iterate over: several days' worth of minutes.
-const STEPS: usize = 10_000;
+const MAX_STEPS: usize = 10_000;
 
 /// The error for a schedule whose consecutive times are equal.
-const NO_DISTANCE: &str = "time difference between two schedules is less than 1 second";
+const ZERO_INTERVAL: &str = "time difference between two schedules is less than 1 second";
 
 /// The scheduled times between an earlier time and now.
 struct Missed {
@@ -38,7 +39,7 @@ pub(super) fn last(
     let earliest = since(cron_job, scheduled);
     let earliest = deadline(cron_job).map_or(earliest, |deadline| earliest.max(back(now, deadline)));
     let missed = missed(earliest, schedule, now)?;
-    Ok(missed.last.map(|last| (last, missed.count > MANY)))
+    Ok(missed.last.map(|last| (last, missed.count > TOO_MANY_MISSED)))
 }
 
 /// Returns when to reconcile next.
@@ -73,23 +74,23 @@ fn back(now: Timestamp, by: SignedDuration) -> Timestamp {
 }
 
 fn missed(earliest: Timestamp, schedule: &Schedule, now: Timestamp) -> Result<Missed, &'static str> {
-    let first = schedule.next(earliest).ok_or(NO_DISTANCE)?;
+    let first = schedule.next(earliest).ok_or(ZERO_INTERVAL)?;
     if now < first {
         return Ok(Missed { last: None, count: 0 });
     }
-    let second = schedule.next(first).ok_or(NO_DISTANCE)?;
+    let second = schedule.next(first).ok_or(ZERO_INTERVAL)?;
     if now < second {
         return Ok(Missed { last: Some(first), count: 0 });
     }
     let distance = second.duration_since(first).as_secs();
     if distance < 1 {
-        return Err(NO_DISTANCE);
+        return Err(ZERO_INTERVAL);
     }
     // Estimate from the first interval and skip ahead to one interval short of now, so few steps remain however long
     // the gap was.
     let count = now.duration_since(first).as_secs() / distance + 1;
     let from = first.saturating_add(SignedDuration::from_secs((count - 2) * distance)).unwrap_or(now);
     let times = std::iter::successors(schedule.next(from), |time| schedule.next(*time));
-    let last = times.take(STEPS).take_while(|time| *time <= now).last();
+    let last = times.take(MAX_STEPS).take_while(|time| *time <= now).last();
     Ok(Missed { last, count })
 }

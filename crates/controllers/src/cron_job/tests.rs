@@ -31,10 +31,10 @@ fn status(world: &World) -> Value {
 
 /// Reconciles twice and returns the Events.
 fn step(world: &mut World) -> Vec<String> {
-    let mut told = world.step(&CONTROLLER, &key());
-    told.extend(world.step(&CONTROLLER, &key()));
-    told.retain(|one| one.starts_with("event"));
-    told
+    let mut actions = world.step(&CONTROLLER, &key());
+    actions.extend(world.step(&CONTROLLER, &key()));
+    actions.retain(|one| one.starts_with("event"));
+    actions
 }
 
 fn finish(world: &mut World, name: &str, condition: &str) {
@@ -50,7 +50,7 @@ const ONE: i64 = 29_453_820;
 #[test]
 fn creates_job_on_schedule_and_tracks_it() {
     let mut world = world(&json!({}));
-    assert_eq!(world.told(&CONTROLLER, &key()), Vec::<String>::new());
+    assert_eq!(world.planned(&CONTROLLER, &key()), Vec::<String>::new());
     let wake = world.plan(&CONTROLLER, &key()).wake_at.expect("it waits");
     assert_eq!(wake.as_millisecond(), at("2026-01-01T01:00:00Z") * 1000 + 100);
     world = world.at(at("2026-01-01T01:00:00Z"));
@@ -59,16 +59,16 @@ fn creates_job_on_schedule_and_tracks_it() {
     assert_eq!(jobs(&world), std::slice::from_ref(&name));
     let job = world.object(&JOB, "n", &name);
     assert_eq!(meta::annotation(&job, SCHEDULED), Some("2026-01-01T01:00:00Z"));
-    let told = status(&world);
+    let actions = status(&world);
     assert_eq!(
-        (text(&told, "/lastScheduleTime"), text(&told, "/active/0/name")),
+        (text(&actions, "/lastScheduleTime"), text(&actions, "/active/0/name")),
         ("2026-01-01T01:00:00Z", name.as_str())
     );
     assert_eq!(step(&mut world), Vec::<String>::new(), "once");
     finish(&mut world, &name, "Complete");
     assert_eq!(step(&mut world), [format!("event SawCompletedJob: Saw completed job: {name}, status: Complete")]);
-    let told = status(&world);
-    assert_eq!((told.get("active"), text(&told, "/lastSuccessfulTime")), (None, "2026-01-01T01:00:09Z"));
+    let actions = status(&world);
+    assert_eq!((actions.get("active"), text(&actions, "/lastSuccessfulTime")), (None, "2026-01-01T01:00:09Z"));
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn applies_concurrency_policy() {
         let mut world = world(&json!({ "concurrencyPolicy": policy })).at(at("2026-01-01T01:00:00Z"));
         step(&mut world);
         world = world.at(at("2026-01-01T02:00:00Z"));
-        let told = step(&mut world);
-        assert!(told.iter().any(|one| one == expect), "{policy}: {told:?}");
+        let actions = step(&mut world);
+        assert!(actions.iter().any(|one| one == expect), "{policy}: {actions:?}");
         assert_eq!(jobs(&world), names.iter().map(|minute| format!("c-{minute}")).collect::<Vec<_>>(), "{policy}");
     };
     let made = format!("event SuccessfulCreate: Created job c-{}", ONE + 60);
@@ -136,7 +136,7 @@ fn reports_unexpected_and_missing_jobs() {
     let owner = json!([{ "kind": "CronJob", "apiVersion": "batch/v1", "name": "c", "uid": "u-c", "controller": true }]);
     world = world.with(&JOB, "n", "hand", json!({ "metadata": { "ownerReferences": owner } }));
     let unexpected = "event UnexpectedJob: Saw a job that the controller did not create or forgot: hand";
-    assert_eq!(world.told(&CONTROLLER, &key()), [unexpected]);
+    assert_eq!(world.planned(&CONTROLLER, &key()), [unexpected]);
 }
 
 #[test]

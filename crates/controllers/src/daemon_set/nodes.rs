@@ -3,21 +3,19 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::{
-        node::NODE,
-        pod::is_terminal,
-        read::{items, text},
-        workload::{count, percent},
-    },
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::pod::is_terminal;
+use api::kinds::read::{items, text};
+use api::kinds::workload::{count, percent};
+use api::meta;
 use jiff::Timestamp;
 use scheduler::{Node, Pod};
 use serde_json::{Value, json};
 
 use super::{HASH_LABEL, pods};
-use crate::{View, view::Object, workload::available_at};
+use crate::View;
+use crate::view::Object;
+use crate::workload::available_at;
 
 /// A DaemonSet with its nodes and pods, for one run.
 pub(super) struct Daemons<'a> {
@@ -27,18 +25,18 @@ pub(super) struct Daemons<'a> {
     /// The hash of the current template.
     pub(super) hash: &'a str,
     /// The eligibility of every node.
-    pub(super) nodes: BTreeMap<String, Wish>,
+    pub(super) nodes: BTreeMap<String, Eligibility>,
     /// The pods by node: bound pods first, then by age. Excludes terminal pods that are being deleted.
     pub(super) pods: BTreeMap<String, Vec<Object>>,
 }
 
 /// Whether a node should run, or may keep, a daemon pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wish {
+pub(super) struct Eligibility {
     /// A pod should run on the node.
-    pub(super) runs: bool,
+    pub(super) should_run: bool,
     /// An existing pod may keep running on the node.
-    pub(super) stays: bool,
+    pub(super) may_stay: bool,
 }
 
 impl<'a> Daemons<'a> {
@@ -55,7 +53,7 @@ impl<'a> Daemons<'a> {
             (is_waiting, meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned())
         };
         pods.values_mut().for_each(|pods| pods.sort_by_cached_key(rank));
-        Self { view, set, now, hash, nodes: wishes(view, set), pods }
+        Self { view, set, now, hash, nodes: eligibility_by_node(view, set), pods }
     }
 
     /// Returns the set's pods on a node.
@@ -64,8 +62,8 @@ impl<'a> Daemons<'a> {
     }
 
     /// Returns the number of nodes that should run a pod.
-    pub(super) fn wanted(&self) -> i64 {
-        i64::try_from(self.nodes.values().filter(|wish| wish.runs).count()).unwrap_or(i64::MAX)
+    pub(super) fn desired_count(&self) -> i64 {
+        i64::try_from(self.nodes.values().filter(|eligibility| eligibility.should_run).count()).unwrap_or(i64::MAX)
     }
 
     /// Returns whether a pod has been ready for `minReadySeconds`.
@@ -129,20 +127,20 @@ fn named(pod: &Value) -> Option<&str> {
 }
 
 /// Evaluates every node with the scheduler's predicates. An unparsable template yields no nodes.
-fn wishes(view: &dyn View, set: &Value) -> BTreeMap<String, Wish> {
-    let template = pods::tolerant(set);
+fn eligibility_by_node(view: &dyn View, set: &Value) -> BTreeMap<String, Eligibility> {
+    let template = pods::template_with_tolerations(set);
     let pod = json!({ "metadata": { "namespace": meta::namespace(set) }, "spec": template.get("spec") });
     let Ok(pod) = Pod::read(&pod) else { return BTreeMap::new() };
     let nodes = view.list(&NODE, "").filter_map(|node| Node::read(&node).ok());
-    nodes.map(|node| (node.name.clone(), wish(&pod, &node))).collect()
+    nodes.map(|node| (node.name.clone(), eligibility(&pod, &node))).collect()
 }
 
-fn wish(pod: &Pod, node: &Node) -> Wish {
+fn eligibility(pod: &Pod, node: &Node) -> Eligibility {
     let elsewhere = !pod.node.is_empty() && pod.node != node.name;
-    if elsewhere || !pod.may_choose(node) {
-        return Wish { runs: false, stays: false };
+    if elsewhere || !pod.matches_node(node) {
+        return Eligibility { should_run: false, may_stay: false };
     }
-    let runs = pod.repelled_by(node).is_none();
-    let drives_out = node.taints.iter().any(|taint| taint.effect == "NoExecute" && !pod.tolerates(taint));
-    Wish { runs, stays: !drives_out }
+    let runs = pod.untolerated_taint(node).is_none();
+    let evicts = node.taints.iter().any(|taint| taint.effect == "NoExecute" && !pod.tolerates(taint));
+    Eligibility { should_run: runs, may_stay: !evicts }
 }

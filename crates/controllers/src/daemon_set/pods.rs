@@ -1,17 +1,15 @@
 //! Builds daemon pods. Each is pinned to one node and tolerates the node condition taints.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#taints-and-tolerations>.
 
-use api::{
-    kinds::{
-        daemon_set::TEMPLATE_GENERATION,
-        read::{child, is_true, items, text},
-    },
-    meta,
-};
+use api::kinds::daemon_set::TEMPLATE_GENERATION;
+use api::kinds::read::{child, is_true, items, text};
+use api::meta;
 use serde_json::{Value, json};
 
-use super::{HASH_LABEL, nodes::Daemons};
-use crate::{Action, workload::pod_of};
+use super::HASH_LABEL;
+use super::nodes::Daemons;
+use crate::Action;
+use crate::workload::pod_of;
 
 /// JSON pointer to the affinity terms that name a pod's node.
 pub(super) const TERMS: &str =
@@ -25,7 +23,7 @@ pub(super) const GENERATION_LABEL: &str = "pod-template-generation";
 pub(super) const FAILURES: &str = "mesh.dev/daemon-failures";
 
 /// The taints that daemon pods tolerate: key, effect, and whether only host network pods do.
-const BORNE: &[(&str, &str, bool)] = &[
+const DEFAULT_TOLERATIONS: &[(&str, &str, bool)] = &[
     ("node.kubernetes.io/not-ready", "NoExecute", false),
     ("node.kubernetes.io/unreachable", "NoExecute", false),
     ("node.kubernetes.io/disk-pressure", "NoSchedule", false),
@@ -36,11 +34,11 @@ const BORNE: &[(&str, &str, bool)] = &[
 ];
 
 /// Returns the set's template with the default tolerations added.
-pub(super) fn tolerant(set: &Value) -> Value {
+pub(super) fn template_with_tolerations(set: &Value) -> Value {
     let mut template = set.pointer("/spec/template").cloned().unwrap_or_else(|| json!({}));
     let on_host = is_true(&template, "/spec/hostNetwork");
     let mut tolerations = items(&template, "/spec/tolerations").to_vec();
-    for (key, effect, _) in BORNE.iter().filter(|(_, _, host_only)| on_host || !host_only) {
+    for (key, effect, _) in DEFAULT_TOLERATIONS.iter().filter(|(_, _, host_only)| on_host || !host_only) {
         let same = |one: &Value| {
             text(one, "/key") == *key
                 && text(one, "/effect") == *effect
@@ -59,7 +57,7 @@ pub(super) fn tolerant(set: &Value) -> Value {
 
 /// Creates a pod for `node` after `failures` consecutive failures.
 pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u32) -> Action {
-    let mut template = tolerant(daemons.set);
+    let mut template = template_with_tolerations(daemons.set);
     if let Some(metadata) = child(&mut template, "metadata") {
         let mut labels = metadata.get("labels").cloned().unwrap_or_else(|| json!({}));
         labels[HASH_LABEL] = daemons.hash.into();

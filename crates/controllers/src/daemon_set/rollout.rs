@@ -6,7 +6,8 @@
 
 use api::meta;
 
-use super::{manage::Wanted, nodes::Daemons};
+use super::manage::PodChanges;
+use super::nodes::Daemons;
 use crate::view::Object;
 
 /// The non-terminating pods on one node: at most one up-to-date pod and one outdated pod.
@@ -17,20 +18,24 @@ struct Pair<'a> {
 
 impl Daemons<'_> {
     /// Selects the old pods to delete and the nodes that get a surge pod.
-    pub(super) fn roll<'s>(&'s self, wanted: &mut Wanted<'s>) {
-        let (surge, unavailable) = self.bounds(self.wanted());
+    pub(super) fn roll<'s>(&'s self, changes: &mut PodChanges<'s>) {
+        let (surge, unavailable) = self.bounds(self.desired_count());
         let limit = |bound: i64| usize::try_from(bound).unwrap_or_default();
         if surge == 0 {
-            self.roll_in_place(limit(unavailable), wanted);
+            self.roll_in_place(limit(unavailable), changes);
         } else {
-            self.roll_with_surge(limit(surge), wanted);
+            self.roll_with_surge(limit(surge), changes);
         }
     }
 
     /// Iterates over the nodes that have or need pods. Yields `None` for a node with duplicates, which a later run
     /// prunes.
     fn pairs(&self) -> impl Iterator<Item = (&str, Option<Pair<'_>>)> {
-        let bare = self.nodes.iter().filter(|(node, wish)| wish.runs && self.on(node).is_empty()).map(|(node, _)| node);
+        let bare = self
+            .nodes
+            .iter()
+            .filter(|(node, eligibility)| eligibility.should_run && self.on(node).is_empty())
+            .map(|(node, _)| node);
         self.pods.keys().chain(bare).map(|node| (node.as_str(), self.pair(node)))
     }
 
@@ -42,23 +47,23 @@ impl Daemons<'_> {
         (new.next().is_none() && old.next().is_none()).then_some(pair)
     }
 
-    fn roll_in_place<'s>(&'s self, most: usize, wanted: &mut Wanted<'s>) {
+    fn roll_in_place<'s>(&'s self, max: usize, changes: &mut PodChanges<'s>) {
         let (mut unavailable, mut candidates) = (0, Vec::new());
         for (_, pair) in self.pairs() {
             match pair {
                 Some(Pair { new: Some(new), old: None }) if self.is_available(new) => {}
                 Some(Pair { new: None, old: Some(old) }) if self.is_available(old) => candidates.push(old),
                 Some(Pair { new: None, old: Some(old) }) => {
-                    wanted.ended.push(old);
+                    changes.delete.push(old);
                     unavailable += 1;
                 }
                 _ => unavailable += 1,
             }
         }
-        wanted.ended.extend(candidates.into_iter().take(most.saturating_sub(unavailable)));
+        changes.delete.extend(candidates.into_iter().take(max.saturating_sub(unavailable)));
     }
 
-    fn roll_with_surge<'s>(&'s self, most: usize, wanted: &mut Wanted<'s>) {
+    fn roll_with_surge<'s>(&'s self, max: usize, changes: &mut PodChanges<'s>) {
         let (mut surging, mut available) = (0, 0usize);
         let (mut candidates, mut leaving) = (Vec::new(), Vec::new());
         for (node, pair) in self.pairs() {
@@ -68,19 +73,19 @@ impl Daemons<'_> {
             };
             available += usize::from(old.or(new).is_some_and(|pod| self.is_available(pod)));
             let Some(old) = old else { continue };
-            let runs = self.nodes.get(node).is_some_and(|wish| wish.runs);
+            let runs = self.nodes.get(node).is_some_and(|eligibility| eligibility.should_run);
             match (new, self.is_available(old)) {
-                (Some(new), _) if self.is_available(new) => wanted.ended.push(old),
+                (Some(new), _) if self.is_available(new) => changes.delete.push(old),
                 (Some(_), _) => surging += 1,
-                (None, false) if runs => wanted.made.push((node, 0)),
-                (None, false) => wanted.ended.push(old),
+                (None, false) if runs => changes.create.push((node, 0)),
+                (None, false) => changes.delete.push(old),
                 (None, true) if runs => candidates.push(node),
                 (None, true) => leaving.push(old),
             }
         }
-        wanted.made.extend(candidates.into_iter().take(most.saturating_sub(surging)).map(|node| (node, 0)));
+        changes.create.extend(candidates.into_iter().take(max.saturating_sub(surging)).map(|node| (node, 0)));
         // Keep pods on nodes that are no longer eligible until enough other pods are available.
-        let needed = usize::try_from(self.wanted()).unwrap_or_default();
-        wanted.ended.extend(leaving.into_iter().take(available.saturating_sub(needed)));
+        let needed = usize::try_from(self.desired_count()).unwrap_or_default();
+        changes.delete.extend(leaving.into_iter().take(available.saturating_sub(needed)));
     }
 }

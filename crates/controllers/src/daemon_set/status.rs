@@ -1,35 +1,34 @@
 //! Computes a DaemonSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/daemon-set-v1/#DaemonSetStatus>.
 
-use api::{kinds::workload::count, meta};
+use api::kinds::workload::count;
+use api::meta;
 use serde_json::{Value, json};
 
 use super::nodes::Daemons;
-use crate::{
-    view::Object,
-    workload::{ready_since, set_count},
-};
+use crate::view::Object;
+use crate::workload::{ready_since, set_count};
 
 impl Daemons<'_> {
     pub(super) fn status(&self) -> Value {
         let on = |runs: bool| {
-            let nodes = self.nodes.iter().filter(move |(_, wish)| wish.runs == runs);
+            let nodes = self.nodes.iter().filter(move |(_, eligibility)| eligibility.should_run == runs);
             nodes.filter_map(|(node, _)| self.on(node).first()).collect::<Vec<&Object>>()
         };
-        let (wanted, oldest, misplaced) = (self.wanted(), on(true), on(false));
+        let (desired, oldest, misplaced) = (self.desired_count(), on(true), on(false));
         let number = |is: &dyn Fn(&Object) -> bool| {
             i64::try_from(oldest.iter().filter(|pod| is(pod)).count()).unwrap_or(i64::MAX)
         };
         let available = number(&|pod| self.is_available(pod));
         let mut status = json!({
-            "desiredNumberScheduled": wanted, "currentNumberScheduled": oldest.len(),
+            "desiredNumberScheduled": desired, "currentNumberScheduled": oldest.len(),
             "numberMisscheduled": misplaced.len(), "numberReady": number(&|pod| ready_since(pod).is_some()),
         });
         for (field, number) in [
             ("observedGeneration", meta::generation(self.set)),
             ("updatedNumberScheduled", number(&|pod| self.is_new(pod))),
             ("numberAvailable", available),
-            ("numberUnavailable", wanted - available),
+            ("numberUnavailable", desired - available),
             ("collisionCount", count(self.set, "/status/collisionCount")),
         ] {
             set_count(&mut status, field, number);

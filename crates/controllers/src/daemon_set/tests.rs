@@ -1,6 +1,7 @@
 //! DaemonSet tests on a simulated cluster.
 
-use api::kinds::{read::text, workload::count};
+use api::kinds::read::text;
+use api::kinds::workload::count;
 use serde_json::json;
 
 use super::*;
@@ -89,7 +90,7 @@ impl Cluster {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
         let mut all = self.pods();
-        let told = self.world.step(&CONTROLLER, &key());
+        let actions = self.world.step(&CONTROLLER, &key());
         all.extend(self.pods());
         let node =
             |name: &str| all.iter().find(|(_, pod)| meta::name(pod) == name.trim()).map(|(node, _)| node.clone());
@@ -97,11 +98,11 @@ impl Cluster {
             let made = one.strip_prefix("create pods n/").and_then(node).map(|node| format!("+{node}"));
             made.or_else(|| Some(format!("-{}", node(one.strip_prefix("delete pods n/")?)?)))
         };
-        told.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
+        actions.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
     }
 
     /// Reconciles repeatedly and returns what each run did. Pods become ready at once, except on `broken` nodes.
-    fn settle_but(&mut self, broken: &[&str]) -> String {
+    fn settle_except(&mut self, broken: &[&str]) -> String {
         let mut all = Vec::new();
         for _ in 0..40 {
             all.push(self.step());
@@ -112,7 +113,7 @@ impl Cluster {
     }
 
     fn settle(&mut self) -> String {
-        self.settle_but(&[])
+        self.settle_except(&[])
     }
 }
 
@@ -137,10 +138,10 @@ fn pod_has_node_affinity_and_default_tolerations() {
     let revision = cluster.world.list(&CONTROLLER_REVISION, "n").next().expect("a revision");
     assert_eq!(meta::label(&pod, HASH_LABEL), meta::label(&revision, HASH_LABEL));
     assert_eq!(meta::label(&pod, "pod-template-generation"), Some("1"));
-    let borne = |pod: &Value| pod["spec"]["tolerations"].as_array().expect("some").len();
-    assert_eq!(borne(&pod), 7);
+    let tolerated = |pod: &Value| pod["spec"]["tolerations"].as_array().expect("some").len();
+    assert_eq!(tolerated(&pod), 7);
     cluster = Cluster::settled(&["a"], &json!({}));
-    assert_eq!(borne(&cluster.pods().remove(0).1), 6);
+    assert_eq!(tolerated(&cluster.pods().remove(0).1), 6);
 }
 
 #[test]
@@ -151,7 +152,7 @@ fn selects_nodes_by_labels_and_taints() {
         let cluster = Cluster::new(&[], &json!({ "template": { "spec": spec } }));
         let world = cluster.world.with(&NODE, "", "a", node.clone());
         let run = Daemons::new(&world, &cluster_set(&world), Timestamp::UNIX_EPOCH, "h", Vec::new()).nodes["a"];
-        assert_eq!((run.runs, run.stays), expect, "{spec} on {node}");
+        assert_eq!((run.should_run, run.may_stay), expect, "{spec} on {node}");
     };
     check(json!({}), json!({}), (true, true));
     check(json!({}), tainted("NoSchedule"), (false, true));
@@ -192,19 +193,27 @@ fn deletes_pods_from_ineligible_nodes() {
 
 #[test]
 fn deletes_old_pods_first_without_surge() {
-    let check = |unavailable: Value, told: &str| {
+    let check = |unavailable: Value, actions: &str| {
         let mut cluster = Cluster::settled(&["a", "b", "c"], &rolling(json!(0), unavailable));
-        assert_eq!(cluster.set_image("a:2").settle(), told);
+        assert_eq!(cluster.set_image("a:2").settle(), actions);
         assert!(cluster.pods().iter().all(|(_, pod)| text(pod, "/spec/containers/0/image") == "a:2"));
     };
     check(json!(1), "-a, +a, -b, +b, -c, +c");
     check(json!(2), "-a -b, +a +b, -c, +c");
     check(json!("34%"), "-a -b, +a +b, -c, +c");
     let mut stuck = Cluster::settled(&["a", "b", "c"], &json!({}));
-    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "-a, +a", "an unavailable new pod counts against the limit");
+    assert_eq!(
+        stuck.set_image("a:2").settle_except(&["a"]),
+        "-a, +a",
+        "an unavailable new pod counts against the limit"
+    );
     let broken = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
     let mut ill = Cluster::settled(&["a", "b", "c"], &json!({}));
-    assert_eq!(ill.change("c", &broken).set_image("a:2").settle(), "-c, +c, -a, +a, -b, +b", "an unavailable old pod is replaced first");
+    assert_eq!(
+        ill.change("c", &broken).set_image("a:2").settle(),
+        "-c, +c, -a, +a, -b, +b",
+        "an unavailable old pod is replaced first"
+    );
     let mut deleted =
         Cluster::settled(&["a"], &json!({ "updateStrategy": { "type": "OnDelete", "rollingUpdate": null } }));
     assert_eq!(deleted.set_image("a:2").settle(), "");
@@ -217,7 +226,7 @@ fn creates_new_pods_first_with_surge() {
     let mut two = Cluster::settled(&["a", "b", "c"], &rolling(json!("50%"), json!(0)));
     assert_eq!(two.set_image("a:2").settle(), "+a +b, -a -b, +c, -c");
     let mut stuck = Cluster::settled(&["a", "b"], &rolling(json!(1), json!(0)));
-    assert_eq!(stuck.set_image("a:2").settle_but(&["a"]), "+a", "the old pod keeps serving");
+    assert_eq!(stuck.set_image("a:2").settle_except(&["a"]), "+a", "the old pod keeps serving");
     assert_eq!(stuck.change("a", &json!({ "status": { "conditions": null } })).step(), "-a", "neither pod is ready");
 }
 
@@ -234,7 +243,10 @@ fn backs_off_replacing_failed_pods() {
     }
     let waits: Vec<i64> = at.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(waits, [1, 2, 4, 8, 16], "seconds between replacements");
-    assert!(cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(), "a wake-up is scheduled for the next replacement");
+    assert!(
+        cluster.world.plan(&CONTROLLER, &key()).wake_at.is_some(),
+        "a wake-up is scheduled for the next replacement"
+    );
     let mut done = Cluster::settled(&["a"], &json!({}));
     assert_eq!(done.change("a", &json!({ "status": { "phase": "Succeeded" } })).settle(), "-a, +a");
 }
@@ -246,14 +258,14 @@ fn keeps_oldest_duplicate_pod() {
     let mut second = Value::clone(&first);
     meta::set_creation_timestamp(&mut second, "2026-01-01T00:00:00Z");
     cluster.world = std::mem::take(&mut cluster.world).with(&POD, "n", "agent-zzzzz", second.clone());
-    let told = cluster.world.told(&CONTROLLER, &key());
-    assert!(told.iter().any(|one| one.trim() == "delete pods n/agent-zzzzz"), "{told:?}");
+    let actions = cluster.world.planned(&CONTROLLER, &key());
+    assert!(actions.iter().any(|one| one.trim() == "delete pods n/agent-zzzzz"), "{actions:?}");
     second["spec"]["nodeName"] = json!("");
     cluster.world = std::mem::take(&mut cluster.world).with(&POD, "n", "agent-zzzzz", second).without(&NODE, "", "a");
-    let told = cluster.world.told(&CONTROLLER, &key());
+    let actions = cluster.world.planned(&CONTROLLER, &key());
     assert!(
-        told.iter().any(|one| one.trim() == "delete pods n/agent-zzzzz"),
-        "the pod's target node does not exist: {told:?}"
+        actions.iter().any(|one| one.trim() == "delete pods n/agent-zzzzz"),
+        "the pod's target node does not exist: {actions:?}"
     );
 }
 
@@ -301,17 +313,17 @@ fn reports_create_failure() {
     let mut cluster = Cluster::new(&["a", "b", "c"], &json!({}));
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("pods \"agent-bcdfg\" is forbidden: exceeded quota");
-    let told = cluster.world.told(&CONTROLLER, &key());
-    assert_eq!(told.iter().filter(|one| one.starts_with("create pods")).count(), 1);
+    let actions = cluster.world.planned(&CONTROLLER, &key());
+    assert_eq!(actions.iter().filter(|one| one.starts_with("create pods")).count(), 1);
     let why = "event FailedCreate: Error creating: pods \"agent-\" is forbidden: exceeded quota";
-    assert!(told.iter().any(|one| one == why), "{told:?}");
+    assert!(actions.iter().any(|one| one == why), "{actions:?}");
 }
 
 #[test]
 fn node_change_enqueues_all_sets() {
     let cluster = Cluster::new(&["a"], &json!({}));
     let check = |old: Option<Value>, new: Option<Value>, expect: &[Key]| {
-        assert_eq!(cluster.world.woken(&CONTROLLER, &NODE, "", "a", old, new), expect);
+        assert_eq!(cluster.world.enqueued(&CONTROLLER, &NODE, "", "a", old, new), expect);
     };
     let labelled = || json!({ "metadata": { "labels": { "a": "b" } } });
     check(None, Some(json!({})), &[key()]);

@@ -1,14 +1,9 @@
 //! Deployment conditions: Progressing, Available and ReplicaFailure.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
-use api::{
-    condition,
-    kinds::{
-        read::{items, text},
-        workload::count,
-    },
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::kinds::workload::count;
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
@@ -27,7 +22,7 @@ const NO_DEADLINE: i64 = i32::MAX as i64;
 
 /// A Deployment condition.
 #[derive(Clone, Debug)]
-pub(super) struct Progress {
+pub(super) struct DeploymentCondition {
     kind: &'static str,
     status: &'static str,
     reason: String,
@@ -36,8 +31,8 @@ pub(super) struct Progress {
     since: Option<String>,
 }
 
-impl Progress {
-    pub(super) fn going(reason: &str, message: String) -> Self {
+impl DeploymentCondition {
+    pub(super) fn progressing(reason: &str, message: String) -> Self {
         Self::of(PROGRESSING, "True", reason, message)
     }
 
@@ -51,9 +46,9 @@ impl Progress {
 
     /// Copies a ReplicaSet's ReplicaFailure condition.
     pub(super) fn of_set(condition: &Value) -> Self {
-        let word = |field: &str| text(condition, field).to_owned();
+        let value = |field: &str| text(condition, field).to_owned();
         let status = if text(condition, "/status") == "True" { "True" } else { "False" };
-        let (reason, message, since) = (word("/reason"), word("/message"), word("/lastTransitionTime"));
+        let (reason, message, since) = (value("/reason"), value("/message"), value("/lastTransitionTime"));
         Self { kind: "ReplicaFailure", status, reason, message, since: Some(since) }
     }
 }
@@ -63,14 +58,15 @@ pub(super) fn find<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
 }
 
 /// Sets a condition, unless one with the same status and reason exists.
-pub(super) fn set(status: &mut Value, progress: &Progress, now: Timestamp) {
-    let known = find(status, progress.kind);
-    let same = |field: &str, word: &str| known.is_some_and(|known| text(known, field) == word);
+pub(super) fn set(status: &mut Value, progress: &DeploymentCondition, now: Timestamp) {
+    let existing = find(status, progress.kind);
+    let same = |field: &str, value: &str| existing.is_some_and(|existing| text(existing, field) == value);
     if same("/status", progress.status) && same("/reason", &progress.reason) {
         return;
     }
     let updated = progress.since.clone().unwrap_or_else(|| meta::time(now));
-    let since = known.filter(|_| same("/status", progress.status)).map(|known| text(known, "/lastTransitionTime"));
+    let since =
+        existing.filter(|_| same("/status", progress.status)).map(|existing| text(existing, "/lastTransitionTime"));
     let new = json!({
         "type": progress.kind, "status": progress.status, "reason": progress.reason, "message": progress.message,
         "lastUpdateTime": updated, "lastTransitionTime": since.unwrap_or(&updated),
@@ -80,7 +76,7 @@ pub(super) fn set(status: &mut Value, progress: &Progress, now: Timestamp) {
 }
 
 impl Rollout<'_> {
-    pub(super) fn say(&mut self, condition: &Progress) {
+    pub(super) fn set_condition(&mut self, condition: &DeploymentCondition) {
         set(&mut self.status, condition, self.now);
     }
 
@@ -99,15 +95,15 @@ impl Rollout<'_> {
     }
 
     /// Records that the Deployment was paused or resumed. No progress is expected while it is paused.
-    pub(super) fn tell_pause(&mut self) {
+    pub(super) fn update_paused_condition(&mut self) {
         let reason = self.progress().map_or("", |progress| text(progress, "/reason"));
         if !self.has_deadline() || reason == TIMED_OUT {
             return;
         }
-        let unknown = |reason: &str, message: &str| Progress::of(PROGRESSING, "Unknown", reason, message);
+        let unknown = |reason: &str, message: &str| DeploymentCondition::of(PROGRESSING, "Unknown", reason, message);
         match (self.is_paused(), reason == "DeploymentPaused") {
-            (true, false) => self.say(&unknown("DeploymentPaused", "Deployment is paused")),
-            (false, true) => self.say(&unknown("DeploymentResumed", "Deployment is resumed")),
+            (true, false) => self.set_condition(&unknown("DeploymentPaused", "Deployment is paused")),
+            (false, true) => self.set_condition(&unknown("DeploymentResumed", "Deployment is resumed")),
             _ => {}
         }
     }

@@ -3,17 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::{read::child, replica_set::REPLICA_SET, workload::count},
-    meta,
-};
+use api::kinds::read::child;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::workload::count;
+use api::meta;
 use serde_json::{Value, json};
 
-use super::{
-    conditions::Progress,
-    sets::{DESIRED, MOST, REVISION, Rollout, Set},
-};
-use crate::workload::{Hash, News, is_controlled_by, owner_reference};
+use super::conditions::DeploymentCondition;
+use super::sets::{DESIRED, MAX_REPLICAS, REVISION, Rollout, Set};
+use crate::workload::{Hash, PendingEvent, is_controlled_by, owner_reference};
 
 /// The label that distinguishes the ReplicaSets of one Deployment.
 const HASH_LABEL: &str = "pod-template-hash";
@@ -25,12 +23,12 @@ const REVISIONS: &str = "deployment.kubernetes.io/revision-history";
 const REVISIONS_BYTES: usize = 2000;
 
 /// Annotations that are not copied from the Deployment to its ReplicaSets.
-const OWN: &[&str] = &[
+const NOT_COPIED: &[&str] = &[
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     REVISIONS,
     DESIRED,
-    MOST,
+    MAX_REPLICAS,
     "deprecated.deployment.rollback.to",
 ];
 
@@ -52,10 +50,10 @@ impl Rollout<'_> {
 
     /// Finds the ReplicaSet for the current template, and updates its revision and annotations.
     pub(super) fn find_newest(&mut self) {
-        let wanted = without_hash(&self.template());
+        let desired = without_hash(&self.template());
         let has_it = |set: &Set| {
             let template = set.object.as_ref().and_then(|object| object.pointer("/spec/template"));
-            template.is_some_and(|template| without_hash(template) == wanted)
+            template.is_some_and(|template| without_hash(template) == desired)
         };
         self.newest = self.sets.iter().position(has_it);
         let Some(at) = self.newest else { return };
@@ -65,20 +63,20 @@ impl Rollout<'_> {
         self.revision = self.sets[at].annotations.get(REVISION).cloned();
         if self.has_deadline() && self.progress().is_none() {
             let found = format!("Found new replica set {:?}", self.sets[at].name);
-            self.say(&Progress::going("FoundNewReplicaSet", found));
+            self.set_condition(&DeploymentCondition::progressing("FoundNewReplicaSet", found));
         }
     }
 
     /// Returns the highest old revision plus one.
     fn next_revision(&self) -> i64 {
-        self.old().into_iter().filter_map(|at| self.sets[at].said(REVISION)).max().unwrap_or_default() + 1
+        self.old().into_iter().filter_map(|at| self.sets[at].int_annotation(REVISION)).max().unwrap_or_default() + 1
     }
 
     /// Copies the Deployment's annotations and sets the revision. The previous revision moves to the history
     /// annotation.
     fn annotate(&mut self, at: usize, revision: i64) {
         let set = &mut self.sets[at];
-        for (key, value) in meta::annotations(self.deployment).filter(|(key, _)| !OWN.contains(key)) {
+        for (key, value) in meta::annotations(self.deployment).filter(|(key, _)| !NOT_COPIED.contains(key)) {
             set.annotations.insert(key.to_owned(), value.to_owned());
         }
         let Ok(before) = set.annotations.get(REVISION).map_or("0", String::as_str).parse::<i64>() else { return };
@@ -86,17 +84,17 @@ impl Rollout<'_> {
             return;
         }
         if set.annotations.insert(REVISION.to_owned(), revision.to_string()).is_some() {
-            remember(&mut set.annotations, before);
+            append_revision_history(&mut set.annotations, before);
         }
     }
 
     /// Creates a ReplicaSet for the current template, unless one exists.
-    pub(super) fn make_newest(&mut self) {
+    pub(super) fn ensure_newest(&mut self) {
         self.find_newest();
         if self.newest.is_some() {
             return;
         }
-        let set = self.imagined();
+        let set = self.build_newest();
         if let Some(present) = self.view.get(&REPLICA_SET, meta::namespace(self.deployment), &set.name) {
             let own = is_controlled_by(&present, self.deployment);
             let deleted = meta::is_being_deleted(&present);
@@ -114,30 +112,33 @@ impl Rollout<'_> {
         self.sets[at].size = self.next_size(at);
         self.annotate(at, self.next_revision());
         self.annotate_size(at);
-        self.tell_made(&name, at);
+        self.report_created(&name, at);
         self.revision = self.sets[at].annotations.get(REVISION).cloned();
     }
 
-    fn tell_made(&mut self, name: &str, at: usize) {
+    fn report_created(&mut self, name: &str, at: usize) {
         let size = self.sets[at].size;
         if size > 0 {
             let message = format!("Scaled up replica set {name} from 0 to {size}");
-            self.sets[at].news = Some(News::normal("ScalingReplicaSet", message));
+            self.sets[at].event = Some(PendingEvent::normal("ScalingReplicaSet", message));
         }
         if let Some(why) = self.view.failure() {
             let message = format!("Failed to create new replica set {name:?}: {why}");
-            self.news.push(News::warning("ReplicaSetCreateError", message.clone()));
+            self.events.push(PendingEvent::warning("ReplicaSetCreateError", message.clone()));
             if self.has_deadline() {
-                self.say(&Progress::stopped("ReplicaSetCreateError", message));
+                self.set_condition(&DeploymentCondition::stopped("ReplicaSetCreateError", message));
             }
             return;
         }
         if self.has_deadline() {
-            self.say(&Progress::going("NewReplicaSetCreated", format!("Created new replica set {name:?}")));
+            self.set_condition(&DeploymentCondition::progressing(
+                "NewReplicaSetCreated",
+                format!("Created new replica set {name:?}"),
+            ));
         }
     }
 
-    fn imagined(&self) -> Set {
+    fn build_newest(&self) -> Set {
         let mut template = self.template();
         let mut hash = Hash::new().add(without_hash(&template).to_string());
         if let Some(collisions) = self.status.get("collisionCount").and_then(Value::as_i64) {
@@ -161,9 +162,9 @@ impl Rollout<'_> {
             size: 0,
             min_ready_seconds: seconds,
             annotations: BTreeMap::new(),
-            made_of: json!({ "metadata": metadata, "spec": spec }),
+            manifest: json!({ "metadata": metadata, "spec": spec }),
             deleted: false,
-            news: None,
+            event: None,
         }
     }
 }
@@ -175,7 +176,7 @@ fn name_of(deployment: &str, hash: &str) -> String {
     format!("{stem}-{hash}")
 }
 
-fn remember(annotations: &mut BTreeMap<String, String>, revision: i64) {
+fn append_revision_history(annotations: &mut BTreeMap<String, String>, revision: i64) {
     let known = annotations.get(REVISIONS).cloned().unwrap_or_default();
     let mut all: Vec<String> = known.split(',').filter(|one| !one.is_empty()).map(str::to_owned).collect();
     all.push(revision.to_string());

@@ -9,9 +9,9 @@ impl Rollout<'_> {
         self.find_newest();
         self.scale();
         if self.is_paused() {
-            self.drop_history();
+            self.prune_history();
         }
-        self.tell_status();
+        self.update_status();
     }
 
     /// Deletes all old pods, then creates the new ones.
@@ -20,32 +20,32 @@ impl Rollout<'_> {
         let active: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
         if !active.is_empty() {
             active.into_iter().for_each(|at| self.resize(at, 0));
-            return self.tell_rollout();
+            return self.update_rollout_status();
         }
         if self.old_pods_run() {
-            return self.tell_rollout();
+            return self.update_rollout_status();
         }
-        self.make_newest();
+        self.ensure_newest();
         if let Some(at) = self.newest {
-            self.resize(at, self.wanted);
+            self.resize(at, self.desired);
         }
-        if self.is_complete_as_told() {
-            self.drop_history();
+        if self.is_stored_complete() {
+            self.prune_history();
         }
-        self.tell_rollout();
+        self.update_rollout_status();
     }
 
     /// Replaces pods within the `maxSurge` and `maxUnavailable` limits.
     pub(super) fn roll(&mut self) {
-        self.make_newest();
-        let Some(at) = self.newest else { return self.tell_rollout() };
+        self.ensure_newest();
+        let Some(at) = self.newest else { return self.update_rollout_status() };
         if self.grow(at) || self.shrink_old(at) {
-            return self.tell_rollout();
+            return self.update_rollout_status();
         }
-        if self.is_complete_as_told() {
-            self.drop_history();
+        if self.is_stored_complete() {
+            self.prune_history();
         }
-        self.tell_rollout();
+        self.update_rollout_status();
     }
 
     /// Scales the newest ReplicaSet towards the desired count. Returns whether it changed.
@@ -54,10 +54,10 @@ impl Rollout<'_> {
         if self.sets[at].object.is_none() {
             return true;
         }
-        if before == self.wanted {
+        if before == self.desired {
             return false;
         }
-        let size = if before > self.wanted { self.wanted } else { self.next_size(at) };
+        let size = if before > self.desired { self.desired } else { self.next_size(at) };
         self.resize(at, size);
         size != before
     }
@@ -66,17 +66,17 @@ impl Rollout<'_> {
     fn shrink_old(&mut self, newest: usize) -> bool {
         let old: Vec<usize> = self.old().into_iter().filter(|at| self.sets[*at].is_active()).collect();
         let sizes: Vec<i64> = old.iter().map(|at| self.sets[*at].size).collect();
-        let least = self.wanted - self.max_unavailable();
+        let min_available = self.desired - self.max_unavailable();
         let new = &self.sets[newest];
         let not_available = new.size - new.status("availableReplicas");
-        let too_many = self.total() - least - not_available;
+        let too_many = self.total() - min_available - not_available;
         if old.is_empty() || too_many <= 0 {
             return false;
         }
-        let mut wanted = self.without_unhealthy(&old, &sizes, too_many);
-        self.without_surplus(&old, &mut wanted, least);
-        let shrinks = wanted != sizes;
-        old.into_iter().zip(wanted).for_each(|(at, size)| self.resize(at, size));
+        let mut new_sizes = self.without_unhealthy(&old, &sizes, too_many);
+        self.without_surplus(&old, &mut new_sizes, min_available);
+        let shrinks = new_sizes != sizes;
+        old.into_iter().zip(new_sizes).for_each(|(at, size)| self.resize(at, size));
         shrinks
     }
 
@@ -92,9 +92,9 @@ impl Rollout<'_> {
     }
 
     /// Reduces `sizes` by the number of available pods above the minimum.
-    fn without_surplus(&self, old: &[usize], sizes: &mut [i64], least: i64) {
+    fn without_surplus(&self, old: &[usize], sizes: &mut [i64], min_available: i64) {
         let available: i64 = self.total_status("availableReplicas");
-        let mut surplus = (available - least).max(0);
+        let mut surplus = (available - min_available).max(0);
         debug_assert_eq!(old.len(), sizes.len());
         for size in sizes {
             let less = surplus.min(*size);

@@ -3,14 +3,16 @@
 
 use std::cmp::Reverse;
 
-use super::sets::{DESIRED, MOST, Rollout};
-use crate::workload::News;
+use super::sets::{DESIRED, MAX_REPLICAS, Rollout};
+use crate::workload::PendingEvent;
 
 impl Rollout<'_> {
     /// Returns whether the Deployment's replica count has changed since an active ReplicaSet was last scaled.
-    pub(super) fn is_scaled_anew(&mut self) -> bool {
+    pub(super) fn is_scaling_event(&mut self) -> bool {
         self.find_newest();
-        self.sets.iter().any(|set| set.is_active() && set.said(DESIRED).is_some_and(|said| said != self.wanted))
+        self.sets
+            .iter()
+            .any(|set| set.is_active() && set.int_annotation(DESIRED).is_some_and(|recorded| recorded != self.desired))
     }
 
     /// Scales a ReplicaSet and records an Event.
@@ -19,33 +21,33 @@ impl Rollout<'_> {
         if before == size {
             return;
         }
-        self.size_quietly(at, size);
-        let (way, name) = (if before < size { "up" } else { "down" }, &self.sets[at].name);
-        let message = format!("Scaled {way} replica set {name} from {before} to {size}");
-        self.sets[at].news = Some(News::normal("ScalingReplicaSet", message));
+        self.set_size(at, size);
+        let (direction, name) = (if before < size { "up" } else { "down" }, &self.sets[at].name);
+        let message = format!("Scaled {direction} replica set {name} from {before} to {size}");
+        self.sets[at].event = Some(PendingEvent::normal("ScalingReplicaSet", message));
     }
 
-    fn size_quietly(&mut self, at: usize, size: i64) {
+    fn set_size(&mut self, at: usize, size: i64) {
         self.sets[at].size = size;
         self.annotate_size(at);
     }
 
     /// Annotates a ReplicaSet with the Deployment's desired and maximum replica counts.
     pub(super) fn annotate_size(&mut self, at: usize) {
-        let (wanted, most) = (self.wanted, self.wanted + self.max_surge());
+        let (desired, max) = (self.desired, self.desired + self.max_surge());
         let annotations = &mut self.sets[at].annotations;
-        annotations.insert(DESIRED.to_owned(), wanted.to_string());
-        annotations.insert(MOST.to_owned(), most.to_string());
+        annotations.insert(DESIRED.to_owned(), desired.to_string());
+        annotations.insert(MAX_REPLICAS.to_owned(), max.to_string());
     }
 
     /// Returns the next replica count allowed for the newest ReplicaSet.
     pub(super) fn next_size(&self, at: usize) -> i64 {
         let size = self.sets[at].size;
         if self.recreates() {
-            return self.wanted;
+            return self.desired;
         }
-        let room = self.wanted + self.max_surge() - self.total();
-        if room <= 0 { size } else { size + room.min(self.wanted - size) }
+        let headroom = self.desired + self.max_surge() - self.total();
+        if headroom <= 0 { size } else { size + headroom.min(self.desired - size) }
     }
 
     /// Scales all ReplicaSets to the Deployment's replica count without advancing a rollout.
@@ -55,11 +57,11 @@ impl Rollout<'_> {
             [] => {
                 let latest = self.newest.or_else(|| self.old().pop());
                 if let Some(at) = latest {
-                    self.resize(at, self.wanted);
+                    self.resize(at, self.desired);
                 }
             }
             [only] => {
-                self.resize(*only, self.wanted);
+                self.resize(*only, self.desired);
                 self.annotate_size(*only);
             }
             _ if self.is_saturated() => {
@@ -67,7 +69,7 @@ impl Rollout<'_> {
                     self.resize(at, 0);
                 }
             }
-            _ if !self.recreates() => self.share_out(active),
+            _ if !self.recreates() => self.scale_proportionally(active),
             _ => {}
         }
     }
@@ -75,16 +77,16 @@ impl Rollout<'_> {
     /// Returns whether the newest ReplicaSet has all desired replicas available.
     fn is_saturated(&self) -> bool {
         let full = |set: &super::sets::Set| {
-            set.size == self.wanted
-                && set.said(DESIRED) == Some(self.wanted)
-                && set.status("availableReplicas") == self.wanted
+            set.size == self.desired
+                && set.int_annotation(DESIRED) == Some(self.desired)
+                && set.status("availableReplicas") == self.desired
         };
         self.new_set().is_some_and(full)
     }
 
     /// Distributes the difference proportionally over the active ReplicaSets. The largest gets the rounding remainder.
-    fn share_out(&mut self, mut active: Vec<usize>) {
-        let allowed = if self.wanted > 0 { self.wanted + self.max_surge() } else { 0 };
+    fn scale_proportionally(&mut self, mut active: Vec<usize>) {
+        let allowed = if self.desired > 0 { self.desired + self.max_surge() } else { 0 };
         let total: i64 = active.iter().map(|at| self.sets[*at].size).sum();
         let to_add = allowed - total;
         let created = |at: usize| (self.sets[at].created(), self.sets[at].name.clone());
@@ -125,15 +127,18 @@ impl Rollout<'_> {
     /// Returns the proportional change in a ReplicaSet's size.
     fn fraction(&self, at: usize) -> i64 {
         let set = &self.sets[at];
-        if self.wanted == 0 {
+        if self.desired == 0 {
             return -set.size;
         }
-        let most = self.wanted + self.max_surge();
-        let before = set.said(MOST).filter(|said| *said != 0).unwrap_or_else(|| self.reported("replicas"));
+        let max = self.desired + self.max_surge();
+        let before = set
+            .int_annotation(MAX_REPLICAS)
+            .filter(|recorded| *recorded != 0)
+            .unwrap_or_else(|| self.reported("replicas"));
         if before == 0 {
             return 0;
         }
-        let size = (set.size * most) as f64 / before as f64;
+        let size = (set.size * max) as f64 / before as f64;
         size.round() as i64 - set.size
     }
 }

@@ -2,25 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::{
-        pod::POD,
-        read::text,
-        replica_set::REPLICA_SET,
-        workload::{count, percent, selector},
-    },
-    meta,
-};
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::workload::{count, percent, selector};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    Action, Patch, Plan, Preconditions, Target, View,
-    view::Object,
-    workload::{News, controlled, is_paused, labels, release, sooner},
-};
-
 use super::NAME;
+use crate::view::Object;
+use crate::workload::{PendingEvent, controlled, is_paused, labels, release, sooner};
+use crate::{Action, Patch, Plan, Preconditions, Target, View};
 
 /// Annotation: the template's revision number.
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
@@ -29,7 +22,7 @@ pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 
 /// Annotation: that replica count plus `maxSurge`.
-pub(super) const MOST: &str = "deployment.kubernetes.io/max-replicas";
+pub(super) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 
 /// A ReplicaSet's stored and desired state.
 #[derive(Clone, Debug)]
@@ -41,10 +34,10 @@ pub(super) struct Set {
     pub(super) min_ready_seconds: i64,
     pub(super) annotations: BTreeMap<String, String>,
     /// The manifest of a ReplicaSet that has yet to be created.
-    pub(super) made_of: Value,
+    pub(super) manifest: Value,
     pub(super) deleted: bool,
     /// The Event to record once the write succeeds.
-    pub(super) news: Option<News>,
+    pub(super) event: Option<PendingEvent>,
 }
 
 impl Set {
@@ -54,9 +47,9 @@ impl Set {
             size: count(&object, "/spec/replicas"),
             min_ready_seconds: count(&object, "/spec/minReadySeconds"),
             annotations: annotations(&object),
-            made_of: Value::Null,
+            manifest: Value::Null,
             deleted: false,
-            news: None,
+            event: None,
             object: Some(object),
         }
     }
@@ -67,7 +60,7 @@ impl Set {
     }
 
     /// Parses an annotation as an integer.
-    pub(super) fn said(&self, annotation: &str) -> Option<i64> {
+    pub(super) fn int_annotation(&self, annotation: &str) -> Option<i64> {
         self.annotations.get(annotation)?.parse().ok()
     }
 
@@ -87,9 +80,9 @@ impl Set {
             return Some(Action::Delete { target, only: Preconditions::unchanged(object), propagation: None });
         }
         let mut spec = Map::new();
-        for (field, wanted) in [("replicas", self.size), ("minReadySeconds", self.min_ready_seconds)] {
-            if count(object, &format!("/spec/{field}")) != wanted {
-                spec.insert(field.to_owned(), wanted.into());
+        for (field, desired) in [("replicas", self.size), ("minReadySeconds", self.min_ready_seconds)] {
+            if count(object, &format!("/spec/{field}")) != desired {
+                spec.insert(field.to_owned(), desired.into());
             }
         }
         let mut patch = Map::new();
@@ -105,7 +98,7 @@ impl Set {
     }
 
     fn create(&self, deployment: &Value) -> Action {
-        let mut object = self.made_of.clone();
+        let mut object = self.manifest.clone();
         object["metadata"]["annotations"] = json!(self.annotations);
         object["spec"]["replicas"] = self.size.into();
         Action::Create { kind: &REPLICA_SET, namespace: meta::namespace(deployment).to_owned(), object }
@@ -126,19 +119,19 @@ pub(super) struct Rollout<'a> {
     /// The index of the ReplicaSet with the current template.
     pub(super) newest: Option<usize>,
     /// The desired replica count.
-    pub(super) wanted: i64,
+    pub(super) desired: i64,
     pub(super) status: Value,
     /// The Deployment's revision annotation.
     pub(super) revision: Option<String>,
-    pub(super) news: Vec<News>,
+    pub(super) events: Vec<PendingEvent>,
     actions: Vec<Action>,
     pub(super) wake_at: Option<Timestamp>,
 }
 
 impl<'a> Rollout<'a> {
     pub(super) fn new(view: &'a dyn View, deployment: &'a Object, now: Timestamp) -> Self {
-        let (selector, going) = (selector(deployment), meta::is_being_deleted(deployment));
-        let selected = |set: &Object| going || selector.matches(&labels(set));
+        let (selector, is_deleting) = (selector(deployment), meta::is_being_deleted(deployment));
+        let selected = |set: &Object| is_deleting || selector.matches(&labels(set));
         let (own, others): (Vec<Object>, Vec<Object>) =
             controlled(view, &REPLICA_SET, deployment).into_iter().partition(selected);
         let actions = others.iter().map(|set| release(&REPLICA_SET, set, deployment)).collect();
@@ -150,10 +143,10 @@ impl<'a> Rollout<'a> {
             now,
             sets,
             newest: None,
-            wanted: count(deployment, "/spec/replicas"),
+            desired: count(deployment, "/spec/replicas"),
             status: deployment.get("status").cloned().unwrap_or_else(|| json!({})),
             revision: meta::annotation(deployment, REVISION).map(str::to_owned),
-            news: Vec::new(),
+            events: Vec::new(),
             actions,
             wake_at: None,
         }
@@ -172,23 +165,23 @@ impl<'a> Rollout<'a> {
     }
 
     /// Returns `maxSurge` and `maxUnavailable`, which are never both 0.
-    fn fences(&self) -> (i64, i64) {
+    fn rolling_limits(&self) -> (i64, i64) {
         let share = |field: &str, up| {
             let value = self.deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}"));
-            value.map_or(0, |value| percent::of(value, self.wanted, up))
+            value.map_or(0, |value| percent::of(value, self.desired, up))
         };
         match (share("maxSurge", true), share("maxUnavailable", false)) {
             (0, 0) => (0, 1),
-            fences => fences,
+            rolling_limits => rolling_limits,
         }
     }
 
     pub(super) fn max_surge(&self) -> i64 {
-        if self.rolls() { self.fences().0 } else { 0 }
+        if self.rolls() { self.rolling_limits().0 } else { 0 }
     }
 
     pub(super) fn max_unavailable(&self) -> i64 {
-        if !self.rolls() || self.wanted == 0 { 0 } else { self.fences().1.min(self.wanted) }
+        if !self.rolls() || self.desired == 0 { 0 } else { self.rolling_limits().1.min(self.desired) }
     }
 
     /// Returns the ReplicaSet with the current template.
@@ -229,7 +222,7 @@ impl<'a> Rollout<'a> {
     /// Returns the writes that bring the stored objects in line with the model.
     pub(super) fn plan(mut self) -> Plan {
         for set in &mut self.sets {
-            let news = set.news.take().map(|news| news.tell(self.deployment, NAME));
+            let news = set.event.take().map(|news| news.record(self.deployment, NAME));
             let action = set.action(self.deployment);
             self.actions.extend(action.map(|action| match news {
                 Some(news) => action.then(news),
@@ -237,8 +230,8 @@ impl<'a> Rollout<'a> {
             }));
         }
         self.actions.extend(self.write_status());
-        let news = std::mem::take(&mut self.news).into_iter();
-        self.actions.extend(news.map(|news| news.tell(self.deployment, NAME)));
+        let news = std::mem::take(&mut self.events).into_iter();
+        self.actions.extend(news.map(|news| news.record(self.deployment, NAME)));
         Plan { actions: self.actions, wake_at: self.wake_at }
     }
 }

@@ -1,26 +1,24 @@
 //! Computes a Deployment's status: replica counts and rollout progress.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
-use api::{
-    condition,
-    kinds::{deployment::DEPLOYMENT, read::text, workload::count},
-    meta,
-};
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::read::text;
+use api::kinds::workload::count;
+use api::{condition, meta};
 use jiff::SignedDuration;
 use serde_json::Value;
 
-use super::{
-    conditions::{DONE, PROGRESSING, Progress, TIMED_OUT},
-    sets::{REVISION, Rollout},
-};
-use crate::{Action, workload::set_count};
+use super::conditions::{DONE, DeploymentCondition, PROGRESSING, TIMED_OUT};
+use super::sets::{REVISION, Rollout};
+use crate::Action;
+use crate::workload::set_count;
 
 /// The condition for pods that could not be created or deleted.
 const FAILURE: &str = "ReplicaFailure";
 
 impl Rollout<'_> {
     /// Updates the replica counts and the Available condition.
-    pub(super) fn tell_status(&mut self) {
+    pub(super) fn update_status(&mut self) {
         let available = self.total_status("availableReplicas");
         let updated = self.new_set().map_or(0, |set| set.status("replicas"));
         for (field, number) in [
@@ -33,16 +31,16 @@ impl Rollout<'_> {
         ] {
             set_count(&mut self.status, field, number);
         }
-        self.tell_terminating();
-        let (status, reason, message) = match available >= self.wanted - self.max_unavailable() {
+        self.update_terminating();
+        let (status, reason, message) = match available >= self.desired - self.max_unavailable() {
             true => ("True", "MinimumReplicasAvailable", "Deployment has minimum availability."),
             false => ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability."),
         };
-        self.say(&Progress::of("Available", status, reason, message));
+        self.set_condition(&DeploymentCondition::of("Available", status, reason, message));
     }
 
     /// Sets `terminatingReplicas` only if every ReplicaSet reports it.
-    fn tell_terminating(&mut self) {
+    fn update_terminating(&mut self) {
         let of = |set: &super::sets::Set| set.object.as_ref()?.pointer("/status/terminatingReplicas")?.as_i64();
         let all: Option<Vec<i64>> = self.sets.iter().map(of).collect();
         let Some(status) = self.status.as_object_mut() else { return };
@@ -53,46 +51,52 @@ impl Rollout<'_> {
     }
 
     /// Updates the replica counts and all conditions, including rollout progress.
-    pub(super) fn tell_rollout(&mut self) {
-        self.tell_status();
+    pub(super) fn update_rollout_status(&mut self) {
+        self.update_status();
         if !self.has_deadline() {
             condition::remove(&mut self.status, PROGRESSING);
         }
-        let done = self.progress().is_some_and(|known| text(known, "/reason") == DONE);
+        let done = self.progress().is_some_and(|existing| text(existing, "/reason") == DONE);
         let settled = done && self.counted("replicas") == self.counted("updatedReplicas");
         if self.has_deadline() && !settled {
-            self.tell_progress();
+            self.update_progress();
         }
         match self.failure() {
-            Some(failure) => self.say(&failure),
+            Some(failure) => self.set_condition(&failure),
             None => condition::remove(&mut self.status, FAILURE),
         }
         self.wake_at_deadline();
     }
 
-    fn tell_progress(&mut self) {
-        let who = match self.new_set() {
+    fn update_progress(&mut self) {
+        let subject = match self.new_set() {
             Some(set) => format!("ReplicaSet {:?}", set.name),
             None => format!("Deployment {:?}", meta::name(self.deployment)),
         };
         if self.is_complete() {
-            self.say(&Progress::going(DONE, format!("{who} has successfully progressed.")));
+            self.set_condition(&DeploymentCondition::progressing(
+                DONE,
+                format!("{subject} has successfully progressed."),
+            ));
         } else if self.progresses() {
-            self.tell_step(format!("{who} is progressing."));
-        } else if self.is_late() {
-            self.say(&Progress::stopped(TIMED_OUT, format!("{who} has timed out progressing.")));
+            self.record_progress(format!("{subject} is progressing."));
+        } else if self.has_timed_out() {
+            self.set_condition(&DeploymentCondition::stopped(
+                TIMED_OUT,
+                format!("{subject} has timed out progressing."),
+            ));
         }
     }
 
     /// Records progress. Each step restarts the deadline, so `lastUpdateTime` changes even if the message does not.
-    fn tell_step(&mut self, message: String) {
-        let known = self.progress().filter(|known| text(known, "/status") == "True");
-        let since = known.map(|known| text(known, "/lastTransitionTime").to_owned());
+    fn record_progress(&mut self, message: String) {
+        let existing = self.progress().filter(|existing| text(existing, "/status") == "True");
+        let since = existing.map(|existing| text(existing, "/lastTransitionTime").to_owned());
         condition::remove(&mut self.status, PROGRESSING);
-        self.say(&Progress::going("ReplicaSetUpdated", message));
+        self.set_condition(&DeploymentCondition::progressing("ReplicaSetUpdated", message));
         let Some(since) = since else { return };
         let list = self.status.get_mut("conditions").and_then(Value::as_array_mut);
-        let new = list.and_then(|list| list.iter_mut().find(|known| text(known, "/type") == PROGRESSING));
+        let new = list.and_then(|list| list.iter_mut().find(|existing| text(existing, "/type") == PROGRESSING));
         if let Some(new) = new {
             new["lastTransitionTime"] = since.into();
         }
@@ -106,13 +110,13 @@ impl Rollout<'_> {
     /// Returns whether all pods are updated and available, according to this run.
     fn is_complete(&self) -> bool {
         let all = ["updatedReplicas", "replicas", "availableReplicas"];
-        all.iter().all(|field| self.counted(field) == self.wanted)
+        all.iter().all(|field| self.counted(field) == self.desired)
     }
 
     /// Returns whether all pods are updated and available, according to the stored status.
-    pub(super) fn is_complete_as_told(&self) -> bool {
+    pub(super) fn is_stored_complete(&self) -> bool {
         let all = ["updatedReplicas", "replicas", "availableReplicas"];
-        all.iter().all(|field| self.reported(field) == self.wanted)
+        all.iter().all(|field| self.reported(field) == self.desired)
             && self.reported("observedGeneration") >= meta::generation(self.deployment)
     }
 
@@ -124,13 +128,13 @@ impl Rollout<'_> {
         more("updatedReplicas") || more("readyReplicas") || more("availableReplicas") || old < old_before
     }
 
-    fn is_late(&self) -> bool {
-        let reason = self.progress().map_or("", |known| text(known, "/reason"));
+    fn has_timed_out(&self) -> bool {
+        let reason = self.progress().map_or("", |existing| text(existing, "/reason"));
         reason == TIMED_OUT || reason != DONE && self.deadline(&self.status).is_some_and(|deadline| deadline < self.now)
     }
 
     fn wake_at_deadline(&mut self) {
-        let reason = self.progress().map_or("", |known| text(known, "/reason"));
+        let reason = self.progress().map_or("", |existing| text(existing, "/reason"));
         if self.is_complete() || reason == TIMED_OUT || reason == DONE {
             return;
         }
@@ -141,8 +145,8 @@ impl Rollout<'_> {
     }
 
     /// Returns the newest ReplicaSet's ReplicaFailure condition, or else that of any other.
-    fn failure(&self) -> Option<Progress> {
-        let of = |set: &super::sets::Set| condition::of(set.object.as_ref()?, FAILURE).map(Progress::of_set);
+    fn failure(&self) -> Option<DeploymentCondition> {
+        let of = |set: &super::sets::Set| condition::of(set.object.as_ref()?, FAILURE).map(DeploymentCondition::of_set);
         self.new_set().and_then(of).or_else(|| self.sets.iter().find_map(of))
     }
 

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::{pod::POD, workload::count};
+use api::kinds::pod::POD;
+use api::kinds::workload::count;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{replica_set, world::World};
+use crate::replica_set;
+use crate::world::World;
 
 /// The maximum number of rounds for a rollout.
 const ROUNDS: usize = 100;
@@ -28,7 +30,7 @@ struct Cluster {
     world: World,
     second: i64,
     /// The recorded Events, with ReplicaSet names replaced by their creation order.
-    news: Vec<String>,
+    events: Vec<String>,
     names: BTreeMap<String, usize>,
 }
 
@@ -36,7 +38,7 @@ impl Cluster {
     fn new(deployment: Value) -> Self {
         let mut world = World::default().at(0);
         world.create(&DEPLOYMENT, "n", deployment);
-        Self { world, second: 0, news: Vec::new(), names: BTreeMap::new() }
+        Self { world, second: 0, events: Vec::new(), names: BTreeMap::new() }
     }
 
     fn deployment(&self) -> Object {
@@ -69,19 +71,19 @@ impl Cluster {
     fn round(&mut self) -> bool {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
-        let mut told = self.world.step(&CONTROLLER, &key());
+        let mut actions = self.world.step(&CONTROLLER, &key());
         for set in self.sets() {
             let at = self.names.len() + 1;
             self.names.entry(meta::name(&set).to_owned()).or_insert(at);
-            told.extend(self.world.step(&replica_set::CONTROLLER, &Key::new("n", meta::name(&set))));
+            actions.extend(self.world.step(&replica_set::CONTROLLER, &Key::new("n", meta::name(&set))));
         }
-        let news = told.iter().filter(|one| one.starts_with("event ScalingReplicaSet"));
+        let events = actions.iter().filter(|one| one.starts_with("event ScalingReplicaSet"));
         let named = |text: &String| {
             self.names.iter().fold(text.clone(), |text, (name, at)| text.replace(name, &format!("#{at}")))
         };
-        let news: Vec<String> = news.map(named).collect();
-        self.news.extend(news);
-        !told.is_empty()
+        let events: Vec<String> = events.map(named).collect();
+        self.events.extend(events);
+        !actions.is_empty()
     }
 
     /// Runs until the controllers converge, calling `each` on every intermediate state.
@@ -94,7 +96,7 @@ impl Cluster {
                 return;
             }
         }
-        panic!("did not converge after {ROUNDS} rounds: {:?}", self.news);
+        panic!("did not converge after {ROUNDS} rounds: {:?}", self.events);
     }
 
     fn status(&self, field: &str) -> i64 {
@@ -108,8 +110,8 @@ impl Cluster {
         format!("{} {}", text(&found, "/status"), text(&found, "/reason"))
     }
 
-    fn told(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.news)
+    fn take_events(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.events)
             .into_iter()
             .map(|one| one.replace("event ScalingReplicaSet: Scaled ", "").replace("replica set ", ""))
             .collect()
@@ -123,7 +125,7 @@ fn new_deployment_creates_pods() {
     assert_eq!(cluster.condition("Progressing"), "True NewReplicaSetCreated");
     assert_eq!(cluster.condition("Available"), "False MinimumReplicasUnavailable");
     cluster.settle(|_| {});
-    assert_eq!(cluster.told(), ["up #1 from 0 to 3"]);
+    assert_eq!(cluster.take_events(), ["up #1 from 0 to 3"]);
     assert_eq!(cluster.condition("Progressing"), "True NewReplicaSetAvailable");
     assert_eq!(cluster.condition("Available"), "True MinimumReplicasAvailable");
     let counts = ["replicas", "updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
@@ -140,7 +142,7 @@ fn new_deployment_creates_pods() {
 fn rolling_update_respects_limits() {
     let mut cluster = Cluster::new(deployment(10, "a:1", &json!({})));
     cluster.settle(|_| {});
-    cluster.told();
+    cluster.take_events();
     cluster.set_image("a:2");
     cluster.settle(|cluster| {
         let pods = cluster.world.list(&POD, "n").count();
@@ -148,8 +150,8 @@ fn rolling_update_respects_limits() {
         assert!(cluster.status("availableReplicas") >= 8);
     });
     assert_eq!(cluster.sizes(), [0, 10]);
-    let told = cluster.told();
-    assert_eq!(told[..2], ["up #2 from 0 to 3", "down #1 from 10 to 8"]);
+    let actions = cluster.take_events();
+    assert_eq!(actions[..2], ["up #2 from 0 to 3", "down #1 from 10 to 8"]);
     assert_eq!(meta::annotation(&cluster.deployment(), sets::REVISION), Some("2"));
     assert_eq!(cluster.condition("Progressing"), "True NewReplicaSetAvailable");
 }
@@ -171,26 +173,26 @@ fn rollback_becomes_newest_revision() {
 fn recreate_stops_old_pods_first() {
     let mut cluster = Cluster::new(deployment(3, "a:1", &json!({ "strategy": { "type": "Recreate" } })));
     cluster.settle(|_| {});
-    cluster.told();
+    cluster.take_events();
     cluster.set_image("a:2");
     cluster.settle(|cluster| {
         let images = cluster.world.list(&POD, "n").map(|pod| text(&pod, "/spec/containers/0/image").to_owned());
         let images: std::collections::BTreeSet<String> = images.collect();
         assert!(images.len() <= 1, "{images:?}");
     });
-    assert_eq!(cluster.told(), ["down #1 from 3 to 0", "up #2 from 0 to 3"]);
+    assert_eq!(cluster.take_events(), ["down #1 from 3 to 0", "up #2 from 0 to 3"]);
 }
 
 #[test]
 fn paused_deployment_scales_without_rollout() {
     let mut cluster = Cluster::new(deployment(2, "a:1", &json!({})));
     cluster.settle(|_| {});
-    cluster.told();
+    cluster.take_events();
     cluster.edit(|object| object["spec"]["paused"] = true.into());
     cluster.set_image("a:2");
     cluster.edit(|object| object["spec"]["replicas"] = 4.into());
     cluster.settle(|_| {});
-    assert_eq!((cluster.told(), cluster.sizes()), (vec!["up #1 from 2 to 4".to_owned()], vec![4]));
+    assert_eq!((cluster.take_events(), cluster.sizes()), (vec!["up #1 from 2 to 4".to_owned()], vec![4]));
     assert_eq!(cluster.condition("Progressing"), "Unknown DeploymentPaused");
     cluster.edit(|object| object["spec"]["paused"] = false.into());
     cluster.round();
@@ -230,8 +232,8 @@ fn stalled_rollout_exceeds_deadline() {
 fn reports_replica_set_create_error() {
     let mut cluster = Cluster::new(deployment(1, "a:1", &json!({})));
     cluster.world = std::mem::take(&mut cluster.world).failed("quota");
-    let told = cluster.world.told(&CONTROLLER, &key());
-    let failed = told.iter().find(|one| one.starts_with("event ReplicaSetCreateError")).unwrap();
+    let actions = cluster.world.planned(&CONTROLLER, &key());
+    let failed = actions.iter().find(|one| one.starts_with("event ReplicaSetCreateError")).unwrap();
     assert!(failed.starts_with("event ReplicaSetCreateError: Failed to create new replica set \"web-"), "{failed}");
     assert!(failed.ends_with("\": quota"), "{failed}");
 }
@@ -250,9 +252,9 @@ fn counts_hash_collisions() {
 }
 
 /// Checks the ReplicaSet sizes after the Deployment is scaled during a rollout.
-fn check_shares(wanted: i64, before: i64, sets: &[i64], expect: &[i64]) {
+fn check_shares(desired: i64, before: i64, sets: &[i64], expect: &[i64]) {
     let mut cluster = Cluster::new(deployment(
-        wanted,
+        desired,
         "a:new",
         &json!({ "strategy": { "rollingUpdate": { "maxSurge": 2, "maxUnavailable": 2 } } }),
     ));
@@ -263,14 +265,14 @@ fn check_shares(wanted: i64, before: i64, sets: &[i64], expect: &[i64]) {
         let image = if newest { "a:new".to_owned() } else { format!("a:{at}") };
         let mut spec = deployment(*size, &image, &json!({}))["spec"].clone();
         spec["template"]["metadata"]["labels"]["pod-template-hash"] = at.to_string().into();
-        let annotations = json!({ sets::DESIRED: before.to_string(), sets::MOST: (before + 2).to_string() });
+        let annotations = json!({ sets::DESIRED: before.to_string(), sets::MAX_REPLICAS: (before + 2).to_string() });
         let labels = json!({ "app": "x" });
         let metadata = json!({ "name": format!("web-{at}"), "labels": labels, "annotations": annotations, "ownerReferences": [owner] });
         cluster.world = std::mem::take(&mut cluster.world).at(i64::try_from(at).unwrap());
         cluster.world.create(&REPLICA_SET, "n", json!({ "metadata": metadata, "spec": spec }));
     }
     cluster.world.step(&CONTROLLER, &key());
-    assert_eq!(cluster.sizes(), expect, "{wanted} {sets:?}");
+    assert_eq!(cluster.sizes(), expect, "{desired} {sets:?}");
 }
 
 #[test]
@@ -288,13 +290,19 @@ fn scales_proportionally_during_rollout() {
 fn adopts_orphans_and_releases_mismatches() {
     let orphan = || json!({ "metadata": { "labels": { "app": "x" } }, "spec": { "replicas": 0 } });
     let world = || World::default().with(&DEPLOYMENT, "n", "web", deployment(1, "a:1", &json!({})));
-    let told = world().with(&REPLICA_SET, "n", "rs", orphan()).told(&CONTROLLER, &Key::new("n", "orphan/rs"));
-    assert!(told[0].starts_with("patch replicasets n/rs") && told[0].contains("\"uid\":\"u-web\""), "{told:?}");
-    let told = world().with(&REPLICA_SET, "n", "rs", orphan()).told(&CONTROLLER, &key());
-    assert!(told[0].starts_with("patch replicasets n/rs") && told[0].contains("\"uid\":\"u-web\""), "{told:?}");
-    let mut stranger = orphan();
-    stranger["metadata"] = json!({ "labels": { "app": "y" }, "ownerReferences": [
+    let actions = world().with(&REPLICA_SET, "n", "rs", orphan()).planned(&CONTROLLER, &Key::new("n", "orphan/rs"));
+    assert!(
+        actions[0].starts_with("patch replicasets n/rs") && actions[0].contains("\"uid\":\"u-web\""),
+        "{actions:?}"
+    );
+    let actions = world().with(&REPLICA_SET, "n", "rs", orphan()).planned(&CONTROLLER, &key());
+    assert!(
+        actions[0].starts_with("patch replicasets n/rs") && actions[0].contains("\"uid\":\"u-web\""),
+        "{actions:?}"
+    );
+    let mut unrelated = orphan();
+    unrelated["metadata"] = json!({ "labels": { "app": "y" }, "ownerReferences": [
         { "kind": "Deployment", "name": "web", "uid": "u-web", "controller": true }] });
-    let told = world().with(&REPLICA_SET, "n", "rs", stranger).told(&CONTROLLER, &key());
-    assert_eq!(told[0], r#"patch replicasets n/rs {"metadata":{"ownerReferences":null}}"#);
+    let actions = world().with(&REPLICA_SET, "n", "rs", unrelated).planned(&CONTROLLER, &key());
+    assert_eq!(actions[0], r#"patch replicasets n/rs {"metadata":{"ownerReferences":null}}"#);
 }

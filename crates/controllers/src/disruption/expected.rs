@@ -4,21 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::{
-        deployment::DEPLOYMENT,
-        read::text,
-        replica_set::REPLICA_SET,
-        workload::{count, percent},
-    },
-    meta,
-};
+use api::kinds::deployment::DEPLOYMENT;
+use api::kinds::read::text;
+use api::kinds::replica_set::REPLICA_SET;
+use api::kinds::workload::{count, percent};
+use api::meta;
 use serde_json::Value;
 
-use crate::{View, view::Object};
+use crate::View;
+use crate::view::Object;
 
 /// The pod counts that a budget requires.
-pub(super) struct Expected {
+pub(super) struct ExpectedPods {
     /// The expected number of pods.
     pub(super) pods: i64,
     /// The number of pods that must be healthy.
@@ -27,7 +24,7 @@ pub(super) struct Expected {
     pub(super) unmanaged: bool,
 }
 
-impl Expected {
+impl ExpectedPods {
     /// Computes the counts, or returns why they cannot be determined.
     pub(super) fn of(view: &dyn View, budget: &Value, pods: &[Object]) -> Result<Self, String> {
         let bound = |field: &str| budget.pointer(&format!("/spec/{field}")).filter(|bound| !bound.is_null());

@@ -81,8 +81,8 @@ fn excludes_unready_and_disrupted_pods() {
     assert_eq!(evicted.plan(&CONTROLLER, &Key::new("n", "b")).wake_at, Timestamp::from_second(120).ok());
     let late = evicted.at(120);
     check(&late, [3, 1, 3, 2]);
-    let told = late.told(&CONTROLLER, &Key::new("n", "b"));
-    assert!(told.contains(&"event NotDeleted: Pod was expected by PDB n/b to be deleted but it wasn't".to_owned()));
+    let actions = late.planned(&CONTROLLER, &Key::new("n", "b"));
+    assert!(actions.contains(&"event NotDeleted: Pod was expected by PDB n/b to be deleted but it wasn't".to_owned()));
 }
 
 #[test]
@@ -90,8 +90,8 @@ fn allows_no_disruptions_on_error() {
     let failed = |world: World, why: &str| {
         let status = status(&world).expect("one");
         let condition = &status["conditions"][0];
-        let told = (&status["disruptionsAllowed"], &condition["reason"], &condition["message"]);
-        assert_eq!(told, (&json!(0), &json!("SyncFailed"), &json!(why)));
+        let actions = (&status["disruptionsAllowed"], &condition["reason"], &condition["message"]);
+        assert_eq!(actions, (&json!(0), &json!("SyncFailed"), &json!(why)));
     };
     let share = || world(json!({ "maxUnavailable": 1 }), json!({}));
     let missing = share().without(&REPLICA_SET, "n", "s").with(&POD, "n", "p", pod("True", "ReplicaSet"));
@@ -99,7 +99,7 @@ fn allows_no_disruptions_on_error() {
     failed(share().with(&POD, "n", "p", pod("True", "Widget")), "found no controllers for pod \"p\"");
     let alone = share().with(&POD, "n", "p", pod("True", ""));
     check(&alone, [1, 0, 0, 0]);
-    assert!(alone.told(&CONTROLLER, &Key::new("n", "b")).iter().any(|one| one.starts_with("event UnmanagedPods")));
+    assert!(alone.planned(&CONTROLLER, &Key::new("n", "b")).iter().any(|one| one.starts_with("event UnmanagedPods")));
 }
 
 #[test]
@@ -121,15 +121,15 @@ fn clears_stale_disruption_target() {
     let world = World::default().with(&POD, "n", "p", pod);
     let early = world.plan(&CONTROLLER, &woken[0]);
     assert_eq!((early.actions.len(), early.wake_at), (0, Timestamp::from_second(120).ok()));
-    let told = world.at(120).told(&CONTROLLER, &woken[0]);
-    assert!(told.len() == 1 && told[0].contains(r#""status":"False","type":"DisruptionTarget""#), "{told:?}");
+    let actions = world.at(120).planned(&CONTROLLER, &woken[0]);
+    assert!(actions.len() == 1 && actions[0].contains(r#""status":"False","type":"DisruptionTarget""#), "{actions:?}");
 }
 
 #[test]
 fn relevant_changes_enqueue_budgets() {
     let world = world(json!({}), json!({}));
     let check = |old: Option<Value>, new: Option<Value>, expect: usize| {
-        assert_eq!(world.woken(&CONTROLLER, &POD, "n", "p", old, new).len(), expect);
+        assert_eq!(world.enqueued(&CONTROLLER, &POD, "n", "p", old, new).len(), expect);
     };
     let of = |ready: &str| Some(pod(ready, "ReplicaSet"));
     check(None, of("True"), 1);
@@ -141,7 +141,7 @@ fn relevant_changes_enqueue_budgets() {
     check(None, Some(other.clone()), 0);
     check(Some(other), of("True"), 1);
     let size = |replicas: i64| Some(json!({ "spec": { "replicas": replicas } }));
-    assert_eq!(world.woken(&CONTROLLER, &DEPLOYMENT, "n", "d", size(1), size(2)).len(), 1);
-    assert_eq!(world.woken(&CONTROLLER, &DEPLOYMENT, "n", "d", size(2), size(2)).len(), 0);
-    assert_eq!(world.woken(&CONTROLLER, &STATEFUL_SET, "n", "d", size(1), size(2)).len(), 1);
+    assert_eq!(world.enqueued(&CONTROLLER, &DEPLOYMENT, "n", "d", size(1), size(2)).len(), 1);
+    assert_eq!(world.enqueued(&CONTROLLER, &DEPLOYMENT, "n", "d", size(2), size(2)).len(), 0);
+    assert_eq!(world.enqueued(&CONTROLLER, &STATEFUL_SET, "n", "d", size(1), size(2)).len(), 1);
 }

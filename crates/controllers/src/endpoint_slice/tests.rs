@@ -1,18 +1,15 @@
 //! Tests of the EndpointSlice controller.
 
-use api::{
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_NAME},
-        node::NODE,
-        pod::POD,
-        service::SERVICE,
-    },
-    meta,
-};
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_NAME};
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::service::SERVICE;
+use api::meta;
 use serde_json::{Value, json};
 
 use super::{CONTROLLER, MANAGER};
-use crate::{Action, Key, View, world::World};
+use crate::world::World;
+use crate::{Action, Key, View};
 
 fn service(spec: Value) -> Value {
     let mut object = json!({ "spec": {
@@ -44,7 +41,7 @@ fn world(spec: Value) -> World {
 }
 
 /// Applies one plan, giving each created slice a unique name.
-fn carried_out(mut world: World) -> World {
+fn applied(mut world: World) -> World {
     for (index, action) in world.plan(&CONTROLLER, &key()).actions.into_iter().enumerate() {
         world = match action {
             Action::Create { kind, namespace, object } => world.with(kind, &namespace, &format!("s-{index}"), object),
@@ -56,7 +53,7 @@ fn carried_out(mut world: World) -> World {
             _ => world,
         };
     }
-    assert_eq!(world.told(&CONTROLLER, &key()), [""; 0], "a second run has nothing to do");
+    assert_eq!(world.planned(&CONTROLLER, &key()), [""; 0], "a second run has nothing to do");
     world
 }
 
@@ -82,7 +79,7 @@ fn ready_pod_becomes_endpoint() {
     );
     assert_eq!(slice["metadata"]["labels"], json!({ SERVICE_NAME: "s", MANAGED_BY: MANAGER }));
     assert_eq!(slice["metadata"]["ownerReferences"][0]["uid"], "u-s");
-    carried_out(world);
+    applied(world);
 }
 
 #[test]
@@ -102,14 +99,14 @@ fn conditions_follow_readiness_and_deletion() {
 
 #[test]
 fn service_without_endpoints_has_empty_slice() {
-    let world = carried_out(world(json!({ "clusterIPs": ["None"] })));
+    let world = applied(world(json!({ "clusterIPs": ["None"] })));
     let slice = world.object(&ENDPOINT_SLICE, "d", "s-0");
     assert_eq!((&slice["endpoints"], &slice["ports"]), (&json!([]), &Value::Null));
     assert_eq!(slice["metadata"]["labels"]["service.kubernetes.io/headless"], "");
     let mut ended = pod("10.1.0.1", true);
     ended["status"]["phase"] = json!("Succeeded");
-    let world = carried_out(world.with(&POD, "d", "p", ended));
-    let world = carried_out(world.with(&POD, "d", "q", pod("10.1.0.2", true)));
+    let world = applied(world.with(&POD, "d", "p", ended));
+    let world = applied(world.with(&POD, "d", "q", pod("10.1.0.2", true)));
     assert_eq!(world.object(&ENDPOINT_SLICE, "d", "s-0")["endpoints"].as_array().map(Vec::len), Some(1), "reused");
 }
 
@@ -119,18 +116,22 @@ fn fills_slices_without_moving_endpoints() {
     let ip = |index: usize| format!("10.1.{}.{}", index / 200, index % 200 + 1);
     let world =
         (0..250).fold(world(json!({})), |world, index| world.with(&POD, "d", &name(index), pod(&ip(index), true)));
-    let world = carried_out(world);
+    let world = applied(world);
     let counts = |world: &World| {
         ["s-0", "s-1", "s-2"]
             .map(|slice| world.object(&ENDPOINT_SLICE, "d", slice)["endpoints"].as_array().map_or(0, Vec::len))
     };
     assert_eq!(counts(&world), [100, 100, 50]);
     let world = world.without(&POD, "d", &name(7)).with(&POD, "d", &name(120), pod(&ip(120), false));
-    assert_eq!(world.told(&CONTROLLER, &key()), ["update endpointslices d/s-0", "update endpointslices d/s-1"]);
-    let world = carried_out(world);
+    assert_eq!(world.planned(&CONTROLLER, &key()), ["update endpointslices d/s-0", "update endpointslices d/s-1"]);
+    let world = applied(world);
     assert_eq!(counts(&world), [99, 100, 50]);
     let world = world.with(&POD, "d", "q", pod("10.1.9.9", true));
-    assert_eq!(world.told(&CONTROLLER, &key()), ["update endpointslices d/s-0"], "goes into the fullest slice with capacity");
+    assert_eq!(
+        world.planned(&CONTROLLER, &key()),
+        ["update endpointslices d/s-0"],
+        "goes into the fullest slice with capacity"
+    );
 }
 
 #[test]
@@ -139,7 +140,7 @@ fn different_target_ports_get_separate_slices() {
     other["spec"]["containers"][0]["ports"][0]["containerPort"] = json!(9090);
     let world = world(json!({})).with(&POD, "d", "p", pod("10.1.0.1", true)).with(&POD, "d", "q", other);
     assert_eq!(world.plan(&CONTROLLER, &key()).actions.len(), 2);
-    carried_out(world);
+    applied(world);
 }
 
 #[test]
@@ -159,11 +160,11 @@ fn deletes_slice_with_its_last_pod() {
         "pod-2",
         pod("second", "10.1.0.2"),
     );
-    let left = carried_out(carried_out(both).without(&POD, "d", "pod-1"));
+    let left = applied(applied(both).without(&POD, "d", "pod-1"));
     let slices: Vec<_> = left.list(&ENDPOINT_SLICE, "d").collect();
     assert_eq!(slices.len(), 1, "{slices:?}");
     assert_eq!(slices[0]["endpoints"][0]["targetRef"]["name"], "pod-2");
-    let none = carried_out(left.without(&POD, "d", "pod-2"));
+    let none = applied(left.without(&POD, "d", "pod-2"));
     assert_eq!(
         none.list(&ENDPOINT_SLICE, "d").map(|slice| slice["endpoints"].clone()).collect::<Vec<_>>(),
         [json!([])]
@@ -175,14 +176,14 @@ fn creates_slices_per_ip_family() {
     let both = world(json!({ "ipFamilies": ["IPv4", "IPv6"] })).with(&POD, "d", "p", pod("10.1.0.1", true));
     assert_eq!(both.plan(&CONTROLLER, &key()).actions.len(), 2);
     for spec in [json!({ "selector": null }), json!({ "type": "ExternalName" })] {
-        assert_eq!(world(spec).told(&CONTROLLER, &key()), [""; 0]);
+        assert_eq!(world(spec).planned(&CONTROLLER, &key()), [""; 0]);
     }
 }
 
 #[test]
 fn only_relevant_pod_changes_enqueue_services() {
     let world = world(json!({})).with(&SERVICE, "d", "t", service(json!({ "selector": { "app": "b" } })));
-    let woken = |old: Option<Value>, new: Option<Value>| world.woken(&CONTROLLER, &POD, "d", "p", old, new);
+    let woken = |old: Option<Value>, new: Option<Value>| world.enqueued(&CONTROLLER, &POD, "d", "p", old, new);
     assert_eq!(woken(None, Some(pod("10.1.0.1", true))), [key()]);
     assert_eq!(woken(Some(pod("10.1.0.1", true)), None), [key()]);
     let mut noted = pod("10.1.0.1", true);
@@ -195,9 +196,9 @@ fn only_relevant_pod_changes_enqueue_services() {
 
 #[test]
 fn sets_hints_for_traffic_distribution() {
-    let hints = |wanted: Value, ready: bool| {
+    let hints = |desired: Value, ready: bool| {
         let world =
-            carried_out(world(json!({ "trafficDistribution": wanted })).with(&POD, "d", "p", pod("10.0.0.1", ready)));
+            applied(world(json!({ "trafficDistribution": desired })).with(&POD, "d", "p", pod("10.0.0.1", ready)));
         let slice = world.list(&ENDPOINT_SLICE, "d").next().unwrap();
         slice["endpoints"][0]["hints"].clone()
     };

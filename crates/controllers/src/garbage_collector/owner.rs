@@ -3,15 +3,15 @@
 
 use std::collections::HashSet;
 
-use api::{
-    catalog::Catalog,
-    kinds::{Kind, read::text},
-    meta,
-};
+use api::catalog::Catalog;
+use api::kinds::Kind;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
 use super::{FOREGROUND, key_of, waits};
-use crate::{Event, Key, View, view::Object};
+use crate::view::Object;
+use crate::{Event, Key, View};
 
 /// The state of one owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,8 +42,8 @@ impl<'a> Owners<'a> {
         Self(references.map(|reference| (reference, of(reference))).collect())
     }
 
-    fn any(&self, wanted: State) -> bool {
-        self.0.iter().any(|(_, state)| *state == wanted)
+    fn any(&self, expected: State) -> bool {
+        self.0.iter().any(|(_, state)| *state == expected)
     }
 
     pub(super) fn any_solid(&self) -> bool {

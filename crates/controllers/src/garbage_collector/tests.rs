@@ -1,6 +1,8 @@
 //! Tests of background, foreground and orphan deletion.
 
-use api::kinds::{config_map::CONFIG_MAP, node::NODE, secret::SECRET};
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::node::NODE;
+use api::kinds::secret::SECRET;
 
 use super::*;
 use crate::world::{World, dying};
@@ -27,7 +29,7 @@ fn owner_key(name: &str) -> Key {
 }
 
 fn check(world: &World, key: &Key, expect: &[&str]) {
-    assert_eq!(world.told(&CONTROLLER, key), expect, "{key:?}");
+    assert_eq!(world.planned(&CONTROLLER, key), expect, "{key:?}");
 }
 
 fn secret(references: &[Value]) -> World {
@@ -148,10 +150,10 @@ fn change_enqueues_object_and_waiting_owners() {
 
 #[test]
 fn many_dependents_take_several_runs() {
-    let many = (0..DEPENDENTS + 1)
+    let many = (0..MAX_DEPENDENTS + 1)
         .fold(World::default(), |world, at| world.with(&SECRET, "n", &format!("s{at}"), owned(&[to("a", false)])));
     let plan = many.plan(&CONTROLLER, &Key::new("", "uid/u-a"));
-    assert_eq!((plan.actions.len(), plan.wake_at), (DEPENDENTS, Some(Timestamp::UNIX_EPOCH)));
+    assert_eq!((plan.actions.len(), plan.wake_at), (MAX_DEPENDENTS, Some(Timestamp::UNIX_EPOCH)));
 }
 
 #[test]

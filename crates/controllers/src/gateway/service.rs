@@ -1,37 +1,39 @@
-//! Maintains the Service that gives a Gateway its own addresses, as specified by [`routing::gateway::service`].
+//! Maintains the Service that gives a Gateway its own addresses, as specified by [`ingress_routes::gateway::service`].
 //!
 //! Fields that others add, such as source ranges, labels and annotations, are preserved. The Gateway owns the Service,
 //! so both are deleted together.
 
 use api::kinds::read::items;
-use api::{kinds::service::SERVICE, meta};
-use routing::gateway::service::{name, wanted};
+use api::kinds::service::SERVICE;
+use api::meta;
+use ingress_routes::gateway::service::{desired, name};
 use serde_json::{Value, json};
 
-use crate::{Action, Patch, Preconditions, Target, View, load_balancer::CLASS};
+use crate::load_balancer::CLASS;
+use crate::{Action, Patch, Preconditions, Target, View};
 
 /// Annotation with the last applied labels and annotations as JSON. Used to remove those that the Gateway no longer
 /// has.
 const APPLIED: &str = "mesh.dev/last-applied";
 
 /// Returns the write that the Gateway's Service needs, if any.
-pub(super) fn keep(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
+pub(super) fn sync(view: &dyn View, gateway: &Value, class: &Value) -> Option<Action> {
     let name = name(gateway);
-    let there = view.get(&SERVICE, &name.namespace, &name.name);
-    if meta::is_being_deleted(gateway) || there.as_deref().is_some_and(meta::is_being_deleted) {
+    let existing = view.get(&SERVICE, &name.namespace, &name.name);
+    if meta::is_being_deleted(gateway) || existing.as_deref().is_some_and(meta::is_being_deleted) {
         return None;
     }
-    let Some(there) = there else {
-        let object = completed(wanted(gateway, class)?);
+    let Some(existing) = existing else {
+        let object = completed(desired(gateway, class)?);
         return Some(Action::Create { kind: &SERVICE, namespace: name.namespace, object });
     };
-    let (target, only) = (Target::of(&SERVICE, &there), Preconditions::unchanged(&there));
-    let Some(wanted) = wanted(gateway, class).map(completed) else {
-        let is_owned = meta::controller_of(&there).is_some_and(|owner| owner["uid"] == meta::uid(gateway));
+    let (target, only) = (Target::of(&SERVICE, &existing), Preconditions::unchanged(&existing));
+    let Some(wanted) = desired(gateway, class).map(completed) else {
+        let is_owned = meta::controller_of(&existing).is_some_and(|owner| owner["uid"] == meta::uid(gateway));
         return is_owned.then_some(Action::Delete { target, only, propagation: None });
     };
-    let is_as_wanted = has(&there, &wanted);
-    (!is_as_wanted).then(|| Action::Patch { target, part: "", patch: Patch::Merge(patch(&there, wanted)), only })
+    let is_up_to_date = has(&existing, &wanted);
+    (!is_up_to_date).then(|| Action::Patch { target, part: "", patch: Patch::Merge(patch(&existing, wanted)), only })
 }
 
 /// Sets Mesh's load balancer class and the last-applied annotation. No other load balancer would work, because the
@@ -45,27 +47,27 @@ fn completed(mut service: Value) -> Value {
 }
 
 /// Returns whether the existing value contains all desired fields. Extra fields are ignored.
-fn has(there: &Value, wanted: &Value) -> bool {
-    match wanted {
-        Value::Object(fields) => fields.iter().all(|(name, wanted)| has(&there[name], wanted)),
+fn has(existing: &Value, desired: &Value) -> bool {
+    match desired {
+        Value::Object(fields) => fields.iter().all(|(name, desired)| has(&existing[name], desired)),
         Value::Array(all) => {
-            let there = items(there, "");
-            there.len() == all.len() && there.iter().zip(all).all(|(there, wanted)| has(there, wanted))
+            let existing = items(existing, "");
+            existing.len() == all.len() && existing.iter().zip(all).all(|(existing, desired)| has(existing, desired))
         }
-        _ => there == wanted,
+        _ => existing == desired,
     }
 }
 
-fn patch(there: &Value, mut wanted: Value) -> Value {
-    let applied = meta::annotation(there, APPLIED).and_then(|text| serde_json::from_str(text).ok());
+fn patch(existing: &Value, mut desired: Value) -> Value {
+    let applied = meta::annotation(existing, APPLIED).and_then(|text| serde_json::from_str(text).ok());
     let applied: Value = applied.unwrap_or_default();
     for field in ["labels", "annotations"] {
-        let Some(now) = wanted["metadata"][field].as_object_mut() else { continue };
+        let Some(now) = desired["metadata"][field].as_object_mut() else { continue };
         for (name, _) in applied[field].as_object().into_iter().flatten() {
             now.entry(name.as_str()).or_insert(Value::Null);
         }
     }
-    wanted
+    desired
 }
 
 #[cfg(test)]
@@ -76,7 +78,7 @@ mod tests {
     fn class(addresses: &str) -> Value {
         json!({
             "metadata": { "annotations": { "mesh.dev/addresses": addresses } },
-            "spec": { "controllerName": routing::gateway::CONTROLLER },
+            "spec": { "controllerName": ingress_routes::gateway::CONTROLLER },
         })
     }
 
@@ -91,8 +93,8 @@ mod tests {
     #[test]
     fn service_follows_gateway() {
         let (first, own) = (gateway(80, json!({ "team": "a" })), class("dedicated"));
-        assert!(keep(&World::default(), &first, &class("")).is_none());
-        let Some(Action::Create { mut object, .. }) = keep(&World::default(), &first, &own) else {
+        assert!(sync(&World::default(), &first, &class("")).is_none());
+        let Some(Action::Create { mut object, .. }) = sync(&World::default(), &first, &own) else {
             panic!("expected a create")
         };
         assert_eq!(meta::annotation(&object, "metallb.io/loadBalancerIPs"), Some("192.0.2.1"));
@@ -100,12 +102,12 @@ mod tests {
         object["spec"]["ports"][0]["targetPort"] = 80.into();
         object["metadata"]["labels"]["other"] = "b".into();
         let world = World::default().with(&SERVICE, "d", "gateway-a-u", object);
-        assert!(keep(&world, &first, &own).is_none(), "fields added by others cause no update");
-        let changed = keep(&world, &gateway(81, json!({})), &own);
+        assert!(sync(&world, &first, &own).is_none(), "fields added by others cause no update");
+        let changed = sync(&world, &gateway(81, json!({})), &own);
         let Some(Action::Patch { patch: Patch::Merge(patch), .. }) = changed else { panic!("expected a patch") };
         assert_eq!(patch["spec"]["ports"], json!([{ "name": "tcp-81", "port": 81, "protocol": "TCP" }]));
         let labels = &patch["metadata"]["labels"];
         assert_eq!((labels.get("team"), labels.get("other")), (Some(&Value::Null), None));
-        assert!(matches!(keep(&world, &first, &class("")), Some(Action::Delete { .. })));
+        assert!(matches!(sync(&world, &first, &class("")), Some(Action::Delete { .. })));
     }
 }

@@ -1,23 +1,17 @@
 //! Calculates replica counts from metric values.
 
-use api::{
-    condition,
-    kinds::{
-        pod::amounts,
-        read::{items, text},
-        workload::count,
-    },
-    meta,
-    quantity::Quantity,
-};
+use api::kinds::pod::amounts;
+use api::kinds::read::{items, text};
+use api::kinds::workload::count;
+use api::quantity::Quantity;
+use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::{
-    Seen,
-    figures::{Figure, Figures},
-};
-use crate::{service_pods::is_ready, view::Object};
+use super::ScalingInput;
+use super::metrics::{Sample, Samples};
+use crate::service_pods::is_ready;
+use crate::view::Object;
 
 /// The default relative deviation from the target that causes no scaling.
 const TOLERANCE: f64 = 0.1;
@@ -29,23 +23,23 @@ const CPU_INITIALIZATION: SignedDuration = SignedDuration::from_mins(5);
 const INITIAL_READINESS: SignedDuration = SignedDuration::from_secs(30);
 
 /// The largest possible replica count.
-const MOST: f64 = i32::MAX as f64;
+const MAX_REPLICAS: f64 = i32::MAX as f64;
 
 /// The scale target's pods and replica counts.
 #[derive(Debug)]
-pub(super) struct On<'a> {
+pub(super) struct ReplicaCalculator<'a> {
     pods: &'a [Object],
     now: Timestamp,
     /// The replica count in the target's spec, followed by the one in its status.
     current: i64,
-    there: i64,
+    status_replicas: i64,
     /// The range of usage ratios that causes no scaling.
     tolerated: (f64, f64),
 }
 
 /// Pods grouped by whether their samples are usable.
 #[derive(Debug, Default)]
-struct Grouped<'a> {
+struct PodGroups<'a> {
     ready: usize,
     unready: Vec<&'a str>,
     missing: Vec<&'a str>,
@@ -54,14 +48,20 @@ struct Grouped<'a> {
 /// A replica count and the metric value that it was derived from.
 pub(super) type Size<T> = Result<(i64, T), String>;
 
-impl<'a> On<'a> {
-    pub(super) fn new(seen: &Seen<'a>, current: i64) -> Self {
+impl<'a> ReplicaCalculator<'a> {
+    pub(super) fn new(seen: &ScalingInput<'a>, current: i64) -> Self {
         let tolerance = |direction: &str| {
             let own = seen.autoscaler.pointer(&format!("/spec/behavior/{direction}/tolerance"));
             own.and_then(|own| Quantity::from_json(own).ok()).map_or(TOLERANCE, |own| own.nanos() as f64 / 1e9)
         };
         let tolerated = (1.0 - tolerance("scaleDown"), 1.0 + tolerance("scaleUp"));
-        Self { pods: seen.pods, now: seen.now, current, there: count(seen.scale, "/status/replicas"), tolerated }
+        Self {
+            pods: seen.pods,
+            now: seen.now,
+            current,
+            status_replicas: count(seen.scale, "/status/replicas"),
+            tolerated,
+        }
     }
 
     fn tolerates(&self, ratio: f64) -> bool {
@@ -71,41 +71,41 @@ impl<'a> On<'a> {
     /// Scales on usage as a percentage of requests. Also returns that percentage and the average usage in milli-units.
     pub(super) fn by_utilization(
         &self,
-        mut figures: Figures,
+        mut samples: Samples,
         (resource, container): (&str, Option<&str>),
         target: i64,
     ) -> Size<(i64, i64)> {
-        let grouped = self.group(&mut figures, resource)?;
+        let grouped = self.group(&mut samples, resource)?;
         let requests: Result<Vec<(&str, i64)>, String> =
             self.pods.iter().map(|pod| Ok((meta::name(pod), request(pod, container, resource)?))).collect();
         let requests = requests?;
         let request = |name: &str| requests.iter().find(|(pod, _)| *pod == name).map(|(_, request)| *request);
         self.by_pods(
-            figures,
+            samples,
             &grouped,
             |name| request(name).unwrap_or_default().saturating_mul(target.max(100)) / 100,
-            |figures| {
-                let known = || figures.iter().filter_map(|(name, figure)| Some((figure.value, request(name)?)));
-                let asked: i128 = known().map(|(_, asked)| i128::from(asked)).sum();
-                if asked == 0 {
+            |samples| {
+                let known = || samples.iter().filter_map(|(name, sample)| Some((sample.value, request(name)?)));
+                let requested: i128 = known().map(|(_, requested)| i128::from(requested)).sum();
+                if requested == 0 {
                     return Err("no metrics returned matched known pods".to_owned());
                 }
                 let used: i128 = known().map(|(used, _)| i128::from(used)).sum();
-                let percent = i64::try_from(used * 100 / asked).unwrap_or(i64::MAX);
-                Ok((percent as f64 / target as f64, (percent, average(figures))))
+                let percent = i64::try_from(used * 100 / requested).unwrap_or(i64::MAX);
+                Ok((percent as f64 / target as f64, (percent, average(samples))))
             },
         )
     }
 
     /// Scales on the per-pod average, in milli-units.
-    pub(super) fn by_average(&self, mut figures: Figures, resource: &str, target: i64) -> Size<i64> {
-        let grouped = self.group(&mut figures, resource)?;
+    pub(super) fn by_average(&self, mut samples: Samples, resource: &str, target: i64) -> Size<i64> {
+        let grouped = self.group(&mut samples, resource)?;
         self.by_pods(
-            figures,
+            samples,
             &grouped,
             |_| target,
-            |figures| {
-                let average = average(figures);
+            |samples| {
+                let average = average(samples);
                 Ok((average as f64 / target as f64, average))
             },
         )
@@ -115,31 +115,31 @@ impl<'a> On<'a> {
     /// scaling up.
     fn by_pods<T>(
         &self,
-        mut figures: Figures,
-        grouped: &Grouped<'_>,
+        mut samples: Samples,
+        grouped: &PodGroups<'_>,
         full: impl Fn(&str) -> i64,
-        ratio: impl Fn(&Figures) -> Result<(f64, T), String>,
+        ratio: impl Fn(&Samples) -> Result<(f64, T), String>,
     ) -> Size<T> {
-        let (first, told) = ratio(&figures)?;
+        let (first, observed) = ratio(&samples)?;
         let with_unready = !grouped.unready.is_empty() && first > 1.0;
         if !with_unready && grouped.missing.is_empty() {
             let size = if self.tolerates(first) { self.current } else { whole(first * grouped.ready as f64) };
-            return Ok((size, told));
+            return Ok((size, observed));
         }
-        let mut suppose = |name: &str, value: i64| {
-            figures.insert(name.to_owned(), Figure { value, at: self.now, window: SignedDuration::ZERO });
+        let mut assume = |name: &str, value: i64| {
+            samples.insert(name.to_owned(), Sample { value, at: self.now, window: SignedDuration::ZERO });
         };
         for name in grouped.missing.iter().filter(|_| first != 1.0) {
-            suppose(name, if first < 1.0 { full(name) } else { 0 });
+            assume(name, if first < 1.0 { full(name) } else { 0 });
         }
         for name in grouped.unready.iter().filter(|_| with_unready) {
-            suppose(name, 0);
+            assume(name, 0);
         }
-        let (second, _) = ratio(&figures)?;
-        let size = whole(second * figures.len() as f64);
-        let turned = (first < 1.0 && second > 1.0) || (first > 1.0 && second < 1.0);
+        let (second, _) = ratio(&samples)?;
+        let size = whole(second * samples.len() as f64);
+        let flipped = (first < 1.0 && second > 1.0) || (first > 1.0 && second < 1.0);
         let against = (second < 1.0 && size > self.current) || (second > 1.0 && size < self.current);
-        Ok((if self.tolerates(second) || turned || against { self.current } else { size }, told))
+        Ok((if self.tolerates(second) || flipped || against { self.current } else { size }, observed))
     }
 
     /// Scales the number of ready pods by the ratio of a single value to its target.
@@ -157,38 +157,38 @@ impl<'a> On<'a> {
 
     /// Scales on a single value divided among the pods.
     pub(super) fn by_share(&self, value: i64, target: i64) -> (i64, i64) {
-        let there = self.there.max(1);
-        let ratio = value as f64 / (target as f64 * there as f64);
-        let size = if self.tolerates(ratio) { self.there } else { whole(value as f64 / target as f64) };
-        (size, (value as f64 / there as f64).ceil() as i64)
+        let status_replicas = self.status_replicas.max(1);
+        let ratio = value as f64 / (target as f64 * status_replicas as f64);
+        let size = if self.tolerates(ratio) { self.status_replicas } else { whole(value as f64 / target as f64) };
+        (size, (value as f64 / status_replicas as f64).ceil() as i64)
     }
 
     /// Groups the pods and drops the samples of those that do not count.
-    fn group(&self, figures: &mut Figures, resource: &str) -> Result<Grouped<'a>, String> {
+    fn group(&self, samples: &mut Samples, resource: &str) -> Result<PodGroups<'a>, String> {
         if self.pods.is_empty() {
             return Err(NO_PODS.to_owned());
         }
-        let mut grouped = Grouped::default();
+        let mut grouped = PodGroups::default();
         for pod in self.pods {
             let (name, phase) = (meta::name(pod), text(pod, "/status/phase"));
             if meta::is_being_deleted(pod) || phase == "Failed" {
-                figures.remove(name);
+                samples.remove(name);
                 continue;
             }
-            match figures.get(name) {
+            match samples.get(name) {
                 _ if phase == "Pending" => grouped.unready.push(name),
                 None => grouped.missing.push(name),
-                Some(figure) if resource == "cpu" && self.is_starting(pod, figure) => grouped.unready.push(name),
+                Some(sample) if resource == "cpu" && self.is_starting(pod, sample) => grouped.unready.push(name),
                 Some(_) => grouped.ready += 1,
             }
         }
-        grouped.unready.iter().for_each(|name| _ = figures.remove(*name));
+        grouped.unready.iter().for_each(|name| _ = samples.remove(*name));
         let none = "did not receive metrics for targeted pods (pods might be unready)";
-        if figures.is_empty() { Err(none.to_owned()) } else { Ok(grouped) }
+        if samples.is_empty() { Err(none.to_owned()) } else { Ok(grouped) }
     }
 
     /// Returns whether the pod's CPU sample may include its startup.
-    fn is_starting(&self, pod: &Value, figure: &Figure) -> bool {
+    fn is_starting(&self, pod: &Value, sample: &Sample) -> bool {
         let time = |text: &str| meta::parse_time(text);
         let (Some(ready), Some(started)) = (condition::of(pod, "Ready"), time(text(pod, "/status/startTime"))) else {
             return true;
@@ -196,7 +196,7 @@ impl<'a> On<'a> {
         let since = time(text(ready, "/lastTransitionTime")).unwrap_or(Timestamp::MIN);
         let is_unready = text(ready, "/status") == "False";
         match self.now.duration_since(started) < CPU_INITIALIZATION {
-            true => is_unready || figure.at.duration_since(since) < figure.window,
+            true => is_unready || sample.at.duration_since(since) < sample.window,
             false => is_unready && since.duration_since(started) < INITIAL_READINESS,
         }
     }
@@ -205,32 +205,32 @@ impl<'a> On<'a> {
 const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 
 fn whole(size: f64) -> i64 {
-    size.ceil().min(MOST) as i64
+    size.ceil().min(MAX_REPLICAS) as i64
 }
 
-fn average(figures: &Figures) -> i64 {
-    let sum: i128 = figures.values().map(|figure| i128::from(figure.value)).sum();
-    i64::try_from(sum / figures.len().max(1) as i128).unwrap_or(i64::MAX)
+fn average(samples: &Samples) -> i64 {
+    let sum: i128 = samples.values().map(|sample| i128::from(sample.value)).sum();
+    i64::try_from(sum / samples.len().max(1) as i128).unwrap_or(i64::MAX)
 }
 
 /// Returns a pod's request in milli-units: that of the named container, or else the pod-level request or the sum over
 /// its containers.
 fn request(pod: &Value, container: Option<&str>, resource: &str) -> Result<i64, String> {
     let (name, spec) = (meta::name(pod), &pod["spec"]);
-    if container.is_none() && amounts::asks_as_a_whole(spec) {
-        let whole = amounts::whole_requests(spec).get(resource).map(Quantity::milli_value);
+    if container.is_none() && amounts::has_pod_level_resources(spec) {
+        let whole = amounts::effective_requests(spec).get(resource).map(Quantity::milli_value);
         return whole.ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"));
     }
     let sidecars = items(spec, "/initContainers").iter().filter(|one| text(one, "/restartPolicy") == "Always");
     let all = items(spec, "/containers").iter().chain(sidecars);
-    let mut wanted = all.filter(|one| container.is_none_or(|name| text(one, "/name") == name)).peekable();
-    if let (None, Some(container)) = (wanted.peek(), container) {
+    let mut selected = all.filter(|one| container.is_none_or(|name| text(one, "/name") == name)).peekable();
+    if let (None, Some(container)) = (selected.peek(), container) {
         return Err(format!("container {container} not found in Pod {name}"));
     }
-    wanted.try_fold(0, |sum: i64, one| {
-        let asked = one.pointer("/resources/requests").and_then(|requests| requests.get(resource));
-        let asked = asked.and_then(|asked| Quantity::from_json(asked).ok());
+    selected.try_fold(0, |sum: i64, one| {
+        let requested = one.pointer("/resources/requests").and_then(|requests| requests.get(resource));
+        let requested = requested.and_then(|requested| Quantity::from_json(requested).ok());
         let missing = || format!("missing request for {resource} in container {} of Pod {name}", text(one, "/name"));
-        Ok(sum.saturating_add(asked.ok_or_else(missing)?.milli_value()))
+        Ok(sum.saturating_add(requested.ok_or_else(missing)?.milli_value()))
     })
 }

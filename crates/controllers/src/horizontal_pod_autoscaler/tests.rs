@@ -50,9 +50,9 @@ struct Case {
     autoscaler: Value,
     scale: Value,
     pods: Vec<Object>,
-    answers: Vec<Result<Value, String>>,
+    responses: Vec<Result<Value, String>>,
     rivals: Vec<(String, String)>,
-    memory: Memory,
+    history: ScalingHistory,
     now: i64,
 }
 
@@ -67,10 +67,10 @@ fn case(size: i64, uses: &str) -> Case {
         }),
         scale: json!({ "spec": { "replicas": size }, "status": { "replicas": size, "selector": "app=a" } }),
         pods: names.iter().map(|name| pod(name, "ready")).collect(),
-        answers: vec![used(&all)],
+        responses: vec![used(&all)],
         rivals: Vec::new(),
         // The autoscaler is older than any stabilization window.
-        memory: Memory::default(),
+        history: ScalingHistory::default(),
         now: NOW,
     }
 }
@@ -88,35 +88,35 @@ impl Case {
     fn decide(&mut self) -> (Option<Rescale>, Outcome) {
         let now = at(self.now);
         let mut outcome = Outcome::of(&self.autoscaler, now);
-        let seen = Seen {
+        let input = ScalingInput {
             autoscaler: &self.autoscaler,
             scale: &self.scale,
             pods: &self.pods,
-            rivals: &self.rivals,
-            answers: &self.answers,
+            selecting_autoscalers: &self.rivals,
+            responses: &self.responses,
             now,
         };
-        (decide(&seen, &mut self.memory, &mut outcome), outcome)
+        (decide(&input, &mut self.history, &mut outcome), outcome)
     }
 
     /// Makes a decision and applies it.
     fn step(&mut self) -> i64 {
         let before = count(&self.scale, "/spec/replicas");
-        let Some(wanted) = self.decide().0 else { return before };
-        self.memory.scaled(before, wanted.replicas, at(self.now));
-        self.scale["spec"]["replicas"] = wanted.replicas.into();
-        wanted.replicas
+        let Some(rescale) = self.decide().0 else { return before };
+        self.history.scaled(before, rescale.replicas, at(self.now));
+        self.scale["spec"]["replicas"] = rescale.replicas.into();
+        rescale.replicas
     }
 }
 
 /// Checks the desired replica count and the reasons of `AbleToScale`, `ScalingActive` and `ScalingLimited`.
 fn check(name: &str, mut case: Case, size: Option<i64>, reasons: [&str; 3]) {
-    let (wanted, outcome) = case.decide();
-    assert_eq!(wanted.map(|wanted| wanted.replicas), size, "{name}: {:#}", outcome.status);
+    let (rescale, outcome) = case.decide();
+    assert_eq!(rescale.map(|rescale| rescale.replicas), size, "{name}: {:#}", outcome.status);
     let object = json!({ "status": outcome.status });
-    let told = ["AbleToScale", "ScalingActive", "ScalingLimited"]
+    let reported = ["AbleToScale", "ScalingActive", "ScalingLimited"]
         .map(|kind| condition::of(&object, kind).map_or("", |condition| text(condition, "/reason")));
-    assert_eq!(told, reasons, "{name}");
+    assert_eq!(reported, reasons, "{name}");
 }
 
 const VALID: &str = "ValidMetricFound";
@@ -165,8 +165,8 @@ fn pods_without_metrics_dampen_scaling() {
     check("failed", with("150m", "Failed"), Some(6), [READY, VALID, WITHIN]);
     check("on its way out", with("25m", "leaving"), Some(1), [READY, VALID, WITHIN]);
     // The pod was never ready, so its CPU usage is from startup.
-    let starting =
-        with("50m", "unready").with(|case| case.answers = vec![used(&[("p0", "50m"), ("p1", "50m"), ("other", "1")])]);
+    let starting = with("50m", "unready")
+        .with(|case| case.responses = vec![used(&[("p0", "50m"), ("p1", "50m"), ("other", "1")])]);
     check("starting", starting, None, [READY, VALID, WITHIN]);
     // The pod just became ready, so the sample predates readiness.
     let young = case(1, "900m").with(|case| {
@@ -183,15 +183,15 @@ fn reports_metric_errors() {
     let message = |mut case: Case, kind: &str| {
         let (_, outcome) = case.decide();
         let events: Vec<String> =
-            outcome.news.iter().map(|news| format!("{}: {}", news.reason, news.message)).collect();
+            outcome.pending_events.iter().map(|news| format!("{}: {}", news.reason, news.message)).collect();
         let object = json!({ "status": outcome.status });
         assert_eq!(count(&object, "/status/desiredReplicas"), 7);
-        (condition::of(&object, kind).map(|told| text(told, "/message").to_owned()).unwrap_or_default(), events)
+        (condition::of(&object, kind).map(|reported| text(reported, "/message").to_owned()).unwrap_or_default(), events)
     };
-    let (told, events) =
-        message(case(1, "0").with(|case| case.answers = vec![Ok(json!({ "items": [] }))]), "ScalingActive");
+    let (reported, events) =
+        message(case(1, "0").with(|case| case.responses = vec![Ok(json!({ "items": [] }))]), "ScalingActive");
     let why = "failed to get cpu utilization: unable to get metrics for resource cpu: no metrics returned from resource metrics API";
-    assert_eq!(told, format!("the HPA was unable to compute the replica count: {why}"));
+    assert_eq!(reported, format!("the HPA was unable to compute the replica count: {why}"));
     let all = "invalid metrics (1 invalid out of 1), first error is: failed to get cpu resource metric value";
     assert_eq!(
         events,
@@ -199,42 +199,45 @@ fn reports_metric_errors() {
     );
     let modest =
         case(1, "0").with(|case| Arc::make_mut(&mut case.pods[0])["spec"]["containers"][0]["resources"] = json!({}));
-    let (told, _) = message(modest, "ScalingActive");
+    let (reported, _) = message(modest, "ScalingActive");
     assert!(
-        told.ends_with("failed to get cpu utilization: missing request for cpu in container c of Pod p0"),
-        "{told}"
+        reported.ends_with("failed to get cpu utilization: missing request for cpu in container c of Pod p0"),
+        "{reported}"
     );
     let rivals = vec![("n".to_owned(), "a".to_owned()), ("n".to_owned(), "b".to_owned())];
-    let (told, _) = message(case(1, "0").with(|case| case.rivals = rivals), "ScalingActive");
-    assert_eq!(told, "pods by selector app=a are controlled by multiple HPAs: [{a n} {b n}]");
-    let (told, _) = message(case(1, "0").with(|case| case.scale["status"]["selector"] = Value::Null), "ScalingActive");
-    assert_eq!(told, "the HPA target's scale is missing a selector");
+    let (reported, _) = message(case(1, "0").with(|case| case.rivals = rivals), "ScalingActive");
+    assert_eq!(reported, "pods by selector app=a are controlled by multiple HPAs: [{a n} {b n}]");
+    let (reported, _) =
+        message(case(1, "0").with(|case| case.scale["status"]["selector"] = Value::Null), "ScalingActive");
+    assert_eq!(reported, "the HPA target's scale is missing a selector");
 }
 
 #[test]
 fn highest_metric_wins_and_failure_blocks_scale_down() {
-    let memory = json!({ "type": "Resource", "resource": { "name": "memory", "target": { "type": "AverageValue", "averageValue": "1Mi" } } });
+    let history = json!({ "type": "Resource", "resource": { "name": "memory", "target": { "type": "AverageValue", "averageValue": "1Mi" } } });
     let both = |uses: &str| {
-        case(2, uses).spec("metrics", json!([cpu(50), memory])).with(|case| case.answers.push(case.answers[0].clone()))
+        case(2, uses)
+            .spec("metrics", json!([cpu(50), history]))
+            .with(|case| case.responses.push(case.responses[0].clone()))
     };
     check("memory asks for more", both("50m"), Some(4), [READY, VALID, WITHIN]);
-    let half = |uses: &str| both(uses).with(|case| case.answers[1] = Err("gone".to_owned()));
+    let half = |uses: &str| both(uses).with(|case| case.responses[1] = Err("gone".to_owned()));
     check("the other may grow", half("100m"), Some(4), [READY, VALID, WITHIN]);
     check("but not shrink", half("1m"), None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
     let (_, outcome) = both("50m").decide();
-    let told = json!([
+    let reported = json!([
         { "type": "Resource", "resource": { "name": "cpu", "current": { "averageUtilization": 50, "averageValue": "50m" } } },
         { "type": "Resource", "resource": { "name": "memory", "current": { "averageValue": "2Mi" } } },
     ]);
-    assert_eq!(outcome.status["currentMetrics"], told);
+    assert_eq!(outcome.status["currentMetrics"], reported);
 }
 
 #[test]
 fn scales_on_object_and_external_metrics() {
-    let of = |metric: Value, answer: Value, size: i64, named: &str| {
-        let mut case = case(2, "0").spec("metrics", json!([metric])).with(|case| case.answers = vec![Ok(answer)]);
-        let (wanted, _) = case.decide();
-        assert_eq!(wanted, Some(Rescale { replicas: size, reason: format!("{named} above target") }));
+    let of = |metric: Value, response: Value, size: i64, named: &str| {
+        let mut case = case(2, "0").spec("metrics", json!([metric])).with(|case| case.responses = vec![Ok(response)]);
+        let (rescale, _) = case.decide();
+        assert_eq!(rescale, Some(Rescale { replicas: size, reason: format!("{named} above target") }));
     };
     let list =
         |values: &[&str]| json!({ "items": values.iter().map(|value| json!({ "value": value })).collect::<Vec<_>>() });
@@ -251,16 +254,17 @@ fn scales_on_object_and_external_metrics() {
     of(each.clone(), json!({ "items": rates }), 3, "pods metric rate");
 
     let catalog = Catalog::built_in();
-    let about = Question { namespace: "n", selector: "app=a", catalog: &catalog };
-    let asked =
-        |metric: &Value| question(metric, about, |group, version| group.starts_with("custom") && version == "v1beta1");
+    let about = MetricScope { namespace: "n", selector: "app=a", catalog: &catalog };
+    let asked = |metric: &Value| {
+        metric_path(metric, about, |group, version| group.starts_with("custom") && version == "v1beta1")
+    };
     let custom = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/n";
     let at = format!("{custom}/ingresses.networking.k8s.io/main/hits?metricLabelSelector=");
     assert_eq!(asked(&hits), Ok(at));
     assert_eq!(asked(&each), Ok(format!("{custom}/pods/%2A/rate?labelSelector=app%3Da&metricLabelSelector=")));
     let outside = "/apis/external.metrics.k8s.io/v1beta1/namespaces/n/queue?labelSelector=q%3Da";
     assert_eq!(asked(&queue(Value::Null)), Ok(outside.to_owned()));
-    assert!(question(&each, about, |_, _| false).is_err_and(|why| why.contains("registered")));
+    assert!(metric_path(&each, about, |_, _| false).is_err_and(|why| why.contains("registered")));
 }
 
 fn percent(value: i64, seconds: i64) -> Value {
@@ -280,7 +284,7 @@ fn sizes(behavior: Option<Value>, start: (i64, &str), steps: usize) -> Vec<i64> 
     let step = |_| {
         let size = case.step();
         let fresh = self::case(size, start.1);
-        (case.pods, case.answers, case.scale) = (fresh.pods, fresh.answers, fresh.scale);
+        (case.pods, case.responses, case.scale) = (fresh.pods, fresh.responses, fresh.scale);
         case.now += 15;
         size
     };

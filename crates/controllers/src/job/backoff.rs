@@ -1,20 +1,14 @@
 //! Exponential backoff between a Job's failed pods. It is derived from the existing pods, so no state is kept.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>.
 
-use api::{
-    kinds::{
-        job::{INDEX_FAILURES, INDEX_IGNORED},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::job::{INDEX_FAILURES, INDEX_IGNORED};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::{
-    is_tracked,
-    seen::{Seen, is_succeeded},
-};
+use super::is_tracked;
+use super::state::{JobState, is_succeeded};
 
 /// The delay after the first failure.
 const FIRST_SECONDS: i64 = 10;
@@ -23,14 +17,14 @@ const FIRST_SECONDS: i64 = 10;
 const LONGEST_SECONDS: i64 = 600;
 
 /// Returns when the backoff for the failures since the last success expires.
-pub(super) fn until(seen: &Seen<'_>) -> Option<Timestamp> {
+pub(super) fn until(state: &JobState<'_>) -> Option<Timestamp> {
     // A pod that the controller deleted before it finished is not a failure.
     let failed = |pod: &Value| {
         let counted = is_tracked(pod) || !meta::is_being_deleted(pod);
-        seen.is_failed(pod) && counted
+        state.is_failed(pod) && counted
     };
-    let success = seen.pods.iter().filter(|pod| is_succeeded(pod)).map(|pod| finished(pod)).max();
-    let failures = seen.pods.iter().filter(|pod| failed(pod)).map(|pod| finished(pod));
+    let success = state.pods.iter().filter(|pod| is_succeeded(pod)).map(|pod| finished(pod)).max();
+    let failures = state.pods.iter().filter(|pod| failed(pod)).map(|pod| finished(pod));
     let since: Vec<Timestamp> = failures.filter(|at| success.is_none_or(|success| *at > success)).collect();
     let last = since.iter().max()?;
     Some(after(*last, i64::try_from(since.len()).unwrap_or(i64::MAX)))
@@ -58,7 +52,7 @@ fn after(last: Timestamp, failures: i64) -> Timestamp {
 /// created.
 pub(super) fn finished(pod: &Value) -> Timestamp {
     let containers = items(pod, "/status/containerStatuses").iter();
-    let ends: Option<Vec<Timestamp>> =
+    let finish_times: Option<Vec<Timestamp>> =
         containers.map(|one| meta::parse_time(text(one, "/state/terminated/finishedAt"))).collect();
     let unready = |one: &&Value| text(one, "/type") == "Ready" && text(one, "/status") == "False";
     let ready = || {
@@ -69,6 +63,6 @@ pub(super) fn finished(pod: &Value) -> Timestamp {
     let deleted =
         || meta::parse_time(meta::deletion_timestamp(pod))?.checked_sub(SignedDuration::from_secs(grace)).ok();
     let created = || meta::parse_time(meta::creation_timestamp(pod));
-    let ended = ends.and_then(|ends| ends.into_iter().max());
+    let ended = finish_times.and_then(|finish_times| finish_times.into_iter().max());
     ended.or_else(ready).or_else(deleted).or_else(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }

@@ -2,17 +2,13 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-failure-policy>,
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#success-policy>.
 
-use api::{
-    kinds::{
-        job::indexes::Indexes,
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::job::indexes::Indexes;
+use api::kinds::read::{items, text};
+use api::meta;
 use serde_json::Value;
 
 /// The failure policy rule that a failed pod matches.
-pub(super) struct Matched {
+pub(super) struct RuleMatch {
     /// The rule's action.
     pub(super) action: String,
     /// The condition message, if the rule fails the Job.
@@ -20,30 +16,30 @@ pub(super) struct Matched {
 }
 
 /// Returns the first failure policy rule that the pod matches.
-pub(super) fn matched(job: &Value, pod: &Value) -> Option<Matched> {
+pub(super) fn matched(job: &Value, pod: &Value) -> Option<RuleMatch> {
     let rules = items(job, "/spec/podFailurePolicy/rules").iter().enumerate();
     rules.filter_map(|(index, rule)| matched_by(index, rule, pod)).next()
 }
 
-fn matched_by(index: usize, rule: &Value, pod: &Value) -> Option<Matched> {
+fn matched_by(index: usize, rule: &Value, pod: &Value) -> Option<RuleMatch> {
     let action = text(rule, "/action");
-    let place = format!("{}/{}", meta::namespace(pod), meta::name(pod));
+    let pod_key = format!("{}/{}", meta::namespace(pod), meta::name(pod));
     let why = match rule.get("onExitCodes").filter(|codes| codes.is_object()) {
-        Some(wanted) => {
-            let (container, code) = exit(pod, wanted)?;
-            format!("Container {container} for pod {place} failed with exit code {code}")
+        Some(required) => {
+            let (container, code) = exit(pod, required)?;
+            format!("Container {container} for pod {pod_key} failed with exit code {code}")
         }
-        None => format!("Pod {place} has condition {}", condition(pod, items(rule, "/onPodConditions"))?),
+        None => format!("Pod {pod_key} has condition {}", condition(pod, items(rule, "/onPodConditions"))?),
     };
-    Some(Matched { action: action.to_owned(), message: format!("{why} matching {action} rule at index {index}") })
+    Some(RuleMatch { action: action.to_owned(), message: format!("{why} matching {action} rule at index {index}") })
 }
 
 /// Returns the first container whose non-zero exit code matches, and that code.
-fn exit<'a>(pod: &'a Value, wanted: &Value) -> Option<(&'a str, i64)> {
-    let name = wanted.get("containerName").and_then(Value::as_str);
-    let values = items(wanted, "/values");
+fn exit<'a>(pod: &'a Value, required: &Value) -> Option<(&'a str, i64)> {
+    let name = required.get("containerName").and_then(Value::as_str);
+    let values = items(required, "/values");
     let fits =
-        |code: i64| values.iter().any(|value| value.as_i64() == Some(code)) == (text(wanted, "/operator") == "In");
+        |code: i64| values.iter().any(|value| value.as_i64() == Some(code)) == (text(required, "/operator") == "In");
     let ended =
         |status: &'a Value| Some((text(status, "/name"), status.pointer("/state/terminated/exitCode")?.as_i64()?));
     let lists = ["/status/containerStatuses", "/status/initContainerStatuses"];
@@ -62,11 +58,11 @@ fn condition<'a>(pod: &'a Value, patterns: &[Value]) -> Option<&'a str> {
 pub(super) fn met(job: &Value, done: &Indexes, completions: i64) -> Option<String> {
     let rules = items(job, "/spec/successPolicy/rules").iter();
     let holds = |rule: &Value| {
-        let wanted = rule.get("succeededCount").and_then(Value::as_i64);
+        let required = rule.get("succeededCount").and_then(Value::as_i64);
         match rule.get("succeededIndexes").and_then(Value::as_str).map(|text| Indexes::read(text, completions)) {
             Some(among) if among.is_empty() => false,
-            Some(among) => done.common(&among) >= wanted.unwrap_or_else(|| among.total()),
-            None => wanted.is_some_and(|wanted| done.total() >= wanted),
+            Some(among) => done.common_count(&among) >= required.unwrap_or_else(|| among.total()),
+            None => required.is_some_and(|required| done.total() >= required),
         }
     };
     if done.is_empty() {

@@ -1,9 +1,7 @@
 //! Job tests: whole lifecycles, where each step uses only stored state, and single decisions.
 
-use api::kinds::{
-    job::{INDEX, INDEX_FAILURES},
-    read::items,
-};
+use api::kinds::job::{INDEX, INDEX_FAILURES};
+use api::kinds::read::items;
 
 use super::*;
 use crate::world::World;
@@ -37,19 +35,24 @@ fn pods(world: &World) -> Vec<Object> {
 
 /// Reconciles until nothing is left to do. Panics if a status write would fail validation.
 fn settle(world: &mut World) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut actions = Vec::new();
     for _ in 0..STEPS {
         let before = job(world);
-        let mut news = world.step(&CONTROLLER, &key());
+        let mut step_actions = world.step(&CONTROLLER, &key());
         let mut errors = api::field::Errors::new();
-        (JOB.hooks.validate_part.expect("Jobs have subresource validation"))("status", &job(world), &before, &mut errors);
+        (JOB.hooks.validate_subresource.expect("Jobs have subresource validation"))(
+            "status",
+            &job(world),
+            &before,
+            &mut errors,
+        );
         assert!(errors.is_empty(), "{errors}");
-        if news.is_empty() {
-            return told;
+        if step_actions.is_empty() {
+            return actions;
         }
-        told.append(&mut news);
+        actions.append(&mut step_actions);
     }
-    panic!("did not converge: {told:?}");
+    panic!("did not converge: {actions:?}");
 }
 
 /// Moves the matching pending pods to `phase` at the given time.
@@ -67,8 +70,8 @@ fn end(world: &mut World, phase: &str, only: impl Fn(&Value) -> bool, second: i6
 }
 
 fn conditions(world: &World) -> Vec<String> {
-    let tell = |one: &Value| format!("{}={} {}", text(one, "/type"), text(one, "/status"), text(one, "/reason"));
-    items(&job(world), "/status/conditions").iter().map(tell).collect()
+    let describe = |one: &Value| format!("{}={} {}", text(one, "/type"), text(one, "/status"), text(one, "/reason"));
+    items(&job(world), "/status/conditions").iter().map(describe).collect()
 }
 
 /// Returns the status counts: active, succeeded, failed.
@@ -89,11 +92,11 @@ fn runs_until_enough_completions() {
     settle(&mut world);
     assert_eq!((counts(&world), tracked(&world)), ([1, 2, 0], 1));
     end(&mut world, "Succeeded", |_| true, 1002);
-    let told = settle(&mut world);
+    let actions = settle(&mut world);
     assert_eq!((counts(&world), tracked(&world)), ([0, 3, 0], 0));
     let reason = "CompletionsReached";
     assert_eq!(conditions(&world), [format!("SuccessCriteriaMet=True {reason}"), format!("Complete=True {reason}")]);
-    assert_eq!(told.last().map(String::as_str), Some("event Completed: Job completed"));
+    assert_eq!(actions.last().map(String::as_str), Some("event Completed: Job completed"));
     assert_eq!(job(&world)["status"]["uncountedTerminatedPods"], json!({}));
 }
 
@@ -110,7 +113,7 @@ fn counts_pod_once_across_leader_changes() {
     for _ in 0..STEPS {
         let plan = world.plan(&CONTROLLER, &key());
         let keep = |action: &Action| !matches!(action, Action::Then(..));
-        plan.actions.into_iter().filter(keep).take(1).for_each(|action| world.carry_out(action));
+        plan.actions.into_iter().filter(keep).take(1).for_each(|action| world.apply(action));
         if order.last() != Some(&seen(&world)) {
             order.push(seen(&world));
         }
@@ -136,12 +139,12 @@ fn backoff_doubles_until_limit() {
     }
     world = world.at(9000);
     end(&mut world, "Failed", |_| true, 9000);
-    let told = settle(&mut world);
+    let actions = settle(&mut world);
     assert_eq!(counts(&world), [0, 0, 3]);
     let reason = "BackoffLimitExceeded";
     assert_eq!(conditions(&world), [format!("FailureTarget=True {reason}"), format!("Failed=True {reason}")]);
-    let news = "event BackoffLimitExceeded: Job has reached the specified backoff limit";
-    assert_eq!(told.last().map(String::as_str), Some(news));
+    let step_actions = "event BackoffLimitExceeded: Job has reached the specified backoff limit";
+    assert_eq!(actions.last().map(String::as_str), Some(step_actions));
 }
 
 #[test]
@@ -151,9 +154,9 @@ fn failing_job_stops_and_counts_active_pods() {
     let plan = world.plan(&CONTROLLER, &key());
     assert_eq!(plan.wake_at.map(|at| at.as_second()), Some(1060));
     world = world.at(1060);
-    let told = settle(&mut world);
+    let actions = settle(&mut world);
     assert_eq!(conditions(&world)[0], "FailureTarget=True DeadlineExceeded");
-    assert_eq!(told.iter().filter(|one| one.starts_with("event SuccessfulDelete")).count(), 2);
+    assert_eq!(actions.iter().filter(|one| one.starts_with("event SuccessfulDelete")).count(), 2);
     assert_eq!(pods(&world).len(), 0);
 }
 
@@ -161,12 +164,12 @@ fn failing_job_stops_and_counts_active_pods() {
 fn indexed_job_has_one_pod_per_index() {
     let mut world = world(&json!({ "completionMode": "Indexed", "completions": 3, "parallelism": 3 }));
     settle(&mut world);
-    let told = |pod: &Object| {
+    let actions = |pod: &Object| {
         let env = text(pod, "/spec/containers/0/env/0/name").to_owned();
         (meta::annotation(pod, INDEX).map(str::to_owned), text(pod, "/spec/hostname").to_owned(), env)
     };
     let expect = |index: i64| (Some(index.to_string()), format!("j-{index}"), "JOB_COMPLETION_INDEX".to_owned());
-    assert_eq!(pods(&world).iter().map(told).collect::<Vec<_>>(), (0..3).map(expect).collect::<Vec<_>>());
+    assert_eq!(pods(&world).iter().map(actions).collect::<Vec<_>>(), (0..3).map(expect).collect::<Vec<_>>());
     assert!(pods(&world).iter().all(|pod| meta::label(pod, INDEX) == meta::annotation(pod, INDEX)));
     end(&mut world, "Succeeded", |pod| meta::annotation(pod, INDEX) == Some("1"), 1001);
     settle(&mut world);
@@ -249,14 +252,14 @@ fn suspends_and_resumes() {
     let mut world = world(&json!({ "parallelism": 2, "completions": 2 }));
     settle(&mut world);
     world.change(&JOB, "n", "j", |job| job["spec"]["suspend"] = true.into());
-    let told = settle(&mut world);
-    assert!(told.contains(&"event Suspended: Job suspended".to_owned()), "{told:?}");
+    let actions = settle(&mut world);
+    assert!(actions.contains(&"event Suspended: Job suspended".to_owned()), "{actions:?}");
     assert_eq!((pods(&world).len(), counts(&world)), (0, [0, 0, 0]));
     assert_eq!(job(&world)["status"].get("startTime"), None);
     world = world.at(2000);
     world.change(&JOB, "n", "j", |job| job["spec"]["suspend"] = false.into());
-    let told = settle(&mut world);
-    assert!(told.contains(&"event Resumed: Job resumed".to_owned()), "{told:?}");
+    let actions = settle(&mut world);
+    assert!(actions.contains(&"event Resumed: Job resumed".to_owned()), "{actions:?}");
     assert_eq!((counts(&world), conditions(&world)), ([2, 0, 0], vec!["Suspended=False JobResumed".to_owned()]));
     assert_eq!(text(&job(&world), "/status/startTime"), "1970-01-01T00:33:20Z");
 }
@@ -297,7 +300,7 @@ fn removes_finalizer_from_orphaned_pods() {
     let check = |world: World, pod: Value, goes: bool| {
         let world = world.with(&POD, "n", "p", pod);
         let expect = ["patch pods n/p {\"metadata\":{\"finalizers\":[\"a.io/b\"]}}"];
-        assert_eq!(world.told(&CONTROLLER, &orphan_key("n", "p")), expect[..usize::from(goes)]);
+        assert_eq!(world.planned(&CONTROLLER, &orphan_key("n", "p")), expect[..usize::from(goes)]);
     };
     check(World::default(), pod("Job", "u-j"), true);
     check(world(&json!({})), pod("Job", "u-j"), false);
@@ -307,7 +310,7 @@ fn removes_finalizer_from_orphaned_pods() {
     check(world(&json!({ "managedBy": "a.io/b" })), pod("Job", "u-j"), false);
     let old = pod("Job", "u-j");
     let keys =
-        World::default().with(&POD, "n", "p", old.clone()).woken(&CONTROLLER, &JOB, "n", "j", Some(json!({})), None);
+        World::default().with(&POD, "n", "p", old.clone()).enqueued(&CONTROLLER, &JOB, "n", "j", Some(json!({})), None);
     assert_eq!(keys, [key(), orphan_key("n", "p")], "a deleted Job enqueues its pods");
     assert_eq!(World::keys(&CONTROLLER, &POD, "n", "p", None, Some(old)), [key(), orphan_key("n", "p")]);
 }
@@ -328,5 +331,5 @@ fn adopts_matching_pods() {
 
 #[test]
 fn ignores_externally_managed_jobs() {
-    assert_eq!(world(&json!({ "managedBy": "a.io/b" })).told(&CONTROLLER, &key()), Vec::<String>::new());
+    assert_eq!(world(&json!({ "managedBy": "a.io/b" })).planned(&CONTROLLER, &key()), Vec::<String>::new());
 }

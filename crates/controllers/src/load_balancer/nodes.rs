@@ -1,19 +1,12 @@
 //! The node addresses that serve when no pool is configured, and the node ports that Services cannot use.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use api::{
-    address, condition,
-    kinds::{
-        endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME},
-        node::{CLOUD_PROVIDER, NODE},
-        read::{items, text},
-    },
-    meta,
-};
+use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
+use api::kinds::node::{CLOUD_PROVIDER, NODE};
+use api::kinds::read::{items, text};
+use api::{address, condition, meta};
 use serde_json::Value;
 
 use crate::{Cluster, View};
@@ -39,7 +32,7 @@ pub(super) struct Nodes {
     /// The addresses of all nodes. Pools never assign them.
     pub(super) all: BTreeSet<IpAddr>,
     /// Whether a cloud-controller-manager manages any node, and therefore load balancers.
-    pub(super) are_clouds: bool,
+    pub(super) cloud_managed: bool,
     reserved: BTreeMap<(String, i64), &'static str>,
 }
 
@@ -60,7 +53,7 @@ impl Nodes {
         let fixed = RESERVED.iter().map(|(protocol, port, whose)| (((*protocol).to_owned(), *port), *whose));
         Self {
             serving: alive.into_iter().map(|node| (meta::name(node).to_owned(), addresses(node))).collect(),
-            are_clouds: nodes.iter().any(|node| is_clouds(node)),
+            cloud_managed: nodes.iter().any(|node| is_cloud_managed(node)),
             all: nodes.iter().flat_map(|node| addresses(node)).collect(),
             reserved: kubelets.chain(apis).chain(fixed).collect(),
         }
@@ -73,12 +66,13 @@ impl Nodes {
 }
 
 /// Returns the node fields that affect assignment.
-pub(super) fn facts(node: &Value) -> (Vec<IpAddr>, [bool; 4]) {
-    let states = [is_excluded(node), meta::is_being_deleted(node), condition::holds(node, "Ready"), is_clouds(node)];
+pub(super) fn relevant_state(node: &Value) -> (Vec<IpAddr>, [bool; 4]) {
+    let states =
+        [is_excluded(node), meta::is_being_deleted(node), condition::holds(node, "Ready"), is_cloud_managed(node)];
     (addresses(node), states)
 }
 
-fn is_clouds(node: &Value) -> bool {
+fn is_cloud_managed(node: &Value) -> bool {
     meta::annotation(node, CLOUD_PROVIDER).is_some()
 }
 
@@ -88,8 +82,8 @@ fn is_excluded(node: &Value) -> bool {
 
 /// A node keeps serving while only its control process is down.
 fn is_alive(node: &Value, cluster: &Cluster) -> bool {
-    let silence = cluster.member(meta::name(node)).and_then(|member| member.silent);
-    silence.map_or_else(|| condition::holds(node, "Ready"), |silence| silence.reachable)
+    let outage = cluster.member(meta::name(node)).and_then(|member| member.outage);
+    outage.map_or_else(|| condition::holds(node, "Ready"), |outage| outage.data_plane_reachable)
 }
 
 fn addresses(node: &Value) -> Vec<IpAddr> {

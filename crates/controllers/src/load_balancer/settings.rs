@@ -4,12 +4,11 @@
 //! one namespace only. `enabled: "false"` leaves Services to another controller, such as MetalLB or a cloud provider's.
 //! Invalid entries are reported and skipped.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use api::{
-    address,
-    kinds::read::{entries, text},
-};
+use api::address;
+use api::kinds::read::{entries, text};
 use serde_json::Value;
 
 /// The name of the ConfigMap in `kube-system`.
@@ -41,14 +40,14 @@ pub struct Settings {
     /// The ranges by namespace; the shared pool has the empty name. Without a pool, node addresses are used.
     pools: BTreeMap<String, Vec<Range>>,
     /// One message for each invalid entry.
-    pub wrong: Vec<String>,
+    pub errors: Vec<String>,
 }
 
 impl Settings {
     /// Parses the ConfigMap, if it exists.
     #[must_use]
     pub fn read(config: Option<&Value>) -> Self {
-        let mut settings = Self { enabled: None, pools: BTreeMap::new(), wrong: Vec::new() };
+        let mut settings = Self { enabled: None, pools: BTreeMap::new(), errors: Vec::new() };
         let mut left = RANGES_MAX;
         for (key, value) in config.into_iter().flat_map(|config| entries(config, "/data")) {
             let value = value.as_str().unwrap_or_default();
@@ -56,16 +55,16 @@ impl Settings {
                 ((ENABLED, ""), "true") => settings.enabled = Some(true),
                 ((ENABLED, ""), "false") => settings.enabled = Some(false),
                 ((ENABLED, ""), other) => {
-                    settings.wrong.push(format!("{key}: {other:?} is neither \"true\" nor \"false\""))
+                    settings.errors.push(format!("{key}: {other:?} is neither \"true\" nor \"false\""))
                 }
                 ((POOLS, _), "") => {}
                 ((POOLS, namespace), pool) => {
                     let ranges = settings.ranges(key, pool, &mut left);
                     settings.pools.insert(namespace.to_owned(), ranges);
                 }
-                _ => settings
-                    .wrong
-                    .push(format!("{key}: there is no such setting; valid keys are {ENABLED}, {POOLS} and {POOLS}.<namespace>")),
+                _ => settings.errors.push(format!(
+                    "{key}: there is no such setting; valid keys are {ENABLED}, {POOLS} and {POOLS}.<namespace>"
+                )),
             }
         }
         settings
@@ -74,16 +73,19 @@ impl Settings {
     fn ranges(&mut self, key: &str, pool: &str, left: &mut usize) -> Vec<Range> {
         let mut ranges = Vec::new();
         // Also accept a YAML list.
-        let words = pool.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty() && *word != "-");
-        for word in words {
+        let tokens =
+            pool.split(|c: char| c == ',' || c.is_whitespace()).filter(|token| !token.is_empty() && *token != "-");
+        for token in tokens {
             if *left == 0 {
-                self.wrong.push(format!("{key}: ignoring {word} and all later entries: at most {RANGES_MAX} ranges are allowed"));
+                self.errors.push(format!(
+                    "{key}: ignoring {token} and all later entries: at most {RANGES_MAX} ranges are allowed"
+                ));
                 break;
             }
             *left -= 1;
-            match Range::read(word) {
+            match Range::read(token) {
                 Ok(range) => ranges.push(range),
-                Err(why) => self.wrong.push(format!("{key}: {word} {why}")),
+                Err(why) => self.errors.push(format!("{key}: {token} {why}")),
             }
         }
         ranges
@@ -98,17 +100,17 @@ impl Settings {
     }
 
     /// Returns the ranges of all pools, or none if the load balancer is disabled.
-    pub fn ranges_of_all(&self) -> impl Iterator<Item = Range> {
+    pub fn all_ranges(&self) -> impl Iterator<Item = Range> {
         self.pools.values().flatten().copied().filter(|_| self.enabled != Some(false))
     }
 }
 
 impl Range {
-    fn read(word: &str) -> Result<Self, String> {
-        let range = match (word.split_once('-'), word.contains('/')) {
+    fn read(token: &str) -> Result<Self, String> {
+        let range = match (token.split_once('-'), token.contains('/')) {
             (Some((first, last)), _) => Self { first: address::ip(first)?, last: address::ip(last)? },
-            (None, true) => Self::of_prefix(address::range(word)?),
-            (None, false) => address::ip(word).map(|ip| Self { first: ip, last: ip })?,
+            (None, true) => Self::of_prefix(address::range(token)?),
+            (None, false) => address::ip(token).map(|ip| Self { first: ip, last: ip })?,
         };
         if range.first.is_ipv4() != range.last.is_ipv4() || range.first > range.last {
             return Err("must go from a lower to a higher address of one family".to_owned());
@@ -159,17 +161,17 @@ fn next(ip: IpAddr) -> Option<IpAddr> {
 
 /// Returns whether the namespace and name identify the settings ConfigMap.
 #[must_use]
-pub fn is_here(namespace: &str, name: &str) -> bool {
+pub fn is_settings(namespace: &str, name: &str) -> bool {
     (namespace, name) == (super::NAMESPACE, NAME)
 }
 
 /// Parses a comma-separated list of addresses.
-pub(super) fn listed(texts: &str) -> impl Iterator<Item = IpAddr> {
+pub(super) fn parse_list(texts: &str) -> impl Iterator<Item = IpAddr> {
     texts.split(',').filter_map(|text| address::ip(text.trim()).ok())
 }
 
 /// Returns the address in `spec.loadBalancerIP`.
-pub(super) fn asked(service: &Value) -> Option<IpAddr> {
+pub(super) fn requested_ip(service: &Value) -> Option<IpAddr> {
     address::ip(text(service, "/spec/loadBalancerIP")).ok()
 }
 
@@ -182,16 +184,16 @@ mod tests {
     /// Parses `data`, then checks the ranges of namespace `a` and the start of each error.
     fn check(data: Value, ranges: Option<&[&str]>, wrong: &[&str]) {
         let settings = Settings::read(Some(&json!({ "data": data })));
-        let told: Option<Vec<String>> =
+        let actual: Option<Vec<String>> =
             settings.pool("a").map(|all| all.iter().map(|range| format!("{}-{}", range.first, range.last)).collect());
         assert_eq!(
-            told.as_deref().map(|all| all.iter().map(String::as_str).collect::<Vec<_>>()),
+            actual.as_deref().map(|all| all.iter().map(String::as_str).collect::<Vec<_>>()),
             ranges.map(<[_]>::to_vec),
             "{data}"
         );
-        assert_eq!(settings.wrong.len(), wrong.len(), "{:?}", settings.wrong);
-        for (found, words) in settings.wrong.iter().zip(wrong) {
-            assert!(found.starts_with(words), "{found}");
+        assert_eq!(settings.errors.len(), wrong.len(), "{:?}", settings.errors);
+        for (found, prefix) in settings.errors.iter().zip(wrong) {
+            assert!(found.starts_with(prefix), "{found}");
         }
     }
 
@@ -237,7 +239,7 @@ mod tests {
         );
         check(json!({ "pools": "nonsense" }), Some(&[]), &["pools: nonsense must be a valid IP"]);
         let many = vec!["10.0.0.1"; RANGES_MAX + 9].join(" ");
-        assert_eq!(Settings::read(Some(&json!({ "data": { "pools": many } }))).wrong.len(), 1);
+        assert_eq!(Settings::read(Some(&json!({ "data": { "pools": many } }))).errors.len(), 1);
     }
 
     #[test]

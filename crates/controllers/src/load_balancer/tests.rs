@@ -4,10 +4,8 @@ use api::kinds::config_map::CONFIG_MAP;
 use jiff::Timestamp;
 
 use super::*;
-use crate::{
-    view::Member,
-    world::{World, dying},
-};
+use crate::view::Member;
+use crate::world::{World, dying};
 
 const POOL: &str = "10.0.0.240-10.0.0.242 fd00::1-fd00::9";
 
@@ -45,7 +43,7 @@ fn nodes() -> World {
     let world = node(World::default(), "a", "10.0.0.1", json!({}), true);
     let world = node(world, "b", "10.0.0.2", json!({}), true);
     let api_addresses = vec!["10.0.0.1:6443".parse().expect("an address")];
-    world.member(Member { id: "1".into(), name: "a".into(), api_addresses, silent: None })
+    world.member(Member { id: "1".into(), name: "a".into(), api_addresses, outage: None })
 }
 
 fn pools(world: World, data: Value) -> World {
@@ -60,13 +58,13 @@ fn pool() -> World {
 fn settle(world: &mut World) -> Vec<String> {
     for _ in 0..3 {
         if world.step(&CONTROLLER, &addresses()).is_empty() {
-            let tell = |service: Object| {
-                let has: Vec<String> = own::addresses(&service).iter().map(ToString::to_string).collect();
+            let describe = |service: Object| {
+                let has: Vec<String> = ownership::addresses(&service).iter().map(ToString::to_string).collect();
                 let why =
                     condition::of(&service, READY).map(|one| one["reason"].as_str().unwrap_or_default().to_owned());
                 format!("{} {}", meta::name(&service), why.unwrap_or_else(|| has.join(",")))
             };
-            return world.list(&SERVICE, "").map(tell).collect();
+            return world.list(&SERVICE, "").map(describe).collect();
         }
     }
     panic!("the controller did not converge")
@@ -83,7 +81,11 @@ fn assigns_from_pool_until_exhausted() {
     let mut world = world.without(&SERVICE, "n", "b");
     assert_eq!(settle(&mut world), ["a 10.0.0.240", "c 10.0.0.242", "d 10.0.0.241"]);
     let mut world = pools(world, json!({ "pools": "10.0.0.242-10.0.0.250" }));
-    assert_eq!(settle(&mut world), ["a 10.0.0.243", "c 10.0.0.242", "d 10.0.0.244"], "addresses follow the changed pool");
+    assert_eq!(
+        settle(&mut world),
+        ["a 10.0.0.243", "c 10.0.0.242", "d 10.0.0.244"],
+        "addresses follow the changed pool"
+    );
     let mut world = pools(world, json!({ "pools": POOL, "enabled": "false" }));
     assert_eq!(settle(&mut world), ["a ", "c ", "d "]);
     assert_eq!(meta::finalizers(&world.object(&SERVICE, "n", "a")).count(), 0);
@@ -182,7 +184,7 @@ fn local_service_uses_nodes_with_endpoints() {
     check(world.with(&ENDPOINT_SLICE, "n", "a-1", slice("b")), &["a 10.0.0.2"]);
     let world = with(nodes(), "a", "80", &local, json!({}));
     let woken = |before: &str, after: &str| {
-        world.woken(&CONTROLLER, &ENDPOINT_SLICE, "n", "a-1", Some(slice(before)), Some(slice(after)))
+        world.enqueued(&CONTROLLER, &ENDPOINT_SLICE, "n", "a-1", Some(slice(before)), Some(slice(after)))
     };
     assert_eq!((woken("a", "a").len(), woken("a", "b").len()), (0, 1));
 }
@@ -205,15 +207,15 @@ fn respects_other_load_balancers() {
 #[test]
 fn removes_finalizer_on_deletion_or_type_change() {
     let key = Key::new("n", "a");
-    let mut going = dying(&["x", own::CLEANUP]);
+    let mut going = dying(&["x", ownership::CLEANUP]);
     going["spec"] = json!({ "type": "LoadBalancer" });
     let woken = World::keys(&CONTROLLER, &SERVICE, "n", "a", None, Some(going.clone()));
     assert!(woken.contains(&key), "{woken:?}");
     let mut world = pool().with(&SERVICE, "n", "a", going);
-    let told = world.step(&CONTROLLER, &key);
-    assert!(told[0].starts_with("event DeletingLoadBalancer") && told.len() == 3, "{told:?}");
+    let actions = world.step(&CONTROLLER, &key);
+    assert!(actions[0].starts_with("event DeletingLoadBalancer") && actions.len() == 3, "{actions:?}");
     assert_eq!(meta::finalizers(&world.object(&SERVICE, "n", "a")).collect::<Vec<_>>(), ["x"]);
-    let plain = json!({ "metadata": { "finalizers": [own::CLEANUP] }, "spec": { "type": "ClusterIP" } });
+    let plain = json!({ "metadata": { "finalizers": [ownership::CLEANUP] }, "spec": { "type": "ClusterIP" } });
     let mut world = pool().with(&SERVICE, "n", "a", plain);
     assert_eq!(world.step(&CONTROLLER, &key).len(), 3);
     assert_eq!(world.step(&CONTROLLER, &key), [""; 0]);
@@ -222,12 +224,15 @@ fn removes_finalizer_on_deletion_or_type_change() {
 #[test]
 fn records_events_once() {
     let mut world = service(service(pools(nodes(), json!({ "pools": "10.0.0.7 nonsense" })), "a", "80"), "b", "80");
-    let told = world.step(&CONTROLLER, &addresses());
-    let events: Vec<&str> = told.iter().filter_map(|line| line.strip_prefix("event ")?.split(':').next()).collect();
+    let actions = world.step(&CONTROLLER, &addresses());
+    let events: Vec<&str> = actions.iter().filter_map(|line| line.strip_prefix("event ")?.split(':').next()).collect();
     assert_eq!(events, ["EnsuringLoadBalancer", "EnsuredLoadBalancer", "SyncLoadBalancerFailed"]);
     assert_eq!(world.step(&CONTROLLER, &addresses()), [""; 0]);
-    let told = world.told(&CONTROLLER, &told_settings());
-    assert!(told.len() == 1 && told[0].starts_with("event InvalidSetting: pools: nonsense must be"), "{told:?}");
+    let actions = world.planned(&CONTROLLER, &settings_key());
+    assert!(
+        actions.len() == 1 && actions[0].starts_with("event InvalidSetting: pools: nonsense must be"),
+        "{actions:?}"
+    );
 }
 
 #[test]
@@ -237,7 +242,7 @@ fn writes_burst_in_batches() {
     let mut world = names.iter().fold(wide, |world, name| service(world, name, "80"));
     let plan = world.plan(&CONTROLLER, &addresses());
     assert_eq!((plan.actions.len(), plan.wake_at), (2 * PER_RUN, Some(Timestamp::UNIX_EPOCH)));
-    let told = settle(&mut world);
-    let given: std::collections::BTreeSet<&str> = told.iter().filter_map(|line| line.split(' ').nth(1)).collect();
+    let actions = settle(&mut world);
+    let given: std::collections::BTreeSet<&str> = actions.iter().filter_map(|line| line.split(' ').nth(1)).collect();
     assert_eq!(given.len(), PER_RUN + 9, "each Service has a unique address");
 }

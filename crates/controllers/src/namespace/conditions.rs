@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use api::{condition, kinds::Kind, meta};
+use api::kinds::Kind;
+use api::{condition, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// Counts of the objects and finalizers that remain in a namespace.
 #[derive(Debug, Default)]
-pub(super) struct Left {
+pub(super) struct RemainingContent {
     objects: BTreeMap<String, usize>,
     finalizers: BTreeMap<String, usize>,
 }
@@ -17,7 +18,7 @@ pub(super) struct Left {
 /// A condition's type, status (`true` if deletion is blocked), reason and message.
 type Condition = (&'static str, bool, &'static str, String);
 
-impl Left {
+impl RemainingContent {
     pub(super) fn add(&mut self, kind: &Kind, object: &Value) {
         *self.objects.entry(format!("{}.{}", kind.plural, kind.group)).or_default() += 1;
         for finalizer in meta::finalizers(object) {
@@ -73,9 +74,9 @@ fn fine(r#type: &'static str, reason: &'static str, message: &str) -> Condition 
 }
 
 /// Sets the conditions in a status.
-pub(super) fn tell(status: &mut Value, ours: &[Condition], now: Timestamp) {
+pub(super) fn set_all(status: &mut Value, ours: &[Condition], now: Timestamp) {
     for (name, bad, reason, message) in ours {
-        let word = if *bad { "True" } else { "False" };
-        condition::set(status, json!({ "type": name, "status": word, "reason": reason, "message": message }), now);
+        let value = if *bad { "True" } else { "False" };
+        condition::set(status, json!({ "type": name, "status": value, "reason": reason, "message": message }), now);
     }
 }

@@ -1,28 +1,26 @@
 //! The conditions that are written on behalf of an unresponsive kubelet.
 
-use api::{
-    kinds::read::{items, text},
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
 /// The node conditions that the kubelet maintains.
-const KEPT: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
 /// Returns the node's conditions with the kubelet's set to Unknown, or `None` if they already are.
 pub(super) fn unknown(node: &Value, now: Timestamp) -> Option<Vec<Value>> {
     let mut conditions = items(node, "/status/conditions").to_vec();
     let mut changed = false;
-    for name in KEPT {
+    for name in KUBELET_CONDITIONS {
         let at = meta::time(now);
         match conditions.iter_mut().find(|condition| text(condition, "/type") == name) {
-            Some(known) if text(known, "/status") == "Unknown" => continue,
-            Some(known) => {
-                known["status"] = "Unknown".into();
-                known["reason"] = "NodeStatusUnknown".into();
-                known["message"] = "Kubelet stopped posting node status.".into();
-                known["lastTransitionTime"] = at.into();
+            Some(existing) if text(existing, "/status") == "Unknown" => continue,
+            Some(existing) => {
+                existing["status"] = "Unknown".into();
+                existing["reason"] = "NodeStatusUnknown".into();
+                existing["message"] = "Kubelet stopped posting node status.".into();
+                existing["lastTransitionTime"] = at.into();
             }
             None => conditions.push(json!({
                 "type": name, "status": "Unknown", "reason": "NodeStatusNeverUpdated",

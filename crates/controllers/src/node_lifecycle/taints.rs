@@ -1,11 +1,8 @@
 //! Derives a node's taints from its conditions.
 //! Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-not-ready>.
 
-use api::{
-    condition,
-    kinds::read::{is_true, items, text},
-    meta,
-};
+use api::kinds::read::{is_true, items, text};
+use api::{condition, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
@@ -30,27 +27,30 @@ const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 ///
 /// An unresponsive node with a reachable data plane is tainted not-ready rather than unreachable. New taints are dated
 /// `since`, so that tolerations count from the start of the outage and not from the write.
-pub(super) fn wanted(node: &Value, reachable: bool, since: Timestamp) -> Option<Vec<Value>> {
+pub(super) fn desired(node: &Value, reachable: bool, since: Timestamp) -> Option<Vec<Value>> {
     let present = items(node, "/spec/taints");
     // A node that has not reported readiness yet keeps its initial taint.
     let is_new = condition::of(node, "Ready").is_none();
     let stays = |taint: &&Value| !is_ours(taint) || is_new && text(taint, "/key") == NOT_READY;
-    let mut wanted: Vec<Value> = present.iter().filter(stays).cloned().collect();
-    for (key, effect) in due(node, reachable) {
+    let mut desired: Vec<Value> = present.iter().filter(stays).cloned().collect();
+    for (key, effect) in required(node, reachable) {
         let same = |taint: &&Value| text(taint, "/key") == key && text(taint, "/effect") == effect;
-        let kept = present.iter().find(same).cloned();
-        wanted.push(kept.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) })));
+        let existing = present.iter().find(same).cloned();
+        desired
+            .push(existing.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) })));
     }
     let missing = |of: &[Value], other: &[Value]| of.iter().any(|taint| !other.contains(taint));
-    (missing(&wanted, present) || missing(present, &wanted)).then_some(wanted)
+    (missing(&desired, present) || missing(present, &desired)).then_some(desired)
 }
 
 /// Returns the taint keys and effects that the node's state requires.
-fn due(node: &Value, reachable: bool) -> Vec<(&'static str, &'static str)> {
-    let says = |name: &str, status: &str| condition::of(node, name).is_some_and(|one| text(one, "/status") == status);
+fn required(node: &Value, reachable: bool) -> Vec<(&'static str, &'static str)> {
+    let has_condition =
+        |name: &str, status: &str| condition::of(node, name).is_some_and(|one| text(one, "/status") == status);
     let milder = |key| if reachable && key == UNREACHABLE { NOT_READY } else { key };
-    let told = BY_CONDITION.iter().filter(|(name, status, _)| says(name, status)).map(|(_, _, key)| milder(*key));
-    let keys: Vec<&str> = told.chain(is_true(node, "/spec/unschedulable").then_some(UNSCHEDULABLE)).collect();
+    let by_condition =
+        BY_CONDITION.iter().filter(|(name, status, _)| has_condition(name, status)).map(|(_, _, key)| milder(*key));
+    let keys: Vec<&str> = by_condition.chain(is_true(node, "/spec/unschedulable").then_some(UNSCHEDULABLE)).collect();
     let evicting = keys.iter().filter(|key| EVICTING.contains(key)).map(|key| (*key, "NoExecute"));
     keys.iter().map(|key| (*key, "NoSchedule")).chain(evicting).collect()
 }

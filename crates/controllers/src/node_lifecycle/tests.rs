@@ -1,14 +1,15 @@
 //! Table-driven tests of node conditions, taints and Node deletion.
 
 use super::*;
-use crate::{view::Member, world::World};
+use crate::view::Member;
+use crate::world::World;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
-fn member(silent_for: Option<i64>) -> Member {
-    let silent =
-        silent_for.map(|seconds| Silence { since: after(NOW, SignedDuration::from_secs(-seconds)), reachable: false });
-    Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), silent }
+fn member(down_for: Option<i64>) -> Member {
+    let outage = down_for
+        .map(|seconds| Outage { since: after(NOW, SignedDuration::from_secs(-seconds)), data_plane_reachable: false });
+    Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage }
 }
 
 fn node(ready: &str) -> Value {
@@ -21,16 +22,16 @@ fn pod() -> Value {
 
 /// Checks the start of each planned action and returns the wake-up time.
 fn check(world: &World, expect: &[&str]) -> Option<Timestamp> {
-    let told = world.told(&CONTROLLER, &Key::new("", "a"));
-    let starts = told.len() == expect.len() && told.iter().zip(expect).all(|(one, start)| one.starts_with(start));
-    assert!(starts, "{told:?} instead of {expect:?}");
+    let actions = world.planned(&CONTROLLER, &Key::new("", "a"));
+    let starts = actions.len() == expect.len() && actions.iter().zip(expect).all(|(one, start)| one.starts_with(start));
+    assert!(starts, "{actions:?} instead of {expect:?}");
     world.plan(&CONTROLLER, &Key::new("", "a")).wake_at
 }
 
 #[test]
 fn unreachable_member_becomes_unknown_with_unready_pods() {
     let world =
-        |silent| World::default().member(member(silent)).with(&NODE, "", "a", node("True")).with(&POD, "n", "p", pod());
+        |outage| World::default().member(member(outage)).with(&NODE, "", "a", node("True")).with(&POD, "n", "p", pod());
     assert_eq!(check(&world(None), &[]), None);
     assert_eq!(check(&world(Some(1)), &[]), Some(after(NOW, SignedDuration::from_secs(1))));
     check(&world(Some(3)), &["patch nodes a", "event NodeNotReady", "patch pods n/p"]);
@@ -67,10 +68,13 @@ fn backdates_taint_to_start_of_outage() {
     let unknown = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
     let conditions = unknown.map(|name| json!({ "type": name, "status": "Unknown" }));
     let node = json!({ "status": { "conditions": conditions } });
-    let check = |silent, expect: &str| {
-        let world = World::default().member(member(Some(silent))).with(&NODE, "", "a", node.clone());
-        let told = world.told(&CONTROLLER, &Key::new("", "a"));
-        assert!(told.len() == 1 && told[0].contains(&format!("\"timeAdded\":\"1969-12-31T{expect}Z\"")), "{told:?}");
+    let check = |outage, expect: &str| {
+        let world = World::default().member(member(Some(outage))).with(&NODE, "", "a", node.clone());
+        let actions = world.planned(&CONTROLLER, &Key::new("", "a"));
+        assert!(
+            actions.len() == 1 && actions[0].contains(&format!("\"timeAdded\":\"1969-12-31T{expect}Z\"")),
+            "{actions:?}"
+        );
     };
     check(3, "23:59:57");
     // The node was reachable until now, so only the detection time is counted.
@@ -100,15 +104,15 @@ fn non_member_node_uses_lease() {
 #[test]
 fn pods_keep_serving_when_only_control_process_is_down() {
     let mut reachable = member(Some(60));
-    reachable.silent = reachable.silent.map(|silence| Silence { reachable: true, ..silence });
+    reachable.outage = reachable.outage.map(|silence| Outage { data_plane_reachable: true, ..silence });
     let world =
         |node| World::default().member(reachable.clone()).with(&NODE, "", "a", node).with(&POD, "n", "p", pod());
     check(&world(node("True")), &["patch nodes a", "event NodeNotReady"]);
     let unknown = |name| json!({ "type": name, "status": "Unknown" });
     let conditions = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"].map(unknown);
-    let told = json!({ "status": { "conditions": conditions } });
+    let actions = json!({ "status": { "conditions": conditions } });
     check(
-        &world(told),
+        &world(actions),
         &[r#"patch nodes a {"spec":{"taints":[{"effect":"NoSchedule","key":"node.kubernetes.io/not-ready""#],
     );
 }

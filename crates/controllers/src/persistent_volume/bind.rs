@@ -1,17 +1,14 @@
 //! The writes that bind a volume to a claim and update their phases.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
-use api::{
-    kinds::{
-        persistent_volume::{self, PERSISTENT_VOLUME, fit},
-        persistent_volume_claim::{self, BIND_COMPLETED, PERSISTENT_VOLUME_CLAIM},
-        read::text,
-    },
-    meta,
-};
+use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME, fit};
+use api::kinds::persistent_volume_claim::{self, BIND_COMPLETED, PERSISTENT_VOLUME_CLAIM};
+use api::kinds::read::text;
+use api::meta;
 use serde_json::{Value, json};
 
-use crate::{Action, workload::write_status};
+use crate::Action;
+use crate::workload::write_status;
 
 /// The value of marker annotations.
 const YES: &str = "yes";
@@ -19,15 +16,15 @@ const YES: &str = "yes";
 /// Returns the next binding writes: first the volume, then the claim, then the claim's status. Each write triggers the
 /// run for the next.
 pub(super) fn bind(claim: &Value, volume: &Value) -> Vec<Action> {
-    if let Some(update) = claimed(volume, claim) {
+    if let Some(update) = bind_volume(volume, claim) {
         return vec![update];
     }
-    let own = filled(claim, volume).or_else(|| claim_phase(claim, "Bound", Some(volume)));
+    let own = bind_claim(claim, volume).or_else(|| claim_phase(claim, "Bound", Some(volume)));
     volume_phase(volume, "Bound", "").into_iter().chain(own).collect()
 }
 
 /// Sets the volume's `claimRef`.
-fn claimed(volume: &Value, claim: &Value) -> Option<Action> {
+fn bind_volume(volume: &Value, claim: &Value) -> Option<Action> {
     let mut new = volume.clone();
     if !fit::is_for(volume, claim) {
         annotate(&mut new, persistent_volume::BOUND_BY_CONTROLLER, Some(YES));
@@ -47,7 +44,7 @@ pub(super) fn reference(claim: &Value) -> Value {
 }
 
 /// Sets the claim's `volumeName` and binding annotations.
-fn filled(claim: &Value, volume: &Value) -> Option<Action> {
+fn bind_claim(claim: &Value, volume: &Value) -> Option<Action> {
     let mut new = claim.clone();
     if text(claim, "/spec/volumeName") != meta::name(volume) {
         new["spec"]["volumeName"] = meta::name(volume).into();
@@ -60,7 +57,7 @@ fn filled(claim: &Value, volume: &Value) -> Option<Action> {
 }
 
 /// Unbinds a volume. A volume that a user pre-bound stays reserved for the claim's name.
-pub(super) fn freed(volume: &Value) -> Option<Action> {
+pub(super) fn unbind(volume: &Value) -> Option<Action> {
     let mut new = volume.clone();
     if meta::annotation(volume, persistent_volume::BOUND_BY_CONTROLLER).is_some() {
         new["spec"].as_object_mut()?.remove("claimRef");

@@ -1,28 +1,26 @@
 //! Reconciles PersistentVolumeClaims: Pending, Bound or Lost.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
-use api::{
-    condition,
-    kinds::{
-        persistent_volume::{PERSISTENT_VOLUME, fit, index},
-        persistent_volume_claim::{BIND_COMPLETED, BOUND_BY_CONTROLLER, PERSISTENT_VOLUME_CLAIM, SELECTED_NODE},
-        pod::{self, POD},
-        read::{items, text},
-        storage_class::{LOCAL, STORAGE_CLASS, default_of},
-    },
-    meta,
-    quantity::Quantity,
+use api::kinds::persistent_volume::{PERSISTENT_VOLUME, fit, index};
+use api::kinds::persistent_volume_claim::{
+    BIND_COMPLETED, BOUND_BY_CONTROLLER, PERSISTENT_VOLUME_CLAIM, SELECTED_NODE,
 };
+use api::kinds::pod::{self, POD};
+use api::kinds::read::{items, text};
+use api::kinds::storage_class::{LOCAL, STORAGE_CLASS, default_of};
+use api::quantity::Quantity;
+use api::{condition, meta};
 use serde_json::Value;
 
 use super::{Run, bind, normal, pending, plan, provision, warning};
-use crate::{Action, Plan, view::Object};
+use crate::view::Object;
+use crate::{Action, Plan};
 
 impl Run<'_> {
     /// Reconciles a claim and the volumes that refer to it. The volumes of a deleted claim are released.
     pub(super) fn claim(&mut self, namespace: &str, name: &str) -> Plan {
         let claim = self.view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name);
-        let mut all = claim.as_ref().map(|claim| self.attend(claim)).unwrap_or_default();
+        let mut all = claim.as_ref().map(|claim| self.sync_claim(claim)).unwrap_or_default();
         let key = format!("{namespace}/{name}");
         let own = claim.as_ref().map_or("", |claim| text(claim, "/spec/volumeName"));
         if claim.is_none() || !own.is_empty() {
@@ -33,16 +31,16 @@ impl Run<'_> {
     }
 
     /// Reconciles one claim.
-    pub(super) fn attend(&mut self, claim: &Object) -> Plan {
+    pub(super) fn sync_claim(&mut self, claim: &Object) -> Plan {
         match (meta::annotation(claim, BIND_COMPLETED), text(claim, "/spec/volumeName")) {
-            (Some(_), name) => plan(self.bound(claim, name)),
-            (None, "") => self.any(claim),
-            (None, name) => plan(self.named(claim, name)),
+            (Some(_), name) => plan(self.sync_bound(claim, name)),
+            (None, "") => self.sync_unbound(claim),
+            (None, name) => plan(self.sync_prebound(claim, name)),
         }
     }
 
     /// Handles an unbound claim that does not name a volume.
-    fn any(&mut self, claim: &Object) -> Plan {
+    fn sync_unbound(&mut self, claim: &Object) -> Plan {
         let name = fit::class(claim).unwrap_or_default();
         let class = self.view.get(&STORAGE_CLASS, "", name);
         let delays = class.as_ref().is_some_and(|class| provision::delays(class));
@@ -54,7 +52,9 @@ impl Run<'_> {
             return plan(vec![update]);
         }
         match name {
-            _ if delays && meta::annotation(claim, SELECTED_NODE).is_none() => plan(pending(claim, self.unused(claim))),
+            _ if delays && meta::annotation(claim, SELECTED_NODE).is_none() => {
+                plan(pending(claim, self.waiting_for_consumer(claim)))
+            }
             "" => plan(pending(claim, normal(claim, "FailedBinding", UNAVAILABLE))),
             _ => self.provision(claim, class.as_deref(), name),
         }
@@ -84,7 +84,7 @@ impl Run<'_> {
     }
 
     /// Returns the Event for a claim that waits for its first consumer.
-    fn unused(&self, claim: &Value) -> Action {
+    fn waiting_for_consumer(&self, claim: &Value) -> Action {
         let key = format!("{}/{}", meta::namespace(claim), meta::name(claim));
         let pods = self.view.by_index(&POD, pod::CLAIM_INDEX, &key);
         let waiting: Vec<Object> = pods.filter(|pod| text(pod, "/spec/nodeName").is_empty()).collect();
@@ -97,7 +97,7 @@ impl Run<'_> {
     }
 
     /// Handles an unbound claim that names its volume.
-    fn named(&mut self, claim: &Value, name: &str) -> Vec<Action> {
+    fn sync_prebound(&mut self, claim: &Value, name: &str) -> Vec<Action> {
         let Some(volume) = self.view.get(&PERSISTENT_VOLUME, "", name) else {
             return bind::claim_phase(claim, "Pending", None).into_iter().collect();
         };
@@ -118,7 +118,7 @@ impl Run<'_> {
     }
 
     /// Handles a claim that has been bound.
-    fn bound(&self, claim: &Value, name: &str) -> Vec<Action> {
+    fn sync_bound(&self, claim: &Value, name: &str) -> Vec<Action> {
         if name.is_empty() {
             return lost(
                 claim,
@@ -132,7 +132,7 @@ impl Run<'_> {
         let free = volume.pointer("/spec/claimRef").is_none_or(Value::is_null);
         if free || text(&volume, "/spec/claimRef/uid") == meta::uid(claim) {
             let mut actions = bind::bind(claim, &volume);
-            if actions.is_empty() && is_to_grow(claim, &volume) {
+            if actions.is_empty() && needs_expansion(claim, &volume) {
                 const WHY: &str = "waiting for an external controller to expand this PVC";
                 actions.push(normal(claim, "ExternalExpanding", WHY));
             }
@@ -143,15 +143,15 @@ impl Run<'_> {
 }
 
 /// Returns whether the claim requests more than its capacity and the driver has not started resizing.
-fn is_to_grow(claim: &Value, volume: &Value) -> bool {
+fn needs_expansion(claim: &Value, volume: &Value) -> bool {
     let size = |at: &str| claim.pointer(at).and_then(|size| Quantity::from_json(size).ok());
     let Some(has) =
         size("/status/capacity/storage").filter(|_| !["", LOCAL].contains(&text(volume, "/spec/csi/driver")))
     else {
         return false;
     };
-    let has_begun = ["Resizing", "FileSystemResizePending"].iter().any(|sort| condition::holds(claim, sort));
-    size("/spec/resources/requests/storage") > Some(has) && !has_begun
+    let is_resizing = ["Resizing", "FileSystemResizePending"].iter().any(|sort| condition::holds(claim, sort));
+    size("/spec/resources/requests/storage") > Some(has) && !is_resizing
 }
 
 const UNAVAILABLE: &str = "no persistent volumes available for this claim and no storage class is set";
@@ -171,7 +171,7 @@ fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
     let class = |object| fit::class(object).unwrap_or_default().to_owned();
     let mode = |object| text(object, "/spec/volumeMode").replace("Filesystem", "");
     let offered = items(volume, "/spec/accessModes");
-    let rows = [
+    let checks = [
         (meta::is_being_deleted(volume), format!("the volume is marked for deletion \"{}\"", meta::name(volume))),
         (
             size(volume, "/spec/capacity/storage") < size(claim, "/spec/resources/requests/storage"),
@@ -184,5 +184,5 @@ fn mismatch(volume: &Value, claim: &Value) -> Option<String> {
             "incompatible accessMode".into(),
         ),
     ];
-    rows.into_iter().find(|(differs, _)| *differs).map(|(_, why)| why)
+    checks.into_iter().find(|(differs, _)| *differs).map(|(_, why)| why)
 }

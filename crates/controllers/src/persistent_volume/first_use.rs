@@ -3,16 +3,12 @@
 //! A node creates the volume's directory only before that. The mark is stored in the cluster, because anything on the
 //! node could be lost together with the directory.
 
-use api::{
-    kinds::{
-        persistent_volume::PERSISTENT_VOLUME,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{CLAIM_INDEX, POD, claim_name},
-        read::{items, text},
-        storage_class::LOCAL_INITIALIZED,
-    },
-    meta,
-};
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
+use api::kinds::read::{items, text};
+use api::kinds::storage_class::LOCAL_INITIALIZED;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::Value;
 
@@ -35,7 +31,7 @@ pub(super) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
 pub(super) fn record(view: &dyn View, namespace: &str, name: &str) -> Option<Action> {
     let claim = view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name)?;
     let volume = view.get(&PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))?;
-    if !reclaim::is_ours(&volume)
+    if !reclaim::is_local(&volume)
         || meta::annotation(&volume, LOCAL_INITIALIZED).is_some()
         || text(&volume, "/spec/claimRef/uid") != meta::uid(&claim)
     {

@@ -3,29 +3,26 @@
 //! The node creates the directory when a pod first uses it. The scheduler selects the node for the first pod; with
 //! immediate binding, any ready node is used. Capacity is not enforced.
 
-use api::{
-    condition,
-    kinds::{
-        node::NODE,
-        persistent_volume::{self, PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA},
-        persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE},
-        read::{is_true, items, text},
-        storage_class::LOCAL,
-    },
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA};
+use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE};
+use api::kinds::read::{is_true, items, text};
+use api::kinds::storage_class::LOCAL;
+use api::{condition, meta};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::{PAUSE, bind, normal, pending, plan, warning};
-use crate::{Action, Plan, View, view::Object, workload::Hash};
+use super::{RETRY_DELAY, bind, normal, pending, plan, warning};
+use crate::view::Object;
+use crate::workload::Hash;
+use crate::{Action, Plan, View};
 
 /// The label that a volume's node affinity matches.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// Provisions a volume for the claim.
 pub(super) fn provision(view: &dyn View, claim: &Value, class: &Value, now: Timestamp) -> Plan {
-    if let Some(why) = unfit(claim) {
+    if let Some(why) = unsupported(claim) {
         return plan(pending(claim, failed(claim, class, why)));
     }
     let selected = meta::annotation(claim, SELECTED_NODE).unwrap_or_default();
@@ -34,12 +31,12 @@ pub(super) fn provision(view: &dyn View, claim: &Value, class: &Value, now: Time
             Some(node) => plan(vec![create(claim, class, &node)]),
             None => {
                 let actions = pending(claim, failed(claim, class, "no eligible node is ready"));
-                Plan { actions, wake_at: now.checked_add(PAUSE).ok() }
+                Plan { actions, wake_at: now.checked_add(RETRY_DELAY).ok() }
             }
         },
         name => match view.get(&NODE, "", name).filter(|node| allows(class, node)) {
             Some(node) => plan(vec![create(claim, class, &node)]),
-            None => plan(elsewhere(claim, class, name)),
+            None => plan(reschedule(claim, class, name)),
         },
     }
 }
@@ -52,24 +49,28 @@ pub(super) fn node_of(volume: &Value) -> Option<&str> {
 }
 
 /// Returns why a directory cannot satisfy the claim, if it cannot.
-fn unfit(claim: &Value) -> Option<&'static str> {
+fn unsupported(claim: &Value) -> Option<&'static str> {
     let given = |field: &str| claim.pointer(field).is_some_and(Value::is_object);
-    let rows = [
+    let checks = [
         (text(claim, "/spec/volumeMode") == "Block", "block volumes are not supported: volumeMode must be Filesystem"),
         (given("/spec/selector"), "claim Selector is not supported"),
-        (given("/spec/dataSource") || given("/spec/dataSourceRef"), "dataSource is not supported: local volumes start empty"),
+        (
+            given("/spec/dataSource") || given("/spec/dataSourceRef"),
+            "dataSource is not supported: local volumes start empty",
+        ),
     ];
-    rows.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
+    checks.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
 }
 
 /// Selects a ready node. The choice is stable for a claim while the set of nodes is unchanged.
 fn any_node(view: &dyn View, claim: &Value, class: &Value) -> Option<Object> {
-    let mut nodes: Vec<Object> = view.list(&NODE, "").filter(|node| is_open(node) && allows(class, node)).collect();
+    let mut nodes: Vec<Object> =
+        view.list(&NODE, "").filter(|node| is_schedulable(node) && allows(class, node)).collect();
     let at = Hash::new().add(meta::uid(claim)).below(nodes.len())?;
     Some(nodes.swap_remove(at))
 }
 
-fn is_open(node: &Value) -> bool {
+fn is_schedulable(node: &Value) -> bool {
     let keeps_off = |taint: &&Value| text(taint, "/effect") != "PreferNoSchedule";
     condition::holds(node, "Ready")
         && !is_true(node, "/spec/unschedulable")
@@ -79,16 +80,16 @@ fn is_open(node: &Value) -> bool {
 /// Returns whether the node matches one of the class's `allowedTopologies`.
 fn allows(class: &Value, node: &Value) -> bool {
     let topologies = items(class, "/allowedTopologies");
-    let has = |wish: &Value| {
-        let label = meta::label(node, text(wish, "/key"));
-        items(wish, "/values").iter().any(|value| label.is_some() && value.as_str() == label)
+    let has = |requirement: &Value| {
+        let label = meta::label(node, text(requirement, "/key"));
+        items(requirement, "/values").iter().any(|value| label.is_some() && value.as_str() == label)
     };
     let all = |topology: &Value| items(topology, "/matchLabelExpressions").iter().all(has);
     !meta::is_being_deleted(node) && (topologies.is_empty() || topologies.iter().any(all))
 }
 
 /// Clears the selected node, so that the scheduler chooses again.
-fn elsewhere(claim: &Value, class: &Value, node: &str) -> Vec<Action> {
+fn reschedule(claim: &Value, class: &Value, node: &str) -> Vec<Action> {
     let mut new = claim.clone();
     bind::annotate(&mut new, SELECTED_NODE, None);
     let why = format!("node \"{node}\" does not exist or does not match the class's allowedTopologies");
@@ -103,9 +104,9 @@ fn failed(claim: &Value, class: &Value, why: &str) -> Action {
 
 fn create(claim: &Value, class: &Value, node: &Value) -> Action {
     let object = volume(claim, class, node);
-    let news = format!("Successfully provisioned volume {}", meta::name(&object));
+    let message = format!("Successfully provisioned volume {}", meta::name(&object));
     let made = Action::Create { kind: &PERSISTENT_VOLUME, namespace: String::new(), object };
-    made.then(normal(claim, "ProvisioningSucceeded", news))
+    made.then(normal(claim, "ProvisioningSucceeded", message))
 }
 
 /// Builds the volume for a claim on a node. Its name is derived from the claim's UID, so it is never created twice.

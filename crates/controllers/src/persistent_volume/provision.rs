@@ -1,21 +1,17 @@
 //! Dynamic provisioning: hands a claim to the provisioner of its StorageClass.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/dynamic-provisioning/>.
 
-use api::{
-    kinds::{
-        persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA},
-        read::text,
-        storage_class::LOCAL,
-    },
-    meta,
-};
+use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA};
+use api::kinds::read::text;
+use api::kinds::storage_class::LOCAL;
+use api::meta;
 use serde_json::Value;
 
 use super::{Run, bind, local, normal, pending, plan, warning};
 use crate::Plan;
 
 /// The name prefix of in-tree provisioners, none of which are supported.
-const BUILT_IN: &str = "kubernetes.io/";
+const IN_TREE_PREFIX: &str = "kubernetes.io/";
 
 /// Returns whether the class delays binding until a pod uses the claim.
 pub(super) fn delays(class: &Value) -> bool {
@@ -28,7 +24,7 @@ impl Run<'_> {
         let failed = |why: String| plan(pending(claim, warning(claim, "ProvisioningFailed", why)));
         let Some(class) = class else { return failed(format!("storageclass.storage.k8s.io \"{name}\" not found")) };
         let provisioner = text(class, "/provisioner");
-        if provisioner.starts_with(BUILT_IN) {
+        if provisioner.starts_with(IN_TREE_PREFIX) {
             return failed(format!("no volume plugin matched name: {provisioner}"));
         }
         if meta::is_being_deleted(claim) {
@@ -41,12 +37,12 @@ impl Run<'_> {
         match bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new) {
             Some(update) => plan(vec![update]),
             None if provisioner == LOCAL => local::provision(self.view, claim, class, self.now),
-            None => plan(pending(claim, normal(claim, "ExternalProvisioning", elsewhere(provisioner)))),
+            None => plan(pending(claim, normal(claim, "ExternalProvisioning", external_message(provisioner)))),
         }
     }
 }
 
-fn elsewhere(provisioner: &str) -> String {
+fn external_message(provisioner: &str) -> String {
     format!(
         "Waiting for a volume to be created either by the external provisioner '{provisioner}' or manually by the system \
          administrator. If volume creation is delayed, please verify that the provisioner is running and correctly registered."

@@ -4,33 +4,29 @@
 //! A local volume with the Delete policy is deleted, and its finalizer holds it until its node has removed the data. If
 //! the node is no longer a member, the data counts as removed.
 
-use api::{
-    kinds::{
-        persistent_volume::{PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA},
-        read::{items, text},
-        storage_class::LOCAL,
-    },
-    meta,
-};
+use api::kinds::persistent_volume::{PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA};
+use api::kinds::read::{items, text};
+use api::kinds::storage_class::LOCAL;
+use api::meta;
 use serde_json::Value;
 
 use super::{bind, local, warning};
 use crate::{Action, Preconditions, Target, View};
 
 /// Returns whether the volume uses the built-in local driver.
-pub(super) fn is_ours(volume: &Value) -> bool {
+pub(super) fn is_local(volume: &Value) -> bool {
     text(volume, "/spec/csi/driver") == LOCAL
 }
 
 /// Applies a released volume's reclaim policy.
 pub(super) fn reclaim(view: &dyn View, volume: &Value) -> Vec<Action> {
-    if is_ours(volume) && meta::is_being_deleted(volume) {
-        return forget(view, volume);
+    if is_local(volume) && meta::is_being_deleted(volume) {
+        return delete_local(view, volume);
     }
     match text(volume, "/spec/persistentVolumeReclaimPolicy") {
         "Retain" => Vec::new(),
         "Recycle" => failed(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!"),
-        "Delete" if is_ours(volume) => forget(view, volume),
+        "Delete" if is_local(volume) => delete_local(view, volume),
         "Delete" => undeletable(volume).map(|why| failed(volume, FAILED, &why)).unwrap_or_default(),
         _ => failed(volume, "VolumeUnknownReclaimPolicy", "Volume has unrecognized PersistentVolumeReclaimPolicy"),
     }
@@ -53,23 +49,23 @@ fn undeletable(volume: &Value) -> Option<String> {
 }
 
 /// Deletes a local volume in steps: delete the object, remove the data if the policy requires it, remove the finalizer.
-pub(super) fn forget(view: &dyn View, volume: &Value) -> Vec<Action> {
+pub(super) fn delete_local(view: &dyn View, volume: &Value) -> Vec<Action> {
     let is_held = meta::finalizers(volume).any(|one| one == REMOVE_DATA);
-    let is_kept = text(volume, "/spec/persistentVolumeReclaimPolicy") != "Delete";
+    let retains_data = text(volume, "/spec/persistentVolumeReclaimPolicy") != "Delete";
     match (meta::is_being_deleted(volume), is_held) {
         (true, false) => Vec::new(),
-        (true, true) if is_kept => let_go(volume).into_iter().collect(),
-        (true, true) => let_go(volume).map(|then| removed(view, volume, then)).unwrap_or_default(),
+        (true, true) if retains_data => remove_finalizer(volume).into_iter().collect(),
+        (true, true) => remove_finalizer(volume).map(|then| remove_data(view, volume, then)).unwrap_or_default(),
         (false, true) => vec![delete(volume)],
-        (false, false) => removed(view, volume, delete(volume)),
+        (false, false) => remove_data(view, volume, delete(volume)),
     }
 }
 
 /// Removes the data, then runs `then`. An earlier failure is reported first.
-fn removed(view: &dyn View, volume: &Value, then: Action) -> Vec<Action> {
-    let told = view.failure().map(|why| failed(volume, FAILED, why)).filter(|told| !told.is_empty());
-    if let Some(told) = told {
-        return told;
+fn remove_data(view: &dyn View, volume: &Value, then: Action) -> Vec<Action> {
+    let report = view.failure().map(|why| failed(volume, FAILED, why)).filter(|report| !report.is_empty());
+    if let Some(report) = report {
+        return report;
     }
     let Some(node) = local::node_of(volume) else {
         return failed(volume, FAILED, "nodeAffinity does not select a node by kubernetes.io/hostname");
@@ -83,7 +79,7 @@ fn delete(volume: &Value) -> Action {
     Action::Delete { target, only, propagation: None }
 }
 
-fn let_go(volume: &Value) -> Option<Action> {
+fn remove_finalizer(volume: &Value) -> Option<Action> {
     let mut new = volume.clone();
     let others = items(volume, "/metadata/finalizers").iter().filter(|one| **one != REMOVE_DATA);
     let others: Vec<Value> = others.cloned().collect();

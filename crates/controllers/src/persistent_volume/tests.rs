@@ -1,19 +1,17 @@
 //! Test helpers and binding tests for the PersistentVolume controller.
 
-use api::kinds::{
-    node::NODE,
-    persistent_volume::{self as pv, PROVISIONED_BY, REMOVE_DATA},
-    persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE},
-    pod::POD,
-    storage_class::{DEFAULT_ANNOTATION, LOCAL, LOCAL_CLASS},
-};
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::{self as pv, PROVISIONED_BY, REMOVE_DATA};
+use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
+use api::kinds::pod::POD;
+use api::kinds::storage_class::{DEFAULT_ANNOTATION, LOCAL, LOCAL_CLASS};
 use serde_json::json;
 
 use super::*;
 use crate::world::World;
 
 mod claims;
-mod folders;
+mod local_volumes;
 mod volumes;
 
 /// Applies a JSON merge patch (RFC 7396).
@@ -101,7 +99,7 @@ impl World {
 }
 
 fn check(world: &World, key: &Key, expect: &[&str]) {
-    assert_eq!(world.told(&CONTROLLER, key), expect);
+    assert_eq!(world.planned(&CONTROLLER, key), expect);
 }
 
 fn check_claim(world: &World, expect: &[&str]) {

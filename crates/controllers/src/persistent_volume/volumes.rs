@@ -1,14 +1,10 @@
 //! Reconciles PersistentVolumes: Available, Bound or Released.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#phase>.
 
-use api::{
-    kinds::{
-        persistent_volume::{PROVISIONED_BY, index},
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        read::text,
-    },
-    meta,
-};
+use api::kinds::persistent_volume::{PROVISIONED_BY, index};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
 use super::{Run, bind, reclaim, warning};
@@ -25,17 +21,17 @@ impl Run<'_> {
         let Some(claim) = claim else { return self.released(volume) };
         match text(&claim, "/spec/volumeName") {
             // The claim's own run completes the binding.
-            "" => differs(volume, &claim),
+            "" => mode_mismatch_events(volume, &claim),
             has if has == meta::name(volume) => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
             _ if is_for_one_claim(volume) => self.released(volume),
-            _ => bind::freed(volume).into_iter().collect(),
+            _ => bind::unbind(volume).into_iter().collect(),
         }
     }
 
     /// Handles an unbound volume, which may be reserved for a claim.
     fn free(&self, volume: &Value) -> Vec<Action> {
-        if meta::is_being_deleted(volume) && reclaim::is_ours(volume) {
-            return reclaim::forget(self.view, volume);
+        if meta::is_being_deleted(volume) && reclaim::is_local(volume) {
+            return reclaim::delete_local(self.view, volume);
         }
         bind::volume_phase(volume, "Available", "").into_iter().collect()
     }
@@ -56,7 +52,7 @@ fn is_for_one_claim(volume: &Value) -> bool {
 }
 
 /// Returns Events if a pre-bound volume and claim have different volume modes.
-fn differs(volume: &Value, claim: &Value) -> Vec<Action> {
+fn mode_mismatch_events(volume: &Value, claim: &Value) -> Vec<Action> {
     let is_block = |object: &Value| text(object, "/spec/volumeMode") == "Block";
     if is_block(volume) == is_block(claim) {
         return Vec::new();

@@ -4,17 +4,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::{
-    kinds::read::{items, text},
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::{
-    view::Object,
-    workload::{is_bound, ready_since},
-};
+use crate::view::Object;
+use crate::workload::{is_bound, ready_since};
 
 /// The annotation that holds a pod's deletion cost.
 const COST: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -27,7 +23,7 @@ struct Rank<'a> {
     ready: bool,
     cost: i32,
     /// The number of related pods on the same node.
-    crowd: Reverse<usize>,
+    colocated: Reverse<usize>,
     ready_for: Magnitude,
     restarts: Reverse<i64>,
     age: Magnitude,
@@ -40,17 +36,17 @@ type Magnitude = Option<u32>;
 
 /// Sorts pods in deletion order. `related` is used to count the pods per node.
 pub(crate) fn ranked<'a>(pods: &[&'a Object], related: &[Object], now: Timestamp) -> Vec<&'a Object> {
-    let mut crowds: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut per_node: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in related {
-        *crowds.entry(text(pod, "/spec/nodeName")).or_default() += 1;
+        *per_node.entry(text(pod, "/spec/nodeName")).or_default() += 1;
     }
     let mut ranked = pods.to_vec();
-    let crowd = |pod: &Value| crowds.get(text(pod, "/spec/nodeName")).copied().unwrap_or_default();
-    ranked.sort_by(|one, other| rank(one, crowd(one), now).cmp(&rank(other, crowd(other), now)));
+    let colocated = |pod: &Value| per_node.get(text(pod, "/spec/nodeName")).copied().unwrap_or_default();
+    ranked.sort_by(|one, other| rank(one, colocated(one), now).cmp(&rank(other, colocated(other), now)));
     ranked
 }
 
-fn rank(pod: &Value, crowd: usize, now: Timestamp) -> Rank<'_> {
+fn rank(pod: &Value, colocated: usize, now: Timestamp) -> Rank<'_> {
     let phase = match text(pod, "/status/phase") {
         "Pending" | "" => 0,
         "Unknown" => 1,
@@ -62,7 +58,7 @@ fn rank(pod: &Value, crowd: usize, now: Timestamp) -> Rank<'_> {
         phase,
         ready: ready.is_some(),
         cost: meta::annotation(pod, COST).and_then(|cost| cost.parse().ok()).unwrap_or_default(),
-        crowd: Reverse(crowd),
+        colocated: Reverse(colocated),
         ready_for: ready.map(|since| magnitude(since, now)),
         restarts: Reverse(restarts(pod)),
         age: meta::parse_time(meta::creation_timestamp(pod)).map(|since| magnitude(since, now)),

@@ -1,26 +1,20 @@
 //! Computes a ReplicaSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replica-set-v1/#ReplicaSetStatus>.
 
-use api::{
-    kinds::{
-        read::{items, text},
-        workload::count,
-    },
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::kinds::workload::count;
+use api::meta;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::{
-    view::Object,
-    workload::{available_at, labels, ready_since, set_count},
-};
+use crate::view::Object;
+use crate::workload::{available_at, labels, ready_since, set_count};
 
 /// The condition for pods that could not be created or deleted.
 const FAILURE: &str = "ReplicaFailure";
 
 /// The observed state of a ReplicaSet.
-pub(super) struct Seen<'a> {
+pub(super) struct ObservedSet<'a> {
     pub(super) set: &'a Value,
     pub(super) active: &'a [&'a Object],
     /// The number of terminating pods, if the kind reports it.
@@ -30,10 +24,10 @@ pub(super) struct Seen<'a> {
     pub(super) now: Timestamp,
 }
 
-impl Seen<'_> {
+impl ObservedSet<'_> {
     fn available(&self) -> impl Iterator<Item = Timestamp> {
-        let least = count(self.set, "/spec/minReadySeconds");
-        self.active.iter().filter_map(move |pod| available_at(pod, least))
+        let min_ready = count(self.set, "/spec/minReadySeconds");
+        self.active.iter().filter_map(move |pod| available_at(pod, min_ready))
     }
 
     /// Returns when the next pod becomes available.

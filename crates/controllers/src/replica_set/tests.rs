@@ -33,16 +33,16 @@ fn key() -> Key {
 
 /// Checks the planned actions, ignoring generated pod names and status writes.
 fn check(world: &World, expect: &[&str]) {
-    let told = world.told(&CONTROLLER, &key());
+    let actions = world.planned(&CONTROLLER, &key());
     let short = |text: &String| match text.split(' ').collect::<Vec<_>>().as_slice() {
         ["create", "pods", ..] => "create pod".to_owned(),
         ["event", "SuccessfulCreate:", ..] => "event SuccessfulCreate".to_owned(),
         ["update", ..] => "status".to_owned(),
         _ => text.clone(),
     };
-    let mut told: Vec<String> = told.iter().map(short).collect();
-    told.retain(|text| text != "status");
-    assert_eq!(told, expect);
+    let mut actions: Vec<String> = actions.iter().map(short).collect();
+    actions.retain(|text| text != "status");
+    assert_eq!(actions, expect);
 }
 
 #[test]
@@ -52,8 +52,8 @@ fn slow_start_doubles_and_resets_on_failure() {
         (0..there).fold(all, |all, at| all.with(&POD, "n", &format!("p{at}"), pod(json!({}))))
     };
     for (there, made) in [(0, 1), (1, 2), (3, 4), (7, 2), (9, 0)] {
-        let told = world(there).told(&CONTROLLER, &key());
-        assert_eq!(told.iter().filter(|one| one.starts_with("create pods n/web-")).count(), made, "{there}");
+        let actions = world(there).planned(&CONTROLLER, &key());
+        assert_eq!(actions.iter().filter(|one| one.starts_with("create pods n/web-")).count(), made, "{there}");
     }
     let refused = "pods \"web-\" is forbidden: exceeded quota";
     let world = world(3).failed(refused);
@@ -93,11 +93,12 @@ fn deletes_cheapest_pods_first() {
         let wanted = i64::try_from(pods.len() - surplus).unwrap();
         let world = World::default().at(7200).with(&REPLICA_SET, "n", "web", set(wanted));
         let world = pods.iter().fold(world, |world, (name, pod)| world.with(&POD, "n", name, pod.clone()));
-        let told = world.told(&CONTROLLER, &key());
-        let gone: Vec<&str> = told.iter().filter_map(|one| one.strip_prefix("delete pods n/")).map(str::trim).collect();
+        let actions = world.planned(&CONTROLLER, &key());
+        let gone: Vec<&str> =
+            actions.iter().filter_map(|one| one.strip_prefix("delete pods n/")).map(str::trim).collect();
         let expect: Vec<&str> = pods[..surplus].iter().map(|(name, _)| *name).collect();
         assert_eq!(gone, expect);
-        assert!(told.contains(&format!("event SuccessfulDelete: Deleted pod: {}", pods[0].0)));
+        assert!(actions.contains(&format!("event SuccessfulDelete: Deleted pod: {}", pods[0].0)));
     }
 }
 
@@ -113,11 +114,11 @@ fn adopts_orphans_and_releases_mismatches() {
     more["status"] = json!({});
     check(&World::default().with(&REPLICA_SET, "n", "web", more).with(&POD, "n", "p", orphan()), &[adopted]);
     let world = World::default().with(&REPLICA_SET, "n", "web", set(1)).with(&POD, "n", "p", orphan());
-    assert_eq!(world.told(&CONTROLLER, &Key::new("n", "orphan/p")), [adopted]);
-    let mut stranger = pod(json!({}));
-    stranger["metadata"]["labels"] = json!({ "app": "y" });
+    assert_eq!(world.planned(&CONTROLLER, &Key::new("n", "orphan/p")), [adopted]);
+    let mut mismatched = pod(json!({}));
+    mismatched["metadata"]["labels"] = json!({ "app": "y" });
     let released = r#"patch pods n/p {"metadata":{"ownerReferences":null}}"#;
-    let world = World::default().with(&REPLICA_SET, "n", "web", set(0)).with(&POD, "n", "p", stranger);
+    let world = World::default().with(&REPLICA_SET, "n", "web", set(0)).with(&POD, "n", "p", mismatched);
     check(&world, &[released]);
     new["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
     check(&World::default().with(&REPLICA_SET, "n", "web", new).with(&POD, "n", "p", orphan()), &[]);
@@ -172,9 +173,9 @@ fn replication_controller_manages_only_its_pods() {
     let own = json!([{ "kind": "ReplicationController", "apiVersion": "v1", "name": "web", "uid": "u-web", "controller": true }]);
     let pod = json!({ "metadata": { "labels": { "app": "x" }, "ownerReferences": own } });
     let world = World::default().with(&REPLICATION_CONTROLLER, "n", "web", controller).with(&POD, "n", "p", pod);
-    let told = world.told(&REPLICATION, &key());
-    assert!(told[0].starts_with("create pods n/web-"), "{told:?}");
-    let status = told.iter().find(|one| one.starts_with("update")).expect("a status");
+    let actions = world.planned(&REPLICATION, &key());
+    assert!(actions[0].starts_with("create pods n/web-"), "{actions:?}");
+    let status = actions.iter().find(|one| one.starts_with("update")).expect("a status");
     assert!(!status.contains("terminatingReplicas"), "{status}");
-    assert_eq!(world.told(&CONTROLLER, &key()), Vec::<String>::new(), "the ReplicaSet controller ignores it");
+    assert_eq!(world.planned(&CONTROLLER, &key()), Vec::<String>::new(), "the ReplicaSet controller ignores it");
 }

@@ -5,26 +5,17 @@
 //! The garbage collector deletes the claims. For `whenDeleted: Delete` the set owns them, and for `whenScaled: Delete`
 //! the pod being removed owns them.
 
-use api::{
-    kinds::{
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        read::{entries, items, text},
-    },
-    meta,
-};
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::read::{entries, items, text};
+use api::meta;
 use serde_json::{Value, json};
 
-use super::{
-    NAME,
-    identity::{name_of, ordinal_of},
-    start,
-    steps::Set,
-};
-use crate::{
-    Action,
-    view::Object,
-    workload::{News, owner_reference},
-};
+use super::identity::{name_of, ordinal_of};
+use super::steps::Set;
+use super::{NAME, start};
+use crate::Action;
+use crate::view::Object;
+use crate::workload::{PendingEvent, owner_reference};
 
 /// Returns the volume name and claim name for each claim of the pod with this ordinal.
 pub(super) fn of(set: &Value, ordinal: i64) -> impl Iterator<Item = (&str, String)> {
@@ -53,11 +44,11 @@ pub(super) fn mount(set: &Value, ordinal: i64, spec: &mut Value) {
 }
 
 /// Why a pod's claims are not ready.
-pub(super) enum Lack {
+pub(super) enum ClaimBlocker {
     /// Some claims must be created first.
     Missing(Vec<Action>),
     /// A claim with the same name is still terminating.
-    Going(String),
+    Terminating(String),
     /// A claim is owned by the previous pod with this name and awaits garbage collection.
     Stale,
 }
@@ -68,19 +59,19 @@ impl Set<'_> {
     }
 
     /// Returns what a new pod must wait for, if anything.
-    pub(super) fn lack(&self, ordinal: i64) -> Option<Lack> {
+    pub(super) fn claim_blocker(&self, ordinal: i64) -> Option<ClaimBlocker> {
         let claims: Vec<Object> = of(self.set, ordinal).filter_map(|(_, name)| self.claim(&name)).collect();
         let pod = name_of(self.set, ordinal);
         let is_owned = |claim: &Object| meta::owner_references(claim).iter().any(|one| is(one, "Pod", &pod));
-        if goes_scaled(self.set) && claims.iter().any(is_owned) {
-            return Some(Lack::Stale);
+        if deletes_when_scaled(self.set) && claims.iter().any(is_owned) {
+            return Some(ClaimBlocker::Stale);
         }
         let missing = self.missing(ordinal);
         if !missing.is_empty() {
-            return Some(Lack::Missing(missing));
+            return Some(ClaimBlocker::Missing(missing));
         }
-        let going = claims.iter().find(|claim| meta::is_being_deleted(claim));
-        going.map(|claim| Lack::Going(format!("pvc {} is being deleted", meta::name(claim))))
+        let terminating = claims.iter().find(|claim| meta::is_being_deleted(claim));
+        terminating.map(|claim| ClaimBlocker::Terminating(format!("pvc {} is being deleted", meta::name(claim))))
     }
 
     /// Creates a pod's missing claims and reports an earlier failure to create them.
@@ -92,23 +83,26 @@ impl Set<'_> {
 
     fn make_claim(&self, template: &Value, name: String, ordinal: i64) -> Vec<Action> {
         let (pod, set) = (name_of(self.set, ordinal), meta::name(self.set));
-        let tell = |news: News| news.tell(self.set, NAME);
-        let refused = self.view.failure().map(|why| {
+        let to_action = |event: PendingEvent| event.record(self.set, NAME);
+        let failure_event = self.view.failure().map(|why| {
             let why = format!("create Claim {name} for Pod {pod} in StatefulSet {set} failed error: {why}");
-            tell(News::warning("FailedCreate", why))
+            to_action(PendingEvent::warning("FailedCreate", why))
         });
         let done = format!("create Claim {name} Pod {pod} in StatefulSet {set} success");
         let namespace = meta::namespace(self.set).to_owned();
-        let object = made(self.set, template, name);
+        let object = from_template(self.set, template, name);
         let create = Action::Create { kind: &PERSISTENT_VOLUME_CLAIM, namespace, object };
-        refused.into_iter().chain([create.then(tell(News::normal("SuccessfulCreate", done)))]).collect()
+        failure_event
+            .into_iter()
+            .chain([create.then(to_action(PendingEvent::normal("SuccessfulCreate", done)))])
+            .collect()
     }
 
     /// Sets the owners of a pod's claims according to the retention policy.
     pub(super) fn own_claims(&self, pod: &Value) -> Vec<Action> {
         let Some(ordinal) = ordinal_of(self.set, pod) else { return Vec::new() };
-        let wanted = start(self.set)..start(self.set) + self.wanted();
-        let owner = match (goes_scaled(self.set) && !wanted.contains(&ordinal), goes_deleted(self.set)) {
+        let desired = start(self.set)..start(self.set) + self.desired_replicas();
+        let owner = match (deletes_when_scaled(self.set) && !desired.contains(&ordinal), deletes_with_set(self.set)) {
             (true, _) => Some(pod),
             (false, true) => Some(self.set),
             (false, false) => None,
@@ -125,20 +119,21 @@ impl Set<'_> {
         if references.iter().any(|one| ours(one).is_some_and(|owner| meta::uid(owner) != text(one, "/uid"))) {
             return Vec::new();
         }
-        let (own, mut kept): (Vec<&Value>, Vec<&Value>) = references.iter().partition(|one| ours(one).is_some());
-        let follows = goes_scaled(self.set) || goes_deleted(self.set);
-        let foreign = follows && kept.iter().any(|one| one["controller"] == true);
-        let wanted = owner.filter(|_| !foreign).map(owner_reference);
+        let (own, mut others): (Vec<&Value>, Vec<&Value>) = references.iter().partition(|one| ours(one).is_some());
+        let follows = deletes_when_scaled(self.set) || deletes_with_set(self.set);
+        let foreign = follows && others.iter().any(|one| one["controller"] == true);
+        let desired = owner.filter(|_| !foreign).map(owner_reference);
         let is_right = |one: &&Value| {
-            wanted.as_ref().is_some_and(|wanted| text(one, "/uid") == text(wanted, "/uid")) && one["controller"] == true
+            desired.as_ref().is_some_and(|desired| text(one, "/uid") == text(desired, "/uid"))
+                && one["controller"] == true
         };
-        if own.len() == usize::from(wanted.is_some()) && own.iter().all(is_right) {
+        if own.len() == usize::from(desired.is_some()) && own.iter().all(is_right) {
             return Vec::new();
         }
-        kept.extend(&wanted);
-        let kept: Vec<Value> = kept.into_iter().cloned().collect();
+        others.extend(&desired);
+        let others: Vec<Value> = others.into_iter().cloned().collect();
         let mut new = claim.clone();
-        meta::set(&mut new, "ownerReferences", (!kept.is_empty()).then(|| kept.into()));
+        meta::set(&mut new, "ownerReferences", (!others.is_empty()).then(|| others.into()));
         let update = Action::Update { kind: &PERSISTENT_VOLUME_CLAIM, part: "", object: new };
         foreign.then(|| self.ignored(claim)).into_iter().chain([update]).collect()
     }
@@ -149,12 +144,12 @@ impl Set<'_> {
              policy is ignored for this claim",
             meta::name(claim)
         );
-        News::warning("ConflictingController", message).tell(self.set, NAME)
+        PendingEvent::warning("ConflictingController", message).record(self.set, NAME)
     }
 }
 
 /// Builds a claim from a template, adding the set's selector labels.
-fn made(set: &Value, template: &Value, name: String) -> Value {
+fn from_template(set: &Value, template: &Value, name: String) -> Value {
     let mut labels = json!({});
     for (key, value) in entries(template, "/metadata/labels").chain(entries(set, "/spec/selector/matchLabels")) {
         labels[key] = value.clone();
@@ -173,19 +168,19 @@ fn is(reference: &Value, kind: &str, name: &str) -> bool {
     text(reference, "/kind") == kind && text(reference, "/name") == name
 }
 
-fn goes_scaled(set: &Value) -> bool {
+fn deletes_when_scaled(set: &Value) -> bool {
     text(set, "/spec/persistentVolumeClaimRetentionPolicy/whenScaled") == "Delete"
 }
 
-fn goes_deleted(set: &Value) -> bool {
+fn deletes_with_set(set: &Value) -> bool {
     text(set, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted") == "Delete"
 }
 
 /// Returns whether an action writes a claim. Such writes trigger no watch, so the key must be requeued.
-pub(super) fn concerns(action: &Action) -> bool {
+pub(super) fn writes_claim(action: &Action) -> bool {
     match action {
         Action::Create { kind, .. } | Action::Update { kind, .. } => std::ptr::eq(*kind, &PERSISTENT_VOLUME_CLAIM),
-        Action::Then(first, _) => concerns(first),
+        Action::Then(first, _) => writes_claim(first),
         _ => false,
     }
 }

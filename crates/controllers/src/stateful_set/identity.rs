@@ -1,14 +1,15 @@
 //! A StatefulSet pod's identity: name, ordinal, hostname and revision.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#pod-identity>.
 
-use api::{
-    kinds::{pod::POD, read::text},
-    meta,
-};
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::{Value, json};
 
 use super::claims;
-use crate::{Action, Patch, Preconditions, Target, history::template_of, workload::pod_of};
+use crate::controller_revision::template_of;
+use crate::workload::pod_of;
+use crate::{Action, Patch, Preconditions, Target};
 
 /// Pod label: the pod's name, so that a Service can select it alone.
 const NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";

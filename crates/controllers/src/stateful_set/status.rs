@@ -1,14 +1,15 @@
 //! Computes a StatefulSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/#StatefulSetStatus>.
 
-use api::{
-    kinds::{read::text, workload::count},
-    meta,
-};
+use api::kinds::read::text;
+use api::kinds::workload::count;
+use api::meta;
 use serde_json::{Value, json};
 
-use super::{identity::revision_of, steps::Set};
-use crate::{view::Object, workload::set_count};
+use super::identity::revision_of;
+use super::steps::Set;
+use crate::view::Object;
+use crate::workload::set_count;
 
 impl Set<'_> {
     fn counted(&self, is: impl Fn(&Object) -> bool) -> i64 {
@@ -25,7 +26,7 @@ impl Set<'_> {
         let (all, updated) = (self.counted(|_| true), self.of_revision(self.update));
         let (ready, update) = (self.counted(|pod| self.is_ready(pod)), meta::name(self.update));
         let rolling = text(self.set, "/spec/updateStrategy/type") == "RollingUpdate";
-        if rolling && [updated, ready, all] == [self.wanted(); 3] {
+        if rolling && [updated, ready, all] == [self.desired_replicas(); 3] {
             (current, name) = (updated, update);
         }
         let available = self.counted(|pod| self.is_available(pod));

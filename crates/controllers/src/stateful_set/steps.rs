@@ -4,28 +4,19 @@
 //! First, missing pods are created in ascending order. Then excess pods are deleted, and finally outdated pods, both in
 //! descending order. `OrderedReady` takes one step at a time and stops at the first unavailable pod.
 
-use api::{
-    kinds::{
-        pod::{POD, is_terminal},
-        read::text,
-        workload::{count, percent},
-    },
-    meta,
-};
+use api::kinds::pod::{POD, is_terminal};
+use api::kinds::read::text;
+use api::kinds::workload::{count, percent};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::{
-    NAME,
-    claims::{self, Lack},
-    identity::{self, name_of, ordinal_of, revision_of},
-    start,
-};
-use crate::{
-    Action, Plan, View,
-    view::Object,
-    workload::{News, available_at, batch, end_pod, ready_since, sooner},
-};
+use super::claims::{self, ClaimBlocker};
+use super::identity::{self, name_of, ordinal_of, revision_of};
+use super::{NAME, start};
+use crate::view::Object;
+use crate::workload::{PendingEvent, available_at, batch, delete_pod_then, ready_since, sooner};
+use crate::{Action, Plan, View};
 
 /// The maximum number of pods created or deleted per run. Same as upstream.
 const BURST: usize = 500;
@@ -35,7 +26,7 @@ const BURST: usize = 500;
 const SLOTS_MAX: i64 = 100_000;
 
 /// The retry delay when an unrelated pod has the name. No watch reports when the name becomes free.
-const TAKEN_PAUSE: SignedDuration = SignedDuration::from_secs(10);
+const CONFLICT_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
 
 /// A StatefulSet and its pods, for one run.
 pub(super) struct Set<'a> {
@@ -69,7 +60,7 @@ impl Step {
 
 impl Set<'_> {
     /// Returns the desired replica count.
-    pub(super) fn wanted(&self) -> i64 {
+    pub(super) fn desired_replicas(&self) -> i64 {
         count(self.set, "/spec/replicas")
     }
 
@@ -84,7 +75,7 @@ impl Set<'_> {
         text(pod, "/status/phase") == "Running" && at.is_some_and(|at| at <= self.now)
     }
 
-    fn is_well(&self, pod: &Value) -> bool {
+    fn is_healthy(&self, pod: &Value) -> bool {
         self.is_available(pod) && !meta::is_being_deleted(pod)
     }
 
@@ -101,9 +92,10 @@ impl Set<'_> {
         let least = count(self.set, "/spec/minReadySeconds");
         let later = self.pods.iter().filter_map(|pod| available_at(pod, least)).filter(|at| *at > self.now).min();
         let missing = slots.iter().find(|slot| slot.pod.is_none());
-        let taken = missing.filter(|slot| self.is_taken(slot.ordinal)).map(|_| self.now.saturating_add(TAKEN_PAUSE));
+        let taken =
+            missing.filter(|slot| self.is_taken(slot.ordinal)).map(|_| self.now.saturating_add(CONFLICT_RETRY_DELAY));
         let actions = self.actions(&slots);
-        let again = actions.iter().any(claims::concerns).then_some(self.now);
+        let again = actions.iter().any(claims::writes_claim).then_some(self.now);
         Plan { actions, wake_at: sooner(again, sooner(later, taken.and_then(Result::ok))) }
     }
 
@@ -113,10 +105,10 @@ impl Set<'_> {
         if blocked {
             return actions;
         }
-        let (ends, blocked) = self.shrink(slots, &condemned);
-        actions.extend(ends);
+        let (deletions, blocked) = self.shrink(slots, &condemned);
+        actions.extend(deletions);
         if !blocked && text(self.set, "/spec/updateStrategy/type") != "OnDelete" {
-            actions.extend(self.renew(slots));
+            actions.extend(self.roll(slots));
         }
         actions
     }
@@ -124,7 +116,7 @@ impl Set<'_> {
     /// Returns the desired ordinals in ascending order.
     fn slots(&self) -> Vec<Slot> {
         let first = start(self.set);
-        let numbers = first..first + self.wanted().min(SLOTS_MAX);
+        let numbers = first..first + self.desired_replicas().min(SLOTS_MAX);
         let mut slots: Vec<Slot> = numbers.map(|ordinal| Slot { ordinal, pod: None }).collect();
         for pod in self.pods {
             let index = ordinal_of(self.set, pod).map(|ordinal| usize::try_from(ordinal - first));
@@ -137,9 +129,9 @@ impl Set<'_> {
 
     /// Returns the pods outside the desired ordinals, highest first.
     fn condemned(&self) -> Vec<&Object> {
-        let wanted = start(self.set)..start(self.set) + self.wanted();
+        let desired = start(self.set)..start(self.set) + self.desired_replicas();
         let numbered = self.pods.iter().filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)));
-        let mut others: Vec<(i64, &Object)> = numbered.filter(|(ordinal, _)| !wanted.contains(ordinal)).collect();
+        let mut others: Vec<(i64, &Object)> = numbered.filter(|(ordinal, _)| !desired.contains(ordinal)).collect();
         others.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         others.into_iter().map(|(_, pod)| pod).collect()
     }
@@ -151,11 +143,11 @@ impl Set<'_> {
         let mut actions = Vec::new();
         for slot in slots {
             let step = match &slot.pod {
-                Some(pod) => self.look_after(pod),
+                Some(pod) => self.sync_pod(pod),
                 None if may_make == 0 => Step::of(None, true),
                 None => {
                     may_make -= 1;
-                    self.step_in(slot.ordinal)
+                    self.create_missing(slot.ordinal)
                 }
             };
             actions.extend(step.actions);
@@ -167,17 +159,17 @@ impl Set<'_> {
     }
 
     /// Creates a missing pod once its name is free and its claims exist. Reports an earlier failure.
-    fn step_in(&self, ordinal: i64) -> Step {
+    fn create_missing(&self, ordinal: i64) -> Step {
         if self.is_taken(ordinal) {
             return Step::of(None, true);
         }
-        match self.lack(ordinal) {
-            Some(Lack::Missing(make)) => Step::of(make, true),
-            Some(Lack::Going(why)) => Step::of([self.refused(ordinal, &why)], true),
-            Some(Lack::Stale) => Step::of(None, true),
+        match self.claim_blocker(ordinal) {
+            Some(ClaimBlocker::Missing(make)) => Step::of(make, true),
+            Some(ClaimBlocker::Terminating(why)) => Step::of([self.failed_create(ordinal, &why)], true),
+            Some(ClaimBlocker::Stale) => Step::of(None, true),
             None => {
-                let refused = self.view.failure().map(|why| self.refused(ordinal, why));
-                Step::of(refused.into_iter().chain([self.make(ordinal)]), true)
+                let failed_create = self.view.failure().map(|why| self.failed_create(ordinal, why));
+                Step::of(failed_create.into_iter().chain([self.create_pod(ordinal)]), true)
             }
         }
     }
@@ -187,15 +179,15 @@ impl Set<'_> {
         self.view.get(&POD, meta::namespace(self.set), &name_of(self.set, ordinal)).is_some()
     }
 
-    fn look_after(&self, pod: &Object) -> Step {
+    fn sync_pod(&self, pod: &Object) -> Step {
         if is_terminal(pod) {
-            return Step::of((!meta::is_being_deleted(pod)).then(|| self.end(pod)), true);
+            return Step::of((!meta::is_being_deleted(pod)).then(|| self.delete_pod(pod)), true);
         }
         let mut actions = self.own_claims(pod);
         if text(pod, "/status/phase") == "Pending" && !meta::is_being_deleted(pod) {
             actions.extend(ordinal_of(self.set, pod).map(|ordinal| self.missing(ordinal)).unwrap_or_default());
         }
-        if !self.is_well(pod) && self.in_order() {
+        if !self.is_healthy(pod) && self.in_order() {
             return Step { actions, blocks: true };
         }
         actions.extend(identity::repair(pod));
@@ -211,35 +203,38 @@ impl Set<'_> {
             return (owned, true);
         }
         if !self.in_order() {
-            let ends = condemned.iter().filter(|pod| !meta::is_being_deleted(pod)).take(BURST).map(|pod| self.end(pod));
-            return (ends.collect(), false);
+            let deletions =
+                condemned.iter().filter(|pod| !meta::is_being_deleted(pod)).take(BURST).map(|pod| self.delete_pod(pod));
+            return (deletions.collect(), false);
         }
         let Some(pod) = condemned.first() else { return (Vec::new(), false) };
-        let wanted = slots.iter().filter_map(|slot| slot.pod.as_ref());
-        let ill = wanted.chain(condemned.iter().rev().copied()).find(|pod| !self.is_well(pod));
-        let is_first_ill = ill.is_some_and(|ill| meta::uid(ill) == meta::uid(pod));
-        let goes = !meta::is_being_deleted(pod) && (self.is_available(pod) || is_first_ill);
-        (goes.then(|| self.end(pod)).into_iter().collect(), true)
+        let desired = slots.iter().filter_map(|slot| slot.pod.as_ref());
+        let unhealthy = desired.chain(condemned.iter().rev().copied()).find(|pod| !self.is_healthy(pod));
+        let is_first_unhealthy = unhealthy.is_some_and(|unhealthy| meta::uid(unhealthy) == meta::uid(pod));
+        let should_delete = !meta::is_being_deleted(pod) && (self.is_available(pod) || is_first_unhealthy);
+        (should_delete.then(|| self.delete_pod(pod)).into_iter().collect(), true)
     }
 
     /// Deletes pods of old revisions so that they are recreated.
-    fn renew(&self, slots: &[Slot]) -> Vec<Action> {
+    fn roll(&self, slots: &[Slot]) -> Vec<Action> {
         let partition = usize::try_from(count(self.set, "/spec/updateStrategy/rollingUpdate/partition"));
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
         match self.set.pointer("/spec/updateStrategy/rollingUpdate/maxUnavailable") {
-            Some(most) if !most.is_null() => self.renew_several(slots, percent::of(most, self.wanted(), false).max(1)),
-            _ => self.renew_one(slots).into_iter().collect(),
+            Some(most) if !most.is_null() => {
+                self.roll_several(slots, percent::of(most, self.desired_replicas(), false).max(1))
+            }
+            _ => self.roll_one(slots).into_iter().collect(),
         }
     }
 
     /// Deletes the highest outdated pod, unless a pod above it is unhealthy.
-    fn renew_one(&self, slots: &[Slot]) -> Option<Action> {
+    fn roll_one(&self, slots: &[Slot]) -> Option<Action> {
         for slot in slots.iter().rev() {
             let pod = slot.pod.as_ref()?;
             if self.is_old(pod) && !meta::is_being_deleted(pod) {
-                return Some(self.end(pod));
+                return Some(self.delete_pod(pod));
             }
-            if !self.is_well(pod) {
+            if !self.is_healthy(pod) {
                 return None;
             }
         }
@@ -248,13 +243,13 @@ impl Set<'_> {
 
     /// Deletes outdated pods, highest first, within `maxUnavailable`. Unhealthy outdated pods count only once they are
     /// being replaced, so a broken revision can be rolled back.
-    fn renew_several(&self, slots: &[Slot], most: i64) -> Vec<Action> {
+    fn roll_several(&self, slots: &[Slot], most: i64) -> Vec<Action> {
         let is_old = |pod: &Object| self.is_old(pod) && !meta::is_being_deleted(pod);
-        let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_well(pod));
+        let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_healthy(pod));
         let missing = slots.iter().filter(is_missing).count();
         let allowed = usize::try_from(most).unwrap_or_default().saturating_sub(missing).min(BURST);
         let old = slots.iter().rev().filter_map(|slot| slot.pod.as_ref()).filter(|pod| is_old(pod));
-        old.take(allowed).map(|pod| self.end(pod)).collect()
+        old.take(allowed).map(|pod| self.delete_pod(pod)).collect()
     }
 
     fn is_old(&self, pod: &Value) -> bool {
@@ -273,24 +268,25 @@ impl Set<'_> {
         if ordinal < start(self.set) + below { self.current } else { self.update }
     }
 
-    fn make(&self, ordinal: i64) -> Action {
+    fn create_pod(&self, ordinal: i64) -> Action {
         let made = identity::make(self.set, self.revision(ordinal), ordinal);
         let (name, set) = (name_of(self.set, ordinal), meta::name(self.set));
-        let news = News::normal("SuccessfulCreate", format!("create Pod {name} in StatefulSet {set} successful"));
-        made.then(news.tell(self.set, NAME))
+        let event =
+            PendingEvent::normal("SuccessfulCreate", format!("create Pod {name} in StatefulSet {set} successful"));
+        made.then(event.record(self.set, NAME))
     }
 
-    fn not_made(&self, ordinal: i64, why: &str) -> String {
+    fn create_error(&self, ordinal: i64, why: &str) -> String {
         let (name, set) = (name_of(self.set, ordinal), meta::name(self.set));
         format!("create Pod {name} in StatefulSet {set} failed error: {why}")
     }
 
-    fn refused(&self, ordinal: i64, why: &str) -> Action {
-        News::warning("FailedCreate", self.not_made(ordinal, why)).tell(self.set, NAME)
+    fn failed_create(&self, ordinal: i64, why: &str) -> Action {
+        PendingEvent::warning("FailedCreate", self.create_error(ordinal, why)).record(self.set, NAME)
     }
 
-    fn end(&self, pod: &Value) -> Action {
+    fn delete_pod(&self, pod: &Value) -> Action {
         let message = format!("delete Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(self.set));
-        end_pod(pod, News::normal("SuccessfulDelete", message).tell(self.set, NAME))
+        delete_pod_then(pod, PendingEvent::normal("SuccessfulDelete", message).record(self.set, NAME))
     }
 }

@@ -1,10 +1,12 @@
 //! StatefulSet tests on a simulated cluster.
 
-use api::{kinds::Kind, meta};
+use api::kinds::Kind;
+use api::meta;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{Key, world::World};
+use crate::Key;
+use crate::world::World;
 
 const TEMPLATE: &str = r#"{"metadata":{"labels":{"app":"x"}},"spec":{"containers":[{"name":"c","image":"a:1"}]}}"#;
 
@@ -64,7 +66,7 @@ impl Cluster {
     }
 
     /// Marks a pod as not ready.
-    fn sicken(&mut self, pod: &str) -> &mut Self {
+    fn make_unready(&mut self, pod: &str) -> &mut Self {
         self.change(pod, json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } }))
     }
 
@@ -72,12 +74,12 @@ impl Cluster {
     fn step(&mut self) -> String {
         self.second += 1;
         self.world = std::mem::take(&mut self.world).at(self.second);
-        let told = self.world.step(&CONTROLLER, &key());
+        let actions = self.world.step(&CONTROLLER, &key());
         let verb = |one: &String| {
             let made = one.strip_prefix("create pods n/").map(|name| format!("+{name}"));
             made.or_else(|| one.strip_prefix("delete pods n/").map(|name| format!("-{}", name.trim())))
         };
-        told.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
+        actions.iter().filter_map(verb).collect::<Vec<_>>().join(" ")
     }
 
     /// Reconciles repeatedly and returns each run's pod changes. Pods become ready at once.
@@ -138,15 +140,15 @@ fn scales_down_from_highest_while_healthy() {
     let mut cluster = Cluster::settled(4, json!({}));
     assert_eq!(cluster.scale(1).settle(), "-web-3, -web-2, -web-1");
     let mut ill = Cluster::settled(3, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-0").step(), "", "a remaining pod is unhealthy");
+    assert_eq!(ill.scale(1).make_unready("web-0").step(), "", "a remaining pod is unhealthy");
     let mut ill = Cluster::settled(4, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-2").sicken("web-3").step(), "", "another excess pod is unhealthy");
+    assert_eq!(ill.scale(1).make_unready("web-2").make_unready("web-3").step(), "", "another excess pod is unhealthy");
     let mut ill = Cluster::settled(3, json!({}));
-    assert_eq!(ill.scale(1).sicken("web-2").step(), "-web-2", "the excess pod is the only unhealthy one");
+    assert_eq!(ill.scale(1).make_unready("web-2").step(), "-web-2", "the excess pod is the only unhealthy one");
     assert_eq!(Cluster::settled(3, parallel()).scale(0).step(), "-web-2 -web-1 -web-0");
     let mut moved = Cluster::settled(2, json!({}));
-    let told = moved.edit(&|set| set["spec"]["ordinals"] = json!({ "start": 1 })).settle();
-    assert_eq!(told, "+web-2, -web-0");
+    let actions = moved.edit(&|set| set["spec"]["ordinals"] = json!({ "start": 1 })).settle();
+    assert_eq!(actions, "+web-2, -web-0");
 }
 
 #[test]
@@ -177,9 +179,9 @@ fn recreates_terminal_pods() {
 
 #[test]
 fn updates_from_highest_ordinal() {
-    let check = |change: Value, told: &str, images: &str| {
+    let check = |change: Value, actions: &str, images: &str| {
         let mut cluster = Cluster::settled(3, change);
-        assert_eq!(cluster.set_image("a:2").settle(), told);
+        assert_eq!(cluster.set_image("a:2").settle(), actions);
         assert_eq!(cluster.images(), images);
     };
     let all = "-web-2, +web-2, -web-1, +web-1, -web-0, +web-0";
@@ -201,8 +203,8 @@ fn pod_below_partition_keeps_old_revision() {
         cluster.world = std::mem::take(&mut cluster.world).without(&POD, "n", pod);
     }
     assert_eq!((cluster.settle().as_str(), cluster.images().as_str()), ("+web-0, +web-2", "a:1 a:1 a:2"));
-    let told = cluster.edit(&|set| set["spec"]["updateStrategy"]["rollingUpdate"]["partition"] = 0.into()).settle();
-    assert_eq!((told.as_str(), cluster.images().as_str()), ("-web-1, +web-1, -web-0, +web-0", "a:2 a:2 a:2"));
+    let actions = cluster.edit(&|set| set["spec"]["updateStrategy"]["rollingUpdate"]["partition"] = 0.into()).settle();
+    assert_eq!((actions.as_str(), cluster.images().as_str()), ("-web-1, +web-1, -web-0, +web-0", "a:2 a:2 a:2"));
     let mut deleted = Cluster::settled(2, json!({ "updateStrategy": { "type": "OnDelete" } }));
     deleted.set_image("a:2").settle();
     deleted.world = std::mem::take(&mut deleted.world).without(&POD, "n", "web-0");
@@ -278,23 +280,23 @@ fn status_reports_update_progress() {
     cluster.edit(&|set| set["spec"]["updateStrategy"]["rollingUpdate"]["partition"] = 0.into()).settle();
     assert_eq!(counts(&cluster), [2, 2, 2, 2, 2]);
     assert_eq!(cluster.status()["currentRevision"], cluster.status()["updateRevision"]);
-    cluster.sicken("web-1").step();
+    cluster.make_unready("web-1").step();
     assert_eq!(counts(&cluster), [2, 1, 1, 2, 2]);
 }
 
 #[test]
 fn keeps_revision_history() {
     let mut cluster = Cluster::settled(1, json!({ "revisionHistoryLimit": 1 }));
-    let kept = |cluster: &Cluster| {
+    let retained = |cluster: &Cluster| {
         cluster.revisions().iter().map(|(number, image)| format!("{number}={image}")).collect::<Vec<_>>().join(" ")
     };
-    assert_eq!(kept(&cluster), "1=a:1");
+    assert_eq!(retained(&cluster), "1=a:1");
     cluster.set_image("a:2").settle();
-    assert_eq!(kept(&cluster), "1=a:1 2=a:2");
+    assert_eq!(retained(&cluster), "1=a:1 2=a:2");
     cluster.set_image("a:1").settle();
-    assert_eq!(kept(&cluster), "2=a:2 3=a:1", "a reused revision is renumbered");
+    assert_eq!(retained(&cluster), "2=a:2 3=a:1", "a reused revision is renumbered");
     cluster.set_image("a:3").settle();
-    assert_eq!(kept(&cluster), "3=a:1 4=a:3", "the oldest revision beyond the limit is deleted");
+    assert_eq!(retained(&cluster), "3=a:1 4=a:3", "the oldest revision beyond the limit is deleted");
     let revision = cluster.world.list(&CONTROLLER_REVISION, "n").next().expect("a revision");
     assert_eq!(revision["data"]["spec"]["template"]["$patch"], "replace");
     assert_eq!(meta::label(&revision, "app"), Some("x"));
@@ -303,9 +305,9 @@ fn keeps_revision_history() {
 #[test]
 fn revision_name_collision_changes_hash() {
     let name = text(&Cluster::settled(1, json!({})).set(), "/status/updateRevision").to_owned();
-    let stranger = json!({ "metadata": { "name": name }, "data": {}, "revision": 1 });
+    let unrelated = json!({ "metadata": { "name": name }, "data": {}, "revision": 1 });
     let mut other = Cluster::new(1, json!({}));
-    other.world.create(&CONTROLLER_REVISION, "n", stranger);
+    other.world.create(&CONTROLLER_REVISION, "n", unrelated);
     other.settle();
     assert_eq!((other.status()["collisionCount"].clone(), other.revisions().len()), (json!(1), 2));
     assert_ne!(text(&other.set(), "/status/updateRevision"), name);
@@ -355,7 +357,7 @@ fn claims_are_created_first_and_outlive_pod() {
     assert_eq!(cluster.scale(1).settle(), "-web-1");
     assert_eq!(owned(&cluster), "data-web-0= data-web-1= log-web-0= log-web-1=");
     let woken = |name: &str, after: Option<Value>| {
-        cluster.world.woken(&CONTROLLER, &PERSISTENT_VOLUME_CLAIM, "n", name, Some(json!({})), after)
+        cluster.world.enqueued(&CONTROLLER, &PERSISTENT_VOLUME_CLAIM, "n", name, Some(json!({})), after)
     };
     assert_eq!(woken("data-web-7", None), [key()]);
     assert_eq!(woken("data-web-7", Some(json!({}))), []);
@@ -380,8 +382,8 @@ fn claim_owners_follow_retention_policy() {
     check("Delete", "Delete", all, "data-web-0=web data-web-1=web-1 log-web-0=web log-web-1=web-1");
     let mut other = claiming(1, "Delete", "Delete");
     other.settle();
-    let kept = json!({ "whenDeleted": "Retain", "whenScaled": "Retain" });
-    other.edit(&|set| set["spec"]["persistentVolumeClaimRetentionPolicy"] = kept.clone()).settle();
+    let retained = json!({ "whenDeleted": "Retain", "whenScaled": "Retain" });
+    other.edit(&|set| set["spec"]["persistentVolumeClaimRetentionPolicy"] = retained.clone()).settle();
     assert_eq!(owned(&other), "data-web-0= log-web-0=", "the policy may change");
 }
 
@@ -411,9 +413,9 @@ fn terminating_claim_blocks_pod() {
     let going = json!({ "metadata": { "name": "log-web-0", "deletionTimestamp": "2026-01-01T00:00:00Z" }, "spec": {} });
     cluster.world.create(&PERSISTENT_VOLUME_CLAIM, "n", going);
     assert_eq!((cluster.settle().as_str(), owned(&cluster).as_str()), ("", "data-web-0= log-web-0="));
-    let told = cluster.world.told(&CONTROLLER, &key());
+    let actions = cluster.world.planned(&CONTROLLER, &key());
     let why = "event FailedCreate: create Pod web-0 in StatefulSet web failed error: pvc log-web-0 is being deleted";
-    assert_eq!(told, [why]);
+    assert_eq!(actions, [why]);
     cluster.world = std::mem::take(&mut cluster.world).without(&PERSISTENT_VOLUME_CLAIM, "n", "log-web-0");
     assert_eq!((cluster.settle().as_str(), owned(&cluster).as_str()), ("+web-0", "data-web-0= log-web-0="));
 }
@@ -423,11 +425,11 @@ fn reports_claim_create_failure() {
     let mut cluster = claiming(1, "Retain", "Retain");
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("exceeded quota");
-    let told = cluster.world.told(&CONTROLLER, &key());
+    let actions = cluster.world.planned(&CONTROLLER, &key());
     let why =
         "event FailedCreate: create Claim data-web-0 for Pod web-0 in StatefulSet web failed error: exceeded quota";
-    assert!(told.iter().any(|one| one == why), "{told:?}");
-    assert!(told.iter().any(|one| one == "create persistentvolumeclaims n/log-web-0"), "{told:?}");
+    assert!(actions.iter().any(|one| one == why), "{actions:?}");
+    assert!(actions.iter().any(|one| one == "create persistentvolumeclaims n/log-web-0"), "{actions:?}");
 }
 
 #[test]
@@ -435,9 +437,9 @@ fn reports_pod_create_failure() {
     let mut cluster = Cluster::new(1, json!({}));
     cluster.step();
     cluster.world = std::mem::take(&mut cluster.world).failed("exceeded quota");
-    let told = cluster.world.told(&CONTROLLER, &key());
+    let actions = cluster.world.planned(&CONTROLLER, &key());
     let why = "event FailedCreate: create Pod web-0 in StatefulSet web failed error: exceeded quota";
-    assert!(told.iter().any(|one| one == why), "{told:?}");
+    assert!(actions.iter().any(|one| one == why), "{actions:?}");
 }
 
 #[test]
@@ -477,6 +479,6 @@ fn owned_object_changes_enqueue_set() {
     let orphan = |name: &str| {
         Cluster::settled(1, json!({})).world.with(&POD, "n", name, json!({ "metadata": { "labels": { "app": "x" } } }))
     };
-    let taken = |name: &str| orphan(name).told(&CONTROLLER, &Key::new("n", format!("orphan/{name}"))).len();
+    let taken = |name: &str| orphan(name).planned(&CONTROLLER, &Key::new("n", format!("orphan/{name}"))).len();
     assert_eq!((taken("web-1"), taken("other-1")), (1, 0));
 }

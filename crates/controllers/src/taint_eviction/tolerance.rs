@@ -1,9 +1,7 @@
 //! Computes how long a pod tolerates a node's taints.
 
-use api::{
-    kinds::read::{items, text},
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::meta;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
@@ -19,12 +17,12 @@ pub(crate) enum Tolerance {
 impl Tolerance {
     /// Evaluates a pod against all the taints.
     pub(crate) fn of(pod: &Value, taints: &[&Value]) -> Self {
-        let ends = taints.iter().filter_map(|taint| match wait(pod, taint) {
+        let deadlines = taints.iter().filter_map(|taint| match wait(pod, taint) {
             None => Some(Timestamp::MIN),
             Some(None) => None,
             Some(Some(wait)) => Some(added(taint).checked_add(wait).unwrap_or(Timestamp::MAX)),
         });
-        ends.min().map_or(Self::Forever, Self::Until)
+        deadlines.min().map_or(Self::Forever, Self::Until)
     }
 
     /// Returns the shortest toleration, or `None` if all are unlimited or a taint is not tolerated.

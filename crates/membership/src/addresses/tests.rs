@@ -12,9 +12,9 @@ fn member(id: u64, role: Role, ip: &str) -> Member {
     at(ip).apply_to(&fixture::member(id, role))
 }
 
-fn outcome(member: &Member, wanted: &Addresses, others: &[&Member]) -> &'static str {
+fn outcome(member: &Member, requested: &Addresses, others: &[&Member]) -> &'static str {
     let reserved = ["10.42.0.0/16", "10.43.0.0/16", "fd00:43::/112"].map(|range| range.parse().unwrap());
-    match validate(member, wanted, others, &reserved) {
+    match validate(member, requested, others, &reserved) {
         Ok(()) => "ok",
         Err(AddressError::TooMany) => "too many",
         Err(AddressError::NotUnicast(_)) => "not unicast",

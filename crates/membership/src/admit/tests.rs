@@ -1,6 +1,6 @@
 //! Tests admission, rejection and removal against a real store.
 
-use store::{Entry, Outcome, Refusal, State};
+use store::{CommandRejection, Entry, Outcome, State};
 
 use super::*;
 use crate::member::{are_unchanged, count};
@@ -46,7 +46,7 @@ impl World {
         let mut world = Self { state: State::default(), index: 0 };
         let cluster = test_cluster();
         let first = Member { pod_ranges: first_pod_ranges(&cluster), role: Role::Voter, ..plain(1, "n1") };
-        assert!(world.apply(found(&cluster, &first, &[("node-ca", vec![1])], RequestId(1))));
+        assert!(world.apply(bootstrap(&cluster, &first, &[("node-ca", vec![1])], RequestId(1))));
         let tokens =
             [("many", false, NOW + 1), ("once", true, NOW + 1), ("old", false, NOW), ("worker", false, NOW + 1)];
         for (id, once, expires) in tokens {
@@ -65,10 +65,10 @@ impl World {
         matches!(applied.outcome, Outcome::Applied { .. })
     }
 
-    fn admit(&mut self, candidate: &Candidate) -> Result<Member, Refused> {
+    fn admit(&mut self, candidate: &Candidate) -> Result<Member, AdmissionError> {
         let request = RequestId(u128::from(self.index) + 1_000);
         match admit(&self.state.view(), candidate, NOW, request)? {
-            Admission::Already(member) => Ok(member),
+            Admission::AlreadyMember(member) => Ok(member),
             Admission::Admit { member, command, .. } => {
                 assert!(self.apply(command));
                 Ok(*member)
@@ -95,13 +95,13 @@ fn rejects_invalid_candidates_with_reason() {
     let mut world = World::new();
     let token =
         |id: &str, secret: &str| Candidate { token_id: id.into(), token_hash: secret.into(), ..candidate(9, "n9") };
-    assert_eq!(world.admit(&token("none", "secret")), Err(Refused::UnknownToken));
-    assert_eq!(world.admit(&token("many", "guess")), Err(Refused::WrongSecret));
-    assert_eq!(world.admit(&token("old", "secret")), Err(Refused::Expired));
-    let taken = Refused::NameTaken { name: "n1".into(), holder: NodeId(1) };
+    assert_eq!(world.admit(&token("none", "secret")), Err(AdmissionError::UnknownToken));
+    assert_eq!(world.admit(&token("many", "guess")), Err(AdmissionError::WrongSecret));
+    assert_eq!(world.admit(&token("old", "secret")), Err(AdmissionError::Expired));
+    let taken = AdmissionError::NameTaken { name: "n1".into(), holder: NodeId(1) };
     assert_eq!(world.admit(&candidate(9, "n1")), Err(taken));
     world.admit(&Candidate { token_id: "once".into(), ..candidate(2, "n2") }).unwrap();
-    assert_eq!(world.admit(&token("once", "secret")), Err(Refused::Used("n2".into())));
+    assert_eq!(world.admit(&token("once", "secret")), Err(AdmissionError::Used("n2".into())));
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn two_voters_cannot_use_one_token_twice() {
         Admission::Admit { command, .. } => {
             world.apply(Command { request: RequestId(world.index as u128 + 500), ..command })
         }
-        Admission::Already(_) => false,
+        Admission::AlreadyMember(_) => false,
     });
     assert_eq!(applied, [true, false]);
 }
@@ -139,10 +139,10 @@ fn removal_blocks_id_and_key_but_frees_name_and_range() {
     let mut world = World::new();
     let member = world.admit(&candidate(2, "n2")).unwrap();
     assert!(world.apply(remove(&member, RequestId(77))));
-    assert_eq!(world.admit(&candidate(2, "n2")), Err(Refused::Removed(NodeId(2))));
+    assert_eq!(world.admit(&candidate(2, "n2")), Err(AdmissionError::Removed(NodeId(2))));
     assert_eq!(removed(&world.state.view()), [(NodeId(2), KeyFingerprint([2; 32]))]);
     let stolen = Candidate { key: KeyFingerprint([2; 32]), ..candidate(3, "n3") };
-    assert_eq!(world.admit(&stolen), Err(Refused::Removed(NodeId(3))));
+    assert_eq!(world.admit(&stolen), Err(AdmissionError::Removed(NodeId(3))));
     assert_eq!(world.admit(&candidate(4, "n2")).unwrap().pod_ranges, member.pod_ranges);
 }
 
@@ -153,16 +153,19 @@ fn replace_removes_name_holder_in_same_transaction() {
     world.admit(&Candidate { replace: true, ..candidate(3, "n2") }).unwrap();
     let ids: Vec<_> = members(&world.state.view()).into_iter().map(|member| member.id.0).collect();
     assert_eq!(ids, [1, 3]);
-    assert_eq!(world.admit(&Candidate { replace: true, ..candidate(2, "n2") }), Err(Refused::Removed(NodeId(2))));
+    assert_eq!(
+        world.admit(&Candidate { replace: true, ..candidate(2, "n2") }),
+        Err(AdmissionError::Removed(NodeId(2)))
+    );
 }
 
 #[test]
 fn bootstrap_happens_once() {
     let mut world = World::new();
-    let command = found(&test_cluster(), &plain(5, "n5"), &[], RequestId(78));
+    let command = bootstrap(&test_cluster(), &plain(5, "n5"), &[], RequestId(78));
     world.index += 1;
     let applied = world.state.apply(Entry { index: world.index, term: 1 }, &command);
-    assert_eq!(applied.outcome, Outcome::Refused(Refusal::Guard(0)));
+    assert_eq!(applied.outcome, Outcome::Refused(CommandRejection::Guard(0)));
 }
 
 #[test]
@@ -170,13 +173,13 @@ fn token_determines_right_to_vote() {
     use VoterPreference::{Auto, Barred, Never, Prefer};
     let mut world = World::new();
     let rows = [("many", Auto, Auto), ("many", Never, Never), ("many", Barred, Never), ("worker", Prefer, Barred)];
-    for ((token, wish, expected), id) in rows.into_iter().zip(10..) {
-        let wishing = Candidate { token_id: token.into(), voter: wish, ..candidate(id, &format!("n{id}")) };
-        assert_eq!(world.admit(&wishing).unwrap().voter, expected, "{token}, {wish:?}");
+    for ((token, preference, expected), id) in rows.into_iter().zip(10..) {
+        let requesting = Candidate { token_id: token.into(), voter: preference, ..candidate(id, &format!("n{id}")) };
+        assert_eq!(world.admit(&requesting).unwrap().voter, expected, "{token}, {preference:?}");
     }
     // That would reduce the number of possible voters.
     let replacing = Candidate { token_id: "worker".into(), replace: true, ..candidate(20, "n10") };
-    assert_eq!(world.admit(&replacing), Err(Refused::WorkerOnly("n10".into())));
+    assert_eq!(world.admit(&replacing), Err(AdmissionError::WorkerOnly("n10".into())));
     assert!(world.admit(&Candidate { name: "n13".into(), ..replacing }).is_ok(), "a worker may replace a worker");
 }
 
@@ -190,8 +193,8 @@ fn worker_cannot_join_with_address_of_member_or_service() {
     };
     world.admit(&worker(2, "n2", "10.0.0.2:7443")).unwrap();
     let taken = world.admit(&worker(3, "n3", "10.0.0.2:7000"));
-    assert!(matches!(taken, Err(Refused::Address(AddressError::Taken(..)))), "{taken:?}");
+    assert!(matches!(taken, Err(AdmissionError::Address(AddressError::Taken(..)))), "{taken:?}");
     let service = world.admit(&worker(3, "n3", "10.43.0.1:7443"));
-    assert!(matches!(service, Err(Refused::Address(AddressError::Reserved(..)))), "{service:?}");
+    assert!(matches!(service, Err(AdmissionError::Address(AddressError::Reserved(..)))), "{service:?}");
     world.admit(&Candidate { replace: true, ..worker(3, "n2", "10.0.0.2:7443") }).unwrap();
 }

@@ -6,7 +6,7 @@ use super::*;
 use crate::{Role, fixture, remove};
 
 /// More removals than are stored individually.
-const GONE: u64 = MOST as u64 + 50;
+const REMOVED: u64 = FOLD_THRESHOLD as u64 + 50;
 
 fn key(id: u64) -> KeyFingerprint {
     let mut key = [0; 32];
@@ -24,8 +24,8 @@ fn apply(state: &mut State, guards: Vec<Guard>, ops: Vec<Op>) {
 /// Builds a state in which [`REMOVED`] members joined and were removed one after another.
 fn world(level: u32) -> State {
     let mut state = State::default();
-    apply(&mut state, Vec::new(), vec![features::found_with(level)]);
-    for id in 1..=GONE {
+    apply(&mut state, Vec::new(), vec![features::set_level(level)]);
+    for id in 1..=REMOVED {
         let member = crate::Member { key: key(id), ..fixture::member(id, Role::Worker) };
         apply(&mut state, Vec::new(), crate::admit::entry(&member));
         let command = remove(&member, RequestId(0));
@@ -40,23 +40,27 @@ fn space_is_bounded_and_no_member_is_forgotten() {
     let (guards, ops) = fold(&state.view()).unwrap();
     apply(&mut state, guards, ops);
     let view = state.view();
-    let mut kept: Vec<u64> = removed(&view).iter().map(|(id, _)| id.0).collect();
-    kept.sort_unstable();
-    assert_eq!(kept, (GONE - KEPT as u64 + 1..=GONE).collect::<Vec<_>>(), "the most recent are stored individually");
+    let mut retained: Vec<u64> = removed(&view).iter().map(|(id, _)| id.0).collect();
+    retained.sort_unstable();
+    assert_eq!(
+        retained,
+        (REMOVED - RETAINED as u64 + 1..=REMOVED).collect::<Vec<_>>(),
+        "the most recent are stored individually"
+    );
     assert!(fold(&view).is_none());
-    for id in 1..=GONE {
+    for id in 1..=REMOVED {
         assert!(is_former(&view, NodeId(id), key(0)) && is_former(&view, NodeId(0), key(id)), "{id} may come back");
     }
-    let strangers = (GONE + 1..GONE + 10_000).filter(|id| is_former(&view, NodeId(*id), key(*id)));
-    assert_eq!(strangers.count(), 0);
-    assert!(view.range("mesh/", None).count() <= KEPT + 1, "the removal records of folded members are deleted");
+    let unknown = (REMOVED + 1..REMOVED + 10_000).filter(|id| is_former(&view, NodeId(*id), key(*id)));
+    assert_eq!(unknown.count(), 0);
+    assert!(view.range("mesh/", None).count() <= RETAINED + 1, "the removal records of folded members are deleted");
 }
 
 #[test]
 fn does_not_fold_below_feature_level() {
     let state = world(LEVEL - 1);
     assert!(fold(&state.view()).is_none());
-    assert_eq!(removed(&state.view()).len() as u64, GONE);
+    assert_eq!(removed(&state.view()).len() as u64, REMOVED);
 }
 
 #[test]

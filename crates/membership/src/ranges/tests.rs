@@ -3,14 +3,14 @@
 use store::{Command, Entry, Outcome, RequestId, State};
 
 use super::*;
-use crate::{Member, Role, fixture, found};
+use crate::{Member, Role, bootstrap, fixture};
 
 fn net(text: &str) -> IpNet {
     text.parse().unwrap()
 }
 
 /// Builds a cluster with one machine at 192.168.1.5 and pods in 10.42.0.0/23, which fits two nodes.
-fn founded() -> State {
+fn bootstrapped() -> State {
     let cluster = Cluster {
         id: "c1".into(),
         incarnation: 0,
@@ -22,7 +22,7 @@ fn founded() -> State {
     let addresses = vec!["192.168.1.5:7443".parse().unwrap()];
     let first = Member { addresses, pod_ranges: vec![net("10.42.0.0/24")], ..fixture::member(1, Role::Voter) };
     let mut state = State::default();
-    state.apply(Entry { index: 1, term: 1 }, &found(&cluster, &first, &[], RequestId(1)));
+    state.apply(Entry { index: 1, term: 1 }, &bootstrap(&cluster, &first, &[], RequestId(1)));
     state
 }
 
@@ -33,7 +33,7 @@ fn put_in(state: &mut State, index: u64, (guards, ops): (Vec<Guard>, Vec<Op>)) -
 
 #[test]
 fn rejects_invalid_ranges_with_reason() {
-    let view = founded().view();
+    let view = bootstrapped().view();
     for (range, prefix, message) in [
         ("10.42.1.0/24", None, "10.42.1.0/24 overlaps with 10.42.0.0/23, which is in use: pods have it"),
         ("10.0.0.0/8", None, "10.0.0.0/8 overlaps with 10.42.0.0/23, which is in use: pods have it"),
@@ -52,7 +52,7 @@ fn rejects_invalid_ranges_with_reason() {
 
 #[test]
 fn allocates_from_added_range() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let mut taken = BTreeSet::from([net("10.42.0.0/24"), net("10.42.1.0/24")]);
     assert_eq!(free(&pools(&state.view()), &taken), None);
     let more = add(&state.view(), net("10.44.0.9/22"), Some(25), &[]).unwrap();
@@ -68,9 +68,13 @@ fn allocates_from_added_range() {
 
 #[test]
 fn existing_members_get_added_family() {
-    let mut state = founded();
+    let mut state = bootstrapped();
     let members = |state: &State| crate::member::members(&state.view());
-    assert_eq!(complete(&state.view(), &members(&state)), None, "no member lacks a family that the cluster does not have");
+    assert_eq!(
+        complete(&state.view(), &members(&state)),
+        None,
+        "no member lacks a family that the cluster does not have"
+    );
     let six = add(&state.view(), net("fd42::/48"), None, &[]).unwrap();
     assert!(put_in(&mut state, 2, six));
     let given = complete(&state.view(), &members(&state)).unwrap();

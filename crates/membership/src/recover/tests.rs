@@ -31,7 +31,7 @@ fn state() -> State {
     let mut state = State::default();
     let roles = [Role::Voter, Role::Voter, Role::Voter, Role::Standby, Role::Worker];
     for (id, role) in (1..).zip(roles) {
-        let mut command = crate::found(&cluster_of(0), &with_pods(id, role), &[], RequestId(id.into()));
+        let mut command = crate::bootstrap(&cluster_of(0), &with_pods(id, role), &[], RequestId(id.into()));
         command.guards.clear();
         apply(&mut state, &command);
     }
@@ -79,6 +79,6 @@ fn restore_leaves_one_new_member_that_may_reuse_name() {
 fn rejects_missing_cluster_or_member() {
     let (none, some) = (State::default(), state());
     let survive = |state: &State| survive(&state.view(), NodeId(8), &BTreeSet::new(), 1, RequestId(1)).unwrap_err();
-    assert_eq!(survive(&none), RecoveryRefused::Unfounded);
-    assert_eq!(survive(&some), RecoveryRefused::NoMember(NodeId(8)));
+    assert_eq!(survive(&none), RecoveryError::NoCluster);
+    assert_eq!(survive(&some), RecoveryError::NotMember(NodeId(8)));
 }

@@ -9,7 +9,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 
 fn quorum(voters: &[u64], learners: &[u64]) -> Quorum {
     let leader = voters.first().map(|id| NodeId(*id));
-    Quorum { leader, voters: ids(voters), learners: ids(learners), caught_up: ids(learners), rewound: ids(&[]) }
+    Quorum { leader, voters: ids(voters), learners: ids(learners), caught_up: ids(learners), rolled_back: ids(&[]) }
 }
 
 /// Executes the plan until it converges, and returns the steps.
@@ -90,9 +90,9 @@ fn zones_and_preferences_are_respected() {
     }
     members[3].voter = VoterPreference::Never;
     let state = Quorum { leader: Some(NodeId(1)), voters: ids(&[1]), ..Quorum::default() };
-    assert_eq!(wanted_voters(&members, &state, &ids(&[]), 3), ids(&[1, 5, 6]));
+    assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[1, 5, 6]));
     members[1].voter = VoterPreference::Prefer;
-    assert!(wanted_voters(&members, &state, &ids(&[]), 3).contains(&NodeId(2)));
+    assert!(desired_voters(&members, &state, &ids(&[]), 3).contains(&NodeId(2)));
 }
 
 /// Runs the plan for `count` members with the given voters and learners, and returns the final voters.
@@ -183,7 +183,7 @@ fn caught_up_standby_replaces_dead_voter_before_better_candidate() {
 
 #[test]
 fn rejects_removal_that_would_lose_quorum() {
-    for (count, voters, silent, leaver, expect) in [
+    for (count, voters, unreachable, leaver, expect) in [
         (1, &[1][..], &[][..], 1, Some("is the last member")),
         (3, &[1, 2, 3], &[3], 3, None),
         (3, &[1, 2, 3], &[3], 2, None),
@@ -195,11 +195,13 @@ fn rejects_removal_that_would_lose_quorum() {
     ] {
         let members: Vec<_> = (1..=count).map(|id| member(id, Role::Voter)).collect();
         let leaver = &members[leaver - 1];
-        let told = removable(&members, &quorum(voters, &[]), &ids(silent), leaver, MAX_VOTERS);
-        let told = told.err().map(|error| error.to_string());
+        let message = removable(&members, &quorum(voters, &[]), &ids(unreachable), leaver, MAX_VOTERS);
+        let message = message.err().map(|error| error.to_string());
         match expect {
-            None => assert_eq!(told, None, "{leaver:?}"),
-            Some(part) => assert!(told.as_ref().is_some_and(|told| told.contains(part)), "{told:?} lacks {part:?}"),
+            None => assert_eq!(message, None, "{leaver:?}"),
+            Some(part) => {
+                assert!(message.as_ref().is_some_and(|message| message.contains(part)), "{message:?} lacks {part:?}")
+            }
         }
     }
 }
@@ -226,7 +228,7 @@ fn dead_voter_is_not_replaced_by_dead_newcomer() {
 #[test]
 fn rolled_back_voter_is_demoted_and_promoted_again() {
     let mut members: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
-    let mut state = Quorum { rewound: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
+    let mut state = Quorum { rolled_back: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2]))));
     // As a learner it has no vote to lose. It first receives the log.
     state = Quorum { caught_up: ids(&[]), ..quorum(&[1, 2], &[3]) };
@@ -234,7 +236,7 @@ fn rolled_back_voter_is_demoted_and_promoted_again() {
     state.caught_up = ids(&[3]);
     assert_eq!(plan(&members, &state, &ids(&[]), 5), Some(Step::SetVoters(ids(&[1, 2, 3]))));
     // Without it, the remaining voters would have no quorum.
-    let state = Quorum { rewound: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
+    let state = Quorum { rolled_back: ids(&[3]), ..quorum(&[1, 2, 3], &[]) };
     let voters: Vec<_> = (1..=3).map(|id| member(id, Role::Voter)).collect();
     assert_eq!(plan(&voters, &state, &ids(&[2]), 5), None);
 }

@@ -18,7 +18,8 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use membership::{Member, Role};
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpStream;
@@ -66,10 +67,10 @@ pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration)
     let (context, deadline) = (node.context(), Instant::now() + limit);
     let live = node.live().borrow().clone();
     let mut members = ping::members(context);
-    let is_wanted = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
-    members.retain(|member| member.id == context.id() || is_wanted(member));
+    let should_probe = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
+    members.retain(|member| member.id == context.id() || should_probe(member));
     members.sort_by_key(|member| (member.id != context.id(), member.role != Role::Voter));
-    let tls = verifying_client(context).await.unwrap_or_else(unverified::client);
+    let tls = verifying_client(context).await.unwrap_or_else(tls_insecure::client);
     let probe_one = |member: Member| {
         let tls = tls.clone();
         async move { (member.name, probe(tls, member.api_addresses.first().copied()).await) }.boxed()

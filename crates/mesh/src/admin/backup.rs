@@ -7,12 +7,12 @@ use net_cluster::Channel;
 use tokio::sync::mpsc;
 use tracing::info;
 
-use super::Answer;
-use crate::command::backup::Taken;
+use super::AdminResponse;
+use crate::command::backup::BackupInfo;
 
 /// Number of buffered chunks: one is encoded while another is sent. A slow disk or pipe applies backpressure to the
 /// encoder.
-const PIECES: usize = 2;
+const BUFFERED_CHUNKS: usize = 2;
 
 /// Maximum frame size in bytes. A chunk may span several frames.
 const FRAME_BYTES: usize = 1 << 20;
@@ -20,20 +20,20 @@ const FRAME_BYTES: usize = 1 << 20;
 /// Sends the response, then the archive. On failure the channel closes without the final empty frame.
 pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
     let taken = Backup::take(node.context()).await;
-    let answer: Answer = match &taken {
+    let response: AdminResponse = match &taken {
         Ok(backup) => {
             let header = backup.header();
-            Ok(serde_json::to_value(Taken { cluster: header.cluster.clone(), revision: header.revision })?)
+            Ok(serde_json::to_value(BackupInfo { cluster: header.cluster.clone(), revision: header.revision })?)
         }
         Err(error) => Err(error.to_string()),
     };
-    channel.send(&serde_json::to_vec(&answer)?).await?;
+    channel.send(&serde_json::to_vec(&response)?).await?;
     let Ok(backup) = taken else { return Ok(channel.finish().await?) };
     info!(revision = backup.header().revision, "taking a backup");
-    let (sender, mut pieces) = mpsc::channel(PIECES);
+    let (sender, mut pieces) = mpsc::channel(BUFFERED_CHUNKS);
     // Encoding is CPU-bound, so keep it off the threads that serve clients.
-    let making = tokio::task::spawn_blocking(move || {
-        for piece in backup.pieces() {
+    let encoder = tokio::task::spawn_blocking(move || {
+        for piece in backup.chunks() {
             // The client may have disconnected.
             if sender.blocking_send(piece).is_err() {
                 return;
@@ -45,7 +45,7 @@ pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
             channel.send(frame).await?;
         }
     }
-    making.await.map_err(|error| anyhow!(error))?;
+    encoder.await.map_err(|error| anyhow!(error))?;
     channel.send(b"").await?;
     Ok(channel.finish().await?)
 }

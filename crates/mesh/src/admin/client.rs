@@ -10,44 +10,48 @@ use serde::de::DeserializeOwned;
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Answer, Request, SOCKET};
+use super::{AdminResponse, Request, SOCKET};
 
 /// How long to wait for a response. Sized for the slowest request, which is leaving the cluster.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often to poll for the socket of a node that is still starting. There is no event to wait for.
-const LOOK_PERIOD: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Sends a request to the running node and returns its response.
-pub(crate) async fn ask<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<T> {
-    exchange(connect(data_dir).await?, request, ANSWER_LIMIT).await
+pub(crate) async fn call<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<T> {
+    exchange(connect(data_dir).await?, request, RESPONSE_TIMEOUT).await
 }
 
 /// Like [`call`], with `limit` as the timeout.
-pub(crate) async fn ask_for<T: DeserializeOwned>(data_dir: &Path, request: &Request, limit: Duration) -> Result<T> {
+pub(crate) async fn call_with_timeout<T: DeserializeOwned>(
+    data_dir: &Path,
+    request: &Request,
+    limit: Duration,
+) -> Result<T> {
     exchange(connect(data_dir).await?, request, limit).await
 }
 
 /// Like [`call`], but also returns the channel, for frames that follow the response.
 pub(crate) async fn stream<T: DeserializeOwned>(data_dir: &Path, request: &Request) -> Result<(T, Channel)> {
-    talk(connect(data_dir).await?, request, ANSWER_LIMIT).await
+    send_request(connect(data_dir).await?, request, RESPONSE_TIMEOUT).await
 }
 
 /// Like [`call`], but first waits for the node to start.
-pub(crate) async fn ask_within<T: DeserializeOwned>(
+pub(crate) async fn call_when_running<T: DeserializeOwned>(
     data_dir: &Path,
     request: &Request,
-    patience: Duration,
+    startup_timeout: Duration,
 ) -> Result<T> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + startup_timeout;
     let stream = loop {
         match connect(data_dir).await {
             Ok(stream) => break stream,
             Err(error) if Instant::now() >= deadline => return Err(error),
-            Err(_) => sleep(LOOK_PERIOD).await,
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     };
-    exchange(stream, request, patience + ANSWER_LIMIT).await
+    exchange(stream, request, startup_timeout + RESPONSE_TIMEOUT).await
 }
 
 /// Returns whether the error means that no node is listening on the socket.
@@ -61,7 +65,9 @@ pub(crate) async fn running(data_dir: &Path) -> Result<bool> {
     match UnixStream::connect(&path).await {
         Ok(_) => Ok(true),
         Err(error) if is_absent(&error) => Ok(false),
-        Err(error) => Err(error).with_context(|| format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())),
+        Err(error) => Err(error).with_context(|| {
+            format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())
+        }),
     }
 }
 
@@ -80,23 +86,29 @@ async fn connect(data_dir: &Path) -> Result<UnixStream> {
              data directory",
             path.display()
         ),
-        Err(error) => Err(error).with_context(|| format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())),
+        Err(error) => Err(error).with_context(|| {
+            format!("cannot connect to {} (run this command as the user that runs mesh)", path.display())
+        }),
     }
 }
 
 async fn exchange<T: DeserializeOwned>(stream: UnixStream, request: &Request, limit: Duration) -> Result<T> {
-    talk(stream, request, limit).await.map(|(answer, _)| answer)
+    send_request(stream, request, limit).await.map(|(response, _)| response)
 }
 
-async fn talk<T: DeserializeOwned>(stream: UnixStream, request: &Request, limit: Duration) -> Result<(T, Channel)> {
+async fn send_request<T: DeserializeOwned>(
+    stream: UnixStream,
+    request: &Request,
+    limit: Duration,
+) -> Result<(T, Channel)> {
     let (reader, writer) = stream.into_split();
     let mut channel = Channel::new(reader, writer);
-    let ask = async {
+    let call = async {
         channel.send(&serde_json::to_vec(request)?).await?;
         channel.finish().await?;
         channel.receive().await?.ok_or_else(|| anyhow!("mesh exited before it responded"))
     };
-    let answer = timeout(limit, ask).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
-    let answer: Answer = serde_json::from_slice(&answer)?;
-    Ok((serde_json::from_value(answer.map_err(|words| anyhow!(words))?)?, channel))
+    let response = timeout(limit, call).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
+    let response: AdminResponse = serde_json::from_slice(&response)?;
+    Ok((serde_json::from_value(response.map_err(|message| anyhow!(message))?)?, channel))
 }

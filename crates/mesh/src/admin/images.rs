@@ -4,7 +4,7 @@ use std::path::Path;
 
 use actors::context::Context;
 use anyhow::{Result, anyhow, bail};
-use runtime::ContainerRuntime;
+use container_runtime::ContainerRuntime;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -20,31 +20,33 @@ pub(crate) struct Image {
     pub(crate) size_bytes: u64,
 }
 
-impl From<runtime::Image> for Image {
-    fn from(image: runtime::Image) -> Self {
+impl From<container_runtime::Image> for Image {
+    fn from(image: container_runtime::Image) -> Self {
         Self { reference: image.reference, digest: image.digest, size_bytes: image.size }
     }
 }
 
 /// Imports the images in an archive and returns them.
 pub(super) async fn import(context: &Context, archive: &Path) -> Result<Value> {
-    let images = containers(context)?.import(archive).await?;
+    let images = container_runtime(context)?.import(archive).await?;
     for image in &images {
-        context.pulled.imported(&image.reference, &image.digest)?;
+        context.pulled.record_import(&image.reference, &image.digest)?;
     }
-    shown(images)
+    to_json(images)
 }
 
 /// Lists all images on this node.
 pub(super) async fn list(context: &Context) -> Result<Value> {
-    shown(containers(context)?.images().await?)
+    to_json(container_runtime(context)?.images().await?)
 }
 
 /// Removes an image and returns its fully qualified reference.
 pub(super) async fn remove(context: &Context, reference: &str) -> Result<Value> {
-    let runtime = containers(context)?;
+    let runtime = container_runtime(context)?;
     match runtime.image(reference).await? {
-        None => bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", context.name),
+        None => {
+            bail!("image {reference:?} not found on node {}: run `mesh image list` to see its images", context.name)
+        }
         Some(image) => {
             runtime.remove_image(&image.reference).await?;
             Ok(image.reference.into())
@@ -52,12 +54,12 @@ pub(super) async fn remove(context: &Context, reference: &str) -> Result<Value> 
     }
 }
 
-fn shown(images: Vec<runtime::Image>) -> Result<Value> {
+fn to_json(images: Vec<container_runtime::Image>) -> Result<Value> {
     let images: Vec<Image> = images.into_iter().map(Image::from).collect();
     Ok(serde_json::to_value(images)?)
 }
 
-fn containers(context: &Context) -> Result<&dyn ContainerRuntime> {
+fn container_runtime(context: &Context) -> Result<&dyn ContainerRuntime> {
     let missing = || anyhow!("node {} has no images because it was started with --no-pods", context.name);
     context.runtime.as_deref().ok_or_else(missing)
 }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use actors::context::Context;
-use actors::membership::echo;
+use actors::membership::ping;
 use anyhow::{Result, anyhow, bail};
 use membership::Member;
 use net_pod::pod::overlay_address;
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 /// The result of pinging one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Pinged {
+pub(crate) struct PingResult {
     /// The member's name.
     pub(crate) name: String,
     /// The member's control endpoint.
@@ -21,9 +21,9 @@ pub(crate) struct Pinged {
     /// The member's pod endpoint and overlay address. `None` if either node runs no pods.
     pub(crate) pods_address: Option<(SocketAddr, IpAddr)>,
     /// The result of a request to the control endpoint.
-    pub(crate) control: Sounding,
+    pub(crate) control: RoundTrip,
     /// The result of an ICMP echo through the pod tunnel. `None` if either node runs no pods.
-    pub(crate) pods: Option<Sounding>,
+    pub(crate) pods: Option<RoundTrip>,
     /// How far the member's clock is ahead of this node's, in milliseconds.
     pub(crate) ahead_millis: Option<i64>,
     /// The index of the last log entry that the member applied.
@@ -32,16 +32,16 @@ pub(crate) struct Pinged {
 }
 
 /// The round-trip time in microseconds, or an error message.
-pub(crate) type Sounding = std::result::Result<u64, String>;
+pub(crate) type RoundTrip = std::result::Result<u64, String>;
 
 /// Pings the member with this name or ID.
-pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Result<Pinged> {
+pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Result<PingResult> {
     let members = members(context);
     let Some(member) = members.iter().find(|member| member.name == name || member.id.to_string() == name) else {
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         bail!("member {name:?} not found; the members are {}", names.join(", "));
     };
-    Ok(sound(context, member, limit).await)
+    Ok(ping_member(context, member, limit).await)
 }
 
 /// Returns all members in this node's membership feed.
@@ -55,28 +55,28 @@ pub(crate) fn members(context: &Context) -> Vec<Member> {
 }
 
 /// Probes both endpoints of a member concurrently.
-pub(crate) async fn sound(context: &Context, member: &Member, limit: Duration) -> Pinged {
+pub(crate) async fn ping_member(context: &Context, member: &Member, limit: Duration) -> PingResult {
     let inner = member.pod_ranges.iter().find_map(|range| overlay_address(*range));
     let pods_address = member.pod_addresses.first().copied().zip(inner).filter(|_| context.config.pods);
     let through_tunnel = async {
         let (_, inner) = pods_address?;
-        let asked = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
-        Some(match asked.await {
+        let echoed = tokio::task::spawn_blocking(move || net_cluster::icmp::echo(inner, limit));
+        Some(match echoed.await {
             Ok(Ok(took)) => Ok(micros(took)),
             Ok(Err(error)) if error.kind() == std::io::ErrorKind::TimedOut => Err("no response".into()),
             Ok(Err(error)) => Err(error.to_string()),
             Err(error) => Err(error.to_string()),
         })
     };
-    let (heard, pods) = tokio::join!(echo::ask(context, member.id, limit), through_tunnel);
-    let heard = heard.map_err(|error| crate::telemetry::chain(&anyhow!(error)));
-    Pinged {
+    let (reply, pods) = tokio::join!(ping::ping(context, member.id, limit), through_tunnel);
+    let reply = reply.map_err(|error| crate::telemetry::chain(&anyhow!(error)));
+    PingResult {
         name: member.name.clone(),
         control_address: member.addresses.first().copied(),
         pods_address,
-        ahead_millis: heard.as_ref().ok().map(|heard| heard.ahead_millis),
-        applied: heard.as_ref().ok().and_then(|heard| heard.applied),
-        control: heard.map(|heard| micros(heard.round_trip)),
+        ahead_millis: reply.as_ref().ok().map(|reply| reply.ahead_millis),
+        applied: reply.as_ref().ok().and_then(|reply| reply.applied),
+        control: reply.map(|reply| micros(reply.round_trip)),
         pods,
     }
 }

@@ -7,11 +7,11 @@ use ipnet::IpNet;
 use membership::{member, ranges};
 use serde_json::{Value, json};
 
-use super::secrets::voter;
+use super::secrets::voter_secrets;
 
 /// Lists the pod ranges and how many nodes use each.
 pub(super) async fn list(context: &Context) -> Result<Value> {
-    voter(context).await?;
+    voter_secrets(context).await?;
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
     let parts: Vec<IpNet> = member::members(&view).into_iter().flat_map(|member| member.pod_ranges).collect();
     let rows = ranges::pools(&view).into_iter().map(|pool| {
@@ -23,10 +23,10 @@ pub(super) async fn list(context: &Context) -> Result<Value> {
 
 /// Adds a pod range.
 pub(super) async fn add(context: &Context, range: IpNet, node_prefix: Option<u8>) -> Result<Value> {
-    voter(context).await?;
+    voter_secrets(context).await?;
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
     let services = Feed::of(&view).map(|feed| feed.more_service_ranges).unwrap_or_default();
-    let (guards, ops) = ranges::add(&view, range, node_prefix, &services)?;
-    context.write(guards, ops).await.map_err(|error| anyhow!(error))?;
+    let (preconditions, ops) = ranges::add(&view, range, node_prefix, &services)?;
+    context.write(preconditions, ops).await.map_err(|error| anyhow!(error))?;
     Ok(Value::Null)
 }

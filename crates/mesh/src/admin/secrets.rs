@@ -10,21 +10,25 @@ use net_cluster::seal::SealKey;
 use tokio::time::timeout;
 
 /// How long to wait for a cluster key that was rotated while this voter was down.
-const KEY_LIMIT: Duration = Duration::from_secs(5);
+const KEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the cluster's secrets. Fails unless this node is a voter.
-pub(super) async fn voter(context: &Context) -> Result<Secrets> {
+pub(super) async fn voter_secrets(context: &Context) -> Result<Secrets> {
     // A voter that was down may hold an outdated key. It receives the current one shortly after it starts.
     let view = context.newest_view().await.map_err(|error| anyhow!(error))?;
     let is_voter = member::member(&view, context.id()).is_some_and(|member| member.role == Role::Voter);
     let mut key = context.cluster_key.subscribe();
     let opens = |key: &Option<SealKey>| key.as_ref().is_none_or(|key| Secrets::key_of(&view, key).is_some());
-    let _ = timeout(KEY_LIMIT, key.wait_for(opens)).await;
+    let _ = timeout(KEY_TIMEOUT, key.wait_for(opens)).await;
     let key = context.cluster_key.borrow().clone();
     if let (true, Some(key)) = (is_voter, key) {
         return Ok(Secrets::open(&view, &key)?);
     }
     let peers = context.peers.load();
     let voters: Vec<_> = peers.iter().filter(|peer| peer.role == Role::Voter).map(|peer| peer.name.clone()).collect();
-    bail!("node {} is not a voter and does not hold the cluster's secrets: run this on {}", context.name, voters.join(" or "))
+    bail!(
+        "node {} is not a voter and does not hold the cluster's secrets: run this on {}",
+        context.name,
+        voters.join(" or ")
+    )
 }

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
-use actors::home::note::Note;
-use actors::membership::removal;
-use actors::membership::upgrade;
-use actors::pki::secrets::Holder;
+use actors::data_dir::marker::NodeMarker;
+use actors::membership::{removal, upgrade};
+use actors::pki::secrets::KubeconfigUser;
 use anyhow::{Context as _, Result, anyhow, bail};
 use membership::Role;
 use net_cluster::{Channel, Dial, Protocol};
@@ -22,24 +21,24 @@ use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::secrets::voter;
-use super::{Answer, Down, Request, backup, images, ping, pod_ranges, status, steer, tokens, trust};
+use super::secrets::voter_secrets;
+use super::{AdminResponse, Down, Request, backup, credentials, images, ping, pod_ranges, raft, status, tokens};
 
 /// Maximum request size in bytes.
-const QUESTION_LIMIT: usize = 64 << 10;
+const REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// How long a client may take to send its request.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long to wait for the removal notice after a leave request fails.
-const DISMISSAL_GRACE: Duration = Duration::from_secs(2);
+const REMOVAL_NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for one voter to remove this node.
-const LEAVE_LIMIT: Duration = Duration::from_secs(40);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Why the node is shutting down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Farewell {
+pub(crate) enum ShutdownReason {
     /// The node left the cluster.
     Left,
     /// The user ran `mesh down`.
@@ -60,7 +59,7 @@ impl Server {
     }
 
     /// Serves requests until one of them shuts the node down.
-    pub(crate) async fn run(self, node: Arc<Node>) -> Farewell {
+    pub(crate) async fn run(self, node: Arc<Node>) -> ShutdownReason {
         let (left, mut leaves) = tokio::sync::mpsc::channel(1);
         loop {
             let stream = tokio::select! {
@@ -68,12 +67,12 @@ impl Server {
                     Ok((stream, _)) => stream,
                     Err(error) => { debug!(%error, "failed to accept an admin connection"); continue }
                 },
-                Some(farewell) = leaves.recv() => return farewell,
+                Some(shutdown) = leaves.recv() => return shutdown,
             };
             let (node, left) = (node.clone(), left.clone());
             tokio::spawn(async move {
-                match answer(&node, stream).await {
-                    Ok(Some(farewell)) => drop(left.send(farewell).await),
+                match serve_connection(&node, stream).await {
+                    Ok(Some(shutdown)) => drop(left.send(shutdown).await),
                     Ok(None) => {}
                     Err(error) => debug!(%error, "failed to serve an admin request"),
                 }
@@ -83,27 +82,27 @@ impl Server {
 }
 
 /// Serves one request. Returns a reason if the node must now shut down.
-async fn answer(node: &Node, stream: UnixStream) -> Result<Option<Farewell>> {
+async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<ShutdownReason>> {
     let (reader, writer) = stream.into_split();
     let mut channel = Channel::new(reader, writer);
-    let question = timeout(QUESTION_TIMEOUT, channel.receive_within(QUESTION_LIMIT)).await??.unwrap_or_default();
-    let request: Request = serde_json::from_slice(&question)?;
+    let frame = timeout(REQUEST_TIMEOUT, channel.receive_within(REQUEST_BYTES_MAX)).await??.unwrap_or_default();
+    let request: Request = serde_json::from_slice(&frame)?;
     if let Request::Backup = request {
         backup::send(node, channel).await?;
         return Ok(None);
     }
-    let farewell = match request {
-        Request::Leave => Some(Farewell::Left),
-        Request::Down => Some(Farewell::Down),
+    let shutdown = match request {
+        Request::Leave => Some(ShutdownReason::Left),
+        Request::Down => Some(ShutdownReason::Down),
         _ => None,
     };
-    let answer: Answer = decide(node, request).await.map_err(|error| crate::telemetry::chain(&error));
-    channel.send(&serde_json::to_vec(&answer)?).await?;
+    let response: AdminResponse = handle(node, request).await.map_err(|error| crate::telemetry::chain(&error));
+    channel.send(&serde_json::to_vec(&response)?).await?;
     channel.finish().await?;
-    Ok(farewell.filter(|_| answer.is_ok()))
+    Ok(shutdown.filter(|_| response.is_ok()))
 }
 
-async fn decide(node: &Node, request: Request) -> Result<Value> {
+async fn handle(node: &Node, request: Request) -> Result<Value> {
     let context = node.context();
     match request {
         Request::Status { wait_seconds } => Ok(serde_json::to_value(status::of(node, wait_seconds).await?)?),
@@ -114,19 +113,21 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
         Request::RevokeToken { id } => tokens::revoke(context, &id).await,
         Request::PodRanges => pod_ranges::list(context).await,
         Request::AddPodRange { range, node_prefix } => pod_ranges::add(context, range, node_prefix).await,
-        Request::Kubeconfig { server } => trust::kubeconfig(context, server, Holder::administrator()).await,
-        Request::KubeconfigFor { server, user, groups, ttl_seconds } => {
-            trust::kubeconfig(context, server, trust::holder(user, groups, ttl_seconds)?).await
+        Request::Kubeconfig { server } => {
+            credentials::kubeconfig(context, server, KubeconfigUser::administrator()).await
         }
-        Request::Ui { server, ttl_seconds } => trust::dashboard(context, server, ttl_seconds).await,
-        Request::RevokeUser { user } => trust::revoke_user(context, &user).await,
-        Request::RevokeCertificate { certificate } => trust::revoke_certificate(context, &certificate).await,
-        Request::BeginRotation => trust::begin(context).await,
-        Request::Rotation => trust::needs(context).await,
-        Request::FinishRotation { force } => trust::finish(context, force).await,
+        Request::KubeconfigFor { server, user, groups, ttl_seconds } => {
+            credentials::kubeconfig(context, server, credentials::holder(user, groups, ttl_seconds)?).await
+        }
+        Request::Ui { server, ttl_seconds } => credentials::dashboard(context, server, ttl_seconds).await,
+        Request::RevokeUser { user } => credentials::revoke_user(context, &user).await,
+        Request::RevokeCertificate { certificate } => credentials::revoke_certificate(context, &certificate).await,
+        Request::BeginRotation => credentials::begin(context).await,
+        Request::Rotation => credentials::rotation_blockers(context).await,
+        Request::FinishRotation { force } => credentials::finish(context, force).await,
         Request::Remove { node, force } => {
             // A non-voter is less trusted, so it must not be able to remove other members.
-            voter(context).await?;
+            voter_secrets(context).await?;
             let removed = removal::remove(context, &node, force).await?;
             Ok(json!({ "name": removed.name, "id": removed.id.to_string() }))
         }
@@ -159,10 +160,10 @@ async fn decide(node: &Node, request: Request) -> Result<Value> {
         Request::Check => Ok(serde_json::to_value(crate::check::gather::gather(node).await?)?),
         Request::RemoveImage { reference } => images::remove(context, &reference).await,
         Request::MoveLeader { node } => {
-            voter(context).await?;
-            Ok(serde_json::to_value(steer::move_leader(context, node.as_deref()).await?)?)
+            voter_secrets(context).await?;
+            Ok(serde_json::to_value(raft::move_leader(context, node.as_deref()).await?)?)
         }
-        Request::Snapshot => Ok(serde_json::to_value(steer::snapshot(context).await?)?),
+        Request::Snapshot => Ok(serde_json::to_value(raft::snapshot(context).await?)?),
     }
 }
 
@@ -172,7 +173,7 @@ fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
     let others: Vec<_> = peers.iter().filter(|peer| peer.id != context.id()).cloned().collect();
     if others.is_empty() {
         let data = &context.config.data_dir;
-        let note = Note::find(data).map(|(path, _)| format!(" and {}", path.display())).unwrap_or_default();
+        let note = NodeMarker::find(data).map(|(path, _)| format!(" and {}", path.display())).unwrap_or_default();
         bail!(
             "node {} is the only member and cannot leave: to delete the cluster, stop the node and remove \
              {}{note}",
@@ -192,30 +193,30 @@ async fn leave(context: &Context) -> Result<Value> {
     let is_last = context.raft.status().voters.iter().eq([&context.id()]);
     for voter in others.iter().filter(|peer| peer.role == Role::Voter || is_last || others.len() == 1) {
         if is_last {
-            context.endpoint.believe(voter.id);
+            context.endpoint.trust_successor(voter.id);
         }
         // The confirmation comes either from the voter's response or from any member that now rejects this node.
-        let mut dismissed = context.endpoint.dismissed();
+        let mut dismissed = context.endpoint.removed_by();
         let gone = async {
-            let asked = tokio::select! {
-                asked = async {
+            let outcome = tokio::select! {
+                outcome = async {
                     if is_last {
                         // Returns once this node is cut off from the cluster, which by then has another voter to handle
                         // the request.
                         let _ = removal::forget(context, context.id()).await;
                     }
-                    ask_to_leave(context, voter.id).await
-                } => asked,
+                    request_leave(context, voter.id).await
+                } => outcome,
                 Ok(_) = dismissed.wait_for(Option::is_some) => return Ok(()),
             };
-            match asked {
+            match outcome {
                 // The removal closes this node's connections, which can abort the response. The removal notice then
                 // follows immediately.
-                Err(_) if timeout(DISMISSAL_GRACE, dismissed.wait_for(Option::is_some)).await.is_ok() => Ok(()),
-                asked => asked,
+                Err(_) if timeout(REMOVAL_NOTICE_TIMEOUT, dismissed.wait_for(Option::is_some)).await.is_ok() => Ok(()),
+                outcome => outcome,
             }
         };
-        match timeout(LEAVE_LIMIT, gone).await {
+        match timeout(LEAVE_TIMEOUT, gone).await {
             Ok(Ok(())) => return Ok(json!(context.name)),
             Ok(Err(error)) => last = error,
             Err(_) => last = anyhow!("{} did not respond", voter.name),
@@ -225,13 +226,15 @@ async fn leave(context: &Context) -> Result<Value> {
     Err(last.context("failed to leave the cluster"))
 }
 
-async fn ask_to_leave(context: &Context, voter: net_cluster::NodeId) -> Result<()> {
+async fn request_leave(context: &Context, voter: net_cluster::NodeId) -> Result<()> {
     let mut channel = context.endpoint.open(voter, Protocol::Rpc, net_cluster::calls::LEAVE).await?;
     channel.send(b"").await?;
     channel.finish().await?;
     match channel.receive().await? {
         Some(_) => Ok(()),
-        None => bail!("{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \
-         soon as it can"),
+        None => bail!(
+            "{voter} recorded the request, but the set of voters cannot change now; this node will be removed as \
+         soon as it can"
+        ),
     }
 }

@@ -7,7 +7,7 @@ use actors::Node;
 use actors::context::Context;
 use anyhow::{Result, anyhow};
 use membership::{NodeId, Role, features, member};
-use net_pod::dataplane::{Order, Report};
+use net_pod::dataplane::{DataplaneCommand, Report};
 use serde::{Deserialize, Serialize};
 use store::Storage;
 use supervisor::Observation;
@@ -17,10 +17,10 @@ use super::api_probe::{ApiProbes, probe_members};
 use crate::telemetry::chain;
 
 /// How long containerd may take to respond. Short, because health checks wait for the status.
-const CONTAINERD_LIMIT: Duration = Duration::from_secs(1);
+const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long `mesh status` spends on probing the members' API addresses. `mesh check` waits longer.
-const PROBE_LIMIT: Duration = Duration::from_secs(4);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The status of one node and its view of the cluster.
 #[derive(Debug, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ pub(crate) enum DataplaneStatus {
 
 impl Status {
     /// Returns the number of reachable members.
-    pub(crate) fn heard(&self) -> usize {
+    pub(crate) fn reachable_count(&self) -> usize {
         self.members.iter().filter(|member| member.heard).count()
     }
 }
@@ -123,14 +123,14 @@ pub(crate) async fn of(node: &Node, wait_seconds: Option<u64>) -> Result<Status>
 
 /// Probes the members' API addresses for `mesh status`.
 pub(crate) async fn probe_api(node: &Node, only_here: bool) -> ApiProbes {
-    probe_members(node, only_here, PROBE_LIMIT).await
+    probe_members(node, only_here, PROBE_TIMEOUT).await
 }
 
 async fn now(node: &Node) -> Result<Status> {
     let context = node.context();
-    let group = context.raft.status();
+    let raft = context.raft.status();
     let live = node.live().borrow().clone();
-    let known = context.home.membership()?.ok_or_else(|| anyhow!("this node has left its cluster"))?;
+    let membership = context.data_dir.membership()?.ok_or_else(|| anyhow!("this node has left its cluster"))?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     let ranges = |id| member::member(&view, id).map(|member| member.pod_ranges).unwrap_or_default();
     let peers = context.peers.load();
@@ -141,22 +141,22 @@ async fn now(node: &Node) -> Result<Status> {
         id: peer.id,
         role: peer.role,
         heard: live.contains(&peer.id),
-        lag: group.followers.iter().find(|follower| follower.id == peer.id).map(|follower| follower.lag),
+        lag: raft.followers.iter().find(|follower| follower.id == peer.id).map(|follower| follower.lag),
         addresses: peer.addresses.clone(),
         pod_ranges: ranges(peer.id).iter().map(ToString::to_string).collect(),
     });
-    let observe = |seen: &Observation| serde_json::to_value(seen).unwrap_or_default();
+    let observe = |observation: &Observation| serde_json::to_value(observation).unwrap_or_default();
     Ok(Status {
         name: context.name.clone(),
         id: context.id(),
-        why_not_ready: why_not_ready(node, &group),
-        cluster: known.cluster,
-        leader: group.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
-        term: group.term,
+        why_not_ready: why_not_ready(node, &raft),
+        cluster: membership.cluster,
+        leader: raft.leader.map(|id| peers.get(id).map_or(id.to_string(), |peer| peer.name.clone())),
+        term: raft.term,
         // A node with a copy of the Raft log sees a new level there before it reaches the feed.
         feature_level: feature_level(context).max(Some(features::level(&view))),
         newest_feature_level: Some(features::NEWEST),
-        applied: group.last_applied,
+        applied: raft.last_applied,
         members: members.collect(),
         dataplane: dataplane(context).await,
         containerd_down: containerd_down(context).await,
@@ -171,19 +171,19 @@ fn feature_level(context: &Context) -> Option<u32> {
 
 async fn containerd_down(context: &Context) -> Option<String> {
     let runtime = context.runtime.clone()?;
-    match timeout(CONTAINERD_LIMIT, runtime.version()).await {
-        Ok(answer) => answer.err().map(|error| chain(&error.into())),
-        Err(_) => Some(format!("no response within {CONTAINERD_LIMIT:?}")),
+    match timeout(CONTAINERD_TIMEOUT, runtime.version()).await {
+        Ok(response) => response.err().map(|error| chain(&error.into())),
+        Err(_) => Some(format!("no response within {CONTAINERD_TIMEOUT:?}")),
     }
 }
 
 async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
     let config = context.config.pods.then_some(&context.config)?;
-    let asked = async {
+    let query = async {
         let mut link = net_pod::dataplane::connect(&config.state_dir, actors::dataplane::build()).await?;
-        link.ask(Order::Observe).await
+        link.request(DataplaneCommand::Observe).await
     };
-    Some(match asked.await {
+    Some(match query.await {
         Ok(Report::Status(status)) => DataplaneStatus::Up(status),
         Ok(_) => DataplaneStatus::Down("unexpected response".into()),
         Err(error) => DataplaneStatus::Down(error.to_string()),
@@ -199,7 +199,7 @@ fn why_not_ready(node: &Node, group: &actors::Group) -> Option<String> {
     let live = node.live().borrow().clone();
     match role {
         None => Some("this node is not in the member list".into()),
-        Some(Role::Voter) if group.rewound => Some(
+        Some(Role::Voter) if group.rolled_back => Some(
             "its disk was rolled back, so it cannot vote until a leader brings it up to date; if no leader is \
              elected, run `mesh recover` on the voter with the newest state"
                 .into(),

@@ -9,19 +9,20 @@ use net_cluster::Token;
 use serde_json::{Value, json};
 use store::{Guard, Op};
 
-use super::secrets::voter;
+use super::secrets::voter_secrets;
 
 /// Creates a join token and returns the `mesh join` command line. With `worker`, the joining node may never vote.
 pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, worker: bool) -> Result<Value> {
-    let secrets = voter(context).await?;
+    let secrets = voter_secrets(context).await?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     ensure!(
         !worker || features::level(&view) >= features::TRUST,
         "some members do not support worker tokens: upgrade every member to this release first"
     );
-    let known = context.home.membership()?;
+    let membership = context.data_dir.membership()?;
     ensure!(
-        known.and_then(|known| net_cluster::key::of_certificate(&known.authority)) == Some(secrets.node.fingerprint()),
+        membership.and_then(|membership| net_cluster::key::of_certificate(&membership.authority))
+            == Some(secrets.node.fingerprint()),
         "the node CA was rotated and this node is still renewing its certificate: try again in a moment"
     );
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
@@ -35,14 +36,14 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
 
 /// Lists the join tokens.
 pub(super) async fn list(context: &Context) -> Result<Value> {
-    voter(context).await?;
+    voter_secrets(context).await?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     Ok(serde_json::to_value(token::tokens(&view))?)
 }
 
 /// Revokes a join token.
 pub(super) async fn revoke(context: &Context, id: &str) -> Result<Value> {
-    voter(context).await?;
+    voter_secrets(context).await?;
     let key = keys::token(id);
     let view = context.view().await.map_err(|error| anyhow!(error))?;
     if view.get(&key).is_none() {

@@ -10,13 +10,13 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-use super::place::{Place, root};
+use super::node::{NodeHandle, require_root};
 
 /// Where each project's active faults are stored. A reboot clears both the faults and this directory.
 const RUN: &str = "/run/mesh-chaos";
 
 /// The label that opts a container in to fault injection.
-const CONSENT: (&str, &str) = ("mesh.chaos", "allowed");
+const OPT_IN_LABEL: (&str, &str) = ("mesh.chaos", "allowed");
 
 /// The data directory inside a container, which is the default of `mesh`.
 const DATA_DIR: &str = "var/lib/mesh";
@@ -36,28 +36,28 @@ struct Container {
     /// 0 if the container is not running.
     pid: i64,
     address: IpAddr,
-    consents: bool,
+    opted_in: bool,
 }
 
 impl Compose {
     /// Opens the project. Fails if a container has not opted in, unless `yes_break_it` is set.
     pub(super) fn open(project: &str, yes_break_it: bool) -> Result<Self> {
-        root()?;
+        require_root()?;
         let compose = Self { project: project.to_owned() };
         let containers = compose.containers()?;
         ensure!(!containers.is_empty(), "Compose project {project:?} not found: start it with `docker compose up`");
-        let unwilling: Vec<_> = containers.iter().filter(|one| !one.consents).map(|one| one.name.as_str()).collect();
-        let (label, value) = CONSENT;
+        let unlabeled: Vec<_> = containers.iter().filter(|one| !one.opted_in).map(|one| one.name.as_str()).collect();
+        let (label, value) = OPT_IN_LABEL;
         ensure!(
-            yes_break_it || unwilling.is_empty(),
+            yes_break_it || unlabeled.is_empty(),
             "containers {} of {project:?} lack the label {label}={value} and may be production nodes: add the \
              label, or pass --yes-break-it",
-            unwilling.join(", ")
+            unlabeled.join(", ")
         );
         Ok(compose)
     }
 
-    pub(super) fn folder(&self) -> PathBuf {
+    pub(super) fn dir(&self) -> PathBuf {
         PathBuf::from(RUN).join(&self.project)
     }
 
@@ -68,8 +68,8 @@ impl Compose {
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        let told: Vec<Value> = serde_json::from_str(&docker(&[["inspect"].as_slice(), &ids].concat())?)?;
-        let mut containers: Vec<_> = told.iter().map(container).collect::<Result<_>>()?;
+        let inspected: Vec<Value> = serde_json::from_str(&docker(&[["inspect"].as_slice(), &ids].concat())?)?;
+        let mut containers: Vec<_> = inspected.iter().map(container).collect::<Result<_>>()?;
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(containers)
     }
@@ -79,12 +79,12 @@ impl Compose {
         found.with_context(|| format!("Compose project {:?} has no service {node:?}", self.project))
     }
 
-    pub(super) fn places(&self) -> Result<Vec<Place>> {
-        Ok(self.containers()?.iter().map(Container::place).collect())
+    pub(super) fn nodes(&self) -> Result<Vec<NodeHandle>> {
+        Ok(self.containers()?.iter().map(Container::handle).collect())
     }
 
-    pub(super) fn place(&self, node: &str) -> Result<Place> {
-        Ok(self.container(node)?.place())
+    pub(super) fn handle(&self, node: &str) -> Result<NodeHandle> {
+        Ok(self.container(node)?.handle())
     }
 
     /// Returns the host path of the node's data directory.
@@ -111,8 +111,8 @@ impl Container {
         PathBuf::from(format!("/proc/{}/root", self.pid))
     }
 
-    fn place(&self) -> Place {
-        Place {
+    fn handle(&self) -> NodeHandle {
+        NodeHandle {
             name: self.name.clone(),
             address: self.address,
             namespace: PathBuf::from(format!("/proc/{}/ns/net", self.pid)),
@@ -122,48 +122,49 @@ impl Container {
 }
 
 /// Parses one element of the output of `docker inspect`.
-fn container(told: &Value) -> Result<Container> {
-    let labels = &told["Config"]["Labels"];
+fn container(inspected: &Value) -> Result<Container> {
+    let labels = &inspected["Config"]["Labels"];
     let name = labels["com.docker.compose.service"].as_str().context("container has no Compose service label")?;
-    let networks = told["NetworkSettings"]["Networks"].as_object();
+    let networks = inspected["NetworkSettings"]["Networks"].as_object();
     // A stopped container only has its configured static address.
     let addresses = networks.into_iter().flat_map(|networks| networks.values()).flat_map(|network| {
         [network["IPAddress"].as_str(), network["IPAMConfig"]["IPv4Address"].as_str()].into_iter().flatten()
     });
     let address = addresses.filter_map(|text| text.parse().ok()).next();
-    let (label, value) = CONSENT;
+    let (label, value) = OPT_IN_LABEL;
     Ok(Container {
-        id: told["Id"].as_str().context("container has no ID")?.to_owned(),
+        id: inspected["Id"].as_str().context("container has no ID")?.to_owned(),
         name: name.to_owned(),
-        pid: told["State"]["Pid"].as_i64().unwrap_or(0),
+        pid: inspected["State"]["Pid"].as_i64().unwrap_or(0),
         address: address.with_context(|| format!("{name} has no IP address: set ipv4_address in the Compose file"))?,
-        consents: labels[label] == value,
+        opted_in: labels[label] == value,
     })
 }
 
-fn docker(words: &[&str]) -> Result<String> {
-    let output = Command::new("docker").args(words).output().context("cannot run docker")?;
+fn docker(args: &[&str]) -> Result<String> {
+    let output = Command::new("docker").args(args).output().context("cannot run docker")?;
     if !output.status.success() {
-        bail!("docker {}: {}", words.join(" "), String::from_utf8_lossy(&output.stderr).trim());
+        bail!("docker {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(String::from_utf8(output.stdout)?)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::json;
 
-    fn check(pid: i64, address: &str, promised: &str, label: &str) -> Option<(i64, String, bool)> {
-        let told = json!({
+    use super::*;
+
+    fn check(pid: i64, address: &str, static_address: &str, label: &str) -> Option<(i64, String, bool)> {
+        let inspected = json!({
             "Id": "abc",
             "State": { "Pid": pid },
             "Config": { "Labels": { "com.docker.compose.service": "node-1", "mesh.chaos": label } },
             "NetworkSettings": { "Networks": { "mesh": {
-                "IPAddress": address, "IPAMConfig": { "IPv4Address": promised },
+                "IPAddress": address, "IPAMConfig": { "IPv4Address": static_address },
             } } },
         });
-        container(&told).ok().map(|one| (one.pid, one.address.to_string(), one.consents))
+        container(&inspected).ok().map(|one| (one.pid, one.address.to_string(), one.opted_in))
     }
 
     #[test]

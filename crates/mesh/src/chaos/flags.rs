@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{Cut, Kind, Way};
-use crate::dev::Part;
+use super::{Direction, Kind, TrafficSelector};
+use crate::dev::Component;
 use crate::text::Output;
 
 /// Maximum for `--for` and other durations, in seconds: one day.
@@ -60,27 +60,27 @@ pub(crate) enum FaultCommand {
     Kill {
         /// Kill only this process
         #[arg(long, value_enum)]
-        only: Option<Part>,
+        only: Option<Component>,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Freeze a node's control process with SIGSTOP. Its connections stay open, but it does not respond
     Pause {
         /// The process to freeze
         #[arg(long, value_enum, default_value = "mesh", conflicts_with = "all")]
-        only: Part,
+        only: Component,
         /// Freeze every process on the node, including its pods, as if the machine hung
         #[arg(long)]
         all: bool,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Drop all traffic between a node and other nodes. The host can still reach the node
     Partition {
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Drop a share of the packets between a node and other nodes
     Loss {
@@ -90,7 +90,7 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Delay the packets between a node and other nodes
     Delay {
@@ -100,7 +100,7 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Limit the bandwidth between a node and other nodes
     Bandwidth {
@@ -110,12 +110,12 @@ pub(crate) enum FaultCommand {
         #[command(flatten)]
         cut: CutFlags,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Change the IP address of a `mesh dev` node, as a DHCP server might. Healing restores the old address
     Readdress {
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Slow down every sync of a node's Raft log
     SlowDisk {
@@ -123,7 +123,7 @@ pub(crate) enum FaultCommand {
         #[arg(long, default_value = "500ms", value_parser = period)]
         delay: Duration,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
     /// Skew the clock of a node's control process until it is healed or restarted
     Clock {
@@ -131,13 +131,13 @@ pub(crate) enum FaultCommand {
         #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = shift, allow_hyphen_values = true)]
         by: i64,
         #[command(flatten)]
-        at: Where,
+        at: FaultTarget,
     },
 }
 
 /// Selects the node and the duration of a fault.
 #[derive(Debug, Args)]
-pub(crate) struct Where {
+pub(crate) struct FaultTarget {
     /// Node name from `mesh dev status`, or service name in a Compose project
     pub(crate) node: String,
     /// Revert the fault after this duration, such as 30s or 5m, or on Ctrl-C [default: keep it until `mesh chaos heal`]
@@ -183,12 +183,12 @@ enum OneWay {
     Out,
 }
 
-impl From<CutFlags> for Cut {
+impl From<CutFlags> for TrafficSelector {
     fn from(flags: CutFlags) -> Self {
         let way = match flags.one_way {
-            None => Way::Both,
-            Some(OneWay::In) => Way::In,
-            Some(OneWay::Out) => Way::Out,
+            None => Direction::Both,
+            Some(OneWay::In) => Direction::In,
+            Some(OneWay::Out) => Direction::Out,
         };
         Self { from: flags.from, way }
     }
@@ -196,7 +196,7 @@ impl From<CutFlags> for Cut {
 
 impl FaultCommand {
     /// Returns the fault to inject and its target.
-    pub(crate) fn fault(self) -> (Kind, Where) {
+    pub(crate) fn fault(self) -> (Kind, FaultTarget) {
         match self {
             Self::Kill { only, at } => (Kind::Kill { only }, at),
             Self::Pause { only, all, at } => (Kind::Pause { only: (!all).then_some(only) }, at),
@@ -237,16 +237,16 @@ fn rate(text: &str) -> Result<u64> {
 
 /// Parses a number with the unit ms, s, m or h.
 pub(crate) fn period(text: &str) -> Result<Duration> {
-    let known = millis(text).filter(|millis| (1..=PERIOD_LIMIT * 1000).contains(millis)).map(Duration::from_millis);
-    known.ok_or_else(|| anyhow!("expected a duration such as 200ms, 30s or 5m, up to {PERIOD_LIMIT}s"))
+    let valid = millis(text).filter(|millis| (1..=PERIOD_LIMIT * 1000).contains(millis)).map(Duration::from_millis);
+    valid.ok_or_else(|| anyhow!("expected a duration such as 200ms, 30s or 5m, up to {PERIOD_LIMIT}s"))
 }
 
 /// Parses a signed duration into milliseconds.
 fn shift(text: &str) -> Result<i64> {
     let (sign, far) = text.strip_prefix('-').map_or((1, text.strip_prefix('+').unwrap_or(text)), |far| (-1, far));
-    let known = millis(far).filter(|millis| (1..=CLOCK_LIMIT * 3_600_000).contains(millis));
-    let known = known.and_then(|millis| i64::try_from(millis).ok()).map(|millis| sign * millis);
-    known.ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
+    let valid = millis(far).filter(|millis| (1..=CLOCK_LIMIT * 3_600_000).contains(millis));
+    let valid = valid.and_then(|millis| i64::try_from(millis).ok()).map(|millis| sign * millis);
+    valid.ok_or_else(|| anyhow!("expected an offset such as 10m or -10m, up to {CLOCK_LIMIT}h"))
 }
 
 fn millis(text: &str) -> Option<u64> {

@@ -54,8 +54,8 @@ impl Hooks {
         } else {
             // Replace the file atomically, because the node may read it at any time.
             let new = path.with_extension("new");
-            let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
-            folder.and_then(|()| fs::write(&new, serde_json::to_vec(self)?)).and_then(|()| fs::rename(&new, path))
+            let dir = path.parent().map_or(Ok(()), fs::create_dir_all);
+            dir.and_then(|()| fs::write(&new, serde_json::to_vec(self)?)).and_then(|()| fs::rename(&new, path))
         };
         match done {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| path.display().to_string()),

@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use serde::{Deserialize, Serialize};
 
-use super::place::Place;
+use super::node::NodeHandle;
 use super::{Fault, Kind, rules};
 
 /// The TAP device in the node's network namespace.
@@ -41,10 +41,10 @@ pub(super) struct Link {
 }
 
 /// The links from this node that these faults affect. Delays add up, and the lowest rate applies.
-pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Link> {
-    let link = |to: &Place| {
+pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Link> {
+    let link = |to: &NodeHandle| {
         let applies =
-            |fault: &&Fault| fault.kind.cut().is_some_and(|cut| rules::affects(fault, cut, &place.name, &to.name));
+            |fault: &&Fault| fault.kind.cut().is_some_and(|cut| rules::affects(fault, cut, &node.name, &to.name));
         let mut link = Link { to: to.address, delay_millis: 0, bits_per_second: None };
         for fault in faults.iter().filter(applies) {
             match fault.kind {
@@ -57,7 +57,7 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Link>
         }
         (link.delay_millis > 0 || link.bits_per_second.is_some()).then_some(link)
     };
-    places.iter().filter(|to| to.name != place.name).filter_map(link).collect()
+    nodes.iter().filter(|to| to.name != node.name).filter_map(link).collect()
 }
 
 /// The file that a running forwarder keeps locked.
@@ -66,11 +66,11 @@ pub(super) fn lock_path(links: &Path) -> PathBuf {
 }
 
 /// Applies the links, starting or stopping the node's forwarder as needed. `directory` holds the cluster's fault state.
-pub(super) fn install(place: &Place, directory: &Path, links: &[Link]) -> Result<()> {
-    let path = directory.join(format!("links-{}.json", place.name));
+pub(super) fn install(node: &NodeHandle, directory: &Path, links: &[Link]) -> Result<()> {
+    let path = directory.join(format!("links-{}.json", node.name));
     if links.is_empty() {
         if path.exists() {
-            rules::nft(place, DELETE_TABLE)?;
+            rules::nft(node, DELETE_TABLE)?;
             // The forwarder exits when the file is gone. Wait for that, or the next fault could find it half stopped.
             fs::remove_file(&path)?;
             File::create(lock_path(&path))?.lock()?;
@@ -82,14 +82,14 @@ pub(super) fn install(place: &Place, directory: &Path, links: &[Link]) -> Result
     fs::rename(&new, &path)?;
     let is_stopped = File::create(lock_path(&path))?.try_lock().is_ok();
     if is_stopped {
-        start_forwarder(place, &path)?;
+        start_forwarder(node, &path)?;
     }
-    rules::nft(place, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
+    rules::nft(node, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
 }
 
-fn start_forwarder(place: &Place, links: &Path) -> Result<()> {
+fn start_forwarder(node: &NodeHandle, links: &Path) -> Result<()> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["chaos", "forward"]).arg(&place.namespace).arg(links);
+    command.args(["chaos", "forward"]).arg(&node.namespace).arg(links);
     // Its own process group: it outlives this command, and Ctrl-C.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("failed to start the packet forwarder")?;
@@ -97,7 +97,7 @@ fn start_forwarder(place: &Place, links: &Path) -> Result<()> {
     BufReader::new(child.stdout.take().context("stdout is piped")?).read_line(&mut ready)?;
     if ready.is_empty() {
         let output = child.wait_with_output()?;
-        bail!("the packet forwarder of {} failed: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("the packet forwarder of {} failed: {}", node.name, String::from_utf8_lossy(&output.stderr).trim());
     }
     std::thread::spawn(move || child.wait());
     Ok(())
@@ -119,30 +119,31 @@ fn table(links: &[Link]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Cut, Way};
+    use super::super::{Direction, TrafficSelector};
     use super::*;
 
     #[test]
     fn each_fault_shapes_its_links_and_no_others() {
-        let places = [1, 2, 3].map(|number| Place {
+        let nodes = [1, 2, 3].map(|number| NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),
             namespace: "/none".into(),
             hooks: "/none".into(),
         });
-        let cut = |from: &[&str], way| Cut { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
+        let cut =
+            |from: &[&str], way| TrafficSelector { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
         let faults = [
-            ("node-1", Kind::Delay { cut: cut(&[], Way::Out), delay_millis: 50 }),
-            ("node-2", Kind::Delay { cut: cut(&["node-1"], Way::Both), delay_millis: 7 }),
-            ("node-1", Kind::Bandwidth { cut: cut(&["node-3"], Way::Both), bits_per_second: 9000 }),
-            ("node-3", Kind::Bandwidth { cut: cut(&["node-1"], Way::In), bits_per_second: 8000 }),
-            ("node-3", Kind::Partition(cut(&[], Way::Both))),
+            ("node-1", Kind::Delay { cut: cut(&[], Direction::Out), delay_millis: 50 }),
+            ("node-2", Kind::Delay { cut: cut(&["node-1"], Direction::Both), delay_millis: 7 }),
+            ("node-1", Kind::Bandwidth { cut: cut(&["node-3"], Direction::Both), bits_per_second: 9000 }),
+            ("node-3", Kind::Bandwidth { cut: cut(&["node-1"], Direction::In), bits_per_second: 8000 }),
+            ("node-3", Kind::Partition(cut(&[], Direction::Both))),
         ];
         let faults = faults.map(|(node, kind)| Fault { node: node.into(), kind, since: 0, until: None });
         let link =
             |to: u8, delay_millis, bits_per_second| Link { to: [10, 0, 0, to].into(), delay_millis, bits_per_second };
-        assert_eq!(of(&places[0], &places, &faults), [link(2, 57, None), link(3, 50, Some(8000))]);
-        assert_eq!(of(&places[1], &places, &faults), [link(1, 7, None)]);
-        assert_eq!(of(&places[2], &places, &faults), [link(1, 0, Some(9000))]);
+        assert_eq!(of(&nodes[0], &nodes, &faults), [link(2, 57, None), link(3, 50, Some(8000))]);
+        assert_eq!(of(&nodes[1], &nodes, &faults), [link(1, 7, None)]);
+        assert_eq!(of(&nodes[2], &nodes, &faults), [link(1, 0, Some(9000))]);
     }
 }

@@ -10,8 +10,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-use super::place::Place;
-use super::{Cut, Fault, Kind, Way};
+use super::node::NodeHandle;
+use super::{Direction, Fault, Kind, TrafficSelector};
 
 /// The value of [`Rule::per_mille`] that drops every packet.
 const ALL: u16 = 1000;
@@ -29,7 +29,7 @@ pub(super) struct Rule {
 }
 
 /// Returns the rules that these faults require on a node.
-pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule> {
+pub(super) fn of(place: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Rule> {
     let mut rules = Vec::new();
     for fault in faults {
         let (cut, per_mille) = match &fault.kind {
@@ -37,7 +37,7 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule>
             Kind::Loss { cut, per_mille } => (cut, *per_mille),
             _ => continue,
         };
-        for from in places.iter().filter(|from| from.name != place.name && affects(fault, cut, &from.name, &place.name))
+        for from in nodes.iter().filter(|from| from.name != place.name && affects(fault, cut, &from.name, &place.name))
         {
             rules.push(Rule { from: from.address, per_mille });
         }
@@ -46,10 +46,10 @@ pub(super) fn of(place: &Place, places: &[Place], faults: &[Fault]) -> Vec<Rule>
 }
 
 /// Returns whether a fault affects packets from one node to another.
-pub(super) fn affects(fault: &Fault, cut: &Cut, from: &str, to: &str) -> bool {
+pub(super) fn affects(fault: &Fault, cut: &TrafficSelector, from: &str, to: &str) -> bool {
     let named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
-    let inward = to == fault.node && named(from) && cut.way != Way::Out;
-    let outward = from == fault.node && named(to) && cut.way != Way::In;
+    let inward = to == fault.node && named(from) && cut.way != Direction::Out;
+    let outward = from == fault.node && named(to) && cut.way != Direction::In;
     inward || outward
 }
 
@@ -70,12 +70,12 @@ fn text(rules: &[Rule]) -> String {
 }
 
 /// Applies the rules in the node's network namespace.
-pub(super) fn install(place: &Place, rules: &[Rule]) -> Result<()> {
+pub(super) fn install(place: &NodeHandle, rules: &[Rule]) -> Result<()> {
     nft(place, &text(rules))
 }
 
 /// Runs nftables commands in the node's network namespace.
-pub(super) fn nft(place: &Place, commands: &str) -> Result<()> {
+pub(super) fn nft(place: &NodeHandle, commands: &str) -> Result<()> {
     let mut child = Command::new("nsenter")
         .arg(format!("--net={}", place.namespace.display()))
         .args(["nft", "-f", "-"])
@@ -96,8 +96,8 @@ pub(super) fn nft(place: &Place, commands: &str) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn place(number: u8) -> Place {
-        Place {
+    fn place(number: u8) -> NodeHandle {
+        NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),
             namespace: "/none".into(),
@@ -105,19 +105,19 @@ mod tests {
         }
     }
 
-    fn fault(node: u8, from: &[&str], way: Way, per_mille: u16) -> Fault {
-        let cut = Cut { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
+    fn fault(node: u8, from: &[&str], way: Direction, per_mille: u16) -> Fault {
+        let cut = TrafficSelector { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
         let kind = if per_mille == ALL { Kind::Partition(cut) } else { Kind::Loss { cut, per_mille } };
         Fault { node: format!("node-{node}"), kind, since: 0, until: None }
     }
 
     /// Checks which packets are dropped, as (sender, receiver, thousandths).
     fn check(faults: &[Fault], expect: &[(u8, u8, u16)]) {
-        let places = [place(1), place(2), place(3)];
+        let nodes = [place(1), place(2), place(3)];
         let mut lost = Vec::new();
-        for (to, place) in (1..).zip(&places) {
-            for rule in of(place, &places, faults) {
-                let from = (1..).zip(&places).find(|(_, one)| one.address == rule.from).map_or(0, |(number, _)| number);
+        for (to, place) in (1..).zip(&nodes) {
+            for rule in of(place, &nodes, faults) {
+                let from = (1..).zip(&nodes).find(|(_, one)| one.address == rule.from).map_or(0, |(number, _)| number);
                 lost.push((from, to, rule.per_mille));
             }
         }
@@ -128,11 +128,14 @@ mod tests {
     #[test]
     fn each_fault_drops_only_the_selected_traffic() {
         check(&[], &[]);
-        check(&[fault(1, &[], Way::Both, ALL)], &[(1, 2, ALL), (1, 3, ALL), (2, 1, ALL), (3, 1, ALL)]);
-        check(&[fault(1, &[], Way::In, ALL)], &[(2, 1, ALL), (3, 1, ALL)]);
-        check(&[fault(1, &[], Way::Out, ALL)], &[(1, 2, ALL), (1, 3, ALL)]);
-        check(&[fault(1, &["node-3"], Way::Both, ALL)], &[(1, 3, ALL), (3, 1, ALL)]);
-        check(&[fault(2, &["node-3"], Way::Out, 50), fault(1, &["node-2"], Way::In, ALL)], &[(2, 1, ALL), (2, 3, 50)]);
+        check(&[fault(1, &[], Direction::Both, ALL)], &[(1, 2, ALL), (1, 3, ALL), (2, 1, ALL), (3, 1, ALL)]);
+        check(&[fault(1, &[], Direction::In, ALL)], &[(2, 1, ALL), (3, 1, ALL)]);
+        check(&[fault(1, &[], Direction::Out, ALL)], &[(1, 2, ALL), (1, 3, ALL)]);
+        check(&[fault(1, &["node-3"], Direction::Both, ALL)], &[(1, 3, ALL), (3, 1, ALL)]);
+        check(
+            &[fault(2, &["node-3"], Direction::Out, 50), fault(1, &["node-2"], Direction::In, ALL)],
+            &[(2, 1, ALL), (2, 3, 50)],
+        );
     }
 
     #[test]

@@ -9,13 +9,13 @@ use anyhow::{Result, bail};
 use nix::sys::signal::Signal;
 
 use super::compose::Compose;
-use super::place::Place;
+use super::node::NodeHandle;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
-use crate::dev::{Part, Sandbox, processes};
+use crate::dev::{Component, Sandbox, processes};
 
 /// How long a node may take to return its status.
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A cluster that allows fault injection.
 pub(crate) enum Target {
@@ -29,11 +29,11 @@ pub(crate) enum Target {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Health {
     /// The node is ready and reaches all other nodes.
-    Well,
+    Healthy,
     /// The node is ready, but its data plane is down or some peers are unreachable.
-    Partly(String),
+    Degraded(String),
     /// The node is down or not ready.
-    Ill(String),
+    Unhealthy(String),
 }
 
 impl fmt::Display for Target {
@@ -58,26 +58,26 @@ impl Target {
     }
 
     /// Returns the directory that stores the active faults.
-    pub(super) fn folder(&self) -> PathBuf {
+    pub(super) fn dir(&self) -> PathBuf {
         match self {
             Self::Dev(sandbox) => sandbox.run(),
-            Self::Compose(compose) => compose.folder(),
+            Self::Compose(compose) => compose.dir(),
         }
     }
 
     /// Returns the cluster's nodes.
-    pub(crate) fn places(&self) -> Result<Vec<Place>> {
+    pub(crate) fn nodes(&self) -> Result<Vec<NodeHandle>> {
         match self {
             Self::Dev(sandbox) => Ok(sandbox
                 .nodes()
-                .map(|node| Place {
+                .map(|node| NodeHandle {
                     name: node.name(),
                     address: node.address().into(),
                     namespace: node.namespace_file(),
                     hooks: node.hooks(),
                 })
                 .collect()),
-            Self::Compose(compose) => compose.places(),
+            Self::Compose(compose) => compose.nodes(),
         }
     }
 
@@ -85,12 +85,12 @@ impl Target {
     pub(crate) fn name_of(&self, node: &str) -> Result<String> {
         match self {
             Self::Dev(sandbox) => Ok(sandbox.node(node)?.name()),
-            Self::Compose(compose) => Ok(compose.place(node)?.name),
+            Self::Compose(compose) => Ok(compose.handle(node)?.name),
         }
     }
 
     /// Kills a node, or one of its processes.
-    pub(super) fn power_off(&self, node: &str, only: Option<Part>) -> Result<()> {
+    pub(super) fn power_off(&self, node: &str, only: Option<Component>) -> Result<()> {
         match (self, only) {
             (Self::Dev(sandbox), Some(part)) => sandbox.node(node)?.kill(part).map(drop),
             (Self::Dev(sandbox), None) => sandbox.node(node)?.kill_all().map(drop),
@@ -124,11 +124,11 @@ impl Target {
     }
 
     /// Sends a signal to one or all of a node's processes. Returns how many were signaled.
-    pub(super) fn signal(&self, node: &str, only: Option<Part>, signal: Signal) -> Result<usize> {
+    pub(super) fn signal(&self, node: &str, only: Option<Component>, signal: Signal) -> Result<usize> {
         let found = match self {
             Self::Dev(sandbox) => sandbox.node(node)?.processes()?,
             Self::Compose(compose) => {
-                let namespace = processes::namespace(&compose.place(node)?.namespace);
+                let namespace = processes::namespace(&compose.handle(node)?.namespace);
                 processes::within(&BTreeSet::from_iter(namespace))?
             }
         };
@@ -140,27 +140,31 @@ impl Target {
     /// Returns a node's health.
     pub(crate) async fn health(&self, node: &str) -> Health {
         match self.status(node).await {
-            Err(error) => Health::Ill(error.to_string()),
-            Ok(Status { why_not_ready: Some(why), .. }) => Health::Ill(why),
-            Ok(status) => partly(&status).map_or(Health::Well, Health::Partly),
+            Err(error) => Health::Unhealthy(error.to_string()),
+            Ok(Status { why_not_ready: Some(why), .. }) => Health::Unhealthy(why),
+            Ok(status) => degraded_reason(&status).map_or(Health::Healthy, Health::Degraded),
         }
     }
 
     async fn status(&self, node: &str) -> Result<Status> {
         let request = Request::Status { wait_seconds: None };
         match self {
-            Self::Dev(sandbox) => client::ask_for(&sandbox.node(node)?.data_dir(), &request, ANSWER_LIMIT).await,
-            Self::Compose(compose) => client::ask_for(&compose.data_dir(node)?, &request, ANSWER_LIMIT).await,
+            Self::Dev(sandbox) => {
+                client::call_with_timeout(&sandbox.node(node)?.data_dir(), &request, STATUS_TIMEOUT).await
+            }
+            Self::Compose(compose) => {
+                client::call_with_timeout(&compose.data_dir(node)?, &request, STATUS_TIMEOUT).await
+            }
         }
     }
 }
 
-fn partly(status: &Status) -> Option<String> {
+fn degraded_reason(status: &Status) -> Option<String> {
     use crate::admin::status::DataplaneStatus::{Down, Up};
-    let deaf: Vec<_> =
+    let unreachable: Vec<_> =
         status.members.iter().filter(|member| !member.heard).map(|member| member.name.as_str()).collect();
-    if !deaf.is_empty() {
-        return Some(format!("cannot reach {}", deaf.join(", ")));
+    if !unreachable.is_empty() {
+        return Some(format!("cannot reach {}", unreachable.join(", ")));
     }
     match &status.dataplane {
         Some(Down(why)) => Some(format!("its data plane is down: {why}")),

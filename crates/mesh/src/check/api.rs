@@ -1,13 +1,14 @@
 //! The `api` check: whether a linearizable read succeeds through each member's API address.
 
-use super::facts::Facts;
-use super::{Row, Verdict, fail, ok, warn};
+use super::diagnostics::Diagnostics;
+use super::{Check, Verdict, fail, ok, warn};
 use crate::admin::api_probe::ApiProbes;
 
 /// Maximum number of members named in the message. `mesh status -o json` lists all of them.
 const NAMED_MAX: usize = 5;
 
-pub(super) const ROWS: &[Row<Facts>] = &[Row { name: "api", judge: |facts| evaluate(facts.api.as_ref()) }];
+pub(super) const CHECKS: &[Check<Diagnostics>] =
+    &[Check { name: "api", evaluate: |facts| evaluate(facts.api.as_ref()) }];
 
 /// `probes` is `None` if the running node's release does not probe the API.
 pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<Verdict> {

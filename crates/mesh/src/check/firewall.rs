@@ -7,13 +7,13 @@ use actors::Config;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::program::said;
+use super::program::output_of;
 use super::{Verdict, fail, ok};
 
 /// The firewall manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Keeper {
+enum FirewallManager {
     Ufw,
     Firewalld,
 }
@@ -22,7 +22,7 @@ enum Keeper {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Firewall {
-    keeper: Keeper,
+    keeper: FirewallManager,
     /// The manager's listing of allowed ports and sources.
     admits: String,
     /// The ports that must be open: control, pod traffic and API.
@@ -33,13 +33,18 @@ pub(crate) struct Firewall {
 
 impl Firewall {
     /// Detects the active firewall. `pods` holds the cluster's pod CIDRs, if known.
-    pub(crate) fn look(config: &Config, pods: &[IpNet]) -> Option<Self> {
-        let ufw = || Some((Keeper::Ufw, said("ufw", &["status"]).ok().filter(|text| text.contains("Status: active"))?));
+    pub(crate) fn detect(config: &Config, pods: &[IpNet]) -> Option<Self> {
+        let ufw = || {
+            Some((
+                FirewallManager::Ufw,
+                output_of("ufw", &["status"]).ok().filter(|text| text.contains("Status: active"))?,
+            ))
+        };
         let firewalld = || {
-            said("firewall-cmd", &["--state"]).ok()?;
-            let ports = said("firewall-cmd", &["--list-ports"]).ok()?;
-            let sources = said("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
-            Some((Keeper::Firewalld, ports + &sources))
+            output_of("firewall-cmd", &["--state"]).ok()?;
+            let ports = output_of("firewall-cmd", &["--list-ports"]).ok()?;
+            let sources = output_of("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
+            Some((FirewallManager::Firewalld, ports + &sources))
         };
         let (keeper, admits) = firewalld().or_else(ufw)?;
         let udp = |port: u16| format!("{port}/udp");
@@ -50,10 +55,10 @@ impl Firewall {
     }
 
     /// Evaluates the `firewall` check.
-    pub(crate) fn judge(&self) -> Option<Verdict> {
+    pub(crate) fn evaluate(&self) -> Option<Verdict> {
         let name = match self.keeper {
-            Keeper::Ufw => "ufw",
-            Keeper::Firewalld => "firewalld",
+            FirewallManager::Ufw => "ufw",
+            FirewallManager::Firewalld => "firewalld",
         };
         let missing = self.missing();
         if missing.is_empty() {
@@ -64,16 +69,16 @@ impl Firewall {
 
     /// Returns the commands that add the missing rules.
     fn missing(&self) -> Vec<String> {
-        let ports = self.ports.iter().filter(|port| !self.admits_port(port));
+        let ports = self.ports.iter().filter(|port| !self.allows_port(port));
         let pods = self.pods.iter().filter(|range| !self.admits.contains(&range.to_string()));
         match self.keeper {
-            Keeper::Ufw => {
+            FirewallManager::Ufw => {
                 let pods = pods.flat_map(|range| {
                     ["allow from", "route allow from", "route allow to"].map(|rule| format!("ufw {rule} {range}"))
                 });
                 ports.map(|port| format!("ufw allow {port}")).chain(pods).collect()
             }
-            Keeper::Firewalld => {
+            FirewallManager::Firewalld => {
                 let ports = ports.map(|port| format!("firewall-cmd --permanent --add-port={port}"));
                 let pods = pods.map(|range| format!("firewall-cmd --permanent --zone=trusted --add-source={range}"));
                 let mut commands: Vec<_> = ports.chain(pods).collect();
@@ -87,12 +92,12 @@ impl Firewall {
 
     /// Returns whether a rule allows this port. Understands lists and ranges: `7443,7444/udp`, `7443:7444/udp` and
     /// `7443-7444/udp`.
-    fn admits_port(&self, wanted: &str) -> bool {
-        let Some((wanted, protocol)) = wanted.split_once('/') else { return false };
-        let wanted: u16 = wanted.parse().unwrap_or_default();
+    fn allows_port(&self, port: &str) -> bool {
+        let Some((port, protocol)) = port.split_once('/') else { return false };
+        let port: u16 = port.parse().unwrap_or_default();
         let is_in = |part: &str| {
             let (first, last) = part.split_once([':', '-']).unwrap_or((part, part));
-            first.parse().is_ok_and(|first: u16| first <= wanted) && last.parse().is_ok_and(|last: u16| wanted <= last)
+            first.parse().is_ok_and(|first: u16| first <= port) && last.parse().is_ok_and(|last: u16| port <= last)
         };
         self.admits.split_whitespace().any(|word| {
             let (ports, of) = word.split_once('/').unwrap_or((word, protocol));
@@ -105,7 +110,7 @@ impl Firewall {
 mod tests {
     use super::*;
 
-    fn check(keeper: Keeper, admits: &str, expect: &[&str]) {
+    fn check(keeper: FirewallManager, admits: &str, expect: &[&str]) {
         let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
         let pods = vec!["10.42.0.0/16".parse().expect("a range")];
         let firewall = Firewall { keeper, admits: admits.to_owned(), ports, pods };
@@ -122,13 +127,17 @@ mod tests {
             "ufw route allow from 10.42.0.0/16",
             "ufw route allow to 10.42.0.0/16",
         ];
-        check(Keeper::Ufw, "Status: active\n", &all);
-        check(Keeper::Ufw, "7443,7444/udp ALLOW Anywhere\n6443 ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n", &[]);
-        check(Keeper::Ufw, "7000:8000/udp ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n", &all[2..3]);
-        check(Keeper::Firewalld, "7443-7444/udp 6443/tcp\n10.42.0.0/16\n", &[]);
+        check(FirewallManager::Ufw, "Status: active\n", &all);
+        check(
+            FirewallManager::Ufw,
+            "7443,7444/udp ALLOW Anywhere\n6443 ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n",
+            &[],
+        );
+        check(FirewallManager::Ufw, "7000:8000/udp ALLOW Anywhere\nAnywhere ALLOW 10.42.0.0/16\n", &all[2..3]);
+        check(FirewallManager::Firewalld, "7443-7444/udp 6443/tcp\n10.42.0.0/16\n", &[]);
         let add = "firewall-cmd --permanent --add-port=6443/tcp";
-        check(Keeper::Firewalld, "7443-7444/udp 6443/udp\n10.42.0.0/16\n", &[add, "firewall-cmd --reload"]);
+        check(FirewallManager::Firewalld, "7443-7444/udp 6443/udp\n10.42.0.0/16\n", &[add, "firewall-cmd --reload"]);
         let add = "firewall-cmd --permanent --zone=trusted --add-source=10.42.0.0/16";
-        check(Keeper::Firewalld, "7443-7444/udp 6443/tcp\n", &[add, "firewall-cmd --reload"]);
+        check(FirewallManager::Firewalld, "7443-7444/udp 6443/tcp\n", &[add, "firewall-cmd --reload"]);
     }
 }

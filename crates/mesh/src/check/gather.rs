@@ -15,46 +15,46 @@ use tokio::net::UdpSocket;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::facts::{Audit, Facts};
+use super::diagnostics::{ConsistencyCheck, Diagnostics};
 use super::firewall::Firewall;
 use super::machine::Machine;
 use super::sync;
-use crate::admin::ping::Pinged;
+use crate::admin::ping::PingResult;
 use crate::admin::{api_probe, ping, status};
 use crate::telemetry::chain;
 
 /// Timeout for each probe.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long probing all members' API addresses may take.
-const PROBE_LIMIT: Duration = Duration::from_secs(15);
+const API_PROBES_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How many members are pinged concurrently.
-const ASKED_AT_ONCE: usize = 32;
+const PING_CONCURRENCY: usize = 32;
 
 /// The index of the DNS address among the hosts of the Service CIDR, which gives `.10`.
 const DNS_ADDRESS: usize = 9;
 
 /// Maximum size of a DNS response over UDP without EDNS (RFC 1035 §4.2.1), in bytes.
-const DNS_ANSWER: usize = 512;
+const DNS_RESPONSE_MAX: usize = 512;
 
 /// Runs all probes concurrently and returns when the slowest has finished.
-pub(crate) async fn gather(node: &Node) -> Result<Facts> {
+pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
     let context = node.context();
     let status = status::of(node, None).await?;
     let votes = status.members.iter().any(|member| member.id == status.id && member.role == Role::Voter);
     let members = ping::members(context);
-    let asking = futures::stream::iter(questions(context, &members));
-    let peers = asking.buffer_unordered(ASKED_AT_ONCE).collect::<Vec<_>>();
-    let api = api_probe::probe_members(node, false, PROBE_LIMIT);
+    let pending = futures::stream::iter(pings(context, &members));
+    let peers = pending.buffer_unordered(PING_CONCURRENCY).collect::<Vec<_>>();
+    let api = api_probe::probe_members(node, false, API_PROBES_TIMEOUT);
     let (api, quorum_read, mut peers, dns, containerd, syncs) =
         tokio::join!(api, quorum_read(context, votes), peers, dns(context), containerd(context), syncs(context));
     peers.sort_by(|a, b| a.name.cmp(&b.name));
-    let machine = Machine::look(&context.config.data_dir);
+    let machine = Machine::read(&context.config.data_dir);
     let certificates = certificates(context).await;
     let firewall = firewall(context).await;
     let (now, audit, stored) = (unix_now(), audit(context).await, Some(context.raft.usage()));
-    Ok(Facts {
+    Ok(Diagnostics {
         status,
         quorum_read,
         api: Some(api),
@@ -75,45 +75,46 @@ pub(crate) async fn gather(node: &Node) -> Result<Facts> {
 pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
     let ranges = context.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.pod_ranges.clone()));
     let (config, ranges) = (context.config.clone(), ranges.unwrap_or_default());
-    spawn_blocking(move || Firewall::look(&config, &ranges)).await.ok().flatten()
+    spawn_blocking(move || Firewall::detect(&config, &ranges)).await.ok().flatten()
 }
 
 /// Returns a ping for each other member. They are boxed because a borrowing closure would make the enclosing future
 /// `!Send`.
-fn questions<'a>(context: &'a Context, members: &'a [Member]) -> Vec<BoxFuture<'a, Pinged>> {
+fn pings<'a>(context: &'a Context, members: &'a [Member]) -> Vec<BoxFuture<'a, PingResult>> {
     let others = members.iter().filter(|member| member.id != context.id());
-    others.map(|member| ping::sound(context, member, ANSWER_LIMIT).boxed()).collect()
+    others.map(|member| ping::ping_member(context, member, PROBE_TIMEOUT).boxed()).collect()
 }
 
 async fn quorum_read(context: &Context, votes: bool) -> Option<Result<u64, String>> {
     if !votes {
         return None;
     }
-    let asked = Instant::now();
-    let read = timeout(ANSWER_LIMIT, context.raft.read(Freshness::Linearizable)).await;
+    let sent = Instant::now();
+    let read = timeout(PROBE_TIMEOUT, context.raft.read(Freshness::Linearizable)).await;
     Some(match read {
-        Ok(Ok(_)) => Ok(u64::try_from(asked.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        Ok(Ok(_)) => Ok(u64::try_from(sent.elapsed().as_millis()).unwrap_or(u64::MAX)),
         Ok(Err(error)) => Err(chain(&error.into())),
-        Err(_) => Err(format!("no response within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("no response within {PROBE_TIMEOUT:?}")),
     })
 }
 
-async fn audit(context: &Context) -> Option<Audit> {
-    let found = membership::audit::compare(&context.view().await.ok()?, &context.raft.status().voters)?;
+async fn audit(context: &Context) -> Option<ConsistencyCheck> {
+    let comparison =
+        membership::consistency_check::compare(&context.view().await.ok()?, &context.raft.status().voters)?;
     let peers = context.peers.load();
     let name = |id: &membership::NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
-    let others = found.others.iter().map(name).collect();
-    Some(Audit { revision: found.revision.0, same: found.same.len(), others })
+    let others = comparison.others.iter().map(name).collect();
+    Some(ConsistencyCheck { revision: comparison.revision.0, same: comparison.same.len(), others })
 }
 
 async fn certificates(context: &Context) -> Vec<(String, i64)> {
     let view = context.view().await.ok();
     let mut found = Vec::new();
     let mut add =
-        |name: &str, der: &[u8]| found.extend(net_cluster::key::end_of_certificate(der).map(|end| (name.into(), end)));
-    if let Ok(Some(known)) = context.home.membership() {
-        add("the node certificate", &known.certificate);
-        add("the node CA", &known.authority);
+        |name: &str, der: &[u8]| found.extend(net_cluster::key::certificate_expiry(der).map(|end| (name.into(), end)));
+    if let Ok(Some(membership)) = context.data_dir.membership() {
+        add("the node certificate", &membership.certificate);
+        add("the node CA", &membership.authority);
     }
     let key = context.cluster_key.borrow().clone();
     if let Some(Ok(secrets)) = key.zip(view).map(|(key, view)| Secrets::open(&view, &key)) {
@@ -125,17 +126,17 @@ async fn certificates(context: &Context) -> Vec<(String, i64)> {
 
 async fn containerd(context: &Context) -> Option<Result<String, String>> {
     let runtime = context.runtime.clone()?;
-    Some(match timeout(ANSWER_LIMIT, runtime.version()).await {
+    Some(match timeout(PROBE_TIMEOUT, runtime.version()).await {
         Ok(Ok(version)) => Ok(format!("{} {}", version.name, version.version)),
         Ok(Err(error)) => Err(chain(&error.into())),
-        Err(_) => Err(format!("no response within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("no response within {PROBE_TIMEOUT:?}")),
     })
 }
 
 async fn syncs(context: &Context) -> Result<Vec<u64>, String> {
     // Writes wait for the disk that holds the Raft log, so measure that one.
-    let folder = context.config.log_dir.clone().unwrap_or_else(|| context.config.data_dir.clone());
-    spawn_blocking(move || sync::measure(&folder)).await.map_err(|error| error.to_string())?
+    let dir = context.config.log_dir.clone().unwrap_or_else(|| context.config.data_dir.clone());
+    spawn_blocking(move || sync::measure(&dir)).await.map_err(|error| error.to_string())?
 }
 
 async fn dns(context: &Context) -> Option<Result<u64, String>> {
@@ -143,54 +144,54 @@ async fn dns(context: &Context) -> Option<Result<u64, String>> {
         context.feed.borrow().as_ref().and_then(|feed| feed.cluster.clone()).filter(|_| context.config.pods)?;
     let server: IpAddr = cluster.service_ranges.iter().find_map(|range| range.hosts().nth(DNS_ADDRESS))?;
     let name = format!("kubernetes.default.svc.{}", cluster.domain);
-    let asked = Instant::now();
-    Some(match timeout(ANSWER_LIMIT, ask(SocketAddr::new(server, 53), &name)).await {
-        Ok(Ok(())) => Ok(u64::try_from(asked.elapsed().as_micros()).unwrap_or(u64::MAX)),
+    let sent = Instant::now();
+    Some(match timeout(PROBE_TIMEOUT, resolve(SocketAddr::new(server, 53), &name)).await {
+        Ok(Ok(())) => Ok(u64::try_from(sent.elapsed().as_micros()).unwrap_or(u64::MAX)),
         Ok(Err(error)) => Err(format!("{server}: {}", chain(&error))),
-        Err(_) => Err(format!("{server} did not respond within {ANSWER_LIMIT:?}")),
+        Err(_) => Err(format!("{server} did not respond within {PROBE_TIMEOUT:?}")),
     })
 }
 
 /// Sends one address query (RFC 1035 §4.1). Fails unless the response contains a record.
-async fn ask(server: SocketAddr, name: &str) -> Result<()> {
+async fn resolve(server: SocketAddr, name: &str) -> Result<()> {
     let socket =
         UdpSocket::bind(SocketAddr::new(if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() }, 0)).await?;
     socket.connect(server).await?;
     let id: [u8; 2] = rand::random();
-    socket.send(&question(id, name, server.is_ipv4())).await?;
-    let mut answer = [0; DNS_ANSWER];
+    socket.send(&dns_query(id, name, server.is_ipv4())).await?;
+    let mut response = [0; DNS_RESPONSE_MAX];
     loop {
-        let length = socket.recv(&mut answer).await?;
-        if let Some(judged) = judge(&answer[..length], id) {
-            return judged;
+        let length = socket.recv(&mut response).await?;
+        if let Some(outcome) = check_response(&response[..length], id) {
+            return outcome;
         }
     }
 }
 
-fn question(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
+fn dns_query(id: [u8; 2], name: &str, ipv4: bool) -> Vec<u8> {
     // The header: recursion desired, one question.
-    let mut question = [id.as_slice(), &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
+    let mut dns_query = [id.as_slice(), &[1, 0, 0, 1, 0, 0, 0, 0, 0, 0]].concat();
     for label in name.trim_end_matches('.').split('.') {
-        question.push(u8::try_from(label.len()).unwrap_or(0));
-        question.extend(label.as_bytes());
+        dns_query.push(u8::try_from(label.len()).unwrap_or(0));
+        dns_query.extend(label.as_bytes());
     }
     // The root label, type A or AAAA, class IN.
-    question.extend([0, 0, if ipv4 { 1 } else { 28 }, 0, 1]);
-    question
+    dns_query.extend([0, 0, if ipv4 { 1 } else { 28 }, 0, 1]);
+    dns_query
 }
 
 /// Checks a DNS response. Returns `None` if it belongs to another query.
-fn judge(answer: &[u8], id: [u8; 2]) -> Option<Result<()>> {
-    let header = answer.get(..12).filter(|header| header[..2] == id && header[2] & 0x80 != 0)?;
+fn check_response(response: &[u8], id: [u8; 2]) -> Option<Result<()>> {
+    let header = response.get(..12).filter(|header| header[..2] == id && header[2] & 0x80 != 0)?;
     let (code, answers) = (header[3] & 0xf, u16::from_be_bytes([header[6], header[7]]));
-    let judged = || {
+    let outcome = || {
         if code != 0 {
             bail!("DNS response code {code} (RFC 1035 §4.1.1)");
         }
         ensure!(answers > 0, "the response contains no address");
         Ok(())
     };
-    Some(judged())
+    Some(outcome())
 }
 
 #[cfg(test)]
@@ -199,13 +200,13 @@ mod tests {
 
     #[test]
     fn encodes_dns_query_and_classifies_responses() {
-        let asked = question([1, 2], "a.bc.", true);
-        assert_eq!(asked, [1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, b'a', 2, b'b', b'c', 0, 0, 1, 0, 1]);
-        let check = |answer: &[u8]| judge(answer, [1, 2]).map(|judged| judged.is_ok());
+        let sent = dns_query([1, 2], "a.bc.", true);
+        assert_eq!(sent, [1, 2, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0, 1, b'a', 2, b'b', b'c', 0, 0, 1, 0, 1]);
+        let check = |response: &[u8]| check_response(response, [1, 2]).map(|outcome| outcome.is_ok());
         assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), Some(true));
         assert_eq!(check(&[1, 2, 0x81, 0x83, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no such name");
         assert_eq!(check(&[1, 2, 0x81, 0x80, 0, 1, 0, 0, 0, 0, 0, 0]), Some(false), "no address");
         assert_eq!(check(&[9, 2, 0x81, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]), None, "response to another query");
-        assert_eq!([check(&asked), check(&[])], [None, None], "not a response");
+        assert_eq!([check(&sent), check(&[])], [None, None], "not a response");
     }
 }

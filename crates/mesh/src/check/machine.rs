@@ -27,7 +27,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     /// Reads the current usage. If `data_dir` does not exist yet, measures its nearest existing ancestor.
-    pub(crate) fn look(data_dir: &Path) -> Self {
+    pub(crate) fn read(data_dir: &Path) -> Self {
         let disk = nix::sys::statvfs::statvfs(nearest(data_dir)).ok();
         let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
         let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -45,13 +45,13 @@ impl Machine {
 }
 
 /// Returns the directory itself, or its nearest existing ancestor.
-pub(crate) fn nearest(folder: &Path) -> &Path {
-    folder.ancestors().map(named).find(|folder| folder.is_dir()).unwrap_or(Path::new("/"))
+pub(crate) fn nearest(dir: &Path) -> &Path {
+    dir.ancestors().map(or_current_dir).find(|dir| dir.is_dir()).unwrap_or(Path::new("/"))
 }
 
 /// Maps the empty path, which is the last ancestor of a relative path, to the current directory.
-fn named(folder: &Path) -> &Path {
-    if folder.as_os_str().is_empty() { Path::new(".") } else { folder }
+fn or_current_dir(dir: &Path) -> &Path {
+    if dir.as_os_str().is_empty() { Path::new(".") } else { dir }
 }
 
 /// Parses a `/proc` line in KiB into bytes.
@@ -84,7 +84,7 @@ mod tests {
         assert_eq!([kib("", "VmRSS:"), kib("VmRSS: many\n", "VmRSS:")], [0, 0]);
         assert_eq!(open_files("Max open files            1024                 4096                 files"), 1024);
         assert_eq!(open_files("Max open files            unlimited            unlimited            files"), u64::MAX);
-        let machine = Machine::look(Path::new("/none/such"));
+        let machine = Machine::read(Path::new("/none/such"));
         assert!(machine.disk_total > 0 && machine.memory_total > 0 && machine.held > 0 && machine.files > 0);
     }
 }

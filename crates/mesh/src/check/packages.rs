@@ -17,29 +17,30 @@ const NAMES: [(&str, &str); 2] = [("linux-image-amd64", "kernel"), ("iproute2", 
 
 /// Rewrites a suggested fix for this machine's package manager.
 pub(super) fn native(remedy: String) -> String {
-    let is_there = |program: &str| Path::new(program).exists();
-    match is_there("/usr/bin/apt-get") {
+    let exists = |program: &str| Path::new(program).exists();
+    match exists("/usr/bin/apt-get") {
         true => remedy,
-        false => {
-            OTHERS.iter().find(|(program, _)| is_there(program)).map_or(remedy.clone(), |(_, way)| by(way, remedy))
-        }
+        false => OTHERS
+            .iter()
+            .find(|(program, _)| exists(program))
+            .map_or(remedy.clone(), |(_, install)| rewrite(install, remedy)),
     }
 }
 
-fn by(way: &str, remedy: String) -> String {
+fn rewrite(install: &str, remedy: String) -> String {
     if !remedy.contains(DEBIAN) {
         return remedy;
     }
-    NAMES.iter().fold(remedy.replace(DEBIAN, way), |text, (debian, name)| text.replace(debian, name))
+    NAMES.iter().fold(remedy.replace(DEBIAN, install), |text, (debian, name)| text.replace(debian, name))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::by;
+    use super::rewrite;
 
     #[test]
     fn rewrites_install_command_for_package_manager() {
-        let check = |remedy: &str, expect: &str| assert_eq!(by("dnf install -y ", remedy.into()), expect);
+        let check = |remedy: &str, expect: &str| assert_eq!(rewrite("dnf install -y ", remedy.into()), expect);
         check("apt-get install -y runc", "dnf install -y runc");
         check("old: apt-get install -y linux-image-amd64", "old: dnf install -y kernel");
         check("modprobe tun", "modprobe tun");

@@ -1,7 +1,7 @@
 //! Checks of what pods depend on: the data plane, the overlay network, DNS and containerd.
 
-use super::facts::Facts;
-use super::{Row, Verdict, fail, high, ok, warn};
+use super::diagnostics::Diagnostics;
+use super::{Check, Verdict, fail, high, ok, warn};
 use crate::admin::status::DataplaneStatus::{Down, Up};
 use crate::admin::status::Status;
 
@@ -9,12 +9,12 @@ use crate::admin::status::Status;
 const DNS_LIMITS: (u64, u64) = (50_000, 2_000_000);
 
 /// The checks, in output order.
-pub(super) const ROWS: &[Row<Facts>] = &[
-    Row { name: "dataplane", judge: |facts| dataplane(&facts.status) },
-    Row { name: "firewall", judge: |facts| facts.firewall.as_ref()?.judge() },
-    Row { name: "paths", judge: paths },
-    Row { name: "dns", judge: dns },
-    Row { name: "containerd", judge: containerd },
+pub(super) const CHECKS: &[Check<Diagnostics>] = &[
+    Check { name: "dataplane", evaluate: |facts| dataplane(&facts.status) },
+    Check { name: "firewall", evaluate: |facts| facts.firewall.as_ref()?.evaluate() },
+    Check { name: "paths", evaluate: paths },
+    Check { name: "dns", evaluate: dns },
+    Check { name: "containerd", evaluate: containerd },
 ];
 
 pub(super) fn dataplane(status: &Status) -> Option<Verdict> {
@@ -26,40 +26,43 @@ pub(super) fn dataplane(status: &Status) -> Option<Verdict> {
             return fail(format!("not responding: {why}"), remedy);
         }
     };
-    let figure = format!(
+    let message = format!(
         "up for {}, {} Services",
         crate::text::age(state.uptime_seconds.try_into().unwrap_or(i64::MAX)),
         state.services
     );
     match (state.fed, state.troubles.as_slice()) {
-        (_, [trouble, ..]) => fail(
-            format!("{figure}; {trouble}"),
+        (_, [error, ..]) => fail(
+            format!("{message}; {error}"),
             "run `mesh check --pre` to find missing kernel features, and read the data plane's log",
         ),
-        (false, []) => {
-            warn(format!("{figure}; not receiving updates"), "it keeps forwarding with its last known state; restart mesh if this persists")
-        }
-        (true, []) => ok(figure),
+        (false, []) => warn(
+            format!("{message}; not receiving updates"),
+            "it keeps forwarding with its last known state; restart mesh if this persists",
+        ),
+        (true, []) => ok(message),
     }
 }
 
-fn paths(facts: &Facts) -> Option<Verdict> {
-    let asked: Vec<_> = facts.peers.iter().filter_map(|peer| Some((peer, peer.pods.as_ref()?))).collect();
-    if asked.is_empty() {
+fn paths(facts: &Diagnostics) -> Option<Verdict> {
+    let probed: Vec<_> = facts.peers.iter().filter_map(|peer| Some((peer, peer.pods.as_ref()?))).collect();
+    if probed.is_empty() {
         return None;
     }
-    let silent: Vec<_> = asked.iter().filter(|(_, pods)| pods.is_err()).map(|(peer, _)| peer.name.as_str()).collect();
-    let slowest = asked.iter().filter_map(|(_, pods)| pods.as_ref().ok()).max().copied().unwrap_or(0);
-    let figure = format!("{} of {} nodes reachable over the pod network", asked.len() - silent.len(), asked.len());
-    if silent.is_empty() {
-        return ok(format!("{figure}, slowest in {:.1} ms", slowest as f64 / 1000.0));
+    let unreachable: Vec<_> =
+        probed.iter().filter(|(_, pods)| pods.is_err()).map(|(peer, _)| peer.name.as_str()).collect();
+    let slowest = probed.iter().filter_map(|(_, pods)| pods.as_ref().ok()).max().copied().unwrap_or(0);
+    let message =
+        format!("{} of {} nodes reachable over the pod network", probed.len() - unreachable.len(), probed.len());
+    if unreachable.is_empty() {
+        return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
     let remedy = "check that `mesh dataplane` is running on those nodes and that UDP port 7444 is open in both directions; \
      test with `mesh ping NODE`";
-    fail(format!("{figure}; unreachable: {}", silent.join(", ")), remedy)
+    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), remedy)
 }
 
-fn dns(facts: &Facts) -> Option<Verdict> {
+fn dns(facts: &Diagnostics) -> Option<Verdict> {
     let remedy = "the data plane serves DNS: see the dataplane check, and make sure that no other process uses port 53 on \
      the cluster DNS address";
     match facts.dns.as_ref()? {
@@ -68,14 +71,14 @@ fn dns(facts: &Facts) -> Option<Verdict> {
     }
 }
 
-fn containerd(facts: &Facts) -> Option<Verdict> {
+fn containerd(facts: &Diagnostics) -> Option<Verdict> {
     match facts.containerd.as_ref()? {
         Ok(version) => ok(version.clone()),
-        Err(why) => silent_containerd(why),
+        Err(why) => containerd_down(why),
     }
 }
 
-pub(super) fn silent_containerd(why: &str) -> Option<Verdict> {
+pub(super) fn containerd_down(why: &str) -> Option<Verdict> {
     let remedy = "run `systemctl start containerd`; mesh reconnects automatically, and containers keep running";
     fail(format!("not responding: {why}"), remedy)
 }

@@ -3,16 +3,17 @@
 //! The machine is inspected once into a [`Host`]. The checks cover what real machines tend to lack, and suggest the
 //! package or command that fixes it.
 
+mod environment;
+mod inspect;
 mod kernel;
-mod look;
-mod place;
 mod programs;
+
+use actors::Config;
 
 use super::firewall::Firewall;
 use super::machine::Machine;
 use super::packages::native;
-use super::{Finding, Row, judge};
-use actors::Config;
+use super::{Check, Finding, evaluate_all};
 
 /// The inspected properties of the machine.
 #[derive(Clone, Debug)]
@@ -58,11 +59,11 @@ pub(super) struct Host {
 }
 
 /// The preflight checks, in output order.
-const GROUPS: &[&[Row<Host>]] = &[kernel::ROWS, programs::ROWS, place::ROWS];
+const GROUPS: &[&[Check<Host>]] = &[kernel::CHECKS, programs::CHECKS, environment::CHECKS];
 
 /// Runs all preflight checks on this machine.
-pub(crate) fn before(config: &Config) -> Vec<Finding> {
-    let mut found = all(&Host::look(config));
+pub(crate) fn run(config: &Config) -> Vec<Finding> {
+    let mut found = all(&Host::inspect(config));
     for Finding { verdict, .. } in &mut found {
         verdict.remedy = native(std::mem::take(&mut verdict.remedy));
     }
@@ -70,7 +71,7 @@ pub(crate) fn before(config: &Config) -> Vec<Finding> {
 }
 
 fn all(host: &Host) -> Vec<Finding> {
-    GROUPS.iter().flat_map(|rows| judge(rows, host)).collect()
+    GROUPS.iter().flat_map(|rows| evaluate_all(rows, host)).collect()
 }
 
 #[cfg(test)]

@@ -18,8 +18,8 @@ const SYNC_BYTES: usize = 4096;
 const LIMITS: (u64, u64) = (50_000, 500_000);
 
 /// Writes and syncs a temporary file in `dir` several times. Returns each duration in microseconds.
-pub(super) fn measure(folder: &Path) -> Result<Vec<u64>, String> {
-    let path = folder.join(format!("check-{}.tmp", std::process::id()));
+pub(super) fn measure(dir: &Path) -> Result<Vec<u64>, String> {
+    let path = dir.join(format!("check-{}.tmp", std::process::id()));
     let measured = write(&path).map_err(|error| format!("{}: {error}", path.display()));
     let _ = std::fs::remove_file(&path);
     measured
@@ -38,7 +38,7 @@ fn write(path: &Path) -> std::io::Result<Vec<u64>> {
 }
 
 /// Evaluates the `disk latency` check by the median.
-pub(super) fn judge(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
+pub(super) fn evaluate(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
     let remedy = "every write waits for the disks of a majority of voters: move the data directory to a faster disk, or \
      move other workloads off this one";
     let mut syncs = match syncs {
@@ -48,11 +48,15 @@ pub(super) fn judge(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
         }
     };
     syncs.sort_unstable();
-    let (middle, most) = (syncs.get(syncs.len() / 2)?, syncs.last()?);
+    let (median, slowest) = (syncs.get(syncs.len() / 2)?, syncs.last()?);
     let millis = |micros: u64| micros as f64 / 1000.0;
-    let figure =
-        format!("4 KiB synced in {:.1} ms (median), {:.1} ms (slowest of {})", millis(*middle), millis(*most), syncs.len());
-    high(*middle, LIMITS, figure, remedy)
+    let message = format!(
+        "4 KiB synced in {:.1} ms (median), {:.1} ms (slowest of {})",
+        millis(*median),
+        millis(*slowest),
+        syncs.len()
+    );
+    high(*median, LIMITS, message, remedy)
 }
 
 #[cfg(test)]
@@ -61,9 +65,9 @@ mod tests {
 
     #[test]
     fn measures_syncs_and_reports_missing_dir() {
-        let folder = tempfile::tempdir().unwrap();
-        assert_eq!(measure(folder.path()).unwrap().len(), SYNCS);
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0, "the temporary file is removed");
-        assert!(measure(&folder.path().join("none")).is_err());
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(measure(dir.path()).unwrap().len(), SYNCS);
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "the temporary file is removed");
+        assert!(measure(&dir.path().join("none")).is_err());
     }
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 
 /// Returns the diagnostics of the leader of a healthy three-node cluster.
-fn well() -> Value {
+fn healthy() -> Value {
     let member = |number: u8, lag: Value| {
         json!({
             "name": format!("node-{number}"), "id": format!("{number:016x}"), "role": "voter", "heard": true, "lag": lag,
@@ -41,11 +41,11 @@ fn well() -> Value {
 
 /// Asserts which checks warn or fail after the value at `path` is replaced.
 fn check(path: &str, value: Value, expect: &[(&str, State)]) {
-    let mut facts = well();
+    let mut facts = healthy();
     if !path.is_empty() {
         *facts.pointer_mut(path).expect("the path exists") = value;
     }
-    let facts: Facts = serde_json::from_value(facts).expect("facts");
+    let facts: Diagnostics = serde_json::from_value(facts).expect("facts");
     let found = running(&facts);
     for Finding { name, verdict } in &found {
         assert_eq!(verdict.remedy.is_empty(), verdict.state == State::Ok, "{name}: {verdict:?}");
@@ -92,11 +92,11 @@ fn detects_each_defect() {
 
 #[test]
 fn skips_checks_that_do_not_apply_to_the_node() {
-    let mut facts = well();
+    let mut facts = healthy();
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {
         *facts.pointer_mut(absent).expect("the path exists") = Value::Null;
     }
-    let facts: Facts = serde_json::from_value(facts).expect("facts");
+    let facts: Diagnostics = serde_json::from_value(facts).expect("facts");
     let names: Vec<_> = running(&facts).iter().map(|one| one.name).collect();
     for absent in ["dataplane", "paths", "dns", "containerd", "quorum"] {
         assert!(!names.contains(&absent), "{absent}");
@@ -106,10 +106,10 @@ fn skips_checks_that_do_not_apply_to_the_node() {
 #[test]
 fn status_reports_a_member_that_is_reachable_but_does_not_serve_the_api() {
     let names = |failing: Value| {
-        let mut facts = well();
+        let mut facts = healthy();
         facts["api"]["failing"] = failing;
-        let Facts { status, api, machine, .. } = serde_json::from_value(facts).expect("facts");
-        glance::problems(&glance::Glance { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
+        let Diagnostics { status, api, machine, .. } = serde_json::from_value(facts).expect("facts");
+        summary::problems(&summary::HealthInput { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
     };
     assert!(names(json!([])).is_empty());
     assert_eq!(names(json!([{ "name": "node-3", "error": "/readyz returned 500" }])), ["api"]);

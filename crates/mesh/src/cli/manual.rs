@@ -38,13 +38,13 @@ fn commands(text: &str) -> Vec<String> {
         }
     }
     found.retain(|code| {
-        code.starts_with("mesh ") && !["mesh ...", "mesh does "].iter().any(|words| code.starts_with(words))
+        code.starts_with("mesh ") && !["mesh ...", "mesh does "].iter().any(|prefix| code.starts_with(prefix))
     });
     found
 }
 
 /// Returns the first unknown command or flag in a command line.
-fn wrong(root: &Command, line: &str) -> Option<String> {
+fn first_unknown(root: &Command, line: &str) -> Option<String> {
     let (mut command, mut all) = (root.clone(), Vec::new());
     for word in line.split_whitespace().skip(1).map(|word| word.trim_matches(&['[', ']', ',', '.', '\''][..])) {
         let flag = word.split('=').next().unwrap_or_default();
@@ -82,7 +82,7 @@ fn documented_commands_exist() {
     for file in files.iter().filter(|file| file.extension().is_some_and(|ending| ending == "md")) {
         for line in commands(&fs::read_to_string(file).expect("a page")) {
             seen += 1;
-            errors.extend(wrong(&cli, &line).map(|what| format!("{}: `{line}`: {what}", file.display())));
+            errors.extend(first_unknown(&cli, &line).map(|what| format!("{}: `{line}`: {what}", file.display())));
         }
     }
     assert!(seen > 100, "only {seen} commands were found");
@@ -100,6 +100,6 @@ fn detects_unknown_commands_and_flags() {
         ("mesh tokn create", Some("tokn")),
         ("mesh status --wiat", Some("--wiat of status")),
     ] {
-        assert_eq!(wrong(&cli, line).as_deref(), expect, "{line}");
+        assert_eq!(first_unknown(&cli, line).as_deref(), expect, "{line}");
     }
 }

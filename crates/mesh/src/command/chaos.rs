@@ -6,28 +6,28 @@ use actors::context::unix_now;
 use anyhow::Result;
 use tokio::time::sleep;
 
-use crate::chaos::flags::{ChaosCommand, Cluster, Where};
-use crate::chaos::storm::{self, interruption};
+use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};
+use crate::chaos::random::{self, interruption};
 use crate::chaos::{Chaos, Fault, Kind, Target, forwarder, same};
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, age, table};
 
 /// The message for a cluster with no active faults.
-const NOTHING: &str = "no active faults";
+const NO_FAULTS: &str = "no active faults";
 
 /// Runs a `mesh chaos` subcommand.
 pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
     match command {
         ChaosCommand::Fault(command) => {
             let (kind, at) = command.fault();
-            make(kind, at).await
+            inject(kind, at).await
         }
         ChaosCommand::Heal { node, cluster } => heal(&open(&cluster)?, node.as_deref(), cluster.output),
         ChaosCommand::Status { cluster } => status(&open(&cluster)?, cluster.output),
         ChaosCommand::Forward { namespace, links } => forwarder::run(&namespace, &links).await,
         ChaosCommand::Run { minutes, seed, cluster } => {
             let period = Duration::from_secs(minutes.saturating_mul(60));
-            storm::run(&open(&cluster)?, period, seed.unwrap_or_else(rand::random), cluster.output).await
+            random::run(&open(&cluster)?, period, seed.unwrap_or_else(rand::random), cluster.output).await
         }
     }
 }
@@ -36,32 +36,32 @@ fn open(cluster: &Cluster) -> Result<Chaos> {
     Ok(Chaos::of(Target::choose(&cluster.name, cluster.compose.as_deref(), cluster.yes_break_it)?))
 }
 
-async fn make(kind: Kind, at: Where) -> Result<()> {
+async fn inject(kind: Kind, at: FaultTarget) -> Result<()> {
     let chaos = open(&at.cluster)?;
     let since = unix_now();
     let until = at.period.map(|period| since.saturating_add(i64::try_from(period.as_secs()).unwrap_or(i64::MAX)));
-    let fault = Fault { node: chaos.target().name_of(&at.node)?, kind: named(kind, &chaos)?, since, until };
+    let fault = Fault { node: chaos.target().name_of(&at.node)?, kind: with_full_names(kind, &chaos)?, since, until };
     // Install the signal handlers first, so that Ctrl-C always heals the fault.
-    let ends = at.period.map(|period| Ok::<_, anyhow::Error>((period, interruption()?))).transpose()?;
-    let begun = chaos.begin(&fault);
-    if begun.is_err() {
+    let interrupt = at.period.map(|period| Ok::<_, anyhow::Error>((period, interruption()?))).transpose()?;
+    let injected = chaos.begin(&fault);
+    if injected.is_err() {
         let _ = chaos.heal(|one| same(one, &fault));
-        return begun;
+        return injected;
     }
     let output = at.cluster.output;
-    let Some((period, ends)) = ends else {
-        return output.tell(
+    let Some((period, interrupt)) = interrupt else {
+        return output.print(
             &with_both_names(&fault, fields::CHAOS)?,
             format_args!("{}: {} until `mesh chaos heal`", fault.node, fault.kind),
         );
     };
-    output.tell(
+    output.print(
         &with_both_names(&fault, fields::CHAOS)?,
         format_args!("{}: {} for {period:?}; press Ctrl-C to heal it early", fault.node, fault.kind),
     )?;
     tokio::select! {
         () = sleep(period) => {}
-        () = ends => {}
+        () = interrupt => {}
     }
     chaos.heal(|one| same(one, &fault))?;
     if output == Output::Table {
@@ -71,7 +71,7 @@ async fn make(kind: Kind, at: Where) -> Result<()> {
 }
 
 /// Expands node numbers in the fault to full names.
-fn named(mut kind: Kind, chaos: &Chaos) -> Result<Kind> {
+fn with_full_names(mut kind: Kind, chaos: &Chaos) -> Result<Kind> {
     if let Kind::Partition(cut) | Kind::Loss { cut, .. } | Kind::Delay { cut, .. } | Kind::Bandwidth { cut, .. } =
         &mut kind
     {
@@ -87,22 +87,22 @@ fn healed(fault: &Fault) -> String {
 fn heal(chaos: &Chaos, node: Option<&str>, output: Output) -> Result<()> {
     let node = node.map(|node| chaos.target().name_of(node)).transpose()?;
     let faults = chaos.heal(|fault| node.as_ref().is_none_or(|node| *node == fault.node))?;
-    let words = match faults.as_slice() {
-        [] => NOTHING.to_owned(),
+    let message = match faults.as_slice() {
+        [] => NO_FAULTS.to_owned(),
         faults => faults.iter().map(healed).collect::<Vec<_>>().join("\n"),
     };
-    output.tell(&with_both_names(&faults, fields::CHAOS)?, words)
+    output.print(&with_both_names(&faults, fields::CHAOS)?, message)
 }
 
 fn status(chaos: &Chaos, output: Output) -> Result<()> {
     let faults = chaos.faults()?;
     if faults.is_empty() {
-        return output.tell(&faults, NOTHING);
+        return output.print(&faults, NO_FAULTS);
     }
     let now = unix_now();
     let rows = faults.iter().map(|fault| {
         let left = fault.until.map_or("`mesh chaos heal`".into(), |until| age(until - now));
         vec![fault.node.clone(), fault.kind.to_string(), age(now - fault.since), left]
     });
-    output.tell(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "AGE", "ENDS"], rows))
+    output.print(&with_both_names(&faults, fields::CHAOS)?, table(&["NODE", "FAULT", "AGE", "ENDS"], rows))
 }

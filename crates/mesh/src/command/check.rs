@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use actors::home::MEMBERSHIP;
+use actors::data_dir::MEMBERSHIP;
 use anyhow::{Result, bail};
 
 use crate::admin::{Request, client};
-use crate::check::facts::Facts;
+use crate::check::diagnostics::Diagnostics;
 use crate::check::{Finding, State, pre, running};
 use crate::cli::NodeArgs;
 use crate::config;
@@ -14,26 +14,26 @@ use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::{Output, colours, painted, table};
 
 /// How long the node may take to collect diagnostics. Probes of unreachable members take several seconds to time out.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ANSI color of each state.
 const COLOURS: [(&str, u8); 3] = [("ok", 32), ("warn", 33), ("FAIL", 31)];
 
 /// Checks the running node, or runs the preflight checks if there is no node yet.
-pub(crate) async fn run(before: bool, output: Output, node: &NodeArgs) -> Result<()> {
+pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Result<()> {
     let config = config::load(node)?;
     // A stopped member does not get the preflight checks: the user should see that it is not running.
-    let is_none = !config.data_dir.join(MEMBERSHIP).exists() && !client::running(&config.data_dir).await?;
-    let findings = if before || is_none {
-        if !before {
+    let has_no_node = !config.data_dir.join(MEMBERSHIP).exists() && !client::running(&config.data_dir).await?;
+    let findings = if preflight || has_no_node {
+        if !preflight {
             eprintln!("There is no node on this machine yet. Running the preflight checks (--pre).");
         }
-        pre::before(&config)
+        pre::run(&config)
     } else {
-        let facts: Facts = client::ask_for(&config.data_dir, &Request::Check, ANSWER_LIMIT).await?;
+        let facts: Diagnostics = client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;
         running(&facts)
     };
-    output.tell(&with_both_names(&findings, fields::CHECK)?, shown(&findings))?;
+    output.print(&with_both_names(&findings, fields::CHECK)?, render(&findings))?;
     let failed: Vec<_> = findings.iter().filter(|one| one.verdict.state == State::Fail).map(|one| one.name).collect();
     if !failed.is_empty() {
         bail!("{} of {} checks failed: {}", failed.len(), findings.len(), failed.join(", "));
@@ -42,7 +42,7 @@ pub(crate) async fn run(before: bool, output: Output, node: &NodeArgs) -> Result
 }
 
 /// Renders a table with one row per check, followed by its suggested fix.
-pub(super) fn shown(findings: &[Finding]) -> String {
+pub(super) fn render(findings: &[Finding]) -> String {
     let word = |state| match state {
         State::Ok => "ok",
         State::Warn => "warn",

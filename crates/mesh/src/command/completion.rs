@@ -17,8 +17,8 @@ pub(crate) fn complete(shell: Shell) -> Result<()> {
 }
 
 /// Writes one man page per command into `dir`.
-pub(crate) fn manual(folder: &Path) -> Result<()> {
-    clap_mangen::generate_to(Cli::command(), folder).with_context(|| format!("cannot write to {}", folder.display()))
+pub(crate) fn manual(dir: &Path) -> Result<()> {
+    clap_mangen::generate_to(Cli::command(), dir).with_context(|| format!("cannot write to {}", dir.display()))
 }
 
 #[cfg(test)]
@@ -43,9 +43,9 @@ mod tests {
 
     #[test]
     fn generates_man_page_per_command() {
-        let folder = tempfile::tempdir().expect("a directory");
-        manual(folder.path()).expect("written");
-        let page = std::fs::read_to_string(folder.path().join("mesh-token-create.1")).expect("a page");
+        let dir = tempfile::tempdir().expect("a directory");
+        manual(dir.path()).expect("written");
+        let page = std::fs::read_to_string(dir.path().join("mesh-token-create.1")).expect("a page");
         assert!(page.contains("\\-\\-ttl"), "{page}");
     }
 }

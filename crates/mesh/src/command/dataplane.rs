@@ -2,12 +2,12 @@
 
 use actors::dataplane::{Process, Settings};
 use anyhow::Result;
-use net_pod::overlay::Carriage;
+use net_pod::overlay::TransportMode;
 use supervisor::ActorSystem;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::debug;
 
-use crate::cli::Here;
+use crate::cli::DirArgs;
 
 /// Runtime threads, in addition to the overlay's own. The data plane mostly waits for the kernel.
 const THREADS: usize = 2;
@@ -22,7 +22,7 @@ const REMOVED: i32 = 4;
 
 /// How the overlay sends pod packets between nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Packets {
+pub(crate) enum OverlayMode {
     /// Send packets in batches, using segmentation offload where it is available
     #[default]
     #[value(name = "gso", alias = "joined")]
@@ -34,7 +34,7 @@ pub(crate) enum Packets {
     Datagrams,
 }
 
-impl Packets {
+impl OverlayMode {
     /// Returns the mode given under either name of the flag, or the default.
     pub(crate) fn choose(current: Option<Self>, legacy: Option<Self>) -> Result<Self> {
         let (current, legacy) =
@@ -43,26 +43,26 @@ impl Packets {
     }
 }
 
-impl From<Packets> for Carriage {
-    fn from(packets: Packets) -> Self {
+impl From<OverlayMode> for TransportMode {
+    fn from(packets: OverlayMode) -> Self {
         match packets {
-            Packets::Joined => Self::Joined,
-            Packets::Single => Self::Single,
-            Packets::Datagrams => Self::Quic,
+            OverlayMode::Joined => Self::Joined,
+            OverlayMode::Single => Self::Single,
+            OverlayMode::Datagrams => Self::Quic,
         }
     }
 }
 
 /// Runs the data plane.
-pub(crate) fn run(here: Here, by_node: bool, packets: Packets) -> Result<()> {
+pub(crate) fn run(here: DirArgs, by_node: bool, packets: OverlayMode) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     // Start a new session, so that signals for the terminal or the parent process do not reach the data plane.
     match nix::unistd::setsid() {
-        Ok(_) => go_first(),
+        Ok(_) => raise_priority(),
         Err(error) => debug!(%error, "cannot start a new session; the process already leads its process group"),
     }
-    let runtime = super::long("dataplane", Some(THREADS))?;
+    let runtime = super::daemon_runtime("dataplane", Some(THREADS))?;
     let system = ActorSystem::open(&runtime)?;
     let removed = runtime.block_on(serve(&system, here, by_node, packets.into()))?;
     if removed {
@@ -72,23 +72,23 @@ pub(crate) fn run(here: Here, by_node: bool, packets: Packets) -> Result<()> {
 }
 
 /// Raises this session's CPU priority, if the kernel schedules by session. See "autogroup" in sched(7).
-fn go_first() {
+fn raise_priority() {
     if let Err(error) = std::fs::write("/proc/self/autogroup", NICE) {
         debug!(%error, "cannot raise the autogroup priority");
     }
 }
 
 /// Runs until stopped. Returns whether the data plane should stay down.
-async fn serve(system: &ActorSystem, here: Here, by_node: bool, carriage: Carriage) -> Result<bool> {
-    let mut ends = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+async fn serve(system: &ActorSystem, here: DirArgs, by_node: bool, carriage: TransportMode) -> Result<bool> {
+    let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     // Both directories may be relative to the working directory.
     let settings =
         Settings { data_dir: std::path::absolute(here.data_dir)?, state_dir: std::path::absolute(here.state_dir)? };
     let process = Process::start(system, settings, by_node, carriage).await?;
     tokio::select! {
-        () = process.asked_to_end() => {}
-        _ = ends.0.recv() => {}
-        _ = ends.1.recv() => {}
+        () = process.stop_requested() => {}
+        _ = signals.0.recv() => {}
+        _ = signals.1.recv() => {}
     }
     Ok(process.stop().await)
 }

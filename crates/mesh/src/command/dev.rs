@@ -6,19 +6,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow};
 use serde_json::{Value, json};
 
+use super::kubeconfig::print;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
 use crate::cli::DevCommand;
-use crate::dev::{Node, Part, Sandbox};
+use crate::dev::{Component, Node, Sandbox};
 use crate::text::{Output, table};
 
-use super::kubeconfig::print;
-
 /// How long a node may take to become ready on a busy machine.
-const READY_LIMIT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long a node may take to return its status. A paused node never responds.
-const TELL_LIMIT: Duration = Duration::from_secs(5);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How many log lines to show when a node fails to start.
 const SHOWN_LINES: usize = 12;
@@ -71,8 +70,8 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     }
     fs::write(sandbox.kubeconfig(), kubeconfig(sandbox, None).await?)?;
     let nodes = sandbox.nodes().map(|node| json!({ "name": node.name(), "address": node.address() }));
-    let told = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
-    output.tell(&told, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
+    let json = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
+    output.print(&json, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
 }
 
 /// Returns a `mesh join` command line, or an empty string if every node is already a member.
@@ -81,11 +80,11 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
         return Ok(String::new());
     }
     ready(first).await?;
-    let request = Request::CreateToken { ttl_seconds: READY_LIMIT.as_secs().try_into()?, once: false };
+    let request = Request::CreateToken { ttl_seconds: READY_TIMEOUT.as_secs().try_into()?, once: false };
     let mut last = anyhow!("{} has no members", sandbox.name);
     // Only a voter can create a token, and the first node may not be one.
     for node in sandbox.nodes().filter(Node::is_member) {
-        match client::ask(&node.data_dir(), &request).await {
+        match client::call(&node.data_dir(), &request).await {
             Ok(line) => return Ok(line),
             Err(error) => last = error,
         }
@@ -94,16 +93,16 @@ async fn join_line(sandbox: &Sandbox, first: Node<'_>) -> Result<String> {
 }
 
 async fn ready(node: Node<'_>) -> Result<Status> {
-    let request = Request::Status { wait_seconds: Some(READY_LIMIT.as_secs()) };
-    let status: Result<Status> = client::ask_within(&node.data_dir(), &request, READY_LIMIT).await;
-    let told = match status {
+    let request = Request::Status { wait_seconds: Some(READY_TIMEOUT.as_secs()) };
+    let status: Result<Status> = client::call_when_running(&node.data_dir(), &request, READY_TIMEOUT).await;
+    let outcome = match status {
         Ok(Status { why_not_ready: Some(why), .. }) => Err(anyhow!(why)),
         other => other,
     };
-    told.with_context(|| format!("{} is not ready; its log ends with:\n{}", node.name(), log_end(node)))
+    outcome.with_context(|| format!("{} is not ready; its log ends with:\n{}", node.name(), log_tail(node)))
 }
 
-fn log_end(node: Node<'_>) -> String {
+fn log_tail(node: Node<'_>) -> String {
     let text = fs::read_to_string(node.log("mesh")).unwrap_or_default();
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n")
@@ -116,19 +115,20 @@ fn tick(what: &str, started: Instant) {
 async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
     let mut rows = Vec::new();
     for node in sandbox.nodes() {
-        rows.push((node.name(), node.address(), parts(node)?, told(node).await));
+        rows.push((node.name(), node.address(), parts(node)?, state_of(node).await));
     }
     if output == Output::Json {
         let rows: Vec<Value> = rows
             .into_iter()
-            .map(|(name, address, parts, told)| json!({ "name": name, "address": address, "pids": parts, "state": told }))
+            .map(|(name, address, parts, state)| json!({ "name": name, "address": address, "pids": parts, "state": state }))
             .collect();
         println!("{}", serde_json::to_string_pretty(&json!({ "name": sandbox.name, "nodes": rows }))?);
         return Ok(());
     }
-    let rows = rows.into_iter().map(|(name, address, parts, told)| {
-        let pids = Part::ALL.iter().map(|part| parts[part.name()].as_i64().map_or("-".into(), |pid| pid.to_string()));
-        [name, address.to_string()].into_iter().chain(pids).chain([told]).collect()
+    let rows = rows.into_iter().map(|(name, address, parts, state)| {
+        let pids =
+            Component::ALL.iter().map(|part| parts[part.name()].as_i64().map_or("-".into(), |pid| pid.to_string()));
+        [name, address.to_string()].into_iter().chain(pids).chain([state]).collect()
     });
     println!("{}", table(&["NAME", "ADDRESS", "MESH", "DATAPLANE", "CONTAINERD", "STATE"], rows));
     println!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display());
@@ -137,18 +137,18 @@ async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
 
 fn parts(node: Node<'_>) -> Result<Value> {
     let mut parts = serde_json::Map::new();
-    for part in Part::ALL {
+    for part in Component::ALL {
         parts.insert(part.name().into(), node.process(part)?.into());
     }
     Ok(Value::Object(parts))
 }
 
-async fn told(node: Node<'_>) -> String {
+async fn state_of(node: Node<'_>) -> String {
     let request = Request::Status { wait_seconds: None };
-    match client::ask_for::<Status>(&node.data_dir(), &request, TELL_LIMIT).await {
+    match client::call_with_timeout::<Status>(&node.data_dir(), &request, STATUS_TIMEOUT).await {
         Ok(Status { why_not_ready: Some(why), .. }) => format!("not ready: {why}"),
         Ok(_) => "ready".into(),
-        Err(_) if node.process(Part::Mesh).is_ok_and(|pid| pid.is_some()) => "not responding".into(),
+        Err(_) if node.process(Component::Mesh).is_ok_and(|pid| pid.is_some()) => "not responding".into(),
         Err(_) => "down".into(),
     }
 }
@@ -162,13 +162,13 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
     let mut last = anyhow!("{} has no nodes", sandbox.name);
     for node in &nodes {
         // Any voter can issue the kubeconfig. The server URL still points at the requested node.
-        for teller in std::iter::once(*node).chain(sandbox.nodes()) {
+        for issuer in std::iter::once(*node).chain(sandbox.nodes()) {
             let server = Some(format!("https://{}:6443", node.address()));
-            if node.process(Part::Mesh)?.is_none() {
+            if node.process(Component::Mesh)?.is_none() {
                 last = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
                 break;
             }
-            match client::ask(&teller.data_dir(), &Request::Kubeconfig { server }).await {
+            match client::call(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
                 Ok(text) => return Ok(text),
                 Err(error) => last = error,
             }
@@ -177,13 +177,13 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
     Err(last)
 }
 
-fn kill(node: Node<'_>, only: Option<Part>, output: Output) -> Result<()> {
+fn kill(node: Node<'_>, only: Option<Component>, output: Output) -> Result<()> {
     let killed = match only {
         Some(part) => node.kill(part)?,
         None => node.kill_all()?,
     };
-    let told = json!({ "name": node.name(), "killed": killed });
-    output.tell(&told, format_args!("{}: {killed} processes killed", node.name()))
+    let json = json!({ "name": node.name(), "killed": killed });
+    output.print(&json, format_args!("{}: {killed} processes killed", node.name()))
 }
 
 async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> {
@@ -194,30 +194,30 @@ async fn start(sandbox: &Sandbox, node: Node<'_>, output: Output) -> Result<()> 
         true => "is running and waiting for a quorum, because most nodes are down",
         false => ready(node).await.map(|_| "is ready")?,
     };
-    let words = format!("{} {state} ({}, {:.1} s)", node.name(), node.address(), started.elapsed().as_secs_f32());
-    output.tell(&json!({ "name": node.name(), "address": node.address(), "ready": !waits }), words)
+    let message = format!("{} {state} ({}, {:.1} s)", node.name(), node.address(), started.elapsed().as_secs_f32());
+    output.print(&json!({ "name": node.name(), "address": node.address(), "ready": !waits }), message)
 }
 
 /// Returns whether more than half of the members are running. Otherwise there may be no quorum, and no node becomes
 /// ready.
 fn mostly_up(sandbox: &Sandbox) -> Result<bool> {
     let members: Vec<Node<'_>> = sandbox.nodes().filter(Node::is_member).collect();
-    let up = members.iter().map(|node| Ok(node.process(Part::Mesh)?.is_some())).collect::<Result<Vec<bool>>>()?;
+    let up = members.iter().map(|node| Ok(node.process(Component::Mesh)?.is_some())).collect::<Result<Vec<bool>>>()?;
     Ok(up.iter().filter(|up| **up).count() * 2 > members.len())
 }
 
 fn down(names: &[String], output: Output) -> Result<()> {
-    let (mut told, mut words) = (Vec::new(), Vec::new());
+    let (mut removed, mut lines) = (Vec::new(), Vec::new());
     for name in names {
         match Sandbox::open(name) {
             Ok(sandbox) => {
                 let killed = sandbox.remove()?;
-                told.push(json!({ "name": name, "killed": killed }));
-                words.push(format!("{name}: {killed} processes killed, all data removed"));
+                removed.push(json!({ "name": name, "killed": killed }));
+                lines.push(format!("{name}: {killed} processes killed, all data removed"));
             }
-            Err(error) if Sandbox::is_there(name) => return Err(error),
-            Err(_) => words.push(format!("{name}: no such cluster")),
+            Err(error) if Sandbox::exists(name) => return Err(error),
+            Err(_) => lines.push(format!("{name}: no such cluster")),
         }
     }
-    output.tell(&told, words.join("\n"))
+    output.print(&removed, lines.join("\n"))
 }

@@ -10,34 +10,34 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{Down, Request, client};
-use crate::cli::Here;
-use crate::places::Places;
+use crate::cli::DirArgs;
+use crate::host_paths::HostPaths;
 use crate::text::Output;
 
 /// How long the control process may take to drain requests and transfer leadership.
-const PATIENCE: Duration = Duration::from_secs(45);
+const STOP_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// How often to poll for the process's exit. It is not a child of this process, so it cannot be waited for.
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Stops both processes.
-pub(crate) async fn run(output: Output, here: Here) -> Result<()> {
+pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
     let mut state_dir = here.state_dir;
     // If this node runs no pods, a data plane on this machine belongs to another node.
-    let runs_pods = Places::find(&here.data_dir).is_none_or(|places| places.containerd.is_some());
+    let runs_pods = HostPaths::find(&here.data_dir).is_none_or(|places| places.containerd.is_some());
     let mut name = None;
-    let mut words = match halt(&here.data_dir).await? {
+    let mut message = match halt(&here.data_dir).await? {
         Some(down) => {
             state_dir = down.state_dir;
             format!("node {} is down; it is still a member of the cluster", name.insert(down.name))
         }
         None => format!("mesh is not running at {}", here.data_dir.display()),
     };
-    let dataplane = runs_pods && end_dataplane(&state_dir).await?;
+    let dataplane = runs_pods && stop_dataplane(&state_dir).await?;
     if dataplane {
-        words += "\nits data plane is down";
+        message += "\nits data plane is down";
     }
-    output.tell(&json!({ "name": name, "dataplane": dataplane }), words)
+    output.print(&json!({ "name": name, "dataplane": dataplane }), message)
 }
 
 /// Stops the control process, if it is running.
@@ -45,16 +45,16 @@ pub(super) async fn halt(data_dir: &Path) -> Result<Option<Down>> {
     if !client::running(data_dir).await? {
         return Ok(None);
     }
-    let down: Down = client::ask(data_dir, &Request::Down).await?;
-    ended(down.pid).await?;
+    let down: Down = client::call(data_dir, &Request::Down).await?;
+    wait_for_exit(down.pid).await?;
     Ok(Some(down))
 }
 
 /// Stops the data plane and removes its kernel state. Returns whether it was running.
-pub(super) async fn end_dataplane(state_dir: &Path) -> Result<bool> {
+pub(super) async fn stop_dataplane(state_dir: &Path) -> Result<bool> {
     match connect(state_dir, build()).await {
         Ok(link) => {
-            launch::end(link, state_dir, true).await?;
+            launch::stop(link, state_dir, true).await?;
             Ok(true)
         }
         Err(LinkError::Absent(_)) => Ok(false),
@@ -63,20 +63,20 @@ pub(super) async fn end_dataplane(state_dir: &Path) -> Result<bool> {
 }
 
 /// Returns whether a process is running. A zombie stays in `/proc` until its parent reaps it, and does not count.
-fn runs(pid: u32) -> bool {
+fn is_running(pid: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
     // The command name comes before the state and may contain any character.
     stat.is_ok_and(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X'])))
 }
 
 /// Waits for a process to exit.
-pub(super) async fn ended(pid: u32) -> Result<()> {
-    let deadline = Instant::now() + PATIENCE;
-    while runs(pid) {
+pub(super) async fn wait_for_exit(pid: u32) -> Result<()> {
+    let deadline = Instant::now() + STOP_TIMEOUT;
+    while is_running(pid) {
         if Instant::now() >= deadline {
-            bail!("mesh (process {pid}) is still running {PATIENCE:?} after it was asked to stop");
+            bail!("mesh (process {pid}) is still running {STOP_TIMEOUT:?} after it was asked to stop");
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -49,32 +49,32 @@ pub(crate) struct EventsArgs {
 pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let path = path(&args, &server.namespace)?;
-    let (mut waiting, mut is_begun): (Vec<Value>, bool) = (Vec::new(), false);
+    let (mut buffered, mut has_header): (Vec<Value>, bool) = (Vec::new(), false);
     let take = |lines: &[&[u8]]| {
-        let events: Vec<Value> = lines.iter().filter_map(|line| told(line)).collect();
+        let events: Vec<Value> = lines.iter().filter_map(|line| parse_line(line)).collect();
         match args.reader.ask.output {
             Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
             // The widths of future rows are unknown, so use fixed columns.
             Output::Table if args.follow => {
-                let header = (!std::mem::replace(&mut is_begun, true)).then(|| HEADER.map(ToOwned::to_owned));
+                let header = (!std::mem::replace(&mut has_header, true)).then(|| HEADER.map(ToOwned::to_owned));
                 let rows = header.into_iter().chain(events.iter().map(|event| row(event, clock::now())));
                 rows.for_each(|row| println!("{}", fixed(&row[usize::from(!args.all_namespaces)..])));
             }
-            Output::Table => waiting.extend(events),
+            Output::Table => buffered.extend(events),
         }
     };
     lines(&server, &path, take).await?;
     if args.reader.ask.output == Output::Table && !args.follow {
-        match waiting.is_empty() {
+        match buffered.is_empty() {
             true => eprintln!("No events found."),
-            false => print(&waiting, args.all_namespaces),
+            false => print(&buffered, args.all_namespaces),
         }
     }
     Ok(())
 }
 
 /// Parses one response line into an event. Prints a warning line to standard error instead.
-fn told(line: &[u8]) -> Option<Value> {
+fn parse_line(line: &[u8]) -> Option<Value> {
     let entry: Value = serde_json::from_slice(line).ok()?;
     if let Some(warning) = entry["warning"].as_str() {
         eprintln!("warning: {}", printable(warning));

@@ -10,11 +10,11 @@ use serde_json::json;
 
 use crate::admin::images::Image;
 use crate::admin::{Request, client};
-use crate::cli::{Ask, At};
+use crate::cli::{ClientArgs, DataDirArgs};
 use crate::text::table;
 
 /// Timeout for importing one archive. Allows 20 GiB at 20 MiB/s.
-const IMPORT_LIMIT: Duration = Duration::from_secs(1200);
+const IMPORT_TIMEOUT: Duration = Duration::from_secs(1200);
 
 /// The spinner's frame interval.
 const TICK: Duration = Duration::from_millis(120);
@@ -30,12 +30,12 @@ pub(crate) enum ImageCommand {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// List images
     List {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Remove images. Existing containers are not affected
     Remove {
@@ -43,43 +43,43 @@ pub(crate) enum ImageCommand {
         #[arg(required = true, value_name = "IMAGE")]
         references: Vec<String>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
 }
 
 /// Runs a `mesh image` subcommand.
 pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     match command {
-        ImageCommand::Import { files, ask: Ask { output, at } } => {
+        ImageCommand::Import { files, ask: ClientArgs { output, at } } => {
             let mut images = Vec::new();
             for file in &files {
                 images.extend(import(file, &at).await?);
             }
-            output.tell(&images, shown(&images))
+            output.print(&images, render(&images))
         }
-        ImageCommand::List { ask: Ask { output, at } } => {
-            let images: Vec<Image> = client::ask(&at.data_dir, &Request::ListImages).await?;
-            output.tell(&images, shown(&images))
+        ImageCommand::List { ask: ClientArgs { output, at } } => {
+            let images: Vec<Image> = client::call(&at.data_dir, &Request::ListImages).await?;
+            output.print(&images, render(&images))
         }
-        ImageCommand::Remove { references, ask: Ask { output, at } } => {
+        ImageCommand::Remove { references, ask: ClientArgs { output, at } } => {
             let mut removed = Vec::new();
             for reference in references {
-                let name: String = client::ask(&at.data_dir, &Request::RemoveImage { reference }).await?;
+                let name: String = client::call(&at.data_dir, &Request::RemoveImage { reference }).await?;
                 removed.push(name);
             }
-            let words: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
-            output.tell(&json!({ "removed": removed }), words.join("\n"))
+            let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
+            output.print(&json!({ "removed": removed }), lines.join("\n"))
         }
     }
 }
 
 /// Imports one archive. The node opens the file itself, so it needs the absolute path.
-async fn import(file: &Path, at: &At) -> Result<Vec<Image>> {
+async fn import(file: &Path, at: &DataDirArgs) -> Result<Vec<Image>> {
     let path = file.canonicalize().with_context(|| file.display().to_string())?;
     let size = path.metadata().with_context(|| file.display().to_string())?.len();
-    let shown = spinner(format!("importing {} ({})", file.display(), HumanBytes(size)));
-    let imported = client::ask_for(&at.data_dir, &Request::ImportImages { path }, IMPORT_LIMIT).await;
-    shown.finish_and_clear();
+    let progress = spinner(format!("importing {} ({})", file.display(), HumanBytes(size)));
+    let imported = client::call_with_timeout(&at.data_dir, &Request::ImportImages { path }, IMPORT_TIMEOUT).await;
+    progress.finish_and_clear();
     imported.with_context(|| format!("failed to import {}", file.display()))
 }
 
@@ -92,7 +92,7 @@ pub(super) fn spinner(message: String) -> ProgressBar {
     bar
 }
 
-fn shown(images: &[Image]) -> String {
+fn render(images: &[Image]) -> String {
     let rows = images.iter().map(|image| {
         let digest = image.digest.chars().take(SHORT_DIGEST).collect();
         vec![image.reference.clone(), digest, HumanBytes(image.size_bytes).to_string()]

@@ -3,17 +3,17 @@
 
 use std::time::Duration;
 
-use actors::dataplane::inspect::Inspected;
+use actors::dataplane::inspect::ConnectionTrace;
 use anyhow::{Result, bail};
 use clap::Args;
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::table;
 
 /// How long the node may take to read the cluster's pods and policies.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The connection to trace.
 #[derive(Debug, Args)]
@@ -28,25 +28,25 @@ pub(crate) struct InspectArgs {
     #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"])]
     pub(crate) protocol: String,
     #[command(flatten)]
-    pub(crate) ask: Ask,
+    pub(crate) ask: ClientArgs,
 }
 
 /// Traces the connection on the local node and prints the result.
-pub(crate) async fn run(asked: InspectArgs) -> Result<()> {
-    let InspectArgs { pod, to, protocol, ask: Ask { output, at } } = asked;
+pub(crate) async fn run(args: InspectArgs) -> Result<()> {
+    let InspectArgs { pod, to, protocol, ask: ClientArgs { output, at } } = args;
     let request = Request::Inspect { from: pod, to, protocol };
-    let found: Inspected = client::ask_for(&at.data_dir, &request, ANSWER_LIMIT).await?;
-    output.tell(&with_both_names(&found, fields::INSPECT)?, shown(&found))?;
+    let found: ConnectionTrace = client::call_with_timeout(&at.data_dir, &request, RESPONSE_TIMEOUT).await?;
+    output.print(&with_both_names(&found, fields::INSPECT)?, render(&found))?;
     if !found.reached {
         bail!("{} cannot reach {}", found.from, found.to);
     }
     Ok(())
 }
 
-fn shown(found: &Inspected) -> String {
-    let rows = found.ways.iter().flat_map(|way| {
-        way.steps.iter().enumerate().map(|(place, step)| {
-            let end = if place == 0 { way.end.clone() } else { String::new() };
+fn render(found: &ConnectionTrace) -> String {
+    let rows = found.ways.iter().flat_map(|path| {
+        path.steps.iter().enumerate().map(|(index, step)| {
+            let end = if index == 0 { path.end.clone() } else { String::new() };
             let word = if step.passes { "ok" } else { "DROP" };
             vec![end, word.to_owned(), step.at.clone(), step.why.clone()]
         })

@@ -38,7 +38,9 @@ pub(super) fn take(given: Option<&str>, file: Option<&Path>) -> Result<Token> {
             warn!(%error, "cannot remove the token from this process's arguments, so every local user can read it");
             return Ok(token);
         }
-        (None, None) => bail!("no join token: pass --token-file or --token, or set {VARIABLE}; create one with `mesh token create`"),
+        (None, None) => {
+            bail!("no join token: pass --token-file or --token, or set {VARIABLE}; create one with `mesh token create`")
+        }
     };
     Ok(text.parse()?)
 }
@@ -72,30 +74,30 @@ fn conceal(token: &Token) -> Result<Infallible> {
     writeln!(writer, "{token}")?;
     drop(writer);
     fcntl(&reader, FcntlArg::F_SETFD(FdFlag::empty()))?;
-    let mut words = std::env::args_os();
-    let name = words.next().unwrap_or_default();
+    let mut args = std::env::args_os();
+    let name = args.next().unwrap_or_default();
     let instead = format!("{FLAG}-file={OPEN_FILES}{}", reader.as_raw_fd());
     let mut again = std::process::Command::new(std::env::current_exe()?);
-    Err(again.arg0(name).args(without_token(words, instead.into())).env_remove(VARIABLE).exec().into())
+    Err(again.arg0(name).args(without_token(args, instead.into())).env_remove(VARIABLE).exec().into())
 }
 
 /// Returns the arguments without `--token`, and with `instead` inserted after `join`.
-fn without_token(words: impl Iterator<Item = OsString>, instead: OsString) -> Vec<OsString> {
-    let (mut kept, mut words) = (Vec::new(), words);
+fn without_token(args: impl Iterator<Item = OsString>, instead: OsString) -> Vec<OsString> {
+    let (mut retained, mut args) = (Vec::new(), args);
     let mut behind_command = 0;
-    while let Some(word) = words.next() {
+    while let Some(word) = args.next() {
         let assigned = word.as_encoded_bytes().strip_prefix(FLAG.as_bytes()).is_some_and(|rest| rest.starts_with(b"="));
         if word == OsStr::new(FLAG) {
-            words.next();
+            args.next();
         } else if !assigned {
-            kept.push(word);
-            if behind_command == 0 && kept.last().is_some_and(|word| word == OsStr::new("join")) {
-                behind_command = kept.len();
+            retained.push(word);
+            if behind_command == 0 && retained.last().is_some_and(|word| word == OsStr::new("join")) {
+                behind_command = retained.len();
             }
         }
     }
-    kept.insert(behind_command, instead);
-    kept
+    retained.insert(behind_command, instead);
+    retained
 }
 
 #[cfg(test)]
@@ -110,9 +112,9 @@ mod tests {
             ("join a:1 --token-file=F -- b:1", "join X a:1 --token-file=F -- b:1"),
         ];
         for (given, expected) in rows {
-            let words = without_token(given.split(' ').map(Into::into), "X".into());
-            let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
-            assert_eq!(words.join(" "), expected);
+            let args = without_token(given.split(' ').map(Into::into), "X".into());
+            let args: Vec<_> = args.iter().map(|word| word.to_string_lossy()).collect();
+            assert_eq!(args.join(" "), expected);
         }
     }
 

@@ -9,7 +9,7 @@ use crate::legacy::json::{self as fields, with_both_names};
 
 /// The result of a leadership transfer.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Moved {
+pub(crate) struct LeaderTransfer {
     /// The name of the current leader.
     pub(crate) leader: String,
     /// The name of the previous leader.
@@ -19,10 +19,10 @@ pub(crate) struct Moved {
 /// Requests the transfer through the local node.
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
     let LeaderCommand::Move { node, ask } = command;
-    let moved: Moved = client::ask(&ask.at.data_dir, &Request::MoveLeader { node }).await?;
-    let words = match moved.leader == moved.former {
-        true => format!("node {} is already the leader", moved.leader),
-        false => format!("node {} is now the leader (previously {})", moved.leader, moved.former),
+    let transfer: LeaderTransfer = client::call(&ask.at.data_dir, &Request::MoveLeader { node }).await?;
+    let message = match transfer.leader == transfer.former {
+        true => format!("node {} is already the leader", transfer.leader),
+        false => format!("node {} is now the leader (previously {})", transfer.leader, transfer.former),
     };
-    ask.output.tell(&with_both_names(&moved, fields::LEADER)?, words)
+    ask.output.print(&with_both_names(&transfer, fields::LEADER)?, message)
 }

@@ -12,25 +12,25 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{Request, client};
-use crate::cli::{Ask, DrainArgs};
+use crate::cli::{ClientArgs, DrainArgs};
 
 /// How often to poll for terminating pods.
-const LOOK_PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to wait before retrying an eviction that a disruption budget denied, as in kubectl.
 const RETRY_PERIOD: Duration = Duration::from_secs(5);
 
 /// Timeout for one drain pass, which runs several rounds of evictions with their own retries.
-const PASS_LIMIT: Duration = Duration::from_secs(600);
+const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Timeout for leaving the cluster and stopping the remaining pods.
-const LEAVE_LIMIT: Duration = Duration::from_secs(90);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Leaves the cluster and prints the result.
-pub(crate) async fn run(args: &DrainArgs, ask: &Ask) -> Result<()> {
+pub(crate) async fn run(args: &DrainArgs, ask: &ClientArgs) -> Result<()> {
     let (data_dir, name) = (&ask.at.data_dir, leave(args, &ask.at.data_dir).await?);
-    let words = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
-    ask.output.tell(&json!({ "name": name }), words)
+    let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
+    ask.output.print(&json!({ "name": name }), message)
 }
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
@@ -39,7 +39,7 @@ pub(super) async fn leave(args: &DrainArgs, data_dir: &Path) -> Result<String> {
         drain(args, data_dir, None).await?;
     }
     eprintln!("leaving the cluster");
-    client::ask_for(data_dir, &Request::Leave, LEAVE_LIMIT).await
+    client::call_with_timeout(data_dir, &Request::Leave, LEAVE_TIMEOUT).await
 }
 
 /// Drains this node, or the member `node`.
@@ -55,13 +55,13 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
     };
     let mut progress = Progress::default();
     loop {
-        let asked = client::ask_for(data_dir, &request, PASS_LIMIT).await;
-        let pass: Pass = asked.context("this node has not left the cluster, and its pods are still running")?;
-        progress.tell(&pass).iter().for_each(|line| eprintln!("{line}"));
+        let response = client::call_with_timeout(data_dir, &request, PASS_TIMEOUT).await;
+        let pass: Pass = response.context("this node has not left the cluster, and its pods are still running")?;
+        progress.update(&pass).iter().for_each(|line| eprintln!("{line}"));
         if pass.left.is_empty() {
             return Ok(());
         }
-        let pause = if pass.refused.is_empty() { LOOK_PERIOD } else { RETRY_PERIOD };
+        let pause = if pass.refused.is_empty() { POLL_INTERVAL } else { RETRY_PERIOD };
         if deadline.is_some_and(|deadline| Instant::now() + pause > deadline) {
             bail!(
                 "this node has not left the cluster: after {} s these pods remain: {}; the node is cordoned, \
@@ -77,21 +77,22 @@ pub(super) async fn drain(args: &DrainArgs, data_dir: &Path, node: Option<&str>)
 /// Remembers which pods were already reported.
 #[derive(Debug, Default)]
 struct Progress {
-    going: BTreeSet<String>,
+    terminating: BTreeSet<String>,
     skipped: BTreeSet<String>,
 }
 
 impl Progress {
     /// Returns one line for each pod whose state changed in this pass.
-    fn tell(&mut self, pass: &Pass) -> Vec<String> {
+    fn update(&mut self, pass: &Pass) -> Vec<String> {
         let left: BTreeSet<String> = pass.left.iter().cloned().collect();
         let skipped = pass.skipped.iter().filter(|(pod, _)| self.skipped.insert(pod.clone()));
-        let mut lines: Vec<String> = skipped.map(|(pod, why)| format!("pod {pod} will stop with the node: {why}")).collect();
-        lines.extend(self.going.difference(&left).map(|pod| format!("pod {pod} evicted")));
+        let mut lines: Vec<String> =
+            skipped.map(|(pod, why)| format!("pod {pod} will stop with the node: {why}")).collect();
+        lines.extend(self.terminating.difference(&left).map(|pod| format!("pod {pod} evicted")));
         lines.extend(pass.evicted.iter().map(|pod| format!("evicting pod {pod}")));
         let refused = pass.refused.iter();
         lines.extend(refused.map(|(pod, why)| format!("cannot evict pod {pod}, retrying in {RETRY_PERIOD:?}: {why}")));
-        self.going = left;
+        self.terminating = left;
         lines
     }
 }
@@ -109,9 +110,9 @@ mod tests {
             Pass { evicted: text(&["n/a"]), refused: pair("n/b"), left: text(&["n/a", "n/b"]), skipped: pair("n/c") };
         let lines =
             ["pod n/c will stop with the node: why", "evicting pod n/a", "cannot evict pod n/b, retrying in 5s: why"];
-        assert_eq!(progress.tell(&first), lines);
+        assert_eq!(progress.update(&first), lines);
         let second = Pass { evicted: text(&["n/b"]), left: text(&["n/b"]), skipped: pair("n/c"), ..Pass::default() };
-        assert_eq!(progress.tell(&second), ["pod n/a evicted", "evicting pod n/b"]);
-        assert_eq!(progress.tell(&Pass { skipped: pair("n/c"), ..Pass::default() }), ["pod n/b evicted"]);
+        assert_eq!(progress.update(&second), ["pod n/a evicted", "evicting pod n/b"]);
+        assert_eq!(progress.update(&Pass { skipped: pair("n/c"), ..Pass::default() }), ["pod n/b evicted"]);
     }
 }

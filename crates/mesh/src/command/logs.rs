@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use serde_json::Value;
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::kubeconfig::{self, Server};
 use crate::text::{Output, colours, painted, printable};
 
@@ -71,7 +71,7 @@ pub(crate) struct ReaderArgs {
     #[arg(long)]
     pub(crate) context: Option<String>,
     #[command(flatten)]
-    pub(crate) ask: Ask,
+    pub(crate) ask: ClientArgs,
 }
 
 /// Prints log lines as they arrive.
@@ -90,13 +90,13 @@ pub(crate) async fn run(args: LogsArgs) -> Result<()> {
 
 /// Streams the response and passes each batch of complete lines to `take`.
 pub(super) async fn lines(server: &Server, path: &str, mut take: impl FnMut(&[&[u8]])) -> Result<()> {
-    let (mut body, mut waiting) = (server.get(path).await?.into_body(), Vec::new());
+    let (mut body, mut buffer) = (server.get(path).await?.into_body(), Vec::new());
     while let Some(frame) = body.frame().await {
         let Ok(bytes) = frame.context("the response was interrupted")?.into_data() else { continue };
-        waiting.extend_from_slice(&bytes);
-        let whole = waiting.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        take(&waiting[..whole].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect::<Vec<_>>());
-        waiting.drain(..whole);
+        buffer.extend_from_slice(&bytes);
+        let complete = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+        take(&buffer[..complete].split(|byte| *byte == b'\n').filter(|line| !line.is_empty()).collect::<Vec<_>>());
+        buffer.drain(..complete);
     }
     Ok(())
 }
@@ -109,7 +109,7 @@ pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
     }
     let ttl_seconds = Some(CERTIFICATE_SECONDS);
     let request = Request::KubeconfigFor { server: None, user: None, groups: Vec::new(), ttl_seconds };
-    let text: Result<String> = client::ask(&args.ask.at.data_dir, &request).await;
+    let text: Result<String> = client::call(&args.ask.at.data_dir, &request).await;
     let text = text.map_err(|error| {
         anyhow!("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one: {error:#}")
     })?;
@@ -168,16 +168,16 @@ impl Style {
             return Some(printable(&format!("{entry}\n")));
         }
         let text = |name: &str| entry[name].as_str().unwrap_or_default();
-        let mut who = format!("{}/{}", text("pod"), text("container"));
+        let mut source = format!("{}/{}", text("pod"), text("container"));
         if self.namespaces {
-            who = format!("{}/{who}", text("namespace"));
+            source = format!("{}/{source}", text("namespace"));
         }
         if self.colours {
             let number = text("pod").bytes().fold(0_usize, |sum, byte| sum.wrapping_mul(31) + usize::from(byte));
-            who = painted(COLOURS[number % COLOURS.len()], &who);
+            source = painted(COLOURS[number % COLOURS.len()], &source);
         }
         let time = if self.timestamps { format!("{} ", text("time")) } else { String::new() };
-        Some(format!("{time}{who} {}\n", text("text")))
+        Some(format!("{time}{source} {}\n", text("text")))
     }
 }
 

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::text::table;
 
 #[derive(Debug, Subcommand)]
@@ -20,18 +20,18 @@ pub(crate) enum PodRangeCommand {
         #[arg(long)]
         node_prefix: Option<u8>,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// List the pod ranges and how many nodes use each. Run it on a voter
     List {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Row {
+struct PodRangeUsage {
     range: String,
     node_prefix: u8,
     nodes: u64,
@@ -41,25 +41,25 @@ struct Row {
 /// Runs a `mesh pod-range` subcommand.
 pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
     match command {
-        PodRangeCommand::Add { range, node_prefix, ask: Ask { output, at } } => {
-            let () = client::ask(&at.data_dir, &Request::AddPodRange { range, node_prefix }).await?;
+        PodRangeCommand::Add { range, node_prefix, ask: ClientArgs { output, at } } => {
+            let () = client::call(&at.data_dir, &Request::AddPodRange { range, node_prefix }).await?;
             let range = range.trunc();
-            let words = format!(
+            let message = format!(
                 "{range} added. New nodes use it once the other ranges of its IP family are full. If it is \
                  the first range of its family, every node gets a pod CIDR from it now, and new pods become \
                  dual-stack"
             );
-            output.tell(&json!({ "range": range, "nodePrefix": node_prefix }), words)
+            output.print(&json!({ "range": range, "nodePrefix": node_prefix }), message)
         }
-        PodRangeCommand::List { ask: Ask { output, at } } => {
-            let ranges: Value = client::ask(&at.data_dir, &Request::PodRanges).await?;
-            output.tell(&ranges, shown(&ranges)?)
+        PodRangeCommand::List { ask: ClientArgs { output, at } } => {
+            let ranges: Value = client::call(&at.data_dir, &Request::PodRanges).await?;
+            output.print(&ranges, render(&ranges)?)
         }
     }
 }
 
-fn shown(ranges: &Value) -> Result<String> {
-    let rows = Vec::<Row>::deserialize(ranges)?.into_iter();
+fn render(ranges: &Value) -> Result<String> {
+    let rows = Vec::<PodRangeUsage>::deserialize(ranges)?.into_iter();
     let rows =
         rows.map(|row| vec![row.range, format!("/{}", row.node_prefix), format!("{} of {}", row.nodes, row.nodes_max)]);
     Ok(table(&["RANGE", "NODE PREFIX", "NODES"], rows))

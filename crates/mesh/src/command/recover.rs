@@ -8,35 +8,35 @@ use actors::store::recover::Survivor;
 use anyhow::{Result, bail, ensure};
 use serde_json::json;
 
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 
 /// Maximum length of the confirmation input, in bytes. Node names are shorter.
-const ANSWER_LIMIT: u64 = 1024;
+const INPUT_MAX: u64 = 1024;
 
 /// Asks for confirmation, then recovers.
-pub(crate) fn run(sure: bool, ask: &Ask) -> Result<()> {
+pub(crate) fn run(confirmed: bool, ask: &ClientArgs) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let survivor = Survivor::open(&ask.at.data_dir)?;
     eprint!("{}", warning(&survivor));
-    if !sure {
+    if !confirmed {
         confirm(survivor.name())?;
     }
     let name = survivor.name().to_owned();
     let recovered = survivor.recover()?;
-    let words = format!(
+    let message = format!(
         "node {name} is now the only voter of its cluster, at revision {}\nstart it with `mesh up`; once the \
          cluster is healthy, delete {}",
         recovered.revision,
         recovered.old.display()
     );
-    ask.output.tell(
+    ask.output.print(
         &with_both_names(
             &json!({ "name": name, "revision": recovered.revision, "old": recovered.old }),
             fields::RECOVER,
         )?,
-        words,
+        message,
     )
 }
 
@@ -60,7 +60,7 @@ fn warning(survivor: &Survivor) -> String {
             survivor.unconfirmed()
         ));
     }
-    if !survivor.voted() {
+    if !survivor.was_voter() {
         add(format_args!("This node was not a voter and may have been behind. Prefer recovering from a voter."));
     }
     if !survivor.has_secrets() {
@@ -86,10 +86,10 @@ fn confirm(name: &str) -> Result<()> {
     ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes-lose-data to confirm");
     eprint!("To continue, type the name of this node: ");
     std::io::stderr().flush()?;
-    let mut answer = String::new();
-    std::io::Read::take(std::io::stdin().lock(), ANSWER_LIMIT).read_line(&mut answer)?;
-    if answer.trim() != name {
-        bail!("nothing was changed: {:?} is not {name:?}", answer.trim());
+    let mut input = String::new();
+    std::io::Read::take(std::io::stdin().lock(), INPUT_MAX).read_line(&mut input)?;
+    if input.trim() != name {
+        bail!("nothing was changed: {:?} is not {name:?}", input.trim());
     }
     Ok(())
 }

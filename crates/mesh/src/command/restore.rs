@@ -20,34 +20,36 @@ pub(crate) fn run(file: &Path, new_authorities: bool, output: Output, args: &Nod
     let config = config::load(args)?;
     // The file is read twice: once to verify it and once to load it.
     let total = file.metadata().with_context(|| file.display().to_string())?.len().saturating_mul(2);
-    let shown = spinner(format!("reading {}", file.display()));
+    let progress = spinner(format!("reading {}", file.display()));
     let mut done = 0;
     let restore = Restore::open(file, &config, |bytes| {
         done += bytes;
-        shown.set_message(format!("reading {}, {} of {}", file.display(), HumanBytes(done), HumanBytes(total)));
+        progress.set_message(format!("reading {}, {} of {}", file.display(), HumanBytes(done), HumanBytes(total)));
     })?;
     eprint!("{}", summary(&restore, new_authorities));
-    shown.set_message("writing the restored state");
+    progress.set_message("writing the restored state");
     let name = restore.recovery().voter.name.clone();
     let revision = restore.restore(new_authorities)?;
-    shown.finish_and_clear();
-    let words = format!(
+    progress.finish_and_clear();
+    let message = format!(
         "node {name} is now the only member of its cluster, at revision {revision}\nstart it with `mesh up`; \
          then run `mesh token create` here, and the printed command on each other machine. On a former \
          member, first delete member.json in its data directory and add --replace, which keeps its volumes"
     );
-    output.tell(&json!({ "name": name, "revision": revision }), words)
+    output.print(&json!({ "name": name, "revision": revision }), message)
 }
 
 /// Describes the backup and the consequences of restoring it.
 fn summary(restore: &Restore, new_authorities: bool) -> String {
     let header = restore.header();
-    let made = u64::try_from(header.created).unwrap_or(0);
-    let age = clock::system().duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(made)).unwrap_or_default();
+    let created = u64::try_from(header.created).unwrap_or(0);
+    let age = clock::system().duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(created)).unwrap_or_default();
     let forgotten: Vec<_> = restore.recovery().forgotten.iter().map(|member| member.name.as_str()).collect();
     let credentials = match new_authorities {
-        true => "New CAs and keys are created: every existing kubeconfig, ServiceAccount token and join token becomes \
-         INVALID.",
+        true => {
+            "New CAs and keys are created: every existing kubeconfig, ServiceAccount token and join token becomes \
+         INVALID."
+        }
         false => "Kubeconfigs, ServiceAccount tokens and join tokens stay valid.",
     };
     format!(

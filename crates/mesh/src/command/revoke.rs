@@ -3,31 +3,33 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use base64::{Engine, engine::general_purpose::STANDARD};
-use rustls::pki_types::{CertificateDer, pem::PemObject};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 
 /// Maximum number of bytes read from the file. A kubeconfig has a few thousand per user.
 const FILE_LIMIT: u64 = 1 << 20;
 
 /// Revokes a user's certificates, or those in a file.
-pub(crate) async fn run(user: Option<String>, file: Option<&Path>, ask: &Ask) -> Result<()> {
+pub(crate) async fn run(user: Option<String>, file: Option<&Path>, ask: &ClientArgs) -> Result<()> {
     if let Some(user) = user {
-        let () = client::ask(&ask.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
-        let words = format!("all certificates issued to {user} so far are revoked");
-        return ask.output.tell(&json!({ "users": [user], "all": true }), words);
+        let () = client::call(&ask.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
+        let message = format!("all certificates issued to {user} so far are revoked");
+        return ask.output.print(&json!({ "users": [user], "all": true }), message);
     }
     let Some(file) = file else { return Ok(()) };
     let mut users = Vec::new();
     for certificate in read(file).with_context(|| file.display().to_string())? {
-        let user: String = client::ask(&ask.at.data_dir, &Request::RevokeCertificate { certificate }).await?;
+        let user: String = client::call(&ask.at.data_dir, &Request::RevokeCertificate { certificate }).await?;
         users.push(user);
     }
-    let words: Vec<_> = users.iter().map(|user| format!("a certificate of {user} is revoked")).collect();
-    ask.output.tell(&json!({ "users": users, "all": false }), words.join("\n"))
+    let message: Vec<_> = users.iter().map(|user| format!("a certificate of {user} is revoked")).collect();
+    ask.output.print(&json!({ "users": users, "all": false }), message.join("\n"))
 }
 
 fn read(file: &Path) -> Result<Vec<Vec<u8>>> {

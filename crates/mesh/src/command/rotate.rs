@@ -4,15 +4,15 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::admin::{Request, client};
-use crate::cli::{Ask, RotateCommand};
+use crate::cli::{ClientArgs, RotateCommand};
 use crate::legacy::json::{self as fields, with_both_names};
 
 /// Runs one step of a CA rotation.
 pub(crate) async fn run(command: RotateCommand) -> Result<()> {
     match command {
-        RotateCommand::Begin { ask: Ask { output, at } } => {
-            let () = client::ask(&at.data_dir, &Request::BeginRotation).await?;
-            output.tell(
+        RotateCommand::Begin { ask: ClientArgs { output, at } } => {
+            let () = client::call(&at.data_dir, &Request::BeginRotation).await?;
+            output.print(
                 &with_both_names(&json!({ "begun": true }), fields::ROTATE)?,
                 "New CAs are now trusted alongside the old ones. Next steps:\n- Replace existing kubeconfigs \
                  with `mesh kubeconfig`. They stop working when the old CAs are removed.\n- Restart pods that \
@@ -20,19 +20,19 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
                  needs the old CAs, then `mesh rotate finish` to remove them.",
             )
         }
-        RotateCommand::Status { ask: Ask { output, at } } => {
-            let needs: Option<Vec<String>> = client::ask(&at.data_dir, &Request::Rotation).await?;
-            let words = match needs.as_deref() {
+        RotateCommand::Status { ask: ClientArgs { output, at } } => {
+            let blockers: Option<Vec<String>> = client::call(&at.data_dir, &Request::Rotation).await?;
+            let message = match blockers.as_deref() {
                 None => "no rotation is in progress".to_owned(),
                 Some([]) => "nothing is known to need the old CAs: run `mesh rotate finish` to remove them".to_owned(),
-                Some(needs) => format!("the old CAs are still needed:\n- {}", needs.join("\n- ")),
+                Some(blockers) => format!("the old CAs are still needed:\n- {}", blockers.join("\n- ")),
             };
-            output.tell(&needs, words)
+            output.print(&blockers, message)
         }
-        RotateCommand::Finish { force, ask: Ask { output, at } } => {
-            let () = client::ask(&at.data_dir, &Request::FinishRotation { force }).await?;
-            let words = "the old CAs are removed; join tokens created before the rotation are no longer valid";
-            output.tell(&json!({ "finished": true }), words)
+        RotateCommand::Finish { force, ask: ClientArgs { output, at } } => {
+            let () = client::call(&at.data_dir, &Request::FinishRotation { force }).await?;
+            let message = "the old CAs are removed; join tokens created before the rotation are no longer valid";
+            output.print(&json!({ "finished": true }), message)
         }
     }
 }

@@ -6,15 +6,15 @@ use anyhow::Result;
 use serde::{Deserialize, Serialize};
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 
 /// Allows for 8 GB at 20 MB/s, with a margin.
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The snapshot that was written.
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Written {
+pub(crate) struct SnapshotInfo {
     /// The node's name.
     pub(crate) node: String,
     /// The index of the last log entry in the snapshot.
@@ -22,10 +22,10 @@ pub(crate) struct Written {
 }
 
 /// Requests a snapshot from the local node.
-pub(crate) async fn run(ask: &Ask) -> Result<()> {
-    let written: Written = client::ask_for(&ask.at.data_dir, &Request::Snapshot, LIMIT).await?;
-    ask.output.tell(
-        &with_both_names(&written, fields::SNAPSHOT)?,
-        format_args!("node {} has a snapshot up to entry {}", written.node, written.entry),
+pub(crate) async fn run(ask: &ClientArgs) -> Result<()> {
+    let snapshot: SnapshotInfo = client::call_with_timeout(&ask.at.data_dir, &Request::Snapshot, TIMEOUT).await?;
+    ask.output.print(
+        &with_both_names(&snapshot, fields::SNAPSHOT)?,
+        format_args!("node {} has a snapshot up to entry {}", snapshot.node, snapshot.entry),
     )
 }

@@ -6,7 +6,7 @@ use membership::token::TokenRecord;
 use serde_json::{Value, json};
 
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::text::{age, table};
 
 #[derive(Debug, Subcommand)]
@@ -23,53 +23,53 @@ pub(crate) enum TokenCommand {
         #[arg(long)]
         worker: bool,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// List join tokens. Their secrets are not stored and cannot be shown
     List {
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
     /// Revoke a join token
     Revoke {
         /// Token ID, as shown by `mesh token list`
         id: String,
         #[command(flatten)]
-        ask: Ask,
+        ask: ClientArgs,
     },
 }
 
 /// Runs a `mesh token` subcommand.
 pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     match command {
-        TokenCommand::Create { ttl, once, worker, ask: Ask { output, at } } => {
+        TokenCommand::Create { ttl, once, worker, ask: ClientArgs { output, at } } => {
             let request = match worker {
                 true => Request::CreateWorkerToken { ttl_seconds: ttl, once },
                 false => Request::CreateToken { ttl_seconds: ttl, once },
             };
-            let line: String = client::ask(&at.data_dir, &request).await?;
-            output.tell(&invitation(&line), &line)
+            let line: String = client::call(&at.data_dir, &request).await?;
+            output.print(&join_command_json(&line), &line)
         }
-        TokenCommand::List { ask: Ask { output, at } } => {
-            let tokens: Vec<TokenRecord> = client::ask(&at.data_dir, &Request::ListTokens).await?;
-            output.tell(&tokens, shown(&tokens))
+        TokenCommand::List { ask: ClientArgs { output, at } } => {
+            let tokens: Vec<TokenRecord> = client::call(&at.data_dir, &Request::ListTokens).await?;
+            output.print(&tokens, render(&tokens))
         }
-        TokenCommand::Revoke { id, ask: Ask { output, at } } => {
-            let () = client::ask(&at.data_dir, &Request::RevokeToken { id: id.clone() }).await?;
-            output.tell(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
+        TokenCommand::Revoke { id, ask: ClientArgs { output, at } } => {
+            let () = client::call(&at.data_dir, &Request::RevokeToken { id: id.clone() }).await?;
+            output.print(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
         }
     }
 }
 
 /// Splits a `mesh join` command line into its parts, for JSON output.
-pub(super) fn invitation(line: &str) -> Value {
+pub(super) fn join_command_json(line: &str) -> Value {
     let words: Vec<&str> = line.split_whitespace().collect();
     let addresses: Vec<&str> = words.iter().skip(2).take_while(|word| !word.starts_with("--")).copied().collect();
     let token = words.iter().skip_while(|word| **word != "--token").nth(1);
     json!({ "command": line, "addresses": addresses, "token": token })
 }
 
-fn shown(tokens: &[TokenRecord]) -> String {
+fn render(tokens: &[TokenRecord]) -> String {
     let now = actors::context::unix_now();
     let rows = tokens.iter().map(|token| {
         let state = match &token.used_by {
@@ -78,8 +78,8 @@ fn shown(tokens: &[TokenRecord]) -> String {
             None => format!("expires in {}", age(token.expires - now)),
         };
         let uses = if token.once { "once" } else { "many" };
-        let makes = if token.worker { "workers" } else { "voters" };
-        vec![token.id.clone(), age(now - token.created), uses.into(), makes.into(), state]
+        let admits = if token.worker { "workers" } else { "voters" };
+        vec![token.id.clone(), age(now - token.created), uses.into(), admits.into(), state]
     });
     table(&["ID", "AGE", "USES", "ADMITS", "STATE"], rows)
 }

@@ -5,16 +5,16 @@ use serde_json::json;
 
 use super::kubeconfig::check_server;
 use crate::admin::{Request, client};
-use crate::cli::Ask;
+use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::age;
 
 /// Prints only the URL to standard output. The explanation goes to standard error.
-pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, ask: &Ask) -> Result<()> {
+pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, ask: &ClientArgs) -> Result<()> {
     check_server(server.as_deref())?;
-    let address: String = client::ask(&ask.at.data_dir, &Request::Ui { server, ttl_seconds }).await?;
+    let address: String = client::call(&ask.at.data_dir, &Request::Ui { server, ttl_seconds }).await?;
     ask.output
-        .tell(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;
+        .print(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;
     eprintln!(
         "\nOpen this URL in a browser. It grants full access for {}, so protect it like a root password. To \
          revoke it early, delete the ServiceAccount kube-system/mesh-ui.\nThe browser will warn about the \

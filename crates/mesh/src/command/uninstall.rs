@@ -3,28 +3,29 @@
 //! The node first leaves the cluster, as with `mesh leave`. Each kind of resource is then removed independently,
 //! whether or not the node is running, so that one failure does not block the rest.
 
-mod account;
 mod machine;
-mod traces;
+mod report;
+mod resources;
 
 use std::io::{BufRead, IsTerminal, Write as _};
 use std::path::Path;
 
-use actors::home::Home;
-use actors::home::note::Note;
+use actors::data_dir::DataDir;
+use actors::data_dir::marker::NodeMarker;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use report::UninstallReport;
+use resources::NodeResources;
 
 use super::{down, leave};
-use crate::admin::{Request, client, status::Status};
-use crate::cli::{DrainArgs, Here};
-use crate::places::Places;
+use crate::admin::status::Status;
+use crate::admin::{Request, client};
+use crate::cli::{DirArgs, DrainArgs};
+use crate::host_paths::HostPaths;
 use crate::text::Output;
-use account::Account;
-use traces::Traces;
 
 /// Maximum length of the confirmation input, in bytes.
-const ANSWER_LIMIT: u64 = 64;
+const INPUT_MAX: u64 = 64;
 
 /// The flags of `mesh uninstall`.
 #[derive(Debug, Args)]
@@ -41,118 +42,126 @@ pub(crate) struct UninstallArgs {
     #[arg(short, long, value_enum, default_value_t = Output::Table)]
     pub(crate) output: Output,
     #[command(flatten)]
-    pub(crate) here: Here,
+    pub(crate) here: DirArgs,
 }
 
 /// This machine's membership state.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
+enum MemberState {
     /// Not a member, or its data is gone.
-    Nobody,
+    NotMember,
     /// A running member.
-    Runs { name: String, others: usize },
+    Running { name: String, others: usize },
     /// A stopped member, which cannot leave the cluster by itself.
-    Silent { name: String, others: usize },
+    Stopped { name: String, others: usize },
 }
 
 /// Asks for confirmation, leaves the cluster and removes everything.
 pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let data_dir = std::path::absolute(&args.here.data_dir)?;
-    let standing = stand(&data_dir).await?;
-    let places = find_places(&data_dir, args.here.state_dir, &standing);
+    let state = member_state(&data_dir).await?;
+    let places = find_places(&data_dir, args.here.state_dir, &state);
     ensure!(
         nix::unistd::geteuid().is_root() || places.containerd.is_none(),
         "removing containers and networks needs root: run `sudo mesh uninstall`"
     );
-    let traces = Traces::look(&data_dir, places);
-    if standing == Standing::Nobody && !traces.any() {
-        return args.output.tell(&Account::default(), "there is nothing to uninstall on this machine");
+    let traces = NodeResources::find(&data_dir, places);
+    if state == MemberState::NotMember && !traces.any() {
+        return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
     }
     traces.check()?;
-    eprint!("{}", warning(&standing, &data_dir, args.keep_member));
+    eprint!("{}", warning(&state, &data_dir, args.keep_member));
     if !args.yes {
         confirm()?;
     }
-    let mut account = Account::new(args.output);
-    match &standing {
-        Standing::Runs { others: 1.., .. } if !args.keep_member => {
-            let ending = client::process(&data_dir).await?;
+    let mut report = UninstallReport::new(args.output);
+    match &state {
+        MemberState::Running { others: 1.., .. } if !args.keep_member => {
+            let pid = client::process(&data_dir).await?;
             let left = leave::leave(&args.drain, &data_dir).await;
-            let name = left.context("nothing was removed (pass --keep-member to uninstall without leaving the cluster)")?;
-            account.note(format!("node {name} has left the cluster"));
-            if let Some(ending) = ending {
-                down::ended(ending).await?;
+            let name =
+                left.context("nothing was removed (pass --keep-member to uninstall without leaving the cluster)")?;
+            report.note(format!("node {name} has left the cluster"));
+            if let Some(pid) = pid {
+                down::wait_for_exit(pid).await?;
             }
         }
-        _ => machine::stop_units(&data_dir, &mut account)?,
+        _ => machine::stop_units(&data_dir, &mut report)?,
     }
     down::halt(&data_dir).await?;
-    if let Some(folder) = traces.state_dir() {
-        down::end_dataplane(folder).await?;
+    if let Some(dir) = traces.state_dir() {
+        down::stop_dataplane(dir).await?;
     }
-    let failed = traces.remove(&mut account).await;
-    machine::remove_units(&data_dir, &mut account)?;
-    if let Standing::Runs { name, others: 1.. } | Standing::Silent { name, others: 1.. } = &standing
-        && (args.keep_member || matches!(standing, Standing::Silent { .. }))
+    let failed = traces.remove(&mut report).await;
+    machine::remove_units(&data_dir, &mut report)?;
+    if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
+        && (args.keep_member || matches!(state, MemberState::Stopped { .. }))
     {
-        account.note(format!("node {name} is still a member of the cluster: run `mesh remove {name}` on another machine"));
+        report
+            .note(format!("node {name} is still a member of the cluster: run `mesh remove {name}` on another machine"));
     }
-    if let Some(words) = machine::what_stays() {
-        account.note(words);
+    if let Some(message) = machine::leftovers_note() {
+        report.note(message);
     }
-    account.end()?;
-    ensure!(failed.is_empty(), "failed to remove: {}; run this command again, or reboot the machine", failed.join("; "));
+    report.finish()?;
+    ensure!(
+        failed.is_empty(),
+        "failed to remove: {}; run this command again, or reboot the machine",
+        failed.join("; ")
+    );
     Ok(())
 }
 
-async fn stand(data_dir: &Path) -> Result<Standing> {
+async fn member_state(data_dir: &Path) -> Result<MemberState> {
     if client::running(data_dir).await? {
-        let status: Status = client::ask(data_dir, &Request::Status { wait_seconds: None }).await?;
-        return Ok(Standing::Runs { name: status.name, others: status.members.len().saturating_sub(1) });
+        let status: Status = client::call(data_dir, &Request::Status { wait_seconds: None }).await?;
+        return Ok(MemberState::Running { name: status.name, others: status.members.len().saturating_sub(1) });
     }
     if !data_dir.exists() {
-        return Ok(Standing::Nobody);
+        return Ok(MemberState::NotMember);
     }
     // If the membership file is unreadable, fall back to the note that records the node's name.
-    let known = Home::open(data_dir)?.membership().ok().flatten();
-    Ok(match (known, Note::find(data_dir)) {
-        (Some(known), _) => Standing::Silent { others: known.members.len().saturating_sub(1), name: known.name },
-        (None, Some((_, note))) if !note.node.is_empty() => Standing::Silent { name: note.node, others: 1 },
-        _ => Standing::Nobody,
+    let membership = DataDir::open(data_dir)?.membership().ok().flatten();
+    Ok(match (membership, NodeMarker::find(data_dir)) {
+        (Some(membership), _) => {
+            MemberState::Stopped { others: membership.members.len().saturating_sub(1), name: membership.name }
+        }
+        (None, Some((_, note))) if !note.node.is_empty() => MemberState::Stopped { name: note.node, others: 1 },
+        _ => MemberState::NotMember,
     })
 }
 
-fn find_places(data_dir: &Path, state_dir: std::path::PathBuf, standing: &Standing) -> Places {
-    let mut places = Places::find(data_dir).unwrap_or_else(|| Places { state_dir, ..Places::default() });
-    if let Standing::Runs { name, .. } | Standing::Silent { name, .. } = standing {
+fn find_places(data_dir: &Path, state_dir: std::path::PathBuf, state: &MemberState) -> HostPaths {
+    let mut places = HostPaths::find(data_dir).unwrap_or_else(|| HostPaths { state_dir, ..HostPaths::default() });
+    if let MemberState::Running { name, .. } | MemberState::Stopped { name, .. } = state {
         places.name.clone_from(name);
     }
     places
 }
 
 /// Describes what will be removed.
-fn warning(standing: &Standing, data_dir: &Path, keep: bool) -> String {
+fn warning(state: &MemberState, data_dir: &Path, keep: bool) -> String {
     let mut text = format!(
         "This permanently removes mesh's pods, images, network and data from this machine, including {} and \
          the volumes in it.\n",
         data_dir.display()
     );
-    text += &match standing {
-        Standing::Nobody => String::new(),
-        Standing::Runs { name, others: 0 } | Standing::Silent { name, others: 0 } => format!(
+    text += &match state {
+        MemberState::NotMember => String::new(),
+        MemberState::Running { name, others: 0 } | MemberState::Stopped { name, others: 0 } => format!(
             "Node {name} is the ONLY member, so the cluster and all of its data will be LOST. Run `mesh \
              backup` first to save its state.\n"
         ),
-        Standing::Runs { name, others } if !keep => {
+        MemberState::Running { name, others } if !keep => {
+            format!("Node {name} will first be drained and leave the cluster. {others} other members remain.\n")
+        }
+        MemberState::Running { name, .. } => {
             format!(
-                "Node {name} will first be drained and leave the cluster. {others} other members remain.\n"
+                "Node {name} stays a member of its cluster until you run `mesh remove {name}` on another \
+             machine.\n"
             )
         }
-        Standing::Runs { name, .. } => {
-            format!("Node {name} stays a member of its cluster until you run `mesh remove {name}` on another \
-             machine.\n")
-        }
-        Standing::Silent { name, .. } => format!(
+        MemberState::Stopped { name, .. } => format!(
             "Node {name} is not running, so it cannot leave its cluster. Start it first, or run `mesh remove \
              {name}` on another machine afterwards.\n"
         ),
@@ -164,9 +173,9 @@ fn confirm() -> Result<()> {
     ensure!(std::io::stdin().is_terminal(), "nothing was changed: pass --yes to confirm");
     eprint!("Type yes to continue: ");
     std::io::stderr().flush()?;
-    let mut answer = String::new();
-    std::io::Read::take(std::io::stdin().lock(), ANSWER_LIMIT).read_line(&mut answer)?;
-    if answer.trim() != "yes" {
+    let mut input = String::new();
+    std::io::Read::take(std::io::stdin().lock(), INPUT_MAX).read_line(&mut input)?;
+    if input.trim() != "yes" {
         bail!("nothing was changed");
     }
     Ok(())
@@ -180,15 +189,15 @@ mod tests {
     fn warns_about_the_effect_on_the_cluster() {
         let data = Path::new("/var/lib/mesh");
         let name = || "n1".to_owned();
-        for (standing, keep, part) in [
-            (Standing::Runs { name: name(), others: 0 }, false, "the ONLY member"),
-            (Standing::Silent { name: name(), others: 0 }, false, "the ONLY member"),
-            (Standing::Runs { name: name(), others: 2 }, false, "be drained and leave"),
-            (Standing::Runs { name: name(), others: 2 }, true, "until you run `mesh remove n1`"),
-            (Standing::Silent { name: name(), others: 2 }, false, "`mesh remove n1` on another machine"),
+        for (state, keep, part) in [
+            (MemberState::Running { name: name(), others: 0 }, false, "the ONLY member"),
+            (MemberState::Stopped { name: name(), others: 0 }, false, "the ONLY member"),
+            (MemberState::Running { name: name(), others: 2 }, false, "be drained and leave"),
+            (MemberState::Running { name: name(), others: 2 }, true, "until you run `mesh remove n1`"),
+            (MemberState::Stopped { name: name(), others: 2 }, false, "`mesh remove n1` on another machine"),
         ] {
-            let text = warning(&standing, data, keep);
-            assert!(text.contains(part) && text.contains("/var/lib/mesh"), "{standing:?}: {text}");
+            let text = warning(&state, data, keep);
+            assert!(text.contains(part) && text.contains("/var/lib/mesh"), "{state:?}: {text}");
         }
     }
 }

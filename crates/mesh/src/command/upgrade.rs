@@ -16,11 +16,13 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::leave;
-use crate::admin::{Request, client, ping::Pinged, status::Status};
-use crate::cli::{Ask, DrainArgs};
+use crate::admin::ping::PingResult;
+use crate::admin::status::Status;
+use crate::admin::{Request, client};
+use crate::cli::{ClientArgs, DrainArgs};
 
 /// How often to poll a restarting node.
-const LOOK_PERIOD: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for one ping, in milliseconds.
 const PING_MILLIS: u64 = 2000;
@@ -62,7 +64,7 @@ pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     pub(crate) draining: DrainArgs,
     #[command(flatten)]
-    pub(crate) ask: Ask,
+    pub(crate) ask: ClientArgs,
 }
 
 impl UpgradeArgs {
@@ -77,55 +79,57 @@ impl UpgradeArgs {
 pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
     // Reject conflicting flags before any node is changed.
     args.node_timeout()?;
-    let wanted = release(args.binary.as_deref())?;
-    let here: Status = client::ask(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await?;
-    let plan = plan(&members(&args).await?, &args.nodes, &wanted)?;
+    let target = release(args.binary.as_deref())?;
+    let here: Status = client::call(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await?;
+    let plan = plan(&members(&args).await?, &args.nodes, &target)?;
     if plan.is_empty() {
-        let words = format!("all nodes run {wanted}; to reinstall it, name the nodes: mesh upgrade NODE...");
-        return args.ask.output.tell(&json!({ "release": wanted, "nodes": [] }), words);
+        let message = format!("all nodes run {target}; to reinstall it, name the nodes: mesh upgrade NODE...");
+        return args.ask.output.print(&json!({ "release": target, "nodes": [] }), message);
     }
-    eprintln!("upgrading to {wanted}, one node at a time: {}", plan.join(", "));
+    eprintln!("upgrading to {target}, one node at a time: {}", plan.join(", "));
     for (at, node) in plan.iter().enumerate() {
-        if let Err(error) = upgrade(&args, node, &here.name, &wanted).await {
+        if let Err(error) = upgrade(&args, node, &here.name, &target).await {
             let left = plan[at..].join(" ");
             let error = error.context(format!("node {node} was not upgraded, and later nodes were not changed"));
-            return Err(error.context(format!("upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {left})")));
+            return Err(error.context(format!(
+                "upgrade stopped; once the node is healthy, repeat the command (remaining nodes: {left})"
+            )));
         }
     }
-    let words = format!("{} nodes run {wanted}", plan.len());
-    args.ask.output.tell(&json!({ "release": wanted, "nodes": plan }), words)
+    let message = format!("{} nodes run {target}", plan.len());
+    args.ask.output.print(&json!({ "release": target, "nodes": plan }), message)
 }
 
 /// Returns the version to install: that of `binary`, or this binary's own with `--run`.
 fn release(binary: Option<&Path>) -> Result<String> {
     let Some(binary) = binary else { return Ok(env!("CARGO_PKG_VERSION").to_owned()) };
     let path = std::path::absolute(binary)?;
-    let said = Command::new(&path).arg("--version").output().with_context(|| path.display().to_string())?;
-    let said = String::from_utf8_lossy(&said.stdout).trim().to_owned();
-    let release = said.strip_prefix("mesh ").with_context(|| format!("{} is not a mesh binary", path.display()))?;
+    let output = Command::new(&path).arg("--version").output().with_context(|| path.display().to_string())?;
+    let output = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+    let release = output.strip_prefix("mesh ").with_context(|| format!("{} is not a mesh binary", path.display()))?;
     Ok(release.to_owned())
 }
 
 async fn members(args: &UpgradeArgs) -> Result<Vec<MemberState>> {
-    let asked = client::ask(&args.ask.at.data_dir, &Request::Members).await;
-    asked.context("the local node must already run this release: upgrade it first (see docs/operate/upgrade.md)")
+    let response = client::call(&args.ask.at.data_dir, &Request::Members).await;
+    response.context("the local node must already run this release: upgrade it first (see docs/operate/upgrade.md)")
 }
 
 /// Returns the nodes to upgrade, in order. The leader is last, so that leadership moves only once, to an upgraded node.
-fn plan(members: &[MemberState], named: &[String], wanted: &str) -> Result<Vec<String>> {
+fn plan(members: &[MemberState], named: &[String], target: &str) -> Result<Vec<String>> {
     if let Some(unknown) = named.iter().find(|name| members.iter().all(|member| member.name != **name)) {
         bail!("member {unknown:?} not found: run `mesh status` to list the members");
     }
     let old = |member: &&MemberState| match named.is_empty() {
-        true => member.release.as_deref() != Some(wanted),
+        true => member.release.as_deref() != Some(target),
         false => named.contains(&member.name),
     };
-    let mut going: Vec<&MemberState> = members.iter().filter(old).collect();
-    going.sort_by_key(|member| (member.leads, member.role == Role::Voter));
-    Ok(going.into_iter().map(|member| member.name.clone()).collect())
+    let mut pending: Vec<&MemberState> = members.iter().filter(old).collect();
+    pending.sort_by_key(|member| (member.leads, member.role == Role::Voter));
+    Ok(pending.into_iter().map(|member| member.name.clone()).collect())
 }
 
-async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Result<()> {
+async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Result<()> {
     let began = Instant::now();
     let members = members(args).await?;
     let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
@@ -140,7 +144,7 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Re
     }
     if node.leads && others > 0 {
         eprintln!("{name}: transferring leadership");
-        let _: serde_json::Value = client::ask(&args.ask.at.data_dir, &Request::MoveLeader { node: None }).await?;
+        let _: serde_json::Value = client::call(&args.ask.at.data_dir, &Request::MoveLeader { node: None }).await?;
     }
     if args.drain {
         eprintln!("{name}: draining");
@@ -148,12 +152,12 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Re
     }
     install(args, node, here)?;
     eprintln!("{name}: installed, waiting for it to start");
-    is_back(args, name, here, wanted).await?;
+    wait_until_back(args, name, here, target).await?;
     if args.drain {
         let _: serde_json::Value =
-            client::ask(&args.ask.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
+            client::call(&args.ask.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
     }
-    eprintln!("{name}: back with {wanted} after {} s", began.elapsed().as_secs());
+    eprintln!("{name}: back with {target} after {} s", began.elapsed().as_secs());
     Ok(())
 }
 
@@ -172,10 +176,10 @@ fn install(args: &UpgradeArgs, node: &MemberState, here: &str) -> Result<()> {
         Some(binary) => File::open(binary).with_context(|| binary.display().to_string())?.into(),
         None => Stdio::null(),
     };
-    let ended = command.env("NODE", &node.name).env("ADDRESS", &node.address).stdin(input).status();
+    let status = command.env("NODE", &node.name).env("ADDRESS", &node.address).stdin(input).status();
     let program = command.get_program().to_string_lossy().into_owned();
-    let ended = ended.with_context(|| format!("cannot run {program}"))?;
-    ensure!(ended.success(), "the install command failed: {ended}");
+    let status = status.with_context(|| format!("cannot run {program}"))?;
+    ensure!(status.success(), "the install command failed: {status}");
     Ok(())
 }
 
@@ -186,15 +190,15 @@ fn shell(line: &str) -> Command {
 }
 
 /// Waits until a node is reachable, ready and on the new version.
-async fn is_back(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Result<()> {
+async fn wait_until_back(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Result<()> {
     let limit = args.node_timeout()?;
     let deadline = Instant::now() + limit;
     loop {
         // The old process has exited, so any response comes from the new one. The restarting node may be the local one.
-        let why = match answers(args, name, here).await {
+        let why = match ping_node(args, name, here).await {
             Ok(()) => match members(args).await {
                 Ok(members) => match members.iter().find(|member| member.name == name) {
-                    Some(now) => why_not(now, wanted),
+                    Some(now) => pending_reason(now, target),
                     None => Some("it is no longer a member".to_owned()),
                 },
                 Err(error) => Some(format!("{error:#}")),
@@ -205,29 +209,29 @@ async fn is_back(args: &UpgradeArgs, name: &str, here: &str, wanted: &str) -> Re
         if Instant::now() >= deadline {
             return Err(anyhow!("after {} s {why}; see its log: journalctl -u mesh", limit.as_secs()));
         }
-        sleep(LOOK_PERIOD).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Pings the node's control endpoint, and its pod endpoint if it has one.
-async fn answers(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
+async fn ping_node(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
     if name == here {
-        return client::ask(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await.map(|_: Status| ());
+        return client::call(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await.map(|_: Status| ());
     }
     let ping = Request::Ping { node: name.to_owned(), limit_millis: PING_MILLIS };
-    let pinged: Pinged = client::ask(&args.ask.at.data_dir, &ping).await?;
-    let answered = pinged.control.and(pinged.pods.unwrap_or(Ok(0)));
-    answered.map(|_| ()).map_err(|why| anyhow!(why))
+    let pinged: PingResult = client::call(&args.ask.at.data_dir, &ping).await?;
+    let outcome = pinged.control.and(pinged.pods.unwrap_or(Ok(0)));
+    outcome.map(|_| ()).map_err(|why| anyhow!(why))
 }
 
 /// Returns why a node does not yet count as upgraded.
-fn why_not(now: &MemberState, wanted: &str) -> Option<String> {
+fn pending_reason(now: &MemberState, target: &str) -> Option<String> {
     let release = now.release.as_deref();
     match now {
         _ if !now.heard => Some("it is unreachable".into()),
         _ if now.ready == Some(false) => Some("it is not ready".into()),
-        _ if release.is_some_and(|release| release != wanted) => {
-            Some(format!("it runs {}, not {wanted}", release.unwrap_or_default()))
+        _ if release.is_some_and(|release| release != target) => {
+            Some(format!("it runs {}, not {target}", release.unwrap_or_default()))
         }
         _ => None,
     }
@@ -256,7 +260,7 @@ mod tests {
     #[test]
     fn node_is_back_when_reachable_ready_and_upgraded() {
         let new = member("a", Role::Voter, "0.2.0");
-        let check = |now: MemberState, part: Option<&str>| match (why_not(&now, "0.2.0"), part) {
+        let check = |now: MemberState, part: Option<&str>| match (pending_reason(&now, "0.2.0"), part) {
             (None, None) => {}
             (Some(why), Some(part)) => assert!(why.contains(part), "{why}"),
             (why, part) => panic!("{why:?}, not {part:?}"),

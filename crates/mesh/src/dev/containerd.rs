@@ -22,7 +22,7 @@ pub(super) fn configure(file: &Path, root: &Path, state: &Path, socket: &Path) -
 /// Removes the sockets of killed shims. All containerd instances on a machine share the directory that holds them.
 pub(super) fn remove_shim_sockets(state: &Path) {
     let tasks = state.join("io.containerd.runtime.v2.task");
-    let bundles = folders(&tasks).into_iter().flat_map(|namespace| folders(&namespace));
+    let bundles = dirs(&tasks).into_iter().flat_map(|namespace| dirs(&namespace));
     for bundle in bundles {
         let address = fs::read_to_string(bundle.join("address")).unwrap_or_default();
         if let Some(socket) = address.trim().strip_prefix("unix://") {
@@ -32,6 +32,6 @@ pub(super) fn remove_shim_sockets(state: &Path) {
     }
 }
 
-fn folders(path: &Path) -> Vec<std::path::PathBuf> {
+fn dirs(path: &Path) -> Vec<std::path::PathBuf> {
     fs::read_dir(path).map(|entries| entries.flatten().map(|entry| entry.path()).collect()).unwrap_or_default()
 }

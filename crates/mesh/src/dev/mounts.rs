@@ -8,8 +8,8 @@ use anyhow::{Context, Result};
 use nix::mount::{MntFlags, umount2};
 
 /// Unmounts everything below a directory, newest first.
-pub(super) fn unmount_below(folder: &Path) -> Result<()> {
-    let mut below = below(folder)?;
+pub(super) fn unmount_below(dir: &Path) -> Result<()> {
+    let mut below = below(dir)?;
     below.reverse();
     below.iter().try_for_each(|path| unmount(path))
 }
@@ -24,19 +24,19 @@ pub(crate) fn unmount(path: &Path) -> Result<()> {
 }
 
 /// Unmounts everything below a directory and removes it.
-pub(super) fn remove_all(folder: &Path) -> Result<()> {
-    unmount_below(folder)?;
-    match fs::remove_dir_all(folder) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| folder.display().to_string()),
+pub(super) fn remove_all(dir: &Path) -> Result<()> {
+    unmount_below(dir)?;
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error).with_context(|| dir.display().to_string()),
         _ => Ok(()),
     }
 }
 
 /// Returns the mount points at or below a directory, in mount order. See `mountinfo` in proc(5).
-pub(crate) fn below(folder: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn below(dir: &Path) -> Result<Vec<PathBuf>> {
     let table = fs::read_to_string("/proc/self/mountinfo").context("/proc/self/mountinfo")?;
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).map(|path| PathBuf::from(unescape(path)));
-    Ok(points.filter(|path| path.starts_with(folder)).collect())
+    Ok(points.filter(|path| path.starts_with(dir)).collect())
 }
 
 /// Decodes the octal escapes that `mountinfo` uses for spaces, tabs, newlines and backslashes.

@@ -33,8 +33,8 @@ impl Sandbox {
 
     /// Returns the `ip` command that adds a link's IPv6 address in a dual-stack sandbox. The address is unique, so
     /// duplicate address detection is skipped.
-    fn second(&self, address: Ipv4Addr, link: &str) -> String {
-        let line = || format!("address add {}/64 dev {link} nodad\n", subnet::beside(address));
+    fn ipv6_command(&self, address: Ipv4Addr, link: &str) -> String {
+        let line = || format!("address add {}/64 dev {link} nodad\n", subnet::ipv6_of(address));
         if self.dual_stack { line() } else { String::new() }
     }
 
@@ -53,17 +53,17 @@ pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
             join_node(sandbox, &node)?;
         }
     }
-    translate(sandbox)
+    masquerade(sandbox)
 }
 
 fn join_host(sandbox: &Sandbox) -> Result<()> {
     let (switch, uplink, gateway) = (sandbox.switch(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
-    let second = sandbox.second(gateway, &uplink);
+    let ipv6 = sandbox.ipv6_command(gateway, &uplink);
     ip(&format!(
         "netns add {switch}\n\
          link add {uplink} type veth peer name host netns {switch}\n\
          address add {gateway}/24 dev {uplink}\n\
-         {second}link set {uplink} up\n"
+         {ipv6}link set {uplink} up\n"
     ))?;
     ip_in(&switch, "link set lo up\nlink add br0 type bridge\nlink set br0 up\nlink set host master br0 up\n")
 }
@@ -71,9 +71,9 @@ fn join_host(sandbox: &Sandbox) -> Result<()> {
 fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     let (switch, namespace, port) = (sandbox.switch(), node.namespace(), node.name());
     let (address, gateway) = (node.address(), subnet::gateway(sandbox.subnet));
-    let mut second = sandbox.second(address, "eth0");
+    let mut ipv6 = sandbox.ipv6_command(address, "eth0");
     if sandbox.dual_stack {
-        second += &format!("route add default via {}\n", subnet::beside(gateway));
+        ipv6 += &format!("route add default via {}\n", subnet::ipv6_of(gateway));
     }
     ip(&format!("netns add {namespace}\n"))?;
     ip_in(
@@ -83,13 +83,13 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
     ip_in(
         &namespace,
         &format!(
-            "link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {gateway}\n{second}"
+            "link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {gateway}\n{ipv6}"
         ),
     )
 }
 
 /// Sets up forwarding and masquerading, so that nodes can reach whatever the host can.
-fn translate(sandbox: &Sandbox) -> Result<()> {
+fn masquerade(sandbox: &Sandbox) -> Result<()> {
     std::fs::write(FORWARDING, "1").context(FORWARDING)?;
     let (table, uplink, gateway) = (sandbox.table(), sandbox.uplink(), subnet::gateway(sandbox.subnet));
     nft(&format!(
@@ -102,11 +102,11 @@ fn translate(sandbox: &Sandbox) -> Result<()> {
            }}\n\
          }}\n"
     ))?;
-    pass_docker(sandbox)
+    allow_in_docker(sandbox)
 }
 
 /// Allows the sandbox's traffic in the DOCKER-USER chain, because Docker drops other forwarded packets.
-fn pass_docker(sandbox: &Sandbox) -> Result<()> {
+fn allow_in_docker(sandbox: &Sandbox) -> Result<()> {
     let Some(rules) = docker_rules()? else { return Ok(()) };
     let (mark, uplink) = (sandbox.table(), sandbox.uplink());
     if rules.contains(&format!("\"{mark}\"")) {
@@ -126,14 +126,14 @@ fn docker_rules() -> Result<Option<String>> {
 /// Removes the sandbox's network. Parts that are already gone are skipped.
 pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     for node in sandbox.nodes() {
-        unname(&node.namespace())?;
+        delete_namespace(&node.namespace())?;
     }
     // Delete the link explicitly. Deleting its namespace removes it asynchronously, and it could collide with the next
     // link of the same name.
     if Path::new("/sys/class/net").join(sandbox.uplink()).exists() {
         ip(&format!("link delete {}\n", sandbox.uplink()))?;
     }
-    unname(&sandbox.switch())?;
+    delete_namespace(&sandbox.switch())?;
     let table = sandbox.table();
     nft(&format!("table ip {table} {{}}\ndelete table ip {table}\n"))?;
     let mark = format!("comment \"{table}\"");
@@ -145,7 +145,7 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     Ok(())
 }
 
-fn unname(namespace: &str) -> Result<()> {
+fn delete_namespace(namespace: &str) -> Result<()> {
     if namespace_path(namespace).exists() {
         ip(&format!("netns delete {namespace}\n"))?;
     }
@@ -168,19 +168,19 @@ pub(super) fn plug(sandbox: &Sandbox, node: &Node<'_>, plugged: bool) -> Result<
 }
 
 fn ip(lines: &str) -> Result<()> {
-    feed(Command::new("ip").args(["-batch", "-"]), lines)
+    run_with_input(Command::new("ip").args(["-batch", "-"]), lines)
 }
 
 fn ip_in(namespace: &str, lines: &str) -> Result<()> {
-    feed(Command::new("ip").args(["-netns", namespace, "-batch", "-"]), lines)
+    run_with_input(Command::new("ip").args(["-netns", namespace, "-batch", "-"]), lines)
 }
 
 fn nft(lines: &str) -> Result<()> {
-    feed(Command::new("nft").args(["-f", "-"]), lines)
+    run_with_input(Command::new("nft").args(["-f", "-"]), lines)
 }
 
 /// Runs a command with `lines` on its standard input.
-fn feed(command: &mut Command, lines: &str) -> Result<()> {
+fn run_with_input(command: &mut Command, lines: &str) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let mut child = command
         .stdin(Stdio::piped())

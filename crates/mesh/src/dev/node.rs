@@ -14,18 +14,18 @@ use serde::{Deserialize, Serialize};
 
 use super::network::{self, namespace_path};
 use super::processes::{self, NamespaceId, Process};
-use super::{Sandbox, containerd, groups, mounts, subnet};
+use super::{Sandbox, cgroups, containerd, mounts, subnet};
 
 /// How long containerd may take to start listening on a busy machine. It takes 35 ms on an idle one.
-const CONTAINERD_LIMIT: Duration = Duration::from_secs(30);
+const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often to poll for containerd's socket.
-const LOOK_PERIOD: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One of a node's processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Part {
+pub(crate) enum Component {
     /// The control process (`mesh up` or `mesh join`)
     Mesh,
     /// The data plane process (`mesh dataplane`)
@@ -34,7 +34,7 @@ pub(crate) enum Part {
     Containerd,
 }
 
-impl Part {
+impl Component {
     /// All components.
     pub(crate) const ALL: [Self; 3] = [Self::Mesh, Self::Dataplane, Self::Containerd];
 
@@ -49,10 +49,10 @@ impl Part {
 
     /// Returns whether `process` is this component.
     pub(crate) fn is(self, process: &Process) -> bool {
-        let words: Vec<&str> = process.words.iter().map(String::as_str).collect();
-        let program = words.first().and_then(|word| word.rsplit('/').next()).unwrap_or_default();
-        match (self, words.get(1).copied()) {
-            (Self::Mesh, Some("up" | "join")) => program == "mesh" || words.contains(&"--data-dir"),
+        let args: Vec<&str> = process.args.iter().map(String::as_str).collect();
+        let program = args.first().and_then(|word| word.rsplit('/').next()).unwrap_or_default();
+        match (self, args.get(1).copied()) {
+            (Self::Mesh, Some("up" | "join")) => program == "mesh" || args.contains(&"--data-dir"),
             (Self::Dataplane, Some("dataplane")) => true,
             (Self::Containerd, _) => program == "containerd",
             _ => false,
@@ -153,7 +153,7 @@ impl Node<'_> {
     }
 
     /// Returns a component's process ID, if it is running.
-    pub(crate) fn process(&self, part: Part) -> Result<Option<i32>> {
+    pub(crate) fn process(&self, part: Component) -> Result<Option<i32>> {
         Ok(self.processes()?.into_iter().find(|process| part.is(process)).map(|process| process.pid))
     }
 
@@ -171,7 +171,7 @@ impl Node<'_> {
     }
 
     /// Kills one component. Returns how many processes were killed.
-    pub(crate) fn kill(&self, part: Part) -> Result<usize> {
+    pub(crate) fn kill(&self, part: Component) -> Result<usize> {
         processes::kill_until_gone(|| Ok(self.processes()?.into_iter().filter(|process| part.is(process)).collect()))
     }
 
@@ -185,7 +185,7 @@ impl Node<'_> {
         containerd::remove_shim_sockets(&self.containerd_state());
         mounts::remove_all(&self.run())?;
         mounts::unmount_below(&self.home())?;
-        groups::remove(&self.pods());
+        cgroups::remove(&self.pods());
         Ok(killed)
     }
 
@@ -198,13 +198,13 @@ impl Node<'_> {
     /// Starts whatever is not running: containerd, then `mesh up` or the given `mesh join` command line.
     pub(crate) fn start(&self, join: Option<&str>) -> Result<()> {
         network::plug(self.sandbox, self, true)?;
-        for folder in [self.home(), self.run()] {
-            fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
+        for dir in [self.home(), self.run()] {
+            fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
         }
-        if self.process(Part::Containerd)?.is_none() {
+        if self.process(Component::Containerd)?.is_none() {
             self.start_containerd()?;
         }
-        if self.process(Part::Mesh)?.is_none() {
+        if self.process(Component::Mesh)?.is_none() {
             self.start_mesh(join)?;
         }
         Ok(())
@@ -215,7 +215,7 @@ impl Node<'_> {
         containerd::configure(&config, &self.home().join("containerd"), &self.containerd_state(), &socket)?;
         let mut command = self.inside(Path::new("containerd"));
         self.spawn(command.arg("--config").arg(&config), "containerd")?;
-        let deadline = Instant::now() + CONTAINERD_LIMIT;
+        let deadline = Instant::now() + CONTAINERD_TIMEOUT;
         while UnixStream::connect(&socket).is_err() {
             ensure!(
                 Instant::now() < deadline,
@@ -223,7 +223,7 @@ impl Node<'_> {
                 self.name(),
                 self.log("containerd").display()
             );
-            sleep(LOOK_PERIOD);
+            sleep(POLL_INTERVAL);
         }
         Ok(())
     }
@@ -240,7 +240,7 @@ impl Node<'_> {
         // Otherwise the node detects its address, so that it follows `mesh chaos readdress`.
         if self.sandbox.dual_stack {
             command.args(["--advertise", &self.address().to_string()]);
-            command.args(["--advertise", &subnet::beside(self.address()).to_string()]);
+            command.args(["--advertise", &subnet::ipv6_of(self.address()).to_string()]);
             command.env("MESH_POD_RANGES", "[10.42.0.0/16, 'fd00:42::/48']");
             command.env("MESH_SERVICE_RANGES", "[10.43.0.0/16, 'fd00:43::/112']");
         }

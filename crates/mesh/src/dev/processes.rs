@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open, pidfd_send_signal};
 
 /// How long killed processes may take to exit. The kernel first releases their memory and mounts.
-const END_LIMIT: Duration = Duration::from_secs(20);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A process found in `/proc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(crate) struct Process {
     /// The process ID.
     pub(crate) pid: i32,
     /// The command line.
-    pub(crate) words: Vec<String>,
+    pub(crate) args: Vec<String>,
 }
 
 /// Identifies a namespace by the device and inode of its file.
@@ -42,8 +42,8 @@ pub(crate) fn within(namespaces: &BTreeSet<NamespaceId>) -> Result<Vec<Process>>
         let inside = namespace(&entry.path().join("ns/net")).is_some_and(|id| namespaces.contains(&id));
         if inside && i64::from(pid) != i64::from(std::process::id()) {
             let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-            let words = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
-            found.push(Process { pid, words: words.filter(|word| !word.is_empty()).collect() });
+            let args = line.split(|byte| *byte == 0).map(|word| String::from_utf8_lossy(word).into_owned());
+            found.push(Process { pid, args: args.filter(|word| !word.is_empty()).collect() });
         }
     }
     Ok(found)
@@ -60,31 +60,31 @@ pub(crate) fn signal(processes: &[Process], signal: Signal) {
 ///
 /// Waits on a pidfd for each, so that all its threads are gone and its files and locks are released. `/proc` stops
 /// showing a process's namespace earlier than that.
-pub(super) fn kill_until_gone(look: impl Fn() -> Result<Vec<Process>>) -> Result<usize> {
-    let deadline = Instant::now() + END_LIMIT;
+pub(super) fn kill_until_gone(find: impl Fn() -> Result<Vec<Process>>) -> Result<usize> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
     let mut killed = BTreeSet::new();
     loop {
-        let alive = look()?;
+        let alive = find()?;
         if alive.is_empty() {
             return Ok(killed.len());
         }
         // Signal all of them before waiting, so that they exit in parallel.
-        let ending = alive.iter().map(killed_one).collect::<Result<Vec<_>, _>>()?;
-        for (process, ending) in alive.iter().zip(ending) {
-            ensure!(ending.is_none_or(|ending| ended(&ending, deadline)), "{process:?} did not exit");
+        let pidfd = alive.iter().map(kill_process).collect::<Result<Vec<_>, _>>()?;
+        for (process, pidfd) in alive.iter().zip(pidfd) {
+            ensure!(pidfd.is_none_or(|pidfd| wait_for_exit(&pidfd, deadline)), "{process:?} did not exit");
             killed.insert(process.pid);
         }
     }
 }
 
 /// Kills a process and returns its pidfd, or `None` if it is already gone.
-fn killed_one(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
+fn kill_process(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
     let Some(pid) = rustix::process::Pid::from_raw(process.pid) else { return Ok(None) };
     match pidfd_open(pid, PidfdFlags::empty()) {
-        Ok(ending) => {
+        Ok(pidfd) => {
             // This fails harmlessly if the process is already exiting.
-            let _ = pidfd_send_signal(&ending, rustix::process::Signal::KILL);
-            Ok(Some(ending))
+            let _ = pidfd_send_signal(&pidfd, rustix::process::Signal::KILL);
+            Ok(Some(pidfd))
         }
         Err(Errno::SRCH) => Ok(None),
         Err(error) => Err(error),
@@ -92,7 +92,7 @@ fn killed_one(process: &Process) -> rustix::io::Result<Option<OwnedFd>> {
 }
 
 /// Returns whether the process behind a pidfd exits before the deadline.
-fn ended(process: &OwnedFd, deadline: Instant) -> bool {
+fn wait_for_exit(process: &OwnedFd, deadline: Instant) -> bool {
     loop {
         let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now())).ok();
         match poll(&mut [PollFd::new(process, PollFlags::IN)], left.as_ref()) {

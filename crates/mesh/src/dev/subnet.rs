@@ -14,10 +14,10 @@ fn files(run: &Path) -> PathBuf {
 
 /// Allocates a free subnet to a sandbox.
 pub(super) fn take(run: &Path, name: &str) -> Result<u8> {
-    let folder = files(run);
+    let dir = files(run);
     for subnet in 1..=u8::MAX {
-        fs::create_dir_all(&folder).with_context(|| folder.display().to_string())?;
-        let path = folder.join(subnet.to_string());
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        let path = dir.join(subnet.to_string());
         match OpenOptions::new().write(true).create_new(true).open(&path) {
             Ok(mut file) => {
                 file.write_all(name.as_bytes())?;
@@ -63,7 +63,7 @@ pub(super) fn spare_address(subnet: u8, node: u16) -> Option<Ipv4Addr> {
 }
 
 /// Returns the IPv6 address that corresponds to a sandbox's IPv4 address.
-pub(super) fn beside(address: Ipv4Addr) -> Ipv6Addr {
+pub(super) fn ipv6_of(address: Ipv4Addr) -> Ipv6Addr {
     let [.., subnet, last] = address.octets();
     Ipv6Addr::new(0xfd00, 0x10, 0x89, subnet.into(), 0, 0, 0, last.into())
 }
@@ -81,6 +81,6 @@ mod tests {
         free(run.path(), 1).expect("freeing twice succeeds");
         assert_eq!(take("c"), 1);
         assert_eq!((gateway(7), address(7, 1)), (Ipv4Addr::new(10, 89, 7, 1), Ipv4Addr::new(10, 89, 7, 11)));
-        assert_eq!(beside(address(7, 1)).to_string(), "fd00:10:89:7::b");
+        assert_eq!(ipv6_of(address(7, 1)).to_string(), "fd00:10:89:7::b");
     }
 }

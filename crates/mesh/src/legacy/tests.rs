@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::json::{self as fields, with_both_names};
 use crate::cli::{Cli, Command};
-use crate::command::dataplane::Packets;
+use crate::command::dataplane::OverlayMode;
 
 /// The section, the old spelling and the current spelling of every renamed setting, each with a value other than the default.
 const SETTINGS: &[(&str, &str, &str)] = &[
@@ -147,17 +147,17 @@ fn old_and_current_flags_are_equivalent() {
         assert_eq!(args.node_timeout().ok().map(|timeout| timeout.as_secs()), expected, "{flags}");
     }
     let modes = [
-        ("", Some(Packets::Joined)),
-        ("--packets joined --overlay-mode gso", Some(Packets::Joined)),
-        ("--packets datagrams", Some(Packets::Datagrams)),
-        ("--overlay-mode quic", Some(Packets::Datagrams)),
+        ("", Some(OverlayMode::Joined)),
+        ("--packets joined --overlay-mode gso", Some(OverlayMode::Joined)),
+        ("--packets datagrams", Some(OverlayMode::Datagrams)),
+        ("--overlay-mode quic", Some(OverlayMode::Datagrams)),
         ("--packets single --overlay-mode quic", None),
     ];
     for (flags, expected) in modes {
         let Command::Dataplane { packets, legacy_packets, .. } = parse(&format!("dataplane {flags}")) else {
             panic!("not `dataplane`")
         };
-        assert_eq!(Packets::choose(packets, legacy_packets).ok(), expected, "{flags}");
+        assert_eq!(OverlayMode::choose(packets, legacy_packets).ok(), expected, "{flags}");
     }
 }
 

@@ -58,34 +58,35 @@ struct Range {
 
 impl Capacity {
     /// Returns the amount that a request consumes, or `None` if the policy does not allow it.
-    fn taken(&self, asked: Option<&Quantity>) -> Option<Quantity> {
+    fn taken(&self, requested: Option<&Quantity>) -> Option<Quantity> {
         let Some(policy) = &self.request_policy else {
-            return Some(asked.unwrap_or(&self.value.0).clone());
+            return Some(requested.unwrap_or(&self.value.0).clone());
         };
         let usual = policy.default.as_ref().map(|one| &one.0);
-        let taken = asked.map_or_else(|| usual.unwrap_or(&self.value.0).clone(), |asked| policy.rounded(asked));
+        let taken =
+            requested.map_or_else(|| usual.unwrap_or(&self.value.0).clone(), |requested| policy.rounded(requested));
         (usual == Some(&taken) || policy.allows(&taken)).then_some(taken)
     }
 }
 
 impl Policy {
     /// Rounds a request up to the next valid amount.
-    fn rounded(&self, asked: &Quantity) -> Quantity {
+    fn rounded(&self, requested: &Quantity) -> Quantity {
         if let Some(range) = &self.valid_range
             && let Some(Amount(min)) = &range.min
         {
             let step = range.step.as_ref().map_or(0, |step| step.0.nanos());
-            let above = asked.nanos() - min.nanos();
+            let above = requested.nanos() - min.nanos();
             return match above {
                 ..=0 => min.clone(),
-                _ if step <= 0 => asked.clone(),
+                _ if step <= 0 => requested.clone(),
                 _ => {
                     let steps = above / step + i128::from(above % step != 0);
                     min.plus(&Quantity::from_nanos(steps.saturating_mul(step), Format::DecimalSi))
                 }
             };
         }
-        self.valid_values.iter().map(|one| &one.0).find(|value| *value >= asked).unwrap_or(asked).clone()
+        self.valid_values.iter().map(|one| &one.0).find(|value| *value >= requested).unwrap_or(requested).clone()
     }
 
     fn allows(&self, taken: &Quantity) -> bool {
@@ -102,15 +103,16 @@ impl Policy {
 pub(super) fn share<'a>(
     device: &Device,
     driver: &str,
-    asked: &BTreeMap<String, Amount>,
+    requested: &BTreeMap<String, Amount>,
     others: impl Iterator<Item = &'a Consumed> + Clone,
 ) -> Option<Consumed> {
-    let asked: Consumed = asked.iter().map(|(name, amount)| (qualified(name, driver), amount.0.clone())).collect();
-    if !asked.keys().all(|name| device.capacity.contains_key(name)) {
+    let requested: Consumed =
+        requested.iter().map(|(name, amount)| (qualified(name, driver), amount.0.clone())).collect();
+    if !requested.keys().all(|name| device.capacity.contains_key(name)) {
         return None;
     }
     let take = |(name, capacity): (&String, &Capacity)| {
-        let taken = capacity.taken(asked.get(name))?;
+        let taken = capacity.taken(requested.get(name))?;
         let all = others.clone().filter_map(|other| other.get(name)).fold(taken.clone(), |sum, one| sum.plus(one));
         (all <= capacity.value.0).then(|| (name.clone(), taken))
     };
@@ -118,9 +120,9 @@ pub(super) fn share<'a>(
 }
 
 /// Adds or subtracts consumed capacity.
-pub(super) fn add(to: &mut Consumed, more: &Consumed, there: bool) {
+pub(super) fn add(to: &mut Consumed, more: &Consumed, is_addition: bool) {
     for (name, amount) in more {
         let sum = to.entry(name.clone()).or_insert_with(|| Amount::default().0);
-        *sum = if there { sum.plus(amount) } else { sum.minus(amount) };
+        *sum = if is_addition { sum.plus(amount) } else { sum.minus(amount) };
     }
 }

@@ -11,7 +11,9 @@ use serde_json::Value;
 use super::capacity::{Amount, Consumed};
 use super::selector::Selector;
 use super::slice::{id, qualified, terms};
-use crate::{node::Node, raw, terms::Toleration};
+use crate::node::Node;
+use crate::raw;
+use crate::terms::Toleration;
 
 /// The maximum number of pods that can reserve a claim.
 const PODS_MAX: usize = 256;
@@ -34,13 +36,13 @@ pub(super) struct Claim {
 /// A request of a claim. The first subrequest that can be satisfied is used.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
-    pub(super) wishes: Vec<Wish>,
+    pub(super) subrequests: Vec<SubRequest>,
 }
 
 /// An `exactly` request or one `firstAvailable` alternative.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Wish {
+pub(super) struct SubRequest {
     /// The name used in the result: `request` or `request/alternative`.
     pub(super) name: String,
     #[serde(rename = "deviceClassName")]
@@ -51,13 +53,13 @@ pub(super) struct Wish {
     pub(super) admin_access: bool,
     /// Kept unparsed, because the result repeats them.
     pub(super) tolerations: Vec<Value>,
-    pub(super) capacity: Asked,
+    pub(super) capacity: CapacityRequests,
 }
 
 /// The requested capacities.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
-pub(super) struct Asked {
+pub(super) struct CapacityRequests {
     pub(super) requests: BTreeMap<String, Amount>,
 }
 
@@ -81,13 +83,13 @@ pub(super) struct Allocation {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Devices {
-    pub(super) results: Vec<Given>,
+    pub(super) results: Vec<AllocatedDevice>,
 }
 
 /// An allocated device.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub(super) struct Given {
+pub(super) struct AllocatedDevice {
     driver: String,
     pool: String,
     device: String,
@@ -142,8 +144,8 @@ struct RawDevices {
 #[serde(rename_all = "camelCase", default)]
 struct RawRequest {
     name: String,
-    exactly: Option<Wish>,
-    first_available: Vec<Wish>,
+    exactly: Option<SubRequest>,
+    first_available: Vec<SubRequest>,
 }
 
 #[derive(Default, Deserialize)]
@@ -190,7 +192,7 @@ impl Claim {
     }
 
     /// Returns whether the pod owns the claim.
-    pub(super) fn is_made_for(&self, pod: &str) -> bool {
+    pub(super) fn is_owned_by(&self, pod: &str) -> bool {
         meta::controller_of(&self.object).is_some_and(|owner| owner["uid"] == pod)
     }
 
@@ -199,9 +201,9 @@ impl Claim {
     /// # Errors
     /// Fails if a binding failure condition is set.
     pub(super) fn is_bound(&self) -> Result<bool, String> {
-        let given = self.allocation.iter().flat_map(|allocation| &allocation.devices.results);
+        let allocated = self.allocation.iter().flat_map(|allocation| &allocation.devices.results);
         let mut is_bound = self.allocation.is_some();
-        for one in given.filter(|one| !one.binding_conditions.is_empty()) {
+        for one in allocated.filter(|one| !one.binding_conditions.is_empty()) {
             let status = self.devices.iter().find(|status| status.is_of(one));
             let holds = |name: &String| status.and_then(|status| status.condition(name));
             if let Some(failed) = one.binding_failure_conditions.iter().find_map(holds) {
@@ -218,16 +220,16 @@ impl Claim {
 impl Request {
     fn of(raw: RawRequest) -> Self {
         let RawRequest { name, exactly, first_available } = raw;
-        let named = |wish: Wish| Wish { name: format!("{name}/{}", wish.name), ..wish };
-        let wishes = match exactly {
-            Some(wish) => vec![Wish { name, ..wish }],
+        let named = |subrequest: SubRequest| SubRequest { name: format!("{name}/{}", subrequest.name), ..subrequest };
+        let subrequests = match exactly {
+            Some(subrequest) => vec![SubRequest { name, ..subrequest }],
             None => first_available.into_iter().map(named).collect(),
         };
-        Self { wishes }
+        Self { subrequests }
     }
 }
 
-impl Wish {
+impl SubRequest {
     /// Returns the number of devices, or `None` for all matching devices.
     pub(super) fn count(&self) -> Option<usize> {
         (self.allocation_mode != "All").then_some(self.count)
@@ -247,8 +249,8 @@ impl Wish {
 
 impl Constraint {
     /// Returns whether the constraint applies to a subrequest.
-    pub(super) fn binds(&self, wish: &Wish) -> bool {
-        self.requests.is_empty() || wish.is_named(&self.requests)
+    pub(super) fn applies_to(&self, subrequest: &SubRequest) -> bool {
+        self.requests.is_empty() || subrequest.is_named(&self.requests)
     }
 }
 
@@ -259,7 +261,7 @@ impl Allocation {
     }
 }
 
-impl Given {
+impl AllocatedDevice {
     pub(super) fn id(&self) -> String {
         id(&self.driver, &self.pool, &self.device)
     }
@@ -270,8 +272,8 @@ impl Given {
 }
 
 impl Status {
-    fn is_of(&self, given: &Given) -> bool {
-        (&self.driver, &self.pool, &self.device) == (&given.driver, &given.pool, &given.device)
+    fn is_of(&self, allocated: &AllocatedDevice) -> bool {
+        (&self.driver, &self.pool, &self.device) == (&allocated.driver, &allocated.pool, &allocated.device)
     }
 
     /// Returns the named condition if it is true.

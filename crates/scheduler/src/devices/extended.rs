@@ -7,8 +7,12 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Devices, claim::Claim};
-use crate::{node::Node, place::mix, pod::Pod, raw::Container};
+use super::Devices;
+use super::claim::Claim;
+use crate::node::Node;
+use crate::place::mix;
+use crate::pod::Pod;
+use crate::raw::Container;
 
 /// The prefix of each DeviceClass's implicit extended resource name.
 const BY_CLASS: &str = "deviceclass.resource.kubernetes.io/";
@@ -21,10 +25,10 @@ const STEM_BYTES: usize = 37;
 
 /// One container's request for one extended resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Extended {
+pub(crate) struct ExtendedRequest {
     container: String,
     /// Whether the container exits before later ones start.
-    ends: bool,
+    is_init: bool,
     pub(super) resource: String,
     /// The request's name in the claim.
     request: String,
@@ -34,17 +38,17 @@ pub(crate) struct Extended {
 
 /// A claim that the scheduler generates for a pod's extended resources.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Made {
+pub struct GeneratedClaim {
     /// The claim to create.
     pub claim: Arc<Value>,
     /// The pod's `status.extendedResourceClaimStatus`, which maps containers to requests.
     pub status: Value,
 }
 
-impl Extended {
+impl ExtendedRequest {
     /// Returns a container's extended resource requests. Their names contain the container's index and the resource's
     /// sorted index.
-    pub(crate) fn of(place: usize, container: &Container, ends: bool) -> Vec<Self> {
+    pub(crate) fn of(container_index: usize, container: &Container, is_init: bool) -> Vec<Self> {
         let mut all: Vec<_> = container.resources.requests.iter().collect();
         all.sort_by_key(|(name, _)| *name);
         let own = all.into_iter().enumerate().filter(|(_, (name, _))| {
@@ -52,9 +56,9 @@ impl Extended {
         });
         let one = |(at, (name, amount)): (usize, (&String, &Value))| Self {
             container: container.name.clone(),
-            ends,
+            is_init,
             resource: name.clone(),
-            request: format!("container-{place}-request-{at}"),
+            request: format!("container-{container_index}-request-{at}"),
             count: api::quantity::Quantity::from_json(amount).map_or(0, |amount| amount.value()),
         };
         own.map(one).filter(|one| one.count > 0).collect()
@@ -83,14 +87,14 @@ type Requests<'a> = Vec<(&'a str, i64)>;
 ///
 /// An init container reuses the devices of later containers. Init containers run one at a time, so one extra request
 /// for the largest shortfall serves them all.
-fn shared<'a>(all: &[&'a Extended]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
-    let lasting = all.iter().filter(|one| !one.ends);
+fn shared<'a>(all: &[&'a ExtendedRequest]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
+    let lasting = all.iter().filter(|one| !one.is_init);
     let mut requests: Requests<'a> = lasting.clone().map(|one| (one.request.as_str(), one.count)).collect();
     let mut users: Vec<_> = lasting.map(|one| (one.container.as_str(), one.request.as_str())).collect();
     let (mut most, mut beyond) = (None, Vec::new());
-    for (at, one) in all.iter().enumerate().filter(|(_, one)| one.ends) {
+    for (at, one) in all.iter().enumerate().filter(|(_, one)| one.is_init) {
         let mut missing = one.count;
-        for later in all[at..].iter().filter(|later| !later.ends) {
+        for later in all[at..].iter().filter(|later| !later.is_init) {
             if missing > 0 {
                 users.push((&one.container, &later.request));
                 missing -= later.count;
@@ -110,9 +114,9 @@ fn shared<'a>(all: &[&'a Extended]) -> (Requests<'a>, Vec<(&'a str, &'a str)>) {
 
 /// Builds the claim that a pod needs on a node, and returns its key, the claim and the pod status.
 /// Returns `None` if device plugins provide all the resources.
-pub(super) fn claim(pod: &Pod, wanted: &[(&Extended, &str)], node: &Node) -> Option<(String, Claim, Value)> {
-    let mut missing: BTreeMap<&str, (&str, Vec<&Extended>)> = BTreeMap::new();
-    for (one, class) in wanted.iter().filter(|(one, _)| !has_plugin(node, &one.resource)) {
+pub(super) fn claim(pod: &Pod, requested: &[(&ExtendedRequest, &str)], node: &Node) -> Option<(String, Claim, Value)> {
+    let mut missing: BTreeMap<&str, (&str, Vec<&ExtendedRequest>)> = BTreeMap::new();
+    for (one, class) in requested.iter().filter(|(one, _)| !has_plugin(node, &one.resource)) {
         missing.entry(&one.resource).or_insert((class, Vec::new())).1.push(one);
     }
     let (mut requests, mut mappings) = (Vec::new(), Vec::new());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::quantity::Quantity;
 
-use super::slice::{Place, Slice};
+use super::slice::{NodeAccess, Slice};
 use crate::node::Node;
 
 /// The driver and pool name.
@@ -31,11 +31,11 @@ pub(super) struct Pool {
     /// The slices of the newest generation, sorted by name so that drivers can control the allocation order.
     pub(super) current: Vec<Arc<Slice>>,
     /// Why the pool cannot be allocated from, in upstream's wording.
-    pub(super) trouble: Option<&'static str>,
+    pub(super) unusable: Option<&'static str>,
     /// The shared counters, by set and name.
     pub(super) counters: BTreeMap<(String, String), Quantity>,
     /// Whether any device has binding conditions. Other pools are preferred.
-    binds: bool,
+    has_binding_conditions: bool,
 }
 
 impl Pools {
@@ -57,7 +57,7 @@ impl Pools {
         let pools = ids.collect::<BTreeSet<_>>().into_iter().filter_map(|id| self.all.get_key_value(id));
         let mut pools: Vec<_> =
             pools.filter(|(_, pool)| pool.current.iter().any(|slice| slice.concerns(node))).collect();
-        pools.sort_by_key(|(_, pool)| pool.binds);
+        pools.sort_by_key(|(_, pool)| pool.has_binding_conditions);
         pools
     }
 
@@ -72,14 +72,14 @@ impl Pools {
         }
     }
 
-    fn index(&mut self, id: &PoolId, there: bool) {
+    fn index(&mut self, id: &PoolId, present: bool) {
         let Some(pool) = self.all.get(id) else { return };
         for slice in &pool.current {
             let ids = match &slice.place {
-                Place::Node(node) => self.local.entry(node.clone()).or_default(),
+                NodeAccess::Node(node) => self.local.entry(node.clone()).or_default(),
                 _ => &mut self.shared,
             };
-            if there {
+            if present {
                 ids.insert(id.clone());
             } else {
                 ids.remove(id);
@@ -99,8 +99,8 @@ impl Pool {
             sets.flat_map(|set| set.counters.iter().map(|(name, one)| ((set.name.clone(), name.clone()), one)));
         self.counters = counters.map(|(name, one)| (name, one.value.0.clone())).collect();
         let mut devices = self.current.iter().flat_map(|slice| &slice.spec.devices);
-        self.binds = devices.any(|device| !device.binding_conditions.is_empty());
-        self.trouble = match () {
+        self.has_binding_conditions = devices.any(|device| !device.binding_conditions.is_empty());
+        self.unusable = match () {
             () if !self.is_complete() => Some("currently being updated"),
             () if !self.is_valid() => Some("currently invalid"),
             () => None,

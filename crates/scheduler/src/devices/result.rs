@@ -6,13 +6,12 @@ use std::collections::{BTreeMap, HashMap};
 use api::meta;
 use serde_json::{Map, Value, json};
 
-use super::{
-    Class,
-    claim::{Claim, Wish},
-    search::Chosen,
-    slice::Place,
-};
-use crate::{node::Node, place::mix};
+use super::Class;
+use super::claim::{Claim, SubRequest};
+use super::search::Chosen;
+use super::slice::NodeAccess;
+use crate::node::Node;
+use crate::place::mix;
 
 /// Returns `status.allocation` for the devices selected on a node. The writer adds the timestamp.
 pub(super) fn allocation(
@@ -35,16 +34,16 @@ pub(super) fn allocation(
 }
 
 fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
-    let Chosen { wish, offer, consumed, .. } = chosen;
+    let Chosen { subrequest, offer, consumed, .. } = chosen;
     let (spec, device) = (&offer.slice.spec, offer.device);
     let mut result =
-        json!({ "request": wish.name, "driver": spec.driver, "pool": spec.pool.name, "device": device.name });
+        json!({ "request": subrequest.name, "driver": spec.driver, "pool": spec.pool.name, "device": device.name });
     let mut set = |field: &str, value: Value| result[field] = value;
-    if wish.admin_access {
+    if subrequest.admin_access {
         set("adminAccess", true.into());
     }
-    if !wish.tolerations.is_empty() {
-        set("tolerations", wish.tolerations.clone().into());
+    if !subrequest.tolerations.is_empty() {
+        set("tolerations", subrequest.tolerations.clone().into());
     }
     if device.allow_multiple_allocations {
         set("shareID", share_id(claim, at).into());
@@ -74,10 +73,10 @@ fn share_id(claim: &Claim, at: usize) -> String {
 
 /// Returns the driver configuration: each class's once, then the claim's own.
 fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class>) -> Vec<Value> {
-    let mut wishes: Vec<&Wish> = chosen.iter().map(|one| one.wish).collect();
-    wishes.dedup_by_key(|wish| wish.name.as_str());
+    let mut subrequests: Vec<&SubRequest> = chosen.iter().map(|one| one.subrequest).collect();
+    subrequests.dedup_by_key(|subrequest| subrequest.name.as_str());
     let mut by_class: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    wishes.iter().for_each(|wish| by_class.entry(&wish.class).or_default().push(&wish.name));
+    subrequests.iter().for_each(|subrequest| by_class.entry(&subrequest.class).or_default().push(&subrequest.name));
     // An empty list means all requests.
     let entry = |source: &str, config: &Value, requests: Value| {
         let mut entry = config.clone();
@@ -88,9 +87,9 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
         entry
     };
     let mut all = Vec::new();
-    for wish in &wishes {
-        if let Some(requests) = by_class.remove(wish.class.as_str())
-            && let Some(class) = classes.get(&wish.class)
+    for subrequest in &subrequests {
+        if let Some(requests) = by_class.remove(subrequest.class.as_str())
+            && let Some(class) = classes.get(&subrequest.class)
         {
             all.extend(class.spec.config.iter().map(|one| entry("FromClass", one, json!(requests))));
         }
@@ -98,7 +97,7 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
     for one in &claim.config {
         let names: Vec<String> =
             one.get("requests").and_then(|names| serde_json::from_value(names.clone()).ok()).unwrap_or_default();
-        if names.is_empty() || wishes.iter().any(|wish| wish.is_named(&names)) {
+        if names.is_empty() || subrequests.iter().any(|subrequest| subrequest.is_named(&names)) {
             all.push(entry("FromClaim", one, json!(names)));
         }
     }
@@ -109,18 +108,18 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
 fn selector(chosen: &[&Chosen<'_>], node: &Node) -> Option<Value> {
     let mut term: Map<String, Value> = Map::new();
     for Chosen { offer, .. } in chosen {
-        let place = offer.slice.place_of(offer.device);
-        if offer.device.binds_to_node || matches!(place, Place::Node(_)) {
+        let access = offer.slice.access_of(offer.device);
+        if offer.device.binds_to_node || matches!(access, NodeAccess::Node(_)) {
             let name = json!([{ "key": "metadata.name", "operator": "In", "values": [node.name] }]);
             return Some(json!({ "nodeSelectorTerms": [{ "matchFields": name }] }));
         }
-        let Place::Selected(_, selector) = place else { continue };
+        let NodeAccess::Selected(_, selector) = access else { continue };
         for field in ["matchExpressions", "matchFields"] {
-            let asked = selector["nodeSelectorTerms"][0][field].as_array().into_iter().flatten();
-            for one in asked {
-                let known = term.entry(field).or_insert_with(|| json!([]));
-                if let Some(known) = known.as_array_mut().filter(|known| !known.contains(one)) {
-                    known.push(one.clone());
+            let requirements = selector["nodeSelectorTerms"][0][field].as_array().into_iter().flatten();
+            for one in requirements {
+                let existing = term.entry(field).or_insert_with(|| json!([]));
+                if let Some(existing) = existing.as_array_mut().filter(|existing| !existing.contains(one)) {
+                    existing.push(one.clone());
                 }
             }
         }

@@ -10,14 +10,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::quantity::Quantity;
 
-use super::{
-    Devices,
-    capacity::{self, Consumed},
-    claim::{Claim, Constraint, Wish},
-    pool::{Pool, PoolId},
-    selector::{Answers, Rules},
-    slice::{Device, Slice},
-};
+use super::Devices;
+use super::capacity::{self, Consumed};
+use super::claim::{Claim, Constraint, SubRequest};
+use super::pool::{Pool, PoolId};
+use super::selector::{DeviceMatches, SelectorEvaluator};
+use super::slice::{Device, Slice};
 use crate::node::Node;
 
 /// The maximum number of devices per claim.
@@ -41,8 +39,8 @@ pub(super) struct Offer<'a> {
 }
 
 /// A subrequest and its candidate devices.
-struct Fitting<'a> {
-    wish: &'a Wish,
+struct Candidates<'a> {
+    subrequest: &'a SubRequest,
     need: usize,
     offers: Vec<Offer<'a>>,
 }
@@ -51,21 +49,21 @@ struct Fitting<'a> {
 pub(super) struct Chosen<'a> {
     /// The claim's index.
     pub(super) claim: usize,
-    pub(super) wish: &'a Wish,
+    pub(super) subrequest: &'a SubRequest,
     pub(super) offer: Offer<'a>,
     pub(super) consumed: Consumed,
 }
 
 /// The position of the search.
 #[derive(Clone, Copy)]
-struct At {
+struct Position {
     claim: usize,
     request: usize,
-    wish: usize,
+    subrequest: usize,
 }
 
 /// The satisfiable subrequests, by claim and request.
-type Options<'a> = Vec<Vec<Vec<Fitting<'a>>>>;
+type Options<'a> = Vec<Vec<Vec<Candidates<'a>>>>;
 
 struct Search<'s, 'a> {
     devices: &'a Devices,
@@ -83,7 +81,7 @@ struct Search<'s, 'a> {
 /// Returns the reason, in upstream's wording, if there is no solution.
 pub(super) fn search<'a>(
     devices: &'a Devices,
-    rules: &Rules,
+    rules: &SelectorEvaluator,
     claims: &[&'a Claim],
     node: &'a Node,
     steps: &Cell<u32>,
@@ -93,14 +91,14 @@ pub(super) fn search<'a>(
     for claim in claims {
         let mut requests = Vec::new();
         for request in &claim.requests {
-            let mut wishes = Vec::new();
-            for wish in &request.wishes {
-                wishes.extend(fitting(devices, rules, &pools, node, wish)?);
+            let mut subrequests = Vec::new();
+            for subrequest in &request.subrequests {
+                subrequests.extend(fitting(devices, rules, &pools, node, subrequest)?);
             }
-            if wishes.is_empty() {
+            if subrequests.is_empty() {
                 return Err(NONE.to_owned());
             }
-            requests.push(wishes);
+            requests.push(subrequests);
         }
         options.push(requests);
     }
@@ -118,37 +116,37 @@ pub(super) fn search<'a>(
 /// Returns the candidates for a subrequest, or `None` if there are too few.
 fn fitting<'a>(
     devices: &'a Devices,
-    rules: &Rules,
+    rules: &SelectorEvaluator,
     pools: &[(&'a PoolId, &'a Pool)],
     node: &'a Node,
-    wish: &'a Wish,
-) -> Result<Option<Fitting<'a>>, String> {
-    let class = devices.classes.get(&wish.class).map(|class| class.spec.selectors.as_slice()).unwrap_or_default();
+    subrequest: &'a SubRequest,
+) -> Result<Option<Candidates<'a>>, String> {
+    let class = devices.classes.get(&subrequest.class).map(|class| class.spec.selectors.as_slice()).unwrap_or_default();
     let mut offers = Vec::new();
     for (id, pool) in pools {
-        if let Some(trouble) = pool.trouble {
-            if wish.count().is_none() {
+        if let Some(reason) = pool.unusable {
+            if subrequest.count().is_none() {
                 let (driver, name) = id;
                 return Err(format!(
-                    "request {}: asks for all devices, but resource pool {driver}/{name} is {trouble}",
-                    wish.name
+                    "request {}: asks for all devices, but resource pool {driver}/{name} is {reason}",
+                    subrequest.name
                 ));
             }
             continue;
         }
         for slice in pool.current.iter().filter(|slice| slice.concerns(node)) {
-            let answers = class.iter().chain(&wish.selectors).map(|selector| rules.answers(selector, slice));
-            let answers = answers.collect::<Result<Vec<_>, _>>()?;
+            let matches = class.iter().chain(&subrequest.selectors).map(|selector| rules.results(selector, slice));
+            let matches = matches.collect::<Result<Vec<_>, _>>()?;
             for (at, device) in slice.spec.devices.iter().enumerate() {
                 let offer = Offer { id, pool, slice, device, at };
-                if slice.place_of(device).reaches(node) && offer.meets(&answers)? {
+                if slice.access_of(device).reaches(node) && offer.meets(&matches)? {
                     offers.push(offer);
                 }
             }
         }
     }
-    let is_free = |offer: &Offer<'_>| offer.is_free(devices, wish);
-    let need = match wish.count() {
+    let is_free = |offer: &Offer<'_>| offer.is_free(devices, subrequest);
+    let need = match subrequest.count() {
         Some(count) => {
             offers.retain(is_free);
             count
@@ -156,7 +154,7 @@ fn fitting<'a>(
         None if offers.iter().all(is_free) => offers.len(),
         None => return Ok(None),
     };
-    Ok((need > 0 && offers.len() >= need).then_some(Fitting { wish, need, offers }))
+    Ok((need > 0 && offers.len() >= need).then_some(Candidates { subrequest, need, offers }))
 }
 
 /// Returns a pool's counters minus what its allocated devices consume.
@@ -180,9 +178,9 @@ fn consumed(device: &Device) -> impl Iterator<Item = ((String, String), &Quantit
 }
 
 impl Offer<'_> {
-    fn meets(&self, answers: &[Answers]) -> Result<bool, String> {
-        for answers in answers {
-            if !answers[self.at].clone()? {
+    fn meets(&self, matches: &[DeviceMatches]) -> Result<bool, String> {
+        for matches in matches {
+            if !matches[self.at].clone()? {
                 return Ok(false);
             }
         }
@@ -190,26 +188,31 @@ impl Offer<'_> {
     }
 
     /// Returns whether the device is unallocated, tolerated and has enough capacity.
-    fn is_free(&self, devices: &Devices, wish: &Wish) -> bool {
+    fn is_free(&self, devices: &Devices, subrequest: &SubRequest) -> bool {
         let taken = devices.taken.get(&self.device.id);
         let is_taken = match self.device.allow_multiple_allocations {
             true => taken.is_some_and(|usage| usage.whole > 0),
             false => taken.is_some(),
         };
-        (wish.admin_access || !is_taken)
-            && self.device.repels.iter().all(|taint| wish.tolerates(taint))
-            && self.share(devices, wish, [].iter()).is_some()
+        (subrequest.admin_access || !is_taken)
+            && self.device.repels.iter().all(|taint| subrequest.tolerates(taint))
+            && self.share(devices, subrequest, [].iter()).is_some()
     }
 
     fn share<'b>(
         &self,
         devices: &'b Devices,
-        wish: &Wish,
+        subrequest: &SubRequest,
         beside: impl Iterator<Item = &'b Consumed> + Clone,
     ) -> Option<Consumed> {
         let own = devices.taken.get(&self.device.id).map(|usage| &usage.consumed);
-        let own = own.filter(|_| !wish.admin_access);
-        capacity::share(self.device, &self.slice.spec.driver, &wish.capacity.requests, own.into_iter().chain(beside))
+        let own = own.filter(|_| !subrequest.admin_access);
+        capacity::share(
+            self.device,
+            &self.slice.spec.driver,
+            &subrequest.capacity.requests,
+            own.into_iter().chain(beside),
+        )
     }
 }
 
@@ -217,27 +220,27 @@ impl<'a> Search<'_, 'a> {
     /// Satisfies this request and all later ones.
     fn request(&mut self, claim: usize, request: usize) -> bool {
         let Some(requests) = self.options.get(claim) else { return true };
-        let Some(wishes) = requests.get(request) else { return self.request(claim + 1, 0) };
-        (0..wishes.len()).any(|wish| self.devices(At { claim, request, wish }, 0, 0))
+        let Some(subrequests) = requests.get(request) else { return self.request(claim + 1, 0) };
+        (0..subrequests.len()).any(|subrequest| self.devices(Position { claim, request, subrequest }, 0, 0))
     }
 
     /// Selects more devices after the `done` already selected. Starts at index `from`, because their order does not
     /// matter.
-    fn devices(&mut self, at: At, done: usize, from: usize) -> bool {
-        let fitting = &self.options[at.claim][at.request][at.wish];
+    fn devices(&mut self, at: Position, done: usize, from: usize) -> bool {
+        let fitting = &self.options[at.claim][at.request][at.subrequest];
         if done == fitting.need {
             return self.request(at.claim, at.request + 1);
         }
-        if done == 0 && !self.has_room(at, fitting.need) {
+        if done == 0 && !self.fits_in_claim(at, fitting.need) {
             return false;
         }
-        for (place, offer) in fitting.offers.iter().enumerate().skip(from) {
-            if fitting.offers.len() - place < fitting.need - done || !self.may_go_on() {
+        for (index, offer) in fitting.offers.iter().enumerate().skip(from) {
+            if fitting.offers.len() - index < fitting.need - done || !self.take_step() {
                 return false;
             }
-            let Some(chosen) = self.choose(at.claim, fitting.wish, offer) else { continue };
+            let Some(chosen) = self.choose(at.claim, fitting.subrequest, offer) else { continue };
             self.chosen.push(chosen);
-            if self.devices(at, done + 1, place + 1) {
+            if self.devices(at, done + 1, index + 1) {
                 return true;
             }
             self.chosen.pop();
@@ -245,31 +248,32 @@ impl<'a> Search<'_, 'a> {
         false
     }
 
-    fn may_go_on(&self) -> bool {
+    fn take_step(&self) -> bool {
         self.steps.set(self.steps.get().saturating_sub(1));
         self.steps.get() > 0
     }
 
     /// Returns whether the claim can hold `need` more devices plus the minimum for its later requests.
-    fn has_room(&self, at: At, need: usize) -> bool {
-        let least = |wishes: &Vec<Fitting<'_>>| wishes.iter().map(|one| one.need).min().unwrap_or_default();
+    fn fits_in_claim(&self, at: Position, need: usize) -> bool {
+        let least =
+            |subrequests: &Vec<Candidates<'_>>| subrequests.iter().map(|one| one.need).min().unwrap_or_default();
         let later: usize = self.options[at.claim][at.request + 1..].iter().map(least).sum();
         self.chosen.iter().filter(|one| one.claim == at.claim).count() + need + later <= DEVICES_MAX
     }
 
     /// Selects a device if it is compatible with all earlier selections.
-    fn choose(&self, claim: usize, wish: &'a Wish, offer: &Offer<'a>) -> Option<Chosen<'a>> {
+    fn choose(&self, claim: usize, subrequest: &'a SubRequest, offer: &Offer<'a>) -> Option<Chosen<'a>> {
         let same = self.chosen.iter().filter(|one| one.offer.device.id == offer.device.id);
         let is_whole = !offer.device.allow_multiple_allocations;
-        let clashes = is_whole && same.clone().any(|one| !wish.admin_access || one.claim == claim);
-        let holds = |constraint: &Constraint| self.holds(claim, constraint, wish, offer);
+        let clashes = is_whole && same.clone().any(|one| !subrequest.admin_access || one.claim == claim);
+        let holds = |constraint: &Constraint| self.holds(claim, constraint, subrequest, offer);
         let fits = !clashes && self.claims[claim].constraints.iter().all(holds) && self.counters_suffice(offer);
-        let consumed = fits.then(|| offer.share(self.devices, wish, same.map(|one| &one.consumed)))??;
-        Some(Chosen { claim, wish, offer: *offer, consumed })
+        let consumed = fits.then(|| offer.share(self.devices, subrequest, same.map(|one| &one.consumed)))??;
+        Some(Chosen { claim, subrequest, offer: *offer, consumed })
     }
 
-    fn holds(&self, claim: usize, constraint: &Constraint, wish: &Wish, offer: &Offer<'_>) -> bool {
-        if !constraint.binds(wish) {
+    fn holds(&self, claim: usize, constraint: &Constraint, subrequest: &SubRequest, offer: &Offer<'_>) -> bool {
+        if !constraint.applies_to(subrequest) {
             return true;
         }
         let (name, alike) = match (&constraint.match_attribute, &constraint.distinct_attribute) {
@@ -278,7 +282,7 @@ impl<'a> Search<'_, 'a> {
             (None, None) => return false,
         };
         let Some(value) = offer.device.attributes.get(name) else { return false };
-        let mut others = self.chosen.iter().filter(|one| one.claim == claim && constraint.binds(one.wish));
+        let mut others = self.chosen.iter().filter(|one| one.claim == claim && constraint.applies_to(one.subrequest));
         others.all(|one| (one.offer.device.attributes.get(name) == Some(value)) == alike)
     }
 

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use rules::{COST_EXCEEDED, Datum, Rule, Steps};
+use api_cel::{COST_EXCEEDED, Datum, Rule, Steps};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -24,7 +24,7 @@ const MEMO_COST: usize = 10;
 pub(super) const OVER_BUDGET: &str = "device selectors exceeded the cost limit of one scheduling attempt";
 
 /// Whether each device of a slice matches a selector. An error most often means that the device lacks an attribute.
-pub(super) type Answers = Arc<Vec<Result<bool, String>>>;
+pub(super) type DeviceMatches = Arc<Vec<Result<bool, String>>>;
 
 /// A device selector of a class or claim.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -47,17 +47,17 @@ impl Selector {
 
 /// Evaluates selectors during one scheduling attempt, within its budget.
 #[derive(Debug)]
-pub(super) struct Rules {
+pub(super) struct SelectorEvaluator {
     steps: RefCell<Steps>,
     parsed: RefCell<HashMap<String, Rule>>,
     /// Keyed by the addresses of the selector and the slice, which are borrowed for the whole attempt. A slice's own
     /// cache can evict results, but the chosen node must get the same ones again.
-    answers: RefCell<HashMap<(*const Selector, *const Slice), Answers>>,
+    results: RefCell<HashMap<(*const Selector, *const Slice), DeviceMatches>>,
 }
 
-impl Rules {
+impl SelectorEvaluator {
     pub(super) fn new() -> Self {
-        Self { steps: Steps::new(COST_MAX).into(), parsed: RefCell::default(), answers: RefCell::default() }
+        Self { steps: Steps::new(COST_MAX).into(), parsed: RefCell::default(), results: RefCell::default() }
     }
 
     /// Resets the budget.
@@ -73,44 +73,44 @@ impl Rules {
     ///
     /// # Errors
     /// Fails if the budget is exhausted. Slices cache the completed results, so the next attempt gets further.
-    pub(super) fn answers(&self, selector: &Selector, slice: &Slice) -> Result<Answers, String> {
+    pub(super) fn results(&self, selector: &Selector, slice: &Slice) -> Result<DeviceMatches, String> {
         self.spend(1 + slice.spec.devices.len() / 16)?;
         let key = (std::ptr::from_ref(selector), std::ptr::from_ref(slice));
-        if let Some(answers) = self.answers.borrow().get(&key) {
-            return Ok(answers.clone());
+        if let Some(results) = self.results.borrow().get(&key) {
+            return Ok(results.clone());
         }
         self.spend(MEMO_COST + selector.text().len() / 64)?;
-        let answers = slice.answers(selector.text(), || self.evaluate(selector.text(), slice))?;
-        self.answers.borrow_mut().insert(key, answers.clone());
-        Ok(answers)
+        let results = slice.selector_results(selector.text(), || self.evaluate(selector.text(), slice))?;
+        self.results.borrow_mut().insert(key, results.clone());
+        Ok(results)
     }
 
-    fn evaluate(&self, text: &str, slice: &Slice) -> Result<Answers, String> {
+    fn evaluate(&self, text: &str, slice: &Slice) -> Result<DeviceMatches, String> {
         let mut parsed = self.parsed.borrow_mut();
         if !parsed.contains_key(text) {
             self.spend(4 * text.len())?;
         }
         let rule = parsed.entry(text.to_owned()).or_insert_with(|| Rule::stored(text));
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         for device in &slice.spec.devices {
             self.spend(DEVICE_COST + ATTRIBUTE_COST * (device.attributes.len() + device.capacity.len()))?;
-            let result = rule.ask(&[("device", &datum(&slice.spec.driver, device))], &self.steps.borrow());
+            let result = rule.evaluate(&[("device", &datum(&slice.spec.driver, device))], &self.steps.borrow());
             // Running out of the attempt's budget says nothing about the selector, and must not be cached.
             self.spend(0)?;
             let failed = |why: &str| Err(format!("on device {}: {why}", device.id));
-            let answer = match result.as_ref().map(Datum::as_bool) {
+            let matched = match result.as_ref().map(Datum::as_bool) {
                 Ok(Some(matches)) => Ok(matches),
                 Ok(None) => failed("CEL result could not be converted to bool"),
                 Err(why) => failed(&format!("CEL runtime error: {why}")),
             };
             if result.is_err_and(|why| why == COST_EXCEEDED) {
                 // Do not spend the same cost again on the remaining devices.
-                answers.resize(slice.spec.devices.len(), answer);
+                results.resize(slice.spec.devices.len(), matched);
                 break;
             }
-            answers.push(answer);
+            results.push(matched);
         }
-        Ok(answers.into())
+        Ok(results.into())
     }
 }
 

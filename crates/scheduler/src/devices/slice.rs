@@ -8,16 +8,14 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::capacity::{Amount, Capacity};
-use super::selector::Answers;
-use crate::{
-    node::{Node, Taint},
-    raw,
-    terms::NodeTerm,
-};
+use super::selector::DeviceMatches;
+use crate::node::{Node, Taint};
+use crate::raw;
+use crate::terms::NodeTerm;
 
 /// The maximum number of cached selector results per slice. Few selectors are in use, and the cache is dropped with the
 /// slice.
-const REMEMBERED_MAX: usize = 64;
+const MAX_CACHED_SELECTORS: usize = 64;
 
 /// A ResourceSlice.
 #[derive(Debug, Default, Deserialize)]
@@ -25,9 +23,9 @@ const REMEMBERED_MAX: usize = 64;
 pub(super) struct Slice {
     pub(super) spec: Spec,
     #[serde(skip)]
-    pub(super) place: Place,
+    pub(super) place: NodeAccess,
     #[serde(skip)]
-    answers: Mutex<HashMap<String, Answers>>,
+    answers: Mutex<HashMap<String, DeviceMatches>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -87,7 +85,7 @@ pub(super) struct Device {
     #[serde(skip)]
     pub(super) id: String,
     #[serde(skip)]
-    pub(super) place: Place,
+    pub(super) place: NodeAccess,
     /// The NoSchedule and NoExecute taints.
     #[serde(skip)]
     pub(super) repels: Vec<Taint>,
@@ -95,7 +93,7 @@ pub(super) struct Device {
 
 /// The nodes that can access a device.
 #[derive(Debug, Default)]
-pub(super) enum Place {
+pub(super) enum NodeAccess {
     /// No known node.
     #[default]
     Nowhere,
@@ -131,8 +129,8 @@ impl Slice {
         let mut slice = Self::deserialize(object).ok()?;
         let spec = &mut slice.spec;
         slice.place = match spec.per_device_node_selection {
-            true => Place::PerDevice,
-            false => Place::of(&spec.node_name, spec.all_nodes, spec.node_selector.take()),
+            true => NodeAccess::PerDevice,
+            false => NodeAccess::of(&spec.node_name, spec.all_nodes, spec.node_selector.take()),
         };
         for device in &mut spec.devices {
             device.complete(&spec.driver, &spec.pool.name);
@@ -144,30 +142,30 @@ impl Slice {
     pub(super) fn concerns(&self, node: &Node) -> bool {
         let each = || self.spec.devices.iter().any(|device| device.place.reaches(node));
         !self.spec.shared_counters.is_empty()
-            || if matches!(self.place, Place::PerDevice) { each() } else { self.place.reaches(node) }
+            || if matches!(self.place, NodeAccess::PerDevice) { each() } else { self.place.reaches(node) }
     }
 
     /// Returns the nodes that can access one of the slice's devices.
-    pub(super) fn place_of<'a>(&'a self, device: &'a Device) -> &'a Place {
-        if matches!(self.place, Place::PerDevice) { &device.place } else { &self.place }
+    pub(super) fn access_of<'a>(&'a self, device: &'a Device) -> &'a NodeAccess {
+        if matches!(self.place, NodeAccess::PerDevice) { &device.place } else { &self.place }
     }
 
     /// Returns whether each device matches the selector with this text. Calls `evaluate` unless the result is cached.
-    pub(super) fn answers(
+    pub(super) fn selector_results(
         &self,
         selector: &str,
-        evaluate: impl FnOnce() -> Result<Answers, String>,
-    ) -> Result<Answers, String> {
-        let mut known = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(answers) = known.get(selector) {
-            return Ok(answers.clone());
+        evaluate: impl FnOnce() -> Result<DeviceMatches, String>,
+    ) -> Result<DeviceMatches, String> {
+        let mut cache = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(selector_results) = cache.get(selector) {
+            return Ok(selector_results.clone());
         }
-        let answers = evaluate()?;
-        if known.len() >= REMEMBERED_MAX {
-            known.clear();
+        let selector_results = evaluate()?;
+        if cache.len() >= MAX_CACHED_SELECTORS {
+            cache.clear();
         }
-        known.insert(selector.to_owned(), answers.clone());
-        Ok(answers)
+        cache.insert(selector.to_owned(), selector_results.clone());
+        Ok(selector_results)
     }
 }
 
@@ -175,7 +173,7 @@ impl Device {
     /// Computes the derived fields.
     fn complete(&mut self, driver: &str, pool: &str) {
         self.id = id(driver, pool, &self.name);
-        self.place = Place::of(&self.node_name, self.all_nodes, self.node_selector.take());
+        self.place = NodeAccess::of(&self.node_name, self.all_nodes, self.node_selector.take());
         self.attributes = qualify(std::mem::take(&mut self.attributes), driver);
         self.capacity.iter_mut().for_each(|(name, capacity)| capacity.written.clone_from(name));
         self.capacity = qualify(std::mem::take(&mut self.capacity), driver);
@@ -185,7 +183,7 @@ impl Device {
     }
 }
 
-impl Place {
+impl NodeAccess {
     fn of(node: &str, all: bool, selector: Option<Value>) -> Self {
         match selector {
             _ if !node.is_empty() => Self::Node(node.to_owned()),

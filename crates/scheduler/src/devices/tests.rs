@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use crate::{ClusterSnapshot, Node, Pod, place, tests::merge};
+use crate::tests::merge;
+use crate::{ClusterSnapshot, Node, Pod, place};
 
 /// Returns a cluster with nodes `a` and `b` (in zone `z`), and the classes `any` and `gpu`.
 fn world(slices: &[Value], claims: &[Value]) -> ClusterSnapshot {
@@ -52,14 +53,14 @@ fn gpus(models: &[&str]) -> Value {
 }
 
 /// Returns a claim with one request, modified by the given patch.
-fn claim(wish: &Value) -> Value {
-    requests(json!([{ "name": "r", "exactly": exactly(wish) }]), json!([]))
+fn claim(request: &Value) -> Value {
+    requests(json!([{ "name": "r", "exactly": exactly(request) }]), json!([]))
 }
 
 fn exactly(change: &Value) -> Value {
-    let mut wish = json!({ "deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 1 });
-    merge(&mut wish, change);
-    wish
+    let mut request = json!({ "deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 1 });
+    merge(&mut request, change);
+    request
 }
 
 fn requests(requests: Value, constraints: Value) -> Value {
@@ -87,7 +88,7 @@ fn pod(claims: usize) -> Pod {
 /// Schedules a pod with the first `claims` claims. Checks its node and devices (`a: 0 1`), or part of the failure
 /// reason.
 fn check(world: &ClusterSnapshot, claims: usize, expect: &str) {
-    let told = match place(&pod(claims), world) {
+    let actual = match place(&pod(claims), world) {
         Ok(placement) => {
             let results = placement.grants.iter().filter_map(|grant| grant.allocation.as_ref());
             let results = results.flat_map(|one| one["devices"]["results"].as_array().unwrap().clone());
@@ -96,11 +97,11 @@ fn check(world: &ClusterSnapshot, claims: usize, expect: &str) {
         }
         Err(why) => why.to_string(),
     };
-    assert!(told.contains(expect), "{told} does not contain {expect}");
+    assert!(actual.contains(expect), "{actual} does not contain {expect}");
 }
 
-fn gets(slices: &[Value], wish: &Value, expect: &str) {
-    check(&world(slices, &[claim(wish)]), 1, expect);
+fn gets(slices: &[Value], request: &Value, expect: &str) {
+    check(&world(slices, &[claim(request)]), 1, expect);
 }
 
 const NONE: &str = "cannot allocate all claims";
@@ -191,11 +192,11 @@ fn allocates_device_once() {
     check(&world, 1, "a: 1");
     // An assumed allocation counts before it is written.
     let grant = place(&pod(1), &world).unwrap().grants.remove(0);
-    world.devices.promise(&grant);
+    world.devices.assume(&grant);
     check(&world, 1, "resource claim n/c0 is in the process of being allocated");
     world.devices.set_claim("n/c2", Some(one()));
     let mut other = pod(0);
-    other.device_claims = vec![crate::DeviceClaim { claim: Some("c2".into()), is_made: false }];
+    other.device_claims = vec![crate::DeviceClaim { claim: Some("c2".into()), is_generated: false }];
     assert!(place(&other, &world).is_err());
     world.devices.forget("n/c0");
     world.devices.set_claim("n/c1", None);
@@ -230,12 +231,12 @@ fn allocated_claim_restricts_nodes() {
 #[test]
 fn picks_first_satisfiable_alternative() {
     let slices = [slice(gpus(&["x", "y"]), &json!({}))];
-    let wish = |name: &str, count: usize| {
-        let mut wish = exactly(&json!({ "count": count }));
-        wish["name"] = name.into();
-        wish
+    let request = |name: &str, count: usize| {
+        let mut request = exactly(&json!({ "count": count }));
+        request["name"] = name.into();
+        request
     };
-    let first = json!([{ "name": "r", "firstAvailable": [wish("many", 3), wish("two", 2), wish("one", 1)] }]);
+    let first = json!([{ "name": "r", "firstAvailable": [request("many", 3), request("two", 2), request("one", 1)] }]);
     let world = |more: &[Value]| world(&slices, &[&[requests(first.clone(), json!([]))], more].concat());
     let placement = place(&pod(1), &world(&[])).unwrap();
     let allocation = placement.grants[0].allocation.as_ref().unwrap();
@@ -339,16 +340,16 @@ fn waits_for_binding_conditions() {
     devices[0]["bindingFailureConditions"] = json!(["Broken"]);
     let mut world = world(&[slice(devices, &json!({}))], &[claim(&json!({}))]);
     let allocation = place(&pod(1), &world).unwrap().grants.remove(0).allocation;
-    let mut told = |conditions: Value| {
+    let mut actual = |conditions: Value| {
         let mut claim = claim(&json!({}));
         let status = json!([{ "driver": "d", "pool": "p", "device": "0", "conditions": conditions }]);
         claim["status"] = json!({ "allocation": allocation, "reservedFor": [{ "uid": "pod" }], "devices": status });
         world.devices.set_claim("n/c0", Some(claim));
         world.devices.is_ready("n/c0", "pod")
     };
-    assert_eq!(told(json!([])), Ok(false));
-    assert_eq!(told(json!([{ "type": "Attached", "status": "True" }])), Ok(true));
-    assert!(told(json!([{ "type": "Broken", "status": "True", "reason": "No" }])).unwrap_err().contains("reason=No"));
+    assert_eq!(actual(json!([])), Ok(false));
+    assert_eq!(actual(json!([{ "type": "Attached", "status": "True" }])), Ok(true));
+    assert!(actual(json!([{ "type": "Broken", "status": "True", "reason": "No" }])).unwrap_err().contains("reason=No"));
 }
 
 /// Returns the generated claim's name, its requests as `request count`, and the container mappings, for a pod on node
@@ -385,9 +386,9 @@ fn init_containers_reuse_later_devices() {
     let own = json!({});
     let check = |starting: Value, requests: &[&str], users: &[&str]| {
         let spec = json!({ "initContainers": starting, "containers": [container("c", 1, &own), { "name": "none" }] });
-        let (_, told, by) = provided("p", &spec, &json!({}));
+        let (_, actual, by) = provided("p", &spec, &json!({}));
         assert_eq!(
-            (told, by),
+            (actual, by),
             (requests.iter().map(|one| (*one).into()).collect(), users.iter().map(|one| (*one).into()).collect())
         );
     };
@@ -419,8 +420,8 @@ fn uses_dra_where_no_device_plugin_exists() {
     let spec = json!({ "containers": [container("c", 1, &json!({}))] });
     let check = |name: &str, allocatable: Value, stem: &str| {
         let (claim, ..) = provided(name, &spec, &allocatable);
-        let told = claim.rsplit_once('-').map_or("", |(stem, _)| stem);
-        assert_eq!(told, stem, "{name} {allocatable}");
+        let actual = claim.rsplit_once('-').map_or("", |(stem, _)| stem);
+        assert_eq!(actual, stem, "{name} {allocatable}");
     };
     check("p", json!({}), "p-extended-resources");
     check("p", json!({ "example.com/gpu": "2" }), "");

@@ -4,18 +4,16 @@
 
 use rustc_hash::FxHashMap;
 
-use super::{Filter, Refusal};
-use crate::{
-    labels::label,
-    node::Node,
-    place::{Candidate, Cycle},
-    pod::Pod,
-    snapshot::{Class, ClusterSnapshot},
-    terms::PodTerm,
-};
+use super::{Filter, Rejection};
+use crate::labels::label;
+use crate::node::Node;
+use crate::place::{Candidate, Cycle};
+use crate::pod::Pod;
+use crate::snapshot::{Class, ClusterSnapshot};
+use crate::terms::PodTerm;
 
 /// The InterPodAffinity filter.
-pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "InterPodAffinity", applies, check, explain };
 
 /// Pod counts by topology key and value.
 type Domains<'a> = FxHashMap<(&'a str, &'a str), i64>;
@@ -23,22 +21,25 @@ type Domains<'a> = FxHashMap<(&'a str, &'a str), i64>;
 /// The domains of the pods that match a pod's affinity or anti-affinity, and of the pods whose anti-affinity matches
 /// it.
 #[derive(Default)]
-pub(crate) struct Neighbours<'a> {
-    needed: Domains<'a>,
-    unwanted: Domains<'a>,
-    unwelcome: Domains<'a>,
+pub(crate) struct AffinityCounts<'a> {
+    affinity: Domains<'a>,
+    anti_affinity: Domains<'a>,
+    existing_anti_affinity: Domains<'a>,
     /// Whether no pod matches its affinity yet but it matches itself. The first pod of such a group can go anywhere.
     first: bool,
 }
 
 /// Returns whether a term matches a pod.
-pub(crate) fn means(term: &PodTerm, other: &Pod, snapshot: &ClusterSnapshot) -> bool {
+pub(crate) fn term_matches(term: &PodTerm, other: &Pod, snapshot: &ClusterSnapshot) -> bool {
     term.matches(&other.namespace, snapshot.labels_of_namespace(&other.namespace), &other.labels)
 }
 
 /// Returns the pod classes that a term matches.
-pub(crate) fn meant<'a>(term: &'a PodTerm, snapshot: &'a ClusterSnapshot) -> impl Iterator<Item = &'a Class> {
-    snapshot.classes().in_reach_of(term).filter(|class| means(term, &class.like, snapshot))
+pub(crate) fn matching_classes<'a>(
+    term: &'a PodTerm,
+    snapshot: &'a ClusterSnapshot,
+) -> impl Iterator<Item = &'a Class> {
+    snapshot.classes().in_reach_of(term).filter(|class| term_matches(term, &class.representative, snapshot))
 }
 
 /// Returns the domains of a class's pods under a topology key, with their counts.
@@ -51,49 +52,50 @@ pub(crate) fn domains<'a>(
     class.nodes.iter().filter_map(move |(slot, count)| Some(((key, domain(*slot)?), *count)))
 }
 
-impl<'a> Neighbours<'a> {
+impl<'a> AffinityCounts<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let mut all = Self::default();
-        for class in snapshot.classes().wishing(&pod.namespace) {
-            for term in class.like.far.iter().filter(|term| means(term, pod, snapshot)) {
-                add(&mut all.unwelcome, class, term, snapshot);
+        for class in snapshot.classes().affecting(&pod.namespace) {
+            for term in class.representative.pod_anti_affinity.iter().filter(|term| term_matches(term, pod, snapshot)) {
+                add(&mut all.existing_anti_affinity, class, term, snapshot);
             }
         }
-        if pod.near.is_empty() && pod.far.is_empty() {
+        if pod.pod_affinity.is_empty() && pod.pod_anti_affinity.is_empty() {
             return all;
         }
-        for class in pod.near.first().into_iter().flat_map(|term| meant(term, snapshot)) {
-            if pod.near.iter().all(|term| means(term, &class.like, snapshot)) {
-                pod.near.iter().for_each(|term| add(&mut all.needed, class, term, snapshot));
+        for class in pod.pod_affinity.first().into_iter().flat_map(|term| matching_classes(term, snapshot)) {
+            if pod.pod_affinity.iter().all(|term| term_matches(term, &class.representative, snapshot)) {
+                pod.pod_affinity.iter().for_each(|term| add(&mut all.affinity, class, term, snapshot));
             }
         }
-        for term in &pod.far {
-            meant(term, snapshot).for_each(|class| add(&mut all.unwanted, class, term, snapshot));
+        for term in &pod.pod_anti_affinity {
+            matching_classes(term, snapshot).for_each(|class| add(&mut all.anti_affinity, class, term, snapshot));
         }
-        all.first = all.needed.is_empty() && pod.near.iter().all(|term| means(term, pod, snapshot));
+        all.first = all.affinity.is_empty() && pod.pod_affinity.iter().all(|term| term_matches(term, pod, snapshot));
         all
     }
 
-    fn welcome(&self, node: &Node) -> bool {
-        let there = |(key, value): &(String, String)| self.unwelcome.contains_key(&(key.as_str(), value.as_str()));
-        self.unwelcome.is_empty() || !node.labels.iter().any(there)
+    fn satisfies_existing(&self, node: &Node) -> bool {
+        let there =
+            |(key, value): &(String, String)| self.existing_anti_affinity.contains_key(&(key.as_str(), value.as_str()));
+        self.existing_anti_affinity.is_empty() || !node.labels.iter().any(there)
     }
 
-    fn near(&self, pod: &Pod, node: &Node) -> bool {
+    fn satisfies_affinity(&self, pod: &Pod, node: &Node) -> bool {
         let domain = |term: &'_ PodTerm| label(&node.labels, &term.topology_key);
         let there = |term: &PodTerm| {
             domain(term)
-                .is_some_and(|value| self.first || self.needed.contains_key(&(term.topology_key.as_str(), value)))
+                .is_some_and(|value| self.first || self.affinity.contains_key(&(term.topology_key.as_str(), value)))
         };
-        pod.near.iter().all(there)
+        pod.pod_affinity.iter().all(there)
     }
 
-    fn far(&self, pod: &Pod, node: &Node) -> bool {
+    fn satisfies_anti_affinity(&self, pod: &Pod, node: &Node) -> bool {
         let there = |term: &PodTerm| {
             label(&node.labels, &term.topology_key)
-                .is_some_and(|value| self.unwanted.contains_key(&(term.topology_key.as_str(), value)))
+                .is_some_and(|value| self.anti_affinity.contains_key(&(term.topology_key.as_str(), value)))
         };
-        !pod.far.iter().any(there)
+        !pod.pod_anti_affinity.iter().any(there)
     }
 }
 
@@ -103,22 +105,26 @@ fn add<'a>(to: &mut Domains<'a>, class: &'a Class, term: &'a PodTerm, snapshot: 
     }
 }
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
-    !(cycle.pod.near.is_empty() && cycle.pod.far.is_empty() && cycle.neighbours.unwelcome.is_empty())
+fn applies(cycle: &Cycle<'_>) -> bool {
+    !(cycle.pod.pod_affinity.is_empty()
+        && cycle.pod.pod_anti_affinity.is_empty()
+        && cycle.affinity.existing_anti_affinity.is_empty())
 }
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
-    let all = &cycle.neighbours;
-    all.near(cycle.pod, on.node) && all.far(cycle.pod, on.node) && all.welcome(on.node)
+    let all = &cycle.affinity;
+    all.satisfies_affinity(cycle.pod, on.node)
+        && all.satisfies_anti_affinity(cycle.pod, on.node)
+        && all.satisfies_existing(on.node)
 }
 
-fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Refusal {
-    let all = &cycle.neighbours;
-    if !all.near(cycle.pod, on.node) {
-        return Refusal::lasting("node(s) didn't match pod affinity rules");
+fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
+    let all = &cycle.affinity;
+    if !all.satisfies_affinity(cycle.pod, on.node) {
+        return Rejection::unresolvable("node(s) didn't match pod affinity rules");
     }
-    if !all.far(cycle.pod, on.node) {
-        return Refusal::passing("node(s) didn't match pod anti-affinity rules");
+    if !all.satisfies_anti_affinity(cycle.pod, on.node) {
+        return Rejection::resolvable("node(s) didn't match pod anti-affinity rules");
     }
-    Refusal::passing("node(s) didn't satisfy existing pods anti-affinity rules")
+    Rejection::resolvable("node(s) didn't satisfy existing pods anti-affinity rules")
 }

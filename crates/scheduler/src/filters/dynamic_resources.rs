@@ -1,13 +1,13 @@
 //! Requires that the node can access the devices of allocated claims, and has devices for unallocated ones.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
-use super::{Filter, Refusal};
+use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
 
 /// The DynamicResources filter.
-pub(super) const FILTER: Filter = Filter { name: "DynamicResources", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "DynamicResources", applies, check, explain };
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
+fn applies(cycle: &Cycle<'_>) -> bool {
     !cycle.devices.is_empty()
 }
 
@@ -15,6 +15,10 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.devices.on(on.node).is_ok()
 }
 
-fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Refusal {
-    cycle.devices.on(on.node).err().map_or(Refusal { reasons: vec![], lasting: true }, |why| Refusal::lasting(&why))
+fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
+    cycle
+        .devices
+        .on(on.node)
+        .err()
+        .map_or(Rejection { reasons: vec![], unresolvable: true }, |why| Rejection::unresolvable(&why))
 }

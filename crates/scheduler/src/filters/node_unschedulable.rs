@@ -1,14 +1,12 @@
 //! Rejects cordoned nodes, unless the pod tolerates the unschedulable taint.
 //! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#manual-node-administration>.
 
-use super::{Filter, Refusal};
-use crate::{
-    node::Taint,
-    place::{Candidate, Cycle},
-};
+use super::{Filter, Rejection};
+use crate::node::Taint;
+use crate::place::{Candidate, Cycle};
 
 /// The NodeUnschedulable filter.
-pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", concerns: |_| true, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeUnschedulable", applies: |_| true, check, explain };
 
 fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     let taint =
@@ -16,6 +14,6 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     !on.node.unschedulable || cycle.pod.tolerates(&taint())
 }
 
-fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Refusal {
-    Refusal::lasting("node(s) were unschedulable")
+fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {
+    Rejection::unresolvable("node(s) were unschedulable")
 }

@@ -3,13 +3,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::{Filter, Refusal};
+use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
 
 /// The NodeVolumeLimits filter.
-pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "NodeVolumeLimits", applies, check, explain };
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
+fn applies(cycle: &Cycle<'_>) -> bool {
     !cycle.pod.claims.is_empty()
 }
 
@@ -20,20 +20,20 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     };
     let volumes = |pod: &crate::Pod| -> Vec<(String, String)> {
         let names = pod.claims.iter().map(|(name, _)| format!("{}/{name}", pod.namespace));
-        names.filter_map(|key| storage.remote(&key)).collect()
+        names.filter_map(|key| storage.csi_volume(&key)).collect()
     };
-    let mut wanted: HashSet<(String, String)> = volumes(cycle.pod).into_iter().collect();
-    wanted.retain(|(driver, _)| limits.contains_key(driver));
-    if wanted.is_empty() {
+    let mut attached: HashSet<(String, String)> = volumes(cycle.pod).into_iter().collect();
+    attached.retain(|(driver, _)| limits.contains_key(driver));
+    if attached.is_empty() {
         return true;
     }
-    wanted.extend(on.state.pods.values().flat_map(|pod| volumes(pod)));
+    attached.extend(on.state.pods.values().flat_map(|pod| volumes(pod)));
     let mut counts: HashMap<&str, usize> = HashMap::new();
-    wanted.iter().for_each(|(driver, _)| *counts.entry(driver).or_default() += 1);
+    attached.iter().for_each(|(driver, _)| *counts.entry(driver).or_default() += 1);
     let own = volumes(cycle.pod);
-    own.iter().all(|(driver, _)| limits.get(driver).is_none_or(|most| counts[driver.as_str()] <= *most))
+    own.iter().all(|(driver, _)| limits.get(driver).is_none_or(|max| counts[driver.as_str()] <= *max))
 }
 
-fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Refusal {
-    Refusal::passing("node(s) exceed max volume count")
+fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {
+    Rejection::resolvable("node(s) exceed max volume count")
 }

@@ -3,34 +3,33 @@
 
 use rustc_hash::FxHashMap;
 
-use super::{Filter, Refusal};
-use crate::{
-    labels::label,
-    node::Node,
-    place::{Candidate, Cycle},
-    pod::Pod,
-    snapshot::{Class, ClusterSnapshot},
-    terms::Spread,
-};
+use super::{Filter, Rejection};
+use crate::labels::label;
+use crate::node::Node;
+use crate::place::{Candidate, Cycle};
+use crate::pod::Pod;
+use crate::snapshot::{Class, ClusterSnapshot};
+use crate::terms::Spread;
 
 /// The PodTopologySpread filter.
-pub(super) const FILTER: Filter = Filter { name: "PodTopologySpread", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "PodTopologySpread", applies, check, explain };
 
 /// A pod's required constraints, with the current pod counts.
-pub(crate) struct Spreading<'a>(Vec<Constraint<'a>>);
+pub(crate) struct SpreadState<'a>(Vec<Constraint<'a>>);
 
 struct Constraint<'a> {
     spread: &'a Spread,
     domains: FxHashMap<&'a str, i64>,
     /// The pod count of the emptiest domain.
-    least: i64,
+    min_count: i64,
     /// 1 if the pod matches the constraint's selector, otherwise 0.
     own: i64,
 }
 
 /// Returns whether a node's pods count towards a constraint.
 pub(crate) fn counts(spread: &Spread, pod: &Pod, node: &Node) -> bool {
-    (!spread.honors_affinity || pod.may_choose(node)) && (!spread.honors_taints || pod.repelled_by(node).is_none())
+    (!spread.honors_affinity || pod.matches_node(node))
+        && (!spread.honors_taints || pod.untolerated_taint(node).is_none())
 }
 
 /// Returns the pod classes in the pod's namespace that a constraint matches.
@@ -40,10 +39,10 @@ pub(crate) fn counted<'a>(
     snapshot: &'a ClusterSnapshot,
 ) -> impl Iterator<Item = &'a Class> {
     let all = snapshot.classes().within(&pod.namespace);
-    all.filter(|class| !class.like.deleting && spread.selector.matches(&class.like.labels))
+    all.filter(|class| !class.representative.deleting && spread.selector.matches(&class.representative.labels))
 }
 
-impl<'a> Spreading<'a> {
+impl<'a> SpreadState<'a> {
     pub(crate) fn of(pod: &'a Pod, snapshot: &'a ClusterSnapshot) -> Self {
         let required: Vec<&Spread> = pod.spread.iter().filter(|spread| spread.required).collect();
         let has_all = |node: &Node| {
@@ -61,8 +60,8 @@ impl<'a> Spreading<'a> {
                 }
             }
             let few = i64::try_from(domains.len()).is_ok_and(|there| there < spread.min_domains);
-            let least = if few { 0 } else { domains.values().copied().min().unwrap_or_default() };
-            Constraint { spread, domains, least, own: i64::from(spread.selector.matches(&pod.labels)) }
+            let min_count = if few { 0 } else { domains.values().copied().min().unwrap_or_default() };
+            Constraint { spread, domains, min_count, own: i64::from(spread.selector.matches(&pod.labels)) }
         };
         Self(required.iter().map(|spread| constraint(spread)).collect())
     }
@@ -73,11 +72,11 @@ impl Constraint<'_> {
     fn holds(&self, node: &Node) -> Option<bool> {
         let domain = label(&node.labels, &self.spread.topology_key)?;
         let there = self.domains.get(domain).copied().unwrap_or_default();
-        Some(there + self.own - self.least <= self.spread.max_skew)
+        Some(there + self.own - self.min_count <= self.spread.max_skew)
     }
 }
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
+fn applies(cycle: &Cycle<'_>) -> bool {
     !cycle.spreading.0.is_empty()
 }
 
@@ -85,10 +84,12 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.spreading.0.iter().all(|constraint| constraint.holds(on.node) == Some(true))
 }
 
-fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Refusal {
+fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
     let broken = cycle.spreading.0.iter().map(|constraint| constraint.holds(on.node)).find(|held| *held != Some(true));
     match broken {
-        Some(None) => Refusal::lasting("node(s) didn't match pod topology spread constraints (missing required label)"),
-        _ => Refusal::passing("node(s) didn't match pod topology spread constraints"),
+        Some(None) => {
+            Rejection::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)")
+        }
+        _ => Rejection::resolvable("node(s) didn't match pod topology spread constraints"),
     }
 }

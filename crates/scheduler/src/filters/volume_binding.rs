@@ -2,13 +2,13 @@
 //! there.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/storage-classes/#volume-binding-mode>.
 
-use super::{Filter, Refusal};
+use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
 
 /// The VolumeBinding filter.
-pub(super) const FILTER: Filter = Filter { name: "VolumeBinding", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "VolumeBinding", applies, check, explain };
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
+fn applies(cycle: &Cycle<'_>) -> bool {
     !cycle.storage.is_empty()
 }
 
@@ -16,6 +16,6 @@ fn check(cycle: &Cycle<'_>, on: &Candidate<'_>) -> bool {
     cycle.storage.on(on.node).is_ok()
 }
 
-fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Refusal {
-    cycle.storage.on(on.node).err().map_or(Refusal { reasons: vec![], lasting: true }, Refusal::lasting)
+fn explain(cycle: &Cycle<'_>, on: &Candidate<'_>) -> Rejection {
+    cycle.storage.on(on.node).err().map_or(Rejection { reasons: vec![], unresolvable: true }, Rejection::unresolvable)
 }

@@ -1,13 +1,13 @@
 //! Rejects a pod whose ReadWriteOncePod claim is in use by another pod.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>.
 
-use super::{Filter, Refusal};
+use super::{Filter, Rejection};
 use crate::place::{Candidate, Cycle};
 
 /// The VolumeRestrictions filter.
-pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", concerns, check, explain };
+pub(super) const FILTER: Filter = Filter { name: "VolumeRestrictions", applies, check, explain };
 
-fn concerns(cycle: &Cycle<'_>) -> bool {
+fn applies(cycle: &Cycle<'_>) -> bool {
     cycle.storage.taken
 }
 
@@ -15,6 +15,8 @@ fn check(cycle: &Cycle<'_>, _: &Candidate<'_>) -> bool {
     !cycle.storage.taken
 }
 
-fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Refusal {
-    Refusal::passing("node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode")
+fn explain(_: &Cycle<'_>, _: &Candidate<'_>) -> Rejection {
+    Rejection::resolvable(
+        "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode",
+    )
 }

@@ -5,13 +5,11 @@
 use rustc_hash::FxHashMap;
 
 use super::{MAX, Score};
-use crate::{
-    filters::affinity::{domains, means, meant},
-    labels::label,
-    place::{Candidate, Cycle},
-    snapshot::Class,
-    terms::PodTerm,
-};
+use crate::filters::affinity::{domains, matching_classes, term_matches};
+use crate::labels::label;
+use crate::place::{Candidate, Cycle};
+use crate::snapshot::Class;
+use crate::terms::PodTerm;
 
 /// The InterPodAffinity score.
 pub(super) const SCORE: Score = Score { weight: 2, all };
@@ -33,8 +31,8 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
         here.filter_map(|domain| sums.get(&domain)).sum()
     };
     let scores: Vec<i64> = nodes.iter().map(score).collect();
-    let (least, most) = (scores.iter().copied().min()?, scores.iter().copied().max()?);
-    let stretch = |score: i64| if most > least { MAX * (score - least) / (most - least) } else { 0 };
+    let (min, max) = (scores.iter().copied().min()?, scores.iter().copied().max()?);
+    let stretch = |score: i64| if max > min { MAX * (score - min) / (max - min) } else { 0 };
     Some(scores.into_iter().map(stretch).collect())
 }
 
@@ -46,15 +44,17 @@ fn sums<'a>(cycle: &'a Cycle<'a>) -> Sums<'a> {
             *sums.entry(domain).or_default() += weight * count;
         }
     };
-    for liked in &pod.liked_pods {
-        meant(&liked.term, snapshot).for_each(|class| add(class, &liked.term, liked.weight));
+    for preferred in &pod.preferred_pods {
+        matching_classes(&preferred.term, snapshot).for_each(|class| add(class, &preferred.term, preferred.weight));
     }
-    for class in snapshot.classes().wishing(&pod.namespace) {
-        for term in class.like.near.iter().filter(|term| means(term, pod, snapshot)) {
+    for class in snapshot.classes().affecting(&pod.namespace) {
+        for term in class.representative.pod_affinity.iter().filter(|term| term_matches(term, pod, snapshot)) {
             add(class, term, REQUIRED);
         }
-        for liked in class.like.liked_pods.iter().filter(|liked| means(&liked.term, pod, snapshot)) {
-            add(class, &liked.term, liked.weight);
+        for preferred in
+            class.representative.preferred_pods.iter().filter(|preferred| term_matches(&preferred.term, pod, snapshot))
+        {
+            add(class, &preferred.term, preferred.weight);
         }
     }
     sums

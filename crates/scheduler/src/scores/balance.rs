@@ -14,10 +14,10 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
         return None;
     }
     let score = |one: &Candidate<'_>| {
-        let (there, taken) = (&one.node.allocatable, &one.state.requested);
+        let (allocatable, taken) = (&one.node.allocatable, &one.state.requested);
         let shares = [
-            share(taken.milli_cpu + pod.milli_cpu, there.milli_cpu),
-            share(taken.memory.saturating_add(pod.memory), there.memory),
+            share(taken.milli_cpu + pod.milli_cpu, allocatable.milli_cpu),
+            share(taken.memory.saturating_add(pod.memory), allocatable.memory),
         ];
         match shares {
             [Some(cpu), Some(memory)] => 100.0 * (1.0 - (cpu - memory).abs() / 2.0),
@@ -27,6 +27,6 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     Some(nodes.iter().map(|one| score(one) as i64).collect())
 }
 
-fn share(taken: i64, there: i64) -> Option<f64> {
-    (there > 0).then(|| (taken as f64 / there as f64).min(1.0))
+fn share(taken: i64, allocatable: i64) -> Option<f64> {
+    (allocatable > 0).then(|| (taken as f64 / allocatable as f64).min(1.0))
 }

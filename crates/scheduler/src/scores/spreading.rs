@@ -7,15 +7,13 @@
 use rustc_hash::FxHashMap;
 
 use super::{MAX, Score};
-use crate::{
-    filters::topology::{counted, counts},
-    labels::label,
-    node::Node,
-    place::{Candidate, Cycle},
-    pod::Pod,
-    snapshot::{Class, Slot},
-    terms::Spread,
-};
+use crate::filters::topology::{counted, counts};
+use crate::labels::label;
+use crate::node::Node;
+use crate::place::{Candidate, Cycle};
+use crate::pod::Pod;
+use crate::snapshot::{Class, Slot};
+use crate::terms::Spread;
 
 /// The PodTopologySpread score.
 pub(super) const SCORE: Score = Score { weight: 2, all };
@@ -24,7 +22,7 @@ pub(super) const SCORE: Score = Score { weight: 2, all };
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// The default constraints: topology key and maximum skew.
-const USUAL: [(&str, i64); 2] = [(HOSTNAME, 3), ("topology.kubernetes.io/zone", 5)];
+const DEFAULTS: [(&str, i64); 2] = [(HOSTNAME, 3), ("topology.kubernetes.io/zone", 5)];
 
 /// A constraint with its current pod counts.
 struct Constraint<'a> {
@@ -46,20 +44,22 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
         }
         let alike = |_: &Spread| {
             let within = cycle.snapshot.classes().within(&pod.namespace);
-            within.filter(|class| !class.like.deleting && class.like.controller == pod.controller).collect()
+            within
+                .filter(|class| !class.representative.deleting && class.representative.controller == pod.controller)
+                .collect()
         };
-        let usual = usual();
-        return Some(normalized(&scores(cycle, nodes, &usual, false, alike)));
+        let default_spreads = default_spreads();
+        return Some(normalized(&scores(cycle, nodes, &default_spreads, false, alike)));
     }
-    let wished: Vec<Spread> = pod.spread.iter().filter(|spread| !spread.required).cloned().collect();
-    if wished.is_empty() {
+    let preferred: Vec<Spread> = pod.spread.iter().filter(|spread| !spread.required).cloned().collect();
+    if preferred.is_empty() {
         return None;
     }
-    let scores = scores(cycle, nodes, &wished, true, |spread| counted(spread, pod, cycle.snapshot).collect());
+    let scores = scores(cycle, nodes, &preferred, true, |spread| counted(spread, pod, cycle.snapshot).collect());
     Some(normalized(&scores))
 }
 
-fn usual() -> Vec<Spread> {
+fn default_spreads() -> Vec<Spread> {
     let of = |(key, max_skew): (&str, i64)| Spread {
         topology_key: key.to_owned(),
         max_skew,
@@ -69,7 +69,7 @@ fn usual() -> Vec<Spread> {
         honors_taints: false,
         selector: api::selector::Labels::nothing(),
     };
-    USUAL.into_iter().map(of).collect()
+    DEFAULTS.into_iter().map(of).collect()
 }
 
 /// Returns how full each node's domains are, or `None` for an ignored node. With `strict`, a node needs the labels of
@@ -135,7 +135,7 @@ impl Constraint<'_> {
 /// Inverts and scales the scores, so that emptier domains score higher.
 fn normalized(scores: &[Option<i64>]) -> Vec<i64> {
     let known = || scores.iter().copied().flatten();
-    let (least, most) = (known().min().unwrap_or_default(), known().max().unwrap_or_default());
-    let one = |score: i64| if most == 0 { MAX } else { MAX * (most + least - score) / most };
+    let (min, max) = (known().min().unwrap_or_default(), known().max().unwrap_or_default());
+    let one = |score: i64| if max == 0 { MAX } else { MAX * (max + min - score) / max };
     scores.iter().map(|score| score.map_or(0, one)).collect()
 }

@@ -1,7 +1,7 @@
 //! Prefers nodes with fewer untolerated `PreferNoSchedule` taints.
 //! Spec: <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/>.
 
-use super::{MAX, Score, stretched};
+use super::{MAX, Score, scale_to_max};
 use crate::place::{Candidate, Cycle};
 
 /// The TaintToleration score.
@@ -16,5 +16,5 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
     if counts.iter().all(|count| *count == 0) {
         return None;
     }
-    Some(stretched(counts.into_iter()).into_iter().map(|score| MAX - score).collect())
+    Some(scale_to_max(counts.into_iter()).into_iter().map(|score| MAX - score).collect())
 }

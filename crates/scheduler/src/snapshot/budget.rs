@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::{kinds::workload::count, meta, selector};
+use api::kinds::workload::count;
+use api::{meta, selector};
 use serde_json::Value;
 
 use super::ClusterSnapshot;
-use crate::{pod::Pod, terms};
+use crate::pod::Pod;
+use crate::terms;
 
 /// The fields of a PodDisruptionBudget that preemption uses.
 #[derive(Clone, Debug)]
@@ -40,7 +42,7 @@ impl Budget {
 
 impl ClusterSnapshot {
     /// Pairs each pod with whether evicting it, after those before it, violates a budget.
-    pub(crate) fn guarded(&self, pods: &[Arc<Pod>]) -> Vec<(Arc<Pod>, bool)> {
+    pub(crate) fn budget_violations(&self, pods: &[Arc<Pod>]) -> Vec<(Arc<Pod>, bool)> {
         let mut budgets: Vec<(&Budget, i64)> = self.budgets.values().map(|budget| (budget, budget.allowed)).collect();
         let guarded = |pod: &Arc<Pod>| {
             let mut guarded = false;

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::Slot;
-use crate::{labels::Labels, pod::Pod, terms::PodTerm};
+use crate::labels::Labels;
+use crate::pod::Pod;
+use crate::terms::PodTerm;
 
 type ClassId = usize;
 
@@ -12,7 +14,7 @@ type ClassId = usize;
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
     /// A pod that represents the class.
-    pub(crate) like: Arc<Pod>,
+    pub(crate) representative: Arc<Pod>,
     /// The number of pods on each node.
     pub(crate) nodes: BTreeMap<Slot, i64>,
 }
@@ -24,7 +26,7 @@ struct Identity {
     labels: Labels,
     controller: String,
     deleting: bool,
-    wishes: String,
+    affinity_key: String,
 }
 
 /// All pod classes and their indexes.
@@ -35,25 +37,25 @@ pub(crate) struct Classes {
     ids: HashMap<Identity, ClassId>,
     by_namespace: HashMap<String, BTreeSet<ClassId>>,
     /// The classes with affinity terms for other namespaces.
-    far_reaching: BTreeSet<ClassId>,
+    cross_namespace: BTreeSet<ClassId>,
 }
 
 impl Classes {
     pub(super) fn add(&mut self, pod: &Arc<Pod>, slot: Slot) {
         let identity = Identity::of(pod);
-        let id = self.ids.get(&identity).copied().unwrap_or_else(|| self.found(identity, pod));
+        let id = self.ids.get(&identity).copied().unwrap_or_else(|| self.insert_class(identity, pod));
         if let Some(class) = self.all.get_mut(&id) {
             *class.nodes.entry(slot).or_default() += 1;
         }
     }
 
-    fn found(&mut self, identity: Identity, pod: &Arc<Pod>) -> ClassId {
+    fn insert_class(&mut self, identity: Identity, pod: &Arc<Pod>) -> ClassId {
         let id = self.next;
         self.next += 1;
-        self.all.insert(id, Class { like: pod.clone(), nodes: BTreeMap::new() });
+        self.all.insert(id, Class { representative: pod.clone(), nodes: BTreeMap::new() });
         self.by_namespace.entry(pod.namespace.clone()).or_default().insert(id);
-        if reaches_far(pod) {
-            self.far_reaching.insert(id);
+        if is_cross_namespace(pod) {
+            self.cross_namespace.insert(id);
         }
         self.ids.insert(identity, id);
         id
@@ -72,7 +74,7 @@ impl Classes {
         if class.nodes.is_empty() {
             self.all.remove(&id);
             self.ids.remove(&identity);
-            self.far_reaching.remove(&id);
+            self.cross_namespace.remove(&id);
             let within = self.by_namespace.get_mut(&pod.namespace);
             if within.is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
                 self.by_namespace.remove(&pod.namespace);
@@ -93,15 +95,19 @@ impl Classes {
     }
 
     /// Returns the classes whose affinity terms may match pods in this namespace.
-    pub(crate) fn wishing<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
-        let others = self.far_reaching.iter().filter_map(|id| self.all.get(id));
-        self.within(namespace).chain(others.filter(move |class| class.like.namespace != namespace))
+    pub(crate) fn affecting<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
+        let others = self.cross_namespace.iter().filter_map(|id| self.all.get(id));
+        self.within(namespace).chain(others.filter(move |class| class.representative.namespace != namespace))
     }
 }
 
 /// Returns whether a pod has affinity terms for other namespaces.
-fn reaches_far(pod: &Pod) -> bool {
-    let mut terms = pod.near.iter().chain(&pod.far).chain(pod.liked_pods.iter().map(|liked| &liked.term));
+fn is_cross_namespace(pod: &Pod) -> bool {
+    let mut terms = pod
+        .pod_affinity
+        .iter()
+        .chain(&pod.pod_anti_affinity)
+        .chain(pod.preferred_pods.iter().map(|preferred| &preferred.term));
     terms.any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))
 }
 
@@ -112,7 +118,7 @@ impl Identity {
             labels: pod.labels.clone(),
             controller: pod.controller.clone(),
             deleting: pod.deleting,
-            wishes: pod.wishes.clone(),
+            affinity_key: pod.affinity_key.clone(),
         }
     }
 }

@@ -4,7 +4,8 @@
 use std::sync::Arc;
 
 use super::{ClusterSnapshot, NodeState};
-use crate::{amounts::Amounts, pod::Pod};
+use crate::amounts::Amounts;
+use crate::pod::Pod;
 
 impl ClusterSnapshot {
     /// Nominates a node for a pod. An empty name clears the nomination.
@@ -12,7 +13,7 @@ impl ClusterSnapshot {
         self.withdraw(&pod.key());
         if !node.is_empty() {
             let slot = self.slot(node);
-            self.slots[slot].awaited.insert(pod.key(), pod.clone());
+            self.slots[slot].nominated_pods.insert(pod.key(), pod.clone());
             self.nominated.insert(pod.key(), node.to_owned());
         }
     }
@@ -21,7 +22,7 @@ impl ClusterSnapshot {
     pub fn withdraw(&mut self, key: &str) {
         let node = self.nominated.remove(key);
         if let Some(slot) = node.and_then(|node| self.by_name.get(&node).copied()) {
-            self.slots[slot].awaited.remove(key);
+            self.slots[slot].nominated_pods.remove(key);
             self.release(slot);
         }
     }
@@ -35,14 +36,14 @@ impl ClusterSnapshot {
 
 impl NodeState {
     /// Returns the other nominated pods of equal or higher priority.
-    pub(crate) fn kept_from<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Arc<Pod>> {
-        self.awaited.values().filter(|other| other.priority >= pod.priority && other.uid != pod.uid)
+    pub(crate) fn nominated_ahead<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Arc<Pod>> {
+        self.nominated_pods.values().filter(|other| other.priority >= pod.priority && other.uid != pod.uid)
     }
 
     /// Returns the total requests of those pods.
-    pub(crate) fn amounts_kept_from(&self, pod: &Pod) -> Amounts {
-        let mut kept = Amounts::default();
-        self.kept_from(pod).for_each(|other| kept.add(&other.requests));
-        kept
+    pub(crate) fn requests_nominated_ahead(&self, pod: &Pod) -> Amounts {
+        let mut total = Amounts::default();
+        self.nominated_ahead(pod).for_each(|other| total.add(&other.requests));
+        total
     }
 }

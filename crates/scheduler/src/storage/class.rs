@@ -1,13 +1,9 @@
 //! The scheduler's view of a StorageClass.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>.
 
-use api::{
-    kinds::{
-        read::{items, text},
-        storage_class::NO_PROVISIONER,
-    },
-    selector::{Operator, Requirement},
-};
+use api::kinds::read::{items, text};
+use api::kinds::storage_class::NO_PROVISIONER;
+use api::selector::{Operator, Requirement};
 use serde_json::Value;
 
 use crate::node::Node;
@@ -16,7 +12,7 @@ use crate::node::Node;
 #[derive(Clone, Debug)]
 pub(crate) struct Class {
     /// Whether the binding mode is `WaitForFirstConsumer`.
-    pub(super) waits: bool,
+    pub(super) delays_binding: bool,
     pub(super) provisioner: String,
     /// Whether the class supports dynamic provisioning.
     provisions: bool,
@@ -33,7 +29,7 @@ impl Class {
         };
         let term = |term: &Value| items(term, "/matchLabelExpressions").iter().map(requirement).collect();
         Self {
-            waits: text(class, "/volumeBindingMode") == "WaitForFirstConsumer",
+            delays_binding: text(class, "/volumeBindingMode") == "WaitForFirstConsumer",
             provisioner: provisioner.to_owned(),
             provisions: !provisioner.is_empty() && provisioner != NO_PROVISIONER,
             topologies: items(class, "/allowedTopologies").iter().map(term).collect(),

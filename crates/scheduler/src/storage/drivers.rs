@@ -4,12 +4,10 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::{
-    kinds::read::{is_true, items, text},
-    meta,
-    quantity::Quantity,
-    selector::Labels,
-};
+use api::kinds::read::{is_true, items, text};
+use api::meta;
+use api::quantity::Quantity;
+use api::selector::Labels;
 use serde_json::Value;
 
 use crate::node::Node;
@@ -22,12 +20,12 @@ pub(crate) struct Drivers {
     /// The drivers that publish their capacity.
     measured: HashSet<String>,
     /// The CSIStorageCapacity objects, by namespace and name.
-    rooms: HashMap<String, Room>,
+    capacities: HashMap<String, StorageCapacity>,
 }
 
 /// The capacity of a class on a set of nodes.
 #[derive(Clone, Debug)]
-struct Room {
+struct StorageCapacity {
     class: String,
     nodes: Labels,
     /// The largest volume that can be provisioned, in bytes.
@@ -38,8 +36,8 @@ impl Drivers {
     /// Adds, updates or removes a CSINode.
     pub(crate) fn set_node(&mut self, name: &str, node: Option<&Value>) {
         let limit = |driver: &Value| {
-            let most = usize::try_from(driver.pointer("/allocatable/count")?.as_i64()?).ok()?;
-            Some((text(driver, "/name").to_owned(), most))
+            let max = usize::try_from(driver.pointer("/allocatable/count")?.as_i64()?).ok()?;
+            Some((text(driver, "/name").to_owned(), max))
         };
         let limits: HashMap<String, usize> =
             node.map(|node| items(node, "/spec/drivers").iter().filter_map(limit).collect()).unwrap_or_default();
@@ -58,20 +56,20 @@ impl Drivers {
     }
 
     /// Adds, updates or removes a CSIStorageCapacity.
-    pub(crate) fn set_room(&mut self, key: &str, room: Option<&Value>) {
-        let Some(room) = room else {
-            self.rooms.remove(key);
+    pub(crate) fn set_capacity(&mut self, key: &str, capacity: Option<&Value>) {
+        let Some(capacity) = capacity else {
+            self.capacities.remove(key);
             return;
         };
-        let most = room.get("maximumVolumeSize").or_else(|| room.get("capacity"));
-        let told = Room {
-            class: text(room, "/storageClassName").to_owned(),
-            nodes: room.get("nodeTopology").map_or_else(Labels::nothing, |selector| {
+        let max = capacity.get("maximumVolumeSize").or_else(|| capacity.get("capacity"));
+        let parsed = StorageCapacity {
+            class: text(capacity, "/storageClassName").to_owned(),
+            nodes: capacity.get("nodeTopology").map_or_else(Labels::nothing, |selector| {
                 Labels::from_object(selector).unwrap_or_else(|_| Labels::nothing())
             }),
-            bytes: most.and_then(|most| Quantity::from_json(most).ok()).map_or(0, |most| most.value()),
+            bytes: max.and_then(|max| Quantity::from_json(max).ok()).map_or(0, |max| max.value()),
         };
-        self.rooms.insert(key.to_owned(), told);
+        self.capacities.insert(key.to_owned(), parsed);
     }
 
     /// Returns a node's volume limits by driver, if it has any.
@@ -81,11 +79,13 @@ impl Drivers {
 
     /// Returns whether the driver has capacity for the claim on the node. True if the driver does not publish its
     /// capacity.
-    pub(crate) fn have_room(&self, driver: &str, class: &str, claim: &Value, node: &Node) -> bool {
+    pub(crate) fn has_capacity(&self, driver: &str, class: &str, claim: &Value, node: &Node) -> bool {
         let size = claim.pointer("/spec/resources/requests/storage").and_then(|size| Quantity::from_json(size).ok());
         let Some(size) = size.filter(|_| self.measured.contains(driver)) else { return true };
-        let fits = |room: &Room| room.class == class && room.bytes >= size.value() && room.nodes.matches(&node.labels);
-        self.rooms.values().any(fits)
+        let fits = |capacity: &StorageCapacity| {
+            capacity.class == class && capacity.bytes >= size.value() && capacity.nodes.matches(&node.labels)
+        };
+        self.capacities.values().any(fits)
     }
 }
 
@@ -99,7 +99,7 @@ const ZONES: [&str; 4] = [
 
 /// Returns whether the node is in the volume's zone. Missing labels do not restrict. A label can list several zones
 /// separated by `__`.
-pub(crate) fn is_near(volume: &Value, node: &Node) -> bool {
+pub(crate) fn is_in_zone(volume: &Value, node: &Node) -> bool {
     let of_node = |key: &str| crate::labels::label(&node.labels, key);
     let has_zone = ZONES.iter().any(|key| of_node(key).is_some());
     let near = |key: &&str| {

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::{ClusterSnapshot, Node, Pod, place, tests::merge};
+use crate::tests::merge;
+use crate::{ClusterSnapshot, Node, Pod, place};
 
 /// Returns a cluster with nodes `a` and `b`, and delayed-binding classes with and without a provisioner.
 fn cluster() -> ClusterSnapshot {
@@ -63,10 +64,10 @@ fn check(claim: Option<Value>, volumes: &[Value], expect: &str) {
     let mut snapshot = cluster();
     snapshot.storage.set_claim("n/c", claim);
     volumes.iter().for_each(|one| snapshot.storage.set_volume(meta::name(one), Some(one.clone())));
-    assert_eq!(told(&snapshot), expect);
+    assert_eq!(outcome(&snapshot), expect);
 }
 
-fn told(snapshot: &ClusterSnapshot) -> String {
+fn outcome(snapshot: &ClusterSnapshot) -> String {
     let found = match place(&pod(), snapshot) {
         Ok(found) => found,
         Err(why) => return why.everywhere.unwrap_or_else(|| format!("{:?}", why.reasons)),
@@ -136,10 +137,10 @@ fn assumed_volume_is_not_reused() {
     snapshot.storage.set_claim("n/c", Some(claim("wait", "1Gi", &json!({}))));
     snapshot.storage.set_volume("v", Some(volume("v", "1Gi", "a", &json!({}))));
     let taken = Choice::Bind { claim: "n/other".into(), volume: "v".into() };
-    assert!(snapshot.storage.promise(&taken, "a"));
-    assert_eq!(told(&snapshot), "{\"node(s) didn't find available persistent volumes to bind\": 2}");
+    assert!(snapshot.storage.assume(&taken, "a"));
+    assert_eq!(outcome(&snapshot), "{\"node(s) didn't find available persistent volumes to bind\": 2}");
     snapshot.storage.forget(&taken);
-    assert_eq!(told(&snapshot), "a: volume v");
+    assert_eq!(outcome(&snapshot), "a: volume v");
 }
 
 #[test]
@@ -150,26 +151,26 @@ fn pods_sharing_claim_share_choice() {
         snapshot.storage.set_volume(name, Some(volume(name, "1Gi", node, &json!({}))));
     }
     let chosen = Choice::Bind { claim: "n/c".into(), volume: "w".into() };
-    assert!(snapshot.storage.promise(&chosen, "b"));
-    assert_eq!(told(&snapshot), "b: volume w");
-    assert!(!snapshot.storage.promise(&chosen, "b"), "it is written once");
+    assert!(snapshot.storage.assume(&chosen, "b"));
+    assert_eq!(outcome(&snapshot), "b: volume w");
+    assert!(!snapshot.storage.assume(&chosen, "b"), "it is written once");
     snapshot.storage.forget(&chosen);
-    assert_eq!(told(&snapshot), "b: volume w");
+    assert_eq!(outcome(&snapshot), "b: volume w");
     snapshot.storage.forget(&chosen);
-    assert_ne!(told(&snapshot), "b: volume w");
+    assert_ne!(outcome(&snapshot), "b: volume w");
     snapshot.storage.set_claim("n/c", Some(claim("make", "1Gi", &json!({}))));
     for node in ["a", "b"] {
         let make = json!({ "spec": { "storageClassName": "make" } });
         snapshot.storage.set_volume("w", Some(volume("w", "1Gi", node, &make)));
-        snapshot.storage.promise(&chosen, node);
-        assert_eq!(told(&snapshot), format!("{node}: volume w"), "no second volume is provisioned");
+        snapshot.storage.assume(&chosen, node);
+        assert_eq!(outcome(&snapshot), format!("{node}: volume w"), "no second volume is provisioned");
         snapshot.storage.forget(&chosen);
     }
     snapshot.storage.set_volume("w", None);
     let made = Choice::Provision { claim: "n/c".into() };
     for node in ["a", "b"] {
-        snapshot.storage.promise(&made, node);
-        assert_eq!(told(&snapshot), format!("{node}: make"));
+        snapshot.storage.assume(&made, node);
+        assert_eq!(outcome(&snapshot), format!("{node}: make"));
         snapshot.storage.forget(&made);
     }
 }
@@ -181,13 +182,13 @@ fn enforces_read_write_once_pod() {
     snapshot.storage.set_volume("v", Some(volume));
     snapshot.set_pod(Pod { name: "other".into(), node: "a".into(), ..pod() });
     snapshot.storage.set_claim("n/c", Some(claim.clone()));
-    assert_eq!(told(&snapshot), "a");
+    assert_eq!(outcome(&snapshot), "a");
     claim["spec"]["accessModes"] = json!(["ReadWriteOncePod"]);
     snapshot.storage.set_claim("n/c", Some(claim));
     let words = "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
-    assert_eq!(told(&snapshot), format!("{{\"{words}\": 2}}"));
+    assert_eq!(outcome(&snapshot), format!("{{\"{words}\": 2}}"));
     snapshot.remove_pod("n/other");
-    assert_eq!(told(&snapshot), "a");
+    assert_eq!(outcome(&snapshot), "a");
 }
 
 #[test]
@@ -223,14 +224,14 @@ fn enforces_volume_limits() {
 #[test]
 fn respects_storage_capacity() {
     let mut snapshot = cluster();
-    let room = |node: &str, size: &str| {
+    let capacity = |node: &str, size: &str| {
         let topology = json!({ "matchLabels": { "kubernetes.io/hostname": node } });
         json!({ "storageClassName": "make", "capacity": size, "nodeTopology": topology })
     };
-    let told = json!({ "spec": { "storageCapacity": true } });
-    snapshot.storage.set_driver("CSIDriver", "example.com/x", Some(&told));
-    snapshot.storage.set_driver("CSIStorageCapacity", "n/a", Some(&room("a", "1Gi")));
-    snapshot.storage.set_driver("CSIStorageCapacity", "n/b", Some(&room("b", "9Gi")));
+    let outcome = json!({ "spec": { "storageCapacity": true } });
+    snapshot.storage.set_driver("CSIDriver", "example.com/x", Some(&outcome));
+    snapshot.storage.set_driver("CSIStorageCapacity", "n/a", Some(&capacity("a", "1Gi")));
+    snapshot.storage.set_driver("CSIStorageCapacity", "n/b", Some(&capacity("b", "9Gi")));
     snapshot.storage.set_claim("n/c", Some(claim("make", "5Gi", &json!({}))));
     assert_eq!(place(&pod(), &snapshot).unwrap().node, "b");
     snapshot.storage.set_driver("CSIStorageCapacity", "n/b", None);
@@ -245,7 +246,7 @@ fn respects_volume_zone() {
         Node::read(&json!({ "metadata": { "name": "x", "labels": labels } })).unwrap()
     };
     let volume = json!({ "metadata": { "labels": { "topology.kubernetes.io/zone": "eu-1__eu-2" } } });
-    assert!(drivers::is_near(&volume, &node("eu-2")));
-    assert!(!drivers::is_near(&volume, &node("eu-3")));
-    assert!(drivers::is_near(&json!({}), &node("eu-3")));
+    assert!(drivers::is_in_zone(&volume, &node("eu-2")));
+    assert!(!drivers::is_in_zone(&volume, &node("eu-3")));
+    assert!(drivers::is_in_zone(&json!({}), &node("eu-3")));
 }

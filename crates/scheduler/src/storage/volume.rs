@@ -1,14 +1,15 @@
 //! The scheduler's view of a PersistentVolume.
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#node-affinity>.
 
-use api::{
-    kinds::{persistent_volume::fit, read::text},
-    meta,
-};
+use api::kinds::persistent_volume::fit;
+use api::kinds::read::text;
+use api::meta;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{node::Node, raw, terms::NodeTerm};
+use crate::node::Node;
+use crate::raw;
+use crate::terms::NodeTerm;
 
 /// A PersistentVolume with its parsed node affinity.
 #[derive(Clone, Debug)]

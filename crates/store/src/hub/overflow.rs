@@ -3,13 +3,12 @@
 //! The window evicts the oldest transaction of any collection, so one busy collection would expire the watches of all
 //! others. The overflow evicts from its largest collection instead. It is local to a node and is not in snapshots.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use super::part::part;
-use crate::{Batch, Revision, window::weight};
+use crate::window::weight;
+use crate::{Batch, Revision};
 
 /// Bytes retained across all collections: about 2,500 changes of a pod.
 pub(super) const OVERFLOW_BYTES: usize = 4 << 20;
@@ -42,14 +41,14 @@ impl Overflow {
 
     /// Adds a transaction that the window has evicted.
     pub(super) fn push(&mut self, batch: &Batch) {
-        let mut places: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
-        for (place, event) in batch.iter().enumerate() {
+        let mut indexes: BTreeMap<&str, Vec<usize>> = BTreeMap::new();
+        for (index, event) in batch.iter().enumerate() {
             if let Some(name) = collection(&event.subject().key) {
-                places.entry(name).or_default().push(place);
+                indexes.entry(name).or_default().push(index);
             }
         }
-        for (name, places) in places {
-            let (events, collection) = (part(batch, &places), self.collections.entry(name.into()).or_default());
+        for (name, indexes) in indexes {
+            let (events, collection) = (part(batch, &indexes), self.collections.entry(name.into()).or_default());
             collection.bytes += weight(&events);
             self.bytes += weight(&events);
             collection.batches.push_back(events);

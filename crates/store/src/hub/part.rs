@@ -6,19 +6,19 @@ use crate::{Batch, Event, Record, Scope};
 
 /// Returns the events of a batch that are in `scope`, or `None` if there are none. Shares the batch if all are.
 pub(super) fn within(scope: &Scope, batch: &Batch) -> Option<Batch> {
-    let places: Vec<_> = (0..batch.len()).filter(|place| sees(scope, &batch[*place])).collect();
-    (!places.is_empty()).then(|| part(batch, &places))
+    let positions: Vec<_> = (0..batch.len()).filter(|position| in_scope(scope, &batch[*position])).collect();
+    (!positions.is_empty()).then(|| part(batch, &positions))
 }
 
 /// Returns the events at the given positions.
-pub(super) fn part(batch: &Batch, places: &[usize]) -> Batch {
-    match places.len() == batch.len() {
+pub(super) fn part(batch: &Batch, positions: &[usize]) -> Batch {
+    match positions.len() == batch.len() {
         true => batch.clone(),
-        false => places.iter().map(|place| batch[*place].clone()).collect(),
+        false => positions.iter().map(|position| batch[*position].clone()).collect(),
     }
 }
 
-fn sees(scope: &Scope, event: &Event) -> bool {
+fn in_scope(scope: &Scope, event: &Event) -> bool {
     let key = &event.subject().key;
     let open = scope.prefix.is_empty() || scope.prefix.ends_with('/');
     let inside = if open { key.starts_with(&*scope.prefix) } else { *key == scope.prefix };

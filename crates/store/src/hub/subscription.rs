@@ -5,11 +5,13 @@
 //!
 //! Lock order: hub, then subscription.
 
-use std::{collections::VecDeque, task::Waker};
+use std::collections::VecDeque;
+use std::task::Waker;
 
 use parking_lot::Mutex;
 
-use super::{overflow::Overflow, part::within};
+use super::overflow::Overflow;
+use super::part::within;
 use crate::{Batch, Revision, Scope, WatchError, Window};
 
 /// Unread transactions that a live watcher may buffer, about 10 ms of a busy cluster. Beyond that it reads from the

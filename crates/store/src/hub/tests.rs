@@ -10,7 +10,7 @@ use crate::suite::{command, put, put_indexed, scope};
 use crate::{Entry, Incarnation, WINDOW_EVENTS};
 
 /// Writes a new value to a key and publishes it.
-fn write(state: &mut State, hub: &Hub, key: &str) -> Revision {
+fn write(state: &mut State, hub: &WatchHub, key: &str) -> Revision {
     let index = state.applied().index + 1;
     let op = put_indexed(key, &index.to_string(), &[("kind", key)]);
     let applied = state.apply(Entry { index, term: 1 }, &command(u128::from(index), vec![], vec![op]));
@@ -34,7 +34,7 @@ fn drain(watch: &mut Watch) -> (Vec<u64>, Option<WatchError>) {
 
 #[test]
 fn continues_from_window_after_overflow() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut watch = hub.watch(scope(""), Revision(0)).unwrap();
     assert_eq!(drain(&mut watch), (vec![], None));
     let count = 3 * BUFFERED_BATCHES as u64 + 5;
@@ -46,7 +46,7 @@ fn continues_from_window_after_overflow() {
 
 #[test]
 fn quiet_scope_does_not_lag_in_busy_store() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut quiet = hub.watch(scope("/quiet"), Revision(0)).unwrap();
     let mut stalled = hub.watch(scope("/busy"), Revision(0)).unwrap();
     assert_eq!((drain(&mut quiet).0, drain(&mut stalled).0), (vec![], vec![]));
@@ -64,7 +64,7 @@ fn quiet_scope_does_not_lag_in_busy_store() {
 
 #[test]
 fn pending_watch_has_missed_nothing() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     (0..2_000).for_each(|_| _ = write(&mut state, &hub, "/busy"));
     let last = write(&mut state, &hub, "/quiet");
     assert_eq!(drain(&mut hub.watch(scope("/quiet"), Revision(0)).unwrap()), (vec![last.0], None));
@@ -72,7 +72,7 @@ fn pending_watch_has_missed_nothing() {
 
 #[test]
 fn waits_for_future_revision() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut watch = hub.watch(scope(""), Revision(2)).unwrap();
     (0..4).for_each(|_| _ = write(&mut state, &hub, "/a"));
     assert_eq!(drain(&mut watch), (vec![3, 4], None));
@@ -84,7 +84,7 @@ fn waits_for_future_revision() {
 
 #[test]
 fn disconnect_ends_watches_after_buffered_events() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut watch = hub.watch(scope(""), Revision(0)).unwrap();
     assert_eq!(drain(&mut watch), (vec![], None));
     write(&mut state, &hub, "/a");
@@ -97,9 +97,9 @@ fn disconnect_ends_watches_after_buffered_events() {
 
 #[test]
 fn restored_window_continues_watches_it_covers() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut near = hub.watch(scope(""), Revision(0)).unwrap();
-    let other = Hub::default();
+    let other = WatchHub::default();
     write(&mut state, &hub, "/a");
     assert_eq!(drain(&mut near), (vec![1], None));
     write(&mut state, &other, "/a");
@@ -112,7 +112,7 @@ fn restored_window_continues_watches_it_covers() {
 
 #[test]
 fn dropped_watches_leave_no_state() {
-    let hub = Hub::default();
+    let hub = WatchHub::default();
     let index = Some((Arc::from("node"), Arc::from("n1")));
     let watches = [scope(""), scope("/a/"), Scope { prefix: "/a/".into(), index }];
     let watches = watches.map(|scope| hub.watch(scope, Revision(0)).unwrap());
@@ -124,7 +124,7 @@ fn dropped_watches_leave_no_state() {
 #[test]
 fn unrelated_watchers_do_not_slow_writes() {
     let time = |watchers: usize| {
-        let (mut state, hub) = (State::default(), Hub::default());
+        let (mut state, hub) = (State::default(), WatchHub::default());
         let scopes = (0..watchers).map(|n| scope(&format!("/other/{n}")));
         let mut watches: Vec<_> = scopes.map(|scope| hub.watch(scope, Revision(0)).unwrap()).collect();
         watches.iter_mut().for_each(|watch| assert_eq!(drain(watch), (vec![], None)));
@@ -139,7 +139,7 @@ fn unrelated_watchers_do_not_slow_writes() {
 
 #[test]
 fn shares_batch_among_watchers_of_scope() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut watches = [(); 2].map(|()| hub.watch(scope("/a"), Revision(0)).unwrap());
     watches.iter_mut().for_each(|watch| assert_eq!(drain(watch), (vec![], None)));
     let ops = vec![put("/a", "1"), put("/b", "1")];
@@ -150,7 +150,7 @@ fn shares_batch_among_watchers_of_scope() {
 
 #[test]
 fn busy_collection_expires_only_its_own_watches() {
-    let (mut state, hub) = (State::default(), Hub::default());
+    let (mut state, hub) = (State::default(), WatchHub::default());
     let mut slow = hub.watch(scope("core/quiet/ns/"), Revision(0)).unwrap();
     let early: Vec<u64> = (0..600).map(|_| write(&mut state, &hub, "core/quiet/ns/a").0).collect();
     write(&mut state, &hub, "core/quiet/other/a");
@@ -161,12 +161,13 @@ fn busy_collection_expires_only_its_own_watches() {
     }
     let all = [early, vec![write(&mut state, &hub, "core/quiet/ns/a").0]].concat();
     assert!(state.view().compacted() > Revision(601));
-    let from =
-        |hub: &Hub, prefix: &str, after| hub.watch(scope(prefix), Revision(after)).map(|mut watch| drain(&mut watch));
+    let from = |hub: &WatchHub, prefix: &str, after| {
+        hub.watch(scope(prefix), Revision(after)).map(|mut watch| drain(&mut watch))
+    };
     assert_eq!(drain(&mut slow), (all.clone(), None));
     assert_eq!(from(&hub, "core/quiet/ns/", 7), Ok((all[7..].to_vec(), None)));
     assert_eq!(from(&hub, "core/unused/", 0), Ok((vec![], None)));
     assert!(from(&hub, "core/busy/", 0).is_err() && from(&hub, "core/", 0).is_err());
     // A snapshot does not record what was evicted before it.
-    assert!(from(&Hub::new(&state), "core/quiet/ns/", 7).is_err());
+    assert!(from(&WatchHub::new(&state), "core/quiet/ns/", 7).is_err());
 }

@@ -1,9 +1,11 @@
 //! Indexes watchers by key prefix, and within a prefix by index pair.
 
 use std::collections::BTreeMap;
-use std::{sync::Arc, task::Waker};
+use std::sync::Arc;
+use std::task::Waker;
 
-use super::{part::part, subscription::Subscription};
+use super::part::part;
+use super::subscription::Subscription;
 use crate::{Batch, Event, Scope};
 
 /// The watchers of one scope, in registration order, which keeps simulations deterministic.
@@ -58,26 +60,26 @@ impl Topics {
     /// Delivers a batch to all matching watchers, and returns the wakers to call.
     pub(super) fn dispatch(&self, batch: &Batch) -> Vec<Waker> {
         let mut hits = Hits::new();
-        for (place, event) in batch.iter().enumerate() {
-            self.hit(place, event, &mut hits);
+        for (position, event) in batch.iter().enumerate() {
+            self.hit(position, event, &mut hits);
         }
         let mut wakers = Vec::new();
-        for (subscriptions, places) in hits.into_values() {
-            let part = part(batch, &places);
+        for (subscriptions, positions) in hits.into_values() {
+            let part = part(batch, &positions);
             wakers.extend(subscriptions.values().filter_map(|subscription| subscription.deliver(&part)));
         }
         wakers
     }
 
-    fn hit<'a>(&'a self, place: usize, event: &Event, hits: &mut Hits<'a>) {
+    fn hit<'a>(&'a self, position: usize, event: &Event, hits: &mut Hits<'a>) {
         for prefix in prefixes(&event.subject().key).filter_map(|prefix| self.0.get(prefix)) {
-            note(place, &prefix.plain, hits);
+            record_hit(position, &prefix.plain, hits);
             if prefix.indexed.is_empty() {
                 continue;
             }
             for (name, value) in pairs(event) {
                 if let Some(subscriptions) = prefix.indexed.get(name).and_then(|values| values.get(value)) {
-                    note(place, subscriptions, hits);
+                    record_hit(position, subscriptions, hits);
                 }
             }
         }
@@ -100,11 +102,11 @@ impl Prefix {
 }
 
 /// Records a match once per event, even if both the old and the new record have the index pair.
-fn note<'a>(place: usize, subscriptions: &'a Subscriptions, hits: &mut Hits<'a>) {
+fn record_hit<'a>(position: usize, subscriptions: &'a Subscriptions, hits: &mut Hits<'a>) {
     let Some(id) = subscriptions.keys().next() else { return };
-    let (_, places) = hits.entry(*id).or_insert_with(|| (subscriptions, Vec::new()));
-    if places.last() != Some(&place) {
-        places.push(place);
+    let (_, positions) = hits.entry(*id).or_insert_with(|| (subscriptions, Vec::new()));
+    if positions.last() != Some(&position) {
+        positions.push(position);
     }
 }
 

@@ -7,20 +7,20 @@ use std::task::{Context, Poll};
 use futures::Stream;
 
 use super::subscription::{Buffered, Subscription};
-use super::{Hub, Inner};
+use super::{Inner, WatchHub};
 use crate::{Batch, WatchError};
 
 /// Yields the batches of one subscription, and unregisters it when dropped. It returns `Pending` only after yielding
 /// everything published, however much of the window it must scan. Bookmarks rely on that.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    hub: Hub,
+    hub: WatchHub,
     subscription: Arc<Subscription>,
     done: bool,
 }
 
 impl Watcher {
-    pub(super) fn new(hub: Hub, subscription: Arc<Subscription>) -> Self {
+    pub(super) fn new(hub: WatchHub, subscription: Arc<Subscription>) -> Self {
         Self { hub, subscription, done: false }
     }
 }

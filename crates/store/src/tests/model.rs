@@ -110,8 +110,8 @@ fn index_is_exact(state: &State) {
     let view = state.view();
     for node in ["m", "n"] {
         let found: Vec<_> = view.by_index("node", node).collect();
-        let wanted: Vec<_> = view.range("", None).filter(|record| *record.indexes[0].1 == *node).collect();
-        assert_eq!(found, wanted);
+        let expected: Vec<_> = view.range("", None).filter(|record| *record.indexes[0].1 == *node).collect();
+        assert_eq!(found, expected);
     }
 }
 

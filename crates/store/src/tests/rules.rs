@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::suite::{command, put, put_indexed};
 use crate::{
-    Applied, Command, Entry, Growth, Guard, Incarnation, Op, Outcome, RECOVERY_JUMP, Refusal, Revision, State,
+    Applied, Command, CommandRejection, Entry, Growth, Guard, Incarnation, Op, Outcome, RECOVERY_JUMP, Revision, State,
 };
 
 const TERM: u64 = 7;
@@ -58,7 +58,7 @@ fn each_precondition_passes_or_rejects() {
     for (guard, holds) in rows {
         let guards = vec![Guard::Term(TERM), guard.clone()];
         let outcome = apply(&mut before(), &command(9, guards, vec![])).outcome;
-        let refused = Outcome::Refused(Refusal::Guard(1));
+        let refused = Outcome::Refused(CommandRejection::Guard(1));
         let expected = if holds { Outcome::Applied { revision: Revision(2) } } else { refused };
         assert_eq!(outcome, expected, "{guard:?}");
     }
@@ -96,19 +96,19 @@ fn only_changes_create_a_revision() {
 
 #[test]
 fn rejection_names_reason_and_changes_nothing() {
-    let held = Refusal::Claimed { name: "ip".into(), holder: "one".into() };
-    let bounds = Refusal::Ceiling { name: "n".into(), value: 3 };
+    let held = CommandRejection::Claimed { name: "ip".into(), holder: "one".into() };
+    let bounds = CommandRejection::Ceiling { name: "n".into(), value: 3 };
     let rows = [
         (claim("ip", "two"), held),
         (count(1, Some(3)), bounds.clone()),
         (count(-4, None), bounds.clone()),
         (count(i64::MAX, None), bounds),
     ];
-    for (op, refusal) in rows {
+    for (op, rejection) in rows {
         let mut state = before();
         let view = state.view();
         let applied = apply(&mut state, &command(9, vec![], vec![put("/a/x", "2"), op]));
-        assert_eq!((applied.outcome, applied.events.len()), (Outcome::Refused(refusal), 0));
+        assert_eq!((applied.outcome, applied.events.len()), (Outcome::Refused(rejection), 0));
         assert_eq!(state.view(), view);
     }
 }

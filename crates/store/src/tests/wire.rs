@@ -1,12 +1,13 @@
 //! Tests that the stored samples are still read and written identically, and that garbage is rejected.
 
-use std::{env, fs, path::PathBuf};
+use std::path::PathBuf;
+use std::{env, fs};
 
 use proptest::prelude::*;
 
 use crate::suite::{command, put, put_indexed};
 use crate::wire::{CHUNK_LIMIT_BYTES, decode_command, decode_outcome, encode_command, encode_outcome};
-use crate::{Command, Entry, Guard, Op, Outcome, Refusal, Restore, RestoreError, Revision, State};
+use crate::{Command, CommandRejection, Entry, Guard, Op, Outcome, Restore, RestoreError, Revision, State};
 
 /// Set this variable to regenerate the samples, which only a new version should need.
 const WRITE_SAMPLES: &str = "MESH_WRITE_SAMPLES";
@@ -35,9 +36,9 @@ fn every_command() -> Command {
 fn outcomes() -> [Outcome; 4] {
     [
         Outcome::Applied { revision: Revision(300) },
-        Outcome::Refused(Refusal::Guard(2)),
-        Outcome::Refused(Refusal::Claimed { name: "ip".into(), holder: "one".into() }),
-        Outcome::Refused(Refusal::Ceiling { name: "n".into(), value: 3 }),
+        Outcome::Refused(CommandRejection::Guard(2)),
+        Outcome::Refused(CommandRejection::Claimed { name: "ip".into(), holder: "one".into() }),
+        Outcome::Refused(CommandRejection::Ceiling { name: "n".into(), value: 3 }),
     ]
 }
 
@@ -95,7 +96,7 @@ fn rejects_snapshot_with_missing_chunk() {
         let kept = chunks.iter().enumerate().filter(|(place, _)| *place != missing);
         let pushed = kept.map(|(_, chunk)| chunk).try_for_each(|chunk| restore.push(chunk));
         let restored = pushed.and_then(|()| restore.finish());
-        assert!(matches!(restored, Err(RestoreError::Damaged(_) | RestoreError::CutOff(_))), "without {missing}");
+        assert!(matches!(restored, Err(RestoreError::Damaged(_) | RestoreError::Truncated(_))), "without {missing}");
     }
 }
 

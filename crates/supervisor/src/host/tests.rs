@@ -1,6 +1,7 @@
 //! Tests that a host loses no key, retries failures and contains panics.
 
-use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
 
 use tokio::sync::{mpsc, oneshot};
 
@@ -109,11 +110,11 @@ impl Work for Pair {
 fn keys_run_concurrently_but_not_with_themselves() {
     let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
     let system = ActorSystem::open(&runtime).unwrap();
-    let (sender, mut begun) = mpsc::channel(16);
+    let (sender, mut started) = mpsc::channel(16);
     let rules = Rules { name: "pair", deadline: Duration::from_secs(60), resync: None };
     let handle = system.host(rules, move || Pair(sender.clone()));
     let mut next = |expect| {
-        let (key, end) = begun.blocking_recv().unwrap();
+        let (key, end) = started.blocking_recv().unwrap();
         assert_eq!(key, expect);
         end
     };
@@ -152,14 +153,14 @@ fn work_on_own_runtime_blocks_no_other() {
     let one_thread = || Arc::new(runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap());
     let (shared, apart) = (one_thread(), one_thread());
     let system = ActorSystem::open(&shared).unwrap();
-    let ((runs, mut ran), (go_on, told)) = (mpsc::channel(1), std::sync::mpsc::channel());
-    let hog = Arc::new(Hog(apart.handle().clone(), runs, Mutex::new(told)));
+    let ((runs, mut ran), (go_on, received)) = (mpsc::channel(1), std::sync::mpsc::channel());
+    let hog = Arc::new(Hog(apart.handle().clone(), runs, Mutex::new(received)));
     let host = system.host(Rules { name: "hog", deadline: Duration::from_secs(60), resync: None }, move || hog.clone());
     host.refresh(());
     ran.blocking_recv().unwrap();
-    let (answer, answered) = std::sync::mpsc::channel();
-    shared.spawn(async move { answer.send(()) });
-    let answered = answered.recv_timeout(Duration::from_secs(10));
+    let (reply, replied) = std::sync::mpsc::channel();
+    shared.spawn(async move { reply.send(()) });
+    let replied = replied.recv_timeout(Duration::from_secs(10));
     go_on.send(()).unwrap();
-    assert_eq!(answered, Ok(()));
+    assert_eq!(replied, Ok(()));
 }

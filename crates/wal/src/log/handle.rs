@@ -3,16 +3,19 @@
 //! There are two locks, so that readers and appenders never wait for a sync: `inner` guards memory only, and `writer`
 //! is held during disk I/O. Lock order: `writer`, then `inner`.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc, sync::OnceLock, time::Duration, time::Instant};
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::pending::{Chunk, Inner, Room};
+use super::durable_mark::{self, Mark};
+use super::pending::{Chunk, Inner, ReserveLevel};
 use super::recover::{self, Recovery};
 use super::reserve::Reserve;
 use super::wire::kind;
-use super::witness::{self, Mark};
 use super::{AppendError, Config, Position, Record, SyncError};
 use crate::damage::OpenError;
 use crate::disk::{Disk, DiskError};
@@ -58,7 +61,7 @@ impl Drop for SnapshotSpace<'_> {
         let mut writer = self.0.writer.lock();
         writer.reserve.end_snapshot(self.0.disk.as_ref());
         writer.attempted = None;
-        self.0.inner.lock().room = room(&writer.reserve);
+        self.0.inner.lock().space = space(&writer.reserve);
     }
 }
 
@@ -77,7 +80,7 @@ impl Log {
         let (generation, report) = (found.generation, found.report.clone());
         let mut inner = Inner::new(found, keys, salts);
         let reserve = Reserve::open(disk.as_ref(), config.reserve_bytes)?;
-        inner.room = room(&reserve);
+        inner.space = space(&reserve);
         let writer = Writer { generation, witness_ready: false, reserve, attempted: None };
         let (writer, inner, observer) = (Mutex::new(writer), Mutex::new(inner), OnceLock::new());
         Ok((Arc::new(Self { disk, config, writer, inner, observer }), report))
@@ -110,7 +113,7 @@ impl Log {
         if from >= inner.state.next() {
             return Ok(inner.position);
         }
-        inner.note(self.config, kind::TRUNCATE, from, &[])?;
+        inner.append_meta(self.config, kind::TRUNCATE, from, &[])?;
         inner.state.truncate(from);
         Ok(inner.advance())
     }
@@ -126,7 +129,7 @@ impl Log {
         if inner.state.meta.purged.as_ref().is_some_and(|(purged, _)| *purged >= index) {
             return Ok(inner.position);
         }
-        inner.note(self.config, kind::PURGE, index, &mark)?;
+        inner.append_meta(self.config, kind::PURGE, index, &mark)?;
         inner.state.purge(index, mark);
         Ok(inner.advance())
     }
@@ -137,7 +140,7 @@ impl Log {
     /// See [`AppendError`]. The vote is unchanged.
     pub fn set_vote(&self, vote: Bytes) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
-        inner.note(self.config, kind::VOTE, 0, &vote)?;
+        inner.append_meta(self.config, kind::VOTE, 0, &vote)?;
         inner.state.meta.vote = Some(vote);
         Ok(inner.advance())
     }
@@ -148,7 +151,7 @@ impl Log {
     /// See [`AppendError`]. The mark is unchanged.
     pub fn set_committed(&self, committed: Bytes) -> Result<Position, AppendError> {
         let mut inner = self.inner.lock();
-        inner.note(self.config, kind::COMMITTED, 0, &committed)?;
+        inner.append_meta(self.config, kind::COMMITTED, 0, &committed)?;
         inner.state.meta.committed = Some(committed);
         Ok(inner.advance())
     }
@@ -196,7 +199,7 @@ impl Log {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let inner = self.inner.lock();
-        inner.full || inner.room != Room::Whole
+        inner.full || inner.space != ReserveLevel::Intact
     }
 
     /// Returns whether the remaining space is needed for votes and other metadata. Callers should then reject even
@@ -204,7 +207,7 @@ impl Log {
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         let inner = self.inner.lock();
-        inner.full || inner.room == Room::Low
+        inner.full || inner.space == ReserveLevel::Low
     }
 
     /// Sets how many bytes are reserved for the next snapshot, from the next sync on. Without them a log that fills its
@@ -221,7 +224,7 @@ impl Log {
         let is_full = self.is_full();
         writer.reserve.begin_snapshot(self.disk.as_ref(), is_full);
         let mut inner = self.inner.lock();
-        inner.room = room(&writer.reserve);
+        inner.space = space(&writer.reserve);
         if is_full {
             // Only whole segments are freed, and never the newest one.
             inner.close_segment();
@@ -243,17 +246,20 @@ impl Log {
     /// See [`SyncError`].
     pub fn sync(&self) -> Result<Position, SyncError> {
         let mut writer = self.writer.lock();
-        let synced = self.sync_waiting(&mut writer);
+        let synced = self.sync_pending(&mut writer);
         writer.reserve.restore(self.disk.as_ref());
-        let wanted = self.inner.lock().snapshot_bytes;
-        if wanted > 0 && !writer.reserve.is_short() && writer.attempted.replace(wanted) != Some(wanted) {
-            writer.reserve.reserve_for_snapshot(self.disk.as_ref(), wanted);
+        let needed_for_snapshot = self.inner.lock().snapshot_bytes;
+        if needed_for_snapshot > 0
+            && !writer.reserve.is_short()
+            && writer.attempted.replace(needed_for_snapshot) != Some(needed_for_snapshot)
+        {
+            writer.reserve.reserve_for_snapshot(self.disk.as_ref(), needed_for_snapshot);
         }
-        self.inner.lock().room = room(&writer.reserve);
+        self.inner.lock().space = space(&writer.reserve);
         synced
     }
 
-    fn sync_waiting(&self, writer: &mut Writer) -> Result<Position, SyncError> {
+    fn sync_pending(&self, writer: &mut Writer) -> Result<Position, SyncError> {
         let (chunks, position, dead) = {
             let mut inner = self.inner.lock();
             if let Some(failed) = &inner.failed {
@@ -271,8 +277,8 @@ impl Log {
             written => written,
         };
         match written {
-            Ok(()) => self.settle(writer, chunks, position, &dead),
-            Err(error) => Err(self.inner.lock().set_back(chunks, &error)),
+            Ok(()) => self.finish_sync(writer, chunks, position, &dead),
+            Err(error) => Err(self.inner.lock().requeue(chunks, &error)),
         }
     }
 
@@ -281,7 +287,7 @@ impl Log {
         for (at, chunk) in chunks.iter().enumerate() {
             let file = names::segment(chunk.segment);
             if chunk.offset == 0 {
-                create_whole(self.disk.as_ref(), &file, &chunk.bytes)?;
+                create_atomically(self.disk.as_ref(), &file, &chunk.bytes)?;
                 continue;
             }
             self.disk.write_at(&file, chunk.offset, &chunk.bytes)?;
@@ -296,7 +302,7 @@ impl Log {
         Ok(())
     }
 
-    fn settle(
+    fn finish_sync(
         &self,
         writer: &mut Writer,
         mut chunks: VecDeque<Chunk>,
@@ -325,7 +331,7 @@ impl Log {
 
     /// Deletes a segment durably before the next one, so that a crash never leaves a gap.
     fn drop_segment(&self, number: u64) -> Result<(), DiskError> {
-        names::remove_if_there(self.disk.as_ref(), &names::segment(number))?;
+        names::remove_if_exists(self.disk.as_ref(), &names::segment(number))?;
         self.disk.sync_directory()?;
         let mut inner = self.inner.lock();
         inner.state.remove_segment(number);
@@ -334,29 +340,29 @@ impl Log {
     }
 }
 
-fn room(reserve: &Reserve) -> Room {
+fn space(reserve: &Reserve) -> ReserveLevel {
     match (reserve.is_low(), reserve.is_short()) {
-        (true, _) => Room::Low,
-        (false, true) => Room::Short,
-        (false, false) => Room::Whole,
+        (true, _) => ReserveLevel::Low,
+        (false, true) => ReserveLevel::Short,
+        (false, false) => ReserveLevel::Intact,
     }
 }
 
 impl Writer {
     /// Writes the durable mark. A failure only weakens the distinction between corruption and a torn tail.
     fn mark(&mut self, disk: &dyn Disk, mark: Mark) {
-        self.witness_ready = self.witness_ready || witness::prepare(disk).is_ok();
+        self.witness_ready = self.witness_ready || durable_mark::prepare(disk).is_ok();
         if self.witness_ready {
             self.generation += 1;
-            let _ = witness::write(disk, self.generation, mark);
+            let _ = durable_mark::write(disk, self.generation, mark);
         }
     }
 }
 
 /// Creates a file atomically and durably.
-fn create_whole(disk: &dyn Disk, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
+fn create_atomically(disk: &dyn Disk, file: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = names::temporary(file);
-    names::remove_if_there(disk, &temporary)?;
+    names::remove_if_exists(disk, &temporary)?;
     disk.create(&temporary)?;
     disk.write_at(&temporary, 0, bytes)?;
     disk.sync(&temporary)?;

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use super::recover::{End, Found};
+use super::durable_mark::Mark;
+use super::recover::{End, RecoveredLog};
 use super::state::{Location, State};
 use super::wire::{Checkpoint, kind};
-use super::witness::Mark;
 use super::{AppendError, Config, MAX_MARK, Position, Record, SyncError};
 use crate::disk::DiskError;
-use crate::envelope::{FRAME_OVERHEAD, FileHeader, FileKey, FileKind, MAX_PAYLOAD, Place};
+use crate::envelope::{FRAME_OVERHEAD, FileHeader, FileKey, FileKind, FrameMeta, MAX_PAYLOAD};
 use crate::keys::{KeyRing, Salts};
 
 /// Maximum size of a write buffer that is reused. Larger ones are freed.
-const KEPT_BUFFER: usize = 1 << 20;
+const MAX_REUSED_BUFFER: usize = 1 << 20;
 
 /// How much of the log's disk reserve is left.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Room {
+pub(super) enum ReserveLevel {
     #[default]
-    Whole,
+    Intact,
     /// Part of it is in use.
     Short,
     /// More than half is in use.
@@ -46,7 +46,7 @@ pub(super) struct Inner {
     pub(super) durable: Position,
     /// Whether the last sync failed because the disk is full.
     pub(super) full: bool,
-    pub(super) room: Room,
+    pub(super) space: ReserveLevel,
     /// The space that the next snapshot needs, in bytes.
     pub(super) snapshot_bytes: u64,
     pub(super) failed: Option<Arc<str>>,
@@ -69,7 +69,7 @@ pub(super) struct Chunk {
 
 impl Inner {
     /// Creates the state from a recovered log, with no pending changes.
-    pub(super) fn new(found: Found, keys: KeyRing, salts: Salts) -> Self {
+    pub(super) fn new(found: RecoveredLog, keys: KeyRing, salts: Salts) -> Self {
         let end = found.end;
         Self {
             state: found.state,
@@ -86,7 +86,7 @@ impl Inner {
             position: Position(0),
             durable: Position(0),
             full: false,
-            room: Room::default(),
+            space: ReserveLevel::default(),
             snapshot_bytes: 0,
             failed: None,
         }
@@ -120,7 +120,13 @@ impl Inner {
     }
 
     /// Appends a metadata frame.
-    pub(super) fn note(&mut self, config: Config, kind: u8, index: u64, payload: &[u8]) -> Result<(), AppendError> {
+    pub(super) fn append_meta(
+        &mut self,
+        config: Config,
+        kind: u8,
+        index: u64,
+        payload: &[u8],
+    ) -> Result<(), AppendError> {
         let bytes = payload.len();
         if bytes > MAX_MARK {
             return Err(AppendError::TooLarge { bytes, limit: MAX_MARK });
@@ -171,8 +177,8 @@ impl Inner {
             self.chunks.push_back(Chunk { segment, offset, bytes: std::mem::take(&mut self.spare) });
         }
         let chunk = self.chunks.back_mut().expect("a chunk was just added");
-        let place = Place { kind, sequence: frames, index, synced: self.synced, offset };
-        self.file_keys[&segment].seal(place, payload, &mut chunk.bytes);
+        let meta = FrameMeta { kind, sequence: frames, index, synced: self.synced, offset };
+        self.file_keys[&segment].seal(meta, payload, &mut chunk.bytes);
         let size = payload.len() + FRAME_OVERHEAD;
         self.waiting += size;
         self.end = End { number: segment, offset: offset + size as u64, frames: frames + 1 };
@@ -203,14 +209,14 @@ impl Inner {
     }
 
     pub(super) fn keep_buffer(&mut self, mut buffer: Vec<u8>) {
-        if buffer.capacity() <= KEPT_BUFFER {
+        if buffer.capacity() <= MAX_REUSED_BUFFER {
             buffer.clear();
             self.spare = buffer;
         }
     }
 
     /// Requeues chunks that could not be written, ahead of any newer ones.
-    pub(super) fn set_back(&mut self, mut chunks: VecDeque<Chunk>, error: &DiskError) -> SyncError {
+    pub(super) fn requeue(&mut self, mut chunks: VecDeque<Chunk>, error: &DiskError) -> SyncError {
         chunks.append(&mut self.chunks);
         self.chunks = chunks;
         if matches!(error, DiskError::Full { .. }) {

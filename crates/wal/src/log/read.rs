@@ -1,6 +1,7 @@
 //! Reads records from the cache, or from their segment with verification.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,10 +22,10 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Record>, ReadError> {
-        self.plan(range, max_bytes)?.into_iter().map(|wanted| self.fetch(wanted)).collect()
+        self.plan(range, max_bytes)?.into_iter().map(|planned| self.fetch(planned)).collect()
     }
 
-    fn plan(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Wanted>, ReadError> {
+    fn plan(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<PlannedRead>, ReadError> {
         let inner = self.inner.lock();
         let first = inner.state.first();
         if range.start < first && range.start < range.end {
@@ -39,17 +40,17 @@ impl Log {
                 break;
             }
             let key = inner.file_keys.get(&location.segment).cloned();
-            plan.push(Wanted { index, location, cached, key });
+            plan.push(PlannedRead { index, location, cached, key });
         }
         Ok(plan)
     }
 
-    fn fetch(&self, wanted: Wanted) -> Result<Record, ReadError> {
-        let index = wanted.index;
-        if let Some(payload) = wanted.cached {
+    fn fetch(&self, planned: PlannedRead) -> Result<Record, ReadError> {
+        let index = planned.index;
+        if let Some(payload) = planned.cached {
             return Ok(Record { index, payload });
         }
-        let Location { segment, offset, length } = wanted.location;
+        let Location { segment, offset, length } = planned.location;
         let file = names::segment(segment);
         let damage = |what| Damage { file: file.clone(), offset, index: Some(index), what };
         let mut bytes = vec![0; length as usize + FRAME_OVERHEAD];
@@ -60,7 +61,7 @@ impl Log {
                 return Err(if index < first { ReadError::Purged { index, first } } else { error.into() });
             }
         }
-        let key = wanted.key.ok_or_else(|| damage("its segment is gone"))?;
+        let key = planned.key.ok_or_else(|| damage("its segment is gone"))?;
         match key.open(offset, &mut bytes) {
             Ok((frame, payload)) if frame.kind == kind::APPEND && frame.index == index => {
                 Ok(Record { index, payload: Bytes::copy_from_slice(payload) })
@@ -71,7 +72,7 @@ impl Log {
 }
 
 /// One record to be read.
-struct Wanted {
+struct PlannedRead {
     index: u64,
     location: Location,
     cached: Option<Bytes>,

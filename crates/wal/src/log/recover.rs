@@ -7,9 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Record;
+use super::durable_mark::{self, Mark};
 use super::state::{Location, State};
 use super::wire::{Checkpoint, kind};
-use super::witness::{self, Mark};
 use crate::damage::{OpenError, damaged, open_header};
 use crate::disk::{Disk, DiskError};
 use crate::envelope::{
@@ -50,7 +50,7 @@ pub(crate) struct End {
 }
 
 /// A recovered log.
-pub(super) struct Found {
+pub(super) struct RecoveredLog {
     pub(super) state: State,
     pub(super) file_keys: BTreeMap<u64, Arc<FileKey>>,
     pub(super) end: End,
@@ -59,7 +59,7 @@ pub(super) struct Found {
 }
 
 /// A segment's key and checkpoint.
-struct Head {
+struct SegmentHead {
     number: u64,
     file: String,
     key: Arc<FileKey>,
@@ -67,17 +67,23 @@ struct Head {
 }
 
 /// Reads the whole log. Changes nothing until all of it is verified.
-pub(super) fn run(disk: &dyn Disk, keys: &KeyRing, cache_bytes: usize) -> Result<Found, OpenError> {
-    let (numbers, temporaries) = survey(disk)?;
-    let (generation, mark) = witness::read(disk)?;
+pub(super) fn run(disk: &dyn Disk, keys: &KeyRing, cache_bytes: usize) -> Result<RecoveredLog, OpenError> {
+    let (numbers, temporaries) = list_files(disk)?;
+    let (generation, mark) = durable_mark::read(disk)?;
     check_presence(&numbers, mark)?;
-    let heads: Vec<Head> = numbers.iter().map(|number| Head::read(disk, keys, *number)).collect::<Result<_, _>>()?;
+    let heads: Vec<SegmentHead> =
+        numbers.iter().map(|number| SegmentHead::read(disk, keys, *number)).collect::<Result<_, _>>()?;
     let mut state = State::default();
     if let Some(Checkpoint { meta, first, next, .. }) = heads.first().map(|head| &head.checkpoint) {
         state.assume(meta.clone(), *first, *next);
     }
-    let mut found =
-        Found { state, file_keys: BTreeMap::new(), end: End::default(), generation, report: Recovery::default() };
+    let mut found = RecoveredLog {
+        state,
+        file_keys: BTreeMap::new(),
+        end: End::default(),
+        generation,
+        report: Recovery::default(),
+    };
     for (at, head) in heads.iter().enumerate() {
         found.replay(disk, head, heads.get(at + 1), mark, cache_bytes)?;
     }
@@ -85,21 +91,21 @@ pub(super) fn run(disk: &dyn Disk, keys: &KeyRing, cache_bytes: usize) -> Result
         return Err(damaged(&head.file, 0, Some(index), "an earlier segment with this record is missing"));
     }
     for name in temporaries {
-        names::remove_if_there(disk, &name)?;
+        names::remove_if_exists(disk, &name)?;
     }
-    found.settle(disk, mark)?;
+    found.make_durable(disk, mark)?;
     Ok(found)
 }
 
 /// Lists the segment numbers in order, and the log's leftover temporary files.
-fn survey(disk: &dyn Disk) -> Result<(Vec<u64>, Vec<String>), OpenError> {
+fn list_files(disk: &dyn Disk) -> Result<(Vec<u64>, Vec<String>), OpenError> {
     let (mut numbers, mut temporaries) = (Vec::new(), Vec::new());
     for file in disk.list()? {
         match names::classify(&file) {
             Name::Segment(number) => numbers.push(number),
             Name::Temporary if file.starts_with("log-") => temporaries.push(file),
             Name::Unknown => return Err(OpenError::UnknownFile { file }),
-            Name::Lock | Name::Witness | Name::Snapshot(_) | Name::Temporary | Name::Foreign => {}
+            Name::Lock | Name::DurableMark | Name::Snapshot(_) | Name::Temporary | Name::Foreign => {}
         }
     }
     numbers.sort_unstable();
@@ -116,7 +122,7 @@ fn check_presence(numbers: &[u64], mark: Mark) -> Result<(), OpenError> {
     }
 }
 
-impl Head {
+impl SegmentHead {
     fn read(disk: &dyn Disk, keys: &KeyRing, number: u64) -> Result<Self, OpenError> {
         let file = names::segment(number);
         let mut bytes = vec![0; FILE_HEADER + FRAME_OVERHEAD + MAX_CHECKPOINT];
@@ -133,13 +139,13 @@ impl Head {
     }
 }
 
-impl Found {
+impl RecoveredLog {
     /// Replays one segment and checks where it ends.
     fn replay(
         &mut self,
         disk: &dyn Disk,
-        head: &Head,
-        next: Option<&Head>,
+        head: &SegmentHead,
+        next: Option<&SegmentHead>,
         mark: Mark,
         cache_bytes: usize,
     ) -> Result<(), OpenError> {
@@ -176,7 +182,7 @@ impl Found {
     }
 
     /// Applies valid frames up to `limit`, and returns where the first invalid one starts.
-    fn scan(&mut self, head: &Head, bytes: &mut [u8], limit: u64) -> Result<End, OpenError> {
+    fn scan(&mut self, head: &SegmentHead, bytes: &mut [u8], limit: u64) -> Result<End, OpenError> {
         let mut end = End { number: head.number, offset: FILE_HEADER as u64, frames: 0 };
         while end.offset < limit {
             let at = end.offset as usize;
@@ -214,7 +220,7 @@ impl Found {
 
     /// Makes the recovered data durable. Data left by a crashed process may be only in the page cache, where pages
     /// whose sync failed look clean. So the bytes after the mark are rewritten in place and synced.
-    fn settle(&mut self, disk: &dyn Disk, mark: Mark) -> Result<(), DiskError> {
+    fn make_durable(&mut self, disk: &dyn Disk, mark: Mark) -> Result<(), DiskError> {
         if self.end.number == 0 {
             return Ok(());
         }

@@ -26,8 +26,8 @@ pub(super) struct Reserve {
 impl Reserve {
     /// Reserves the log's share if there is space. Space reserved before a restart stays reserved.
     pub(super) fn open(disk: &dyn Disk, whole: u64) -> Result<Self, DiskError> {
-        let wanted = || disk.length(names::RESERVE).unwrap_or(0).max(whole);
-        let total = if whole == 0 { 0 } else { disk.set_aside(wanted())? };
+        let target = || disk.length(names::RESERVE).unwrap_or(0).max(whole);
+        let total = if whole == 0 { 0 } else { disk.reserve(target())? };
         Ok(Self { whole, left: total.min(whole), snapshot: total.saturating_sub(whole), before_snapshot: None })
     }
 
@@ -43,7 +43,7 @@ impl Reserve {
 
     /// Changes both shares, or neither. After a failure the caller continues as on a full disk.
     fn resize(&mut self, disk: &dyn Disk, left: u64, snapshot: u64) -> bool {
-        let resized = disk.set_aside(left + snapshot).is_ok_and(|total| total == left + snapshot);
+        let resized = disk.reserve(left + snapshot).is_ok_and(|total| total == left + snapshot);
         if resized {
             (self.left, self.snapshot) = (left, snapshot);
         }

@@ -1,16 +1,19 @@
 //! An HTTP/2 connection to an API server, authenticated by an administrator's kubeconfig.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
+use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use base64::Engine;
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
 use http_body_util::{BodyExt, Full};
-use hyper::{body::Incoming, client::conn::http2};
+use hyper::body::Incoming;
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde_json::Value;
 use tokio::net::TcpStream;
 
@@ -100,8 +103,8 @@ impl Client {
         if response.status().is_success() {
             return Ok(response);
         }
-        let (status, words) = (response.status(), response.into_body().collect().await?.to_bytes());
-        Err(anyhow!("{status}: {}", String::from_utf8_lossy(&words)))
+        let (status, message) = (response.status(), response.into_body().collect().await?.to_bytes());
+        Err(anyhow!("{status}: {}", String::from_utf8_lossy(&message)))
     }
 
     /// Sends a request, reads the whole response and returns its length.
@@ -109,9 +112,9 @@ impl Client {
     /// # Errors
     /// See [`Client::send`].
     pub(crate) async fn call(&self, method: Method, path: &str, media: &str, body: Bytes) -> Result<usize> {
-        let answer = self.send(method, path, media, body).await?.into_body().collect().await?.to_bytes();
-        ensure!(!answer.is_empty(), "the response is empty");
-        Ok(answer.len())
+        let response_body = self.send(method, path, media, body).await?.into_body().collect().await?.to_bytes();
+        ensure!(!response_body.is_empty(), "the response is empty");
+        Ok(response_body.len())
     }
 
     /// Sends a request and parses the JSON response.
@@ -119,8 +122,8 @@ impl Client {
     /// # Errors
     /// See [`Client::send`].
     pub(crate) async fn json(&self, method: Method, path: &str, body: Bytes) -> Result<Value> {
-        let answer = self.send(method, path, JSON, body).await?;
-        Ok(serde_json::from_slice(&answer.into_body().collect().await?.to_bytes())?)
+        let response_body = self.send(method, path, JSON, body).await?;
+        Ok(serde_json::from_slice(&response_body.into_body().collect().await?.to_bytes())?)
     }
 
     /// Returns a collection's current resource version.
@@ -149,7 +152,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if it does not appear.
-    pub(crate) async fn account(&self, namespace: &str) -> Result<()> {
+    pub(crate) async fn wait_for_service_account(&self, namespace: &str) -> Result<()> {
         let path = format!("{NAMESPACES}/{namespace}/serviceaccounts");
         let follow = format!("{path}?watch=true&timeoutSeconds=60&fieldSelector=metadata.name%3Ddefault");
         // A watch without a resource version starts with the existing objects.

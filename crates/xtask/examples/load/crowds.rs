@@ -9,12 +9,10 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::task::JoinSet;
 
-use crate::{
-    Target,
-    client::{Client, JSON},
-    requests::spread,
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::client::{Client, JSON};
+use crate::requests::spread;
+use crate::sample::{Sample, cpu_microseconds};
 
 const NAMESPACE: &str = "crowd";
 const COLLECTION: &str = "/api/v1/namespaces/crowd/configmaps";
@@ -35,7 +33,7 @@ pub(crate) async fn fill(target: &Target) -> Result<Sample> {
 /// Runs `count` watchers from the current revision. An operation is one event delivered to one watcher.
 pub(crate) async fn watchers(target: &Target) -> Result<Sample> {
     let from = target.client.revision(COLLECTION).await?;
-    let watches = ask(target, &format!("watch=true&resourceVersion={from}")).await?;
+    let watches = open_requests(target, &format!("watch=true&resourceVersion={from}")).await?;
     let readers: JoinSet<_> = watches.into_iter().map(|watch| read_lines(watch, CREATES)).collect();
     let all = async {
         create(target, CREATES).await?;
@@ -46,7 +44,7 @@ pub(crate) async fn watchers(target: &Target) -> Result<Sample> {
 
 /// Opens `count` watches that request the initial state and never read it.
 pub(crate) async fn stalled(target: &Target) -> Result<Sample> {
-    let _watches = ask(target, "watch=true").await?;
+    let _watches = open_requests(target, "watch=true").await?;
     let wait = async {
         tokio::time::sleep(target.limit).await;
         create(target, CREATES).await
@@ -57,7 +55,8 @@ pub(crate) async fn stalled(target: &Target) -> Result<Sample> {
 /// Starts `count` lists before it reads any of them.
 pub(crate) async fn lists(target: &Target) -> Result<Sample> {
     let all = async {
-        let readers: JoinSet<_> = ask(target, "").await?.into_iter().map(|list| read_lines(list, 1)).collect();
+        let readers: JoinSet<_> =
+            open_requests(target, "").await?.into_iter().map(|list| read_lines(list, 1)).collect();
         readers.join_all().await.into_iter().collect()
     };
     measure(target, target.count, all).await
@@ -77,21 +76,21 @@ async fn create(target: &Target, count: u64) -> Result<()> {
 }
 
 /// Sends the same query `count` times and returns the unread response bodies.
-async fn ask(target: &Target, query: &str) -> Result<Vec<Incoming>> {
-    let (path, mut answers) = (format!("{COLLECTION}?{query}"), Vec::new());
+async fn open_requests(target: &Target, query: &str) -> Result<Vec<Incoming>> {
+    let (path, mut bodies) = (format!("{COLLECTION}?{query}"), Vec::new());
     for _ in 0..CONNECTIONS {
         let client = Client::connect(&target.server, &target.identity).await?;
         for _ in 0..target.count / CONNECTIONS {
-            answers.push(client.send(Method::GET, &path, JSON, Bytes::new()).await?.into_body());
+            bodies.push(client.send(Method::GET, &path, JSON, Bytes::new()).await?.into_body());
         }
     }
-    Ok(answers)
+    Ok(bodies)
 }
 
-async fn read_lines(mut answer: Incoming, lines: u64) -> Result<()> {
+async fn read_lines(mut body: Incoming, lines: u64) -> Result<()> {
     let mut read = 0;
     while read < lines {
-        let data = answer.frame().await.context("a response ended early")??.into_data().unwrap_or_default();
+        let data = body.frame().await.context("a response ended early")??.into_data().unwrap_or_default();
         read += data.iter().filter(|byte| **byte == b'\n').count() as u64;
     }
     Ok(())

@@ -5,7 +5,10 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::{Target, client::JSON, requests::measure, sample::Sample};
+use crate::Target;
+use crate::client::JSON;
+use crate::requests::measure;
+use crate::sample::Sample;
 
 const NAMESPACE: &str = "load";
 

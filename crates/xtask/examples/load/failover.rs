@@ -1,13 +1,12 @@
 //! Measures how long writes are unavailable after the leader is killed.
 
-use std::{process::Command, time::Instant};
+use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::{
-    Target,
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::sample::{Sample, cpu_microseconds};
 
 /// The namespace for the writes.
 const NAMESPACE: &str = "failover";

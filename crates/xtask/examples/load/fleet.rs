@@ -1,23 +1,22 @@
 //! Operations on a large cluster. Each waits until the API shows that it has completed.
 
-use std::{collections::HashMap, time::Instant};
+use std::collections::HashMap;
+use std::time::Instant;
 
 use anyhow::Result;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::{
-    Target,
-    client::{Client, JSON},
-    events::Events,
-    sample::Sample,
-};
+use crate::Target;
+use crate::client::{Client, JSON};
+use crate::events::Events;
+use crate::sample::Sample;
 
 /// Replicas per Deployment. Each Deployment also has a Service.
 const REPLICAS: u64 = 6;
 
 /// Deployments per namespace.
-const NEIGHBOURS: u64 = 10;
+const PER_NAMESPACE: u64 = 10;
 
 /// Waits until `count` nodes are Ready.
 pub(crate) async fn nodes(target: &Target) -> Result<Sample> {
@@ -48,8 +47,8 @@ where
     F: Future<Output = Result<()>>,
 {
     let start = Instant::now();
-    for first in (0..target.count).step_by(NEIGHBOURS as usize) {
-        let wave = first..target.count.min(first + NEIGHBOURS);
+    for first in (0..target.count).step_by(PER_NAMESPACE as usize) {
+        let wave = first..target.count.min(first + PER_NAMESPACE);
         for number in wave.clone() {
             change(target.client.clone(), number).await?;
         }
@@ -73,7 +72,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn namespace(number: u64) -> String {
-    format!("team-{}", number / NEIGHBOURS)
+    format!("team-{}", number / PER_NAMESPACE)
 }
 
 async fn create(client: Client, number: u64) -> Result<()> {
@@ -104,7 +103,7 @@ async fn rolled_out(target: &Target, namespace: &str, count: u64, generation: u6
 
 /// Waits until exactly `expected` objects in a collection satisfy `is`. Relists when the watch ends, as an informer
 /// does.
-async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, wanted: u64) -> Result<Sample> {
+async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, expected: u64) -> Result<Sample> {
     let start = Instant::now();
     loop {
         let mut events = Events::with_state(&target.client, collection).await?;
@@ -113,8 +112,8 @@ async fn until(target: &Target, collection: &str, is: impl Fn(&Value) -> bool, w
             is_whole |= kind == "BOOKMARK";
             let now = u64::from(kind != "DELETED" && is(&object));
             count = count + now - all.insert(object["metadata"]["uid"].to_string(), now).unwrap_or(0);
-            if is_whole && count == wanted {
-                return Ok(Sample::new(wanted, Vec::new(), start.elapsed(), 0));
+            if is_whole && count == expected {
+                return Ok(Sample::new(expected, Vec::new(), start.elapsed(), 0));
             }
         }
     }

@@ -25,7 +25,7 @@ use client::{Client, Identity, JSON, PROTOBUF};
 use sample::Sample;
 
 /// Overall timeout for a load.
-const PATIENCE: Duration = Duration::from_secs(3600);
+const TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The server to load, and the load's parameters.
 struct Target {
@@ -54,7 +54,7 @@ async fn main() -> Result<()> {
         count: count.parse()?,
         limit: Duration::from_secs(seconds.parse()?),
     };
-    let sample = tokio::time::timeout(PATIENCE, run(what, &target)).await??;
+    let sample = tokio::time::timeout(TIMEOUT, run(what, &target)).await??;
     println!("{}", serde_json::to_string(&sample)?);
     Ok(())
 }

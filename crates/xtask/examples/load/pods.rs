@@ -8,12 +8,10 @@ use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::{
-    Target,
-    client::JSON,
-    events::Events,
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::client::JSON;
+use crate::events::Events;
+use crate::sample::{Sample, cpu_microseconds};
 
 /// The image, which is already imported on the nodes.
 const IMAGE: &str = "mesh.test/busybox:1";
@@ -28,7 +26,7 @@ const STREAM_PERIOD: Duration = Duration::from_millis(100);
 /// # Errors
 /// Fails if a request fails.
 pub(crate) async fn stream(target: &Target) -> Result<Sample> {
-    target.client.account("default").await?;
+    target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
     let (start, cpu, mut ticks) =
         (Instant::now(), cpu_microseconds(&target.pids)?, tokio::time::interval(STREAM_PERIOD));
@@ -54,7 +52,7 @@ pub(crate) async fn stream(target: &Target) -> Result<Sample> {
 /// # Errors
 /// Fails if a pod fails.
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
-    target.client.account("default").await?;
+    target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
     let (start, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
     // The first pod is a warm-up and is not counted.
@@ -79,7 +77,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
 /// # Errors
 /// Fails if a pod fails.
 pub(crate) async fn place(target: &Target) -> Result<Sample> {
-    target.client.account("default").await?;
+    target.client.wait_for_service_account("default").await?;
     let mut events = Events::of(&target.client, PODS).await?;
     let (start, mut latencies) = (Instant::now(), Vec::new());
     for node in 1..=target.count {

@@ -1,24 +1,18 @@
 //! Request loads on 1 KiB ConfigMaps: [`create`], [`get`], [`patch`] and [`list`].
 
-use std::{
-    future::Future,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Instant,
-};
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
 
 use anyhow::Result;
 use bytes::Bytes;
 use http::Method;
 use tokio::task::JoinSet;
 
-use crate::{
-    Target,
-    client::{Client, JSON},
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::client::{Client, JSON};
+use crate::sample::{Sample, cpu_microseconds};
 
 /// The ConfigMaps' namespace.
 const NAMESPACE: &str = "load";

@@ -1,6 +1,7 @@
 //! Measures pod scheduling through the API. The Nodes are only objects, so no pod runs.
 
-use std::{collections::HashMap, time::Instant};
+use std::collections::HashMap;
+use std::time::Instant;
 
 use anyhow::{Context, Result};
 use bytes::Bytes;
@@ -8,12 +9,10 @@ use http::Method;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::{
-    Target,
-    client::{Client, JSON},
-    events::Events,
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::client::{Client, JSON};
+use crate::events::Events;
+use crate::sample::{Sample, cpu_microseconds};
 
 /// Number of fake Nodes.
 const NODES: u64 = 100;
@@ -32,7 +31,7 @@ const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/le
 pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let client = &target.client;
     client.create_namespace("schedule").await?;
-    client.account("schedule").await?;
+    client.wait_for_service_account("schedule").await?;
     for number in 0..NODES {
         node(client, number).await?;
     }
@@ -86,15 +85,18 @@ fn pod(name: &str) -> Bytes {
 /// Creates a Ready Node and its Lease, as a kubelet would.
 async fn node(client: &Client, number: u64) -> Result<()> {
     let name = format!("fake-{number}");
-    let room = json!({ "cpu": "32", "memory": "256Gi", "pods": "110" });
+    let capacity = json!({ "cpu": "32", "memory": "256Gi", "pods": "110" });
     let labels = json!({ "kubernetes.io/hostname": name, "topology.kubernetes.io/zone": format!("z{}", number % 3) });
     let ready = json!({ "type": "Ready", "status": "True", "reason": "KubeletReady" });
-    let status = json!({ "capacity": room, "allocatable": room, "conditions": [ready] });
+    let status = json!({ "capacity": capacity, "allocatable": capacity, "conditions": [ready] });
     let object =
         json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": name, "labels": labels }, "status": status });
     let made = client.json(Method::POST, "/api/v1/nodes", object.to_string().into()).await?;
     // Use the server's clock.
-    let now = made["metadata"]["creationTimestamp"].as_str().context("the Node has no creation timestamp")?.replace('Z', ".000000Z");
+    let now = made["metadata"]["creationTimestamp"]
+        .as_str()
+        .context("the Node has no creation timestamp")?
+        .replace('Z', ".000000Z");
     let spec = json!({ "holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": now });
     let lease =
         json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": name }, "spec": spec });

@@ -3,17 +3,13 @@
 use std::time::Instant;
 
 use anyhow::{Context, Result};
-use tokio::{
-    sync::mpsc::{Sender, channel},
-    task::JoinSet,
-};
+use tokio::sync::mpsc::{Sender, channel};
+use tokio::task::JoinSet;
 
-use crate::{
-    Target,
-    client::Client,
-    events::Events,
-    sample::{Sample, cpu_microseconds},
-};
+use crate::Target;
+use crate::client::Client;
+use crate::events::Events;
+use crate::sample::{Sample, cpu_microseconds};
 
 /// The namespace for the objects.
 const NAMESPACE: &str = "watched";
@@ -40,7 +36,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     for _ in 0..CONNECTIONS {
         let connection = Client::connect(&target.server, &target.identity).await?;
         for _ in 0..target.count / CONNECTIONS {
-            watchers.spawn(tell(Events::of(&connection, &collection).await?, sender.clone()));
+            watchers.spawn(report_events(Events::of(&connection, &collection).await?, sender.clone()));
         }
     }
     let watching = watchers.len();
@@ -58,7 +54,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
 }
 
 /// Reports when each of our objects is seen. Skips the objects that controllers add to the namespace.
-async fn tell(mut events: Events, sender: Sender<Instant>) {
+async fn report_events(mut events: Events, sender: Sender<Instant>) {
     while let Ok((_, object)) = events.next().await {
         let ours = object["metadata"]["name"].as_str().is_some_and(|name| name.starts_with(PREFIX));
         if ours && sender.send(Instant::now()).await.is_err() {

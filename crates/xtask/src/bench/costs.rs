@@ -1,10 +1,15 @@
 //! Benchmarks of a node's memory and CPU time, idle and under load, and of the scheduler alone.
 
-use std::{process::Command, thread::sleep, time::Duration};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::{lab::Lab, row::Measured, said, sample::cpu_microseconds};
+use super::lab::Lab;
+use super::output_of;
+use super::row::Measurement;
+use super::sample::cpu_microseconds;
 
 /// Time for startup work to finish before idle usage is measured.
 const SETTLE: Duration = Duration::from_secs(10);
@@ -20,41 +25,41 @@ const PODS: u32 = 2_000;
 const SPARE: u16 = 1;
 
 /// Measures one process of an idle node, in a two-node cluster that can run pods.
-pub(crate) fn idle(lab: &mut Lab, part: &str) -> Result<Measured> {
+pub(crate) fn idle(lab: &mut Lab, part: &str) -> Result<Measurement> {
     let pid = lab.sandbox()?.pid(1, part)?;
     // measured: resource usage over time is the subject of this benchmark
     sleep(SETTLE);
     let before = cpu_microseconds(&[pid])?;
     sleep(IDLE);
     let cpu = (cpu_microseconds(&[pid])? - before) as f64 / 1e3 / IDLE.as_secs_f64();
-    Ok(Measured { value: resident(pid)?, cpu, note: "two nodes, no pods".into(), ..Measured::default() })
+    Ok(Measurement { value: resident(pid)?, cpu, note: "two nodes, no pods".into(), ..Measurement::default() })
 }
 
 /// Measures the memory of the node that served the request benchmarks, after more load.
-pub(crate) fn loaded(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn loaded(lab: &mut Lab) -> Result<Measurement> {
     let sample = lab.load("create", 64)?;
     let pid = lab.node()?.pid()?;
     let note = format!("{} more ConfigMaps of 1 KiB", sample.operations);
-    Ok(Measured { value: resident(pid)?, cpu: sample.cpu, note, ..Measured::default() })
+    Ok(Measurement { value: resident(pid)?, cpu: sample.cpu, note, ..Measurement::default() })
 }
 
 /// Measures the scheduler crate placing pods sequentially.
-pub(crate) fn scheduler_alone(lab: &mut Lab) -> Result<Measured> {
-    let printed = said(&mut Command::new(&lab.programs.scheduler))?;
+pub(crate) fn scheduler_alone(lab: &mut Lab) -> Result<Measurement> {
+    let printed = output_of(&mut Command::new(&lab.programs.scheduler))?;
     let line = printed.lines().next().context("the scheduler benchmark printed nothing")?;
     let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
     let [pods, nodes, value, cpu] = numbers[..] else { anyhow::bail!("unexpected output: {line}") };
-    Ok(Measured { value, cpu, note: format!("{pods} pods on {nodes} nodes"), ..Measured::default() })
+    Ok(Measurement { value, cpu, note: format!("{pods} pods on {nodes} nodes"), ..Measurement::default() })
 }
 
 /// Measures creating and binding pods through the API, on a dedicated node.
-pub(crate) fn scheduler(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn scheduler(lab: &mut Lab) -> Result<Measurement> {
     let mut node = lab.spare(SPARE);
     node.start(None)?;
     node.ready()?;
-    let sample = lab.load_at("schedule", PODS, &node.server, &node.ask(&["kubeconfig"])?, &[node.pid()?])?;
+    let sample = lab.load_at("schedule", PODS, &node.server, &node.cli(&["kubeconfig"])?, &[node.pid()?])?;
     node.wipe()?;
-    Ok(Measured { note: "create included, 100 nodes".into(), ..Measured::rate(&sample) })
+    Ok(Measurement { note: "create included, 100 nodes".into(), ..Measurement::rate(&sample) })
 }
 
 /// Returns a process's resident memory in MiB.
@@ -63,10 +68,10 @@ pub(super) fn resident(pid: u32) -> Result<f64> {
 }
 
 /// Returns a memory field of `proc_pid_status(5)` in MiB.
-pub(super) fn memory(pid: u32, figure: &str) -> Result<f64> {
+pub(super) fn memory(pid: u32, field: &str) -> Result<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).context("the process has exited")?;
-    let line = status.lines().find_map(|line| line.strip_prefix(figure)?.strip_prefix(':'));
-    let line = line.with_context(|| format!("no {figure}"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'));
+    let line = line.with_context(|| format!("no {field}"))?;
     let kib: f64 = line.trim().trim_end_matches("kB").trim().parse()?;
     Ok(kib / 1024.0)
 }

@@ -1,21 +1,17 @@
 //! Measures how long a machine that lost power keeps receiving a Service's connections.
 
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use super::{
-    lab::Lab,
-    node::{QUORUM_LIMIT, eventually},
-    row::Measured,
-    said,
-    sandbox::Sandbox,
-    times::repeat,
-    traffic::inside,
-};
+use super::lab::Lab;
+use super::node::{QUORUM_LIMIT, eventually};
+use super::output_of;
+use super::row::Measurement;
+use super::sandbox::Sandbox;
+use super::times::repeat;
+use super::traffic::inside;
 
 /// A Service with a pod on each of three nodes.
 const OBJECTS: &str = include_str!("death.yaml");
@@ -24,11 +20,11 @@ const OBJECTS: &str = include_str!("death.yaml");
 const SPREAD: Duration = Duration::from_secs(1);
 
 /// Uses a new cluster for each run, because a node that failed before has a longer hold-down time.
-pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn run(lab: &mut Lab) -> Result<Measurement> {
     let mut turn = 0;
     repeat(lab.repeats, || {
         turn += 1;
-        let sandbox = Sandbox::up(&lab.programs.mesh, &lab.programs.folder, "bench-death", 3)?;
+        let sandbox = Sandbox::up(&lab.programs.mesh, &lab.programs.dir, "bench-death", 3)?;
         let took = measure(&sandbox, SPREAD * turn / lab.repeats.into());
         sandbox.down()?;
         Ok(vec![(took?, 0)])
@@ -38,11 +34,11 @@ pub(crate) fn run(lab: &mut Lab) -> Result<Measured> {
 /// Measures the time until the first node's nftables rules no longer refer to the third node's pod.
 fn measure(sandbox: &Sandbox, after: Duration) -> Result<Duration> {
     sandbox.deploy(OBJECTS)?;
-    let question = ["get", "pods", "--field-selector=spec.nodeName=node-3", "-o=jsonpath={.items[0].status.podIP}"];
-    let address = sandbox.kubectl(&question)?;
+    let get_pod_ip = ["get", "pods", "--field-selector=spec.nodeName=node-3", "-o=jsonpath={.items[0].status.podIP}"];
+    let address = sandbox.kubectl(&get_pod_ip)?;
     let until = |is_used: bool| {
         eventually(QUORUM_LIMIT, || {
-            let rules = said(inside(&sandbox.namespace(1)).args(["nft", "list", "ruleset"]))?;
+            let rules = output_of(inside(&sandbox.namespace(1)).args(["nft", "list", "ruleset"]))?;
             ensure!(rules.contains(&address) == is_used, "the rules for {address} have not changed");
             Ok(())
         })

@@ -1,20 +1,24 @@
 //! Benchmarks a large cluster on one machine: three voters, and workers that are complete nodes except for containers
 //! and the data plane.
 
-use std::{
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::{costs::resident, lab::Lab, node::Node, row::Measured, sample::cpu_microseconds, swarm::Swarm, times};
+use super::costs::resident;
+use super::lab::Lab;
+use super::node::Node;
+use super::row::Measurement;
+use super::sample::cpu_microseconds;
+use super::swarm::Swarm;
+use super::times;
 
 /// Large enough for 16,384 nodes.
 const POD_RANGE: &str = "10.64.0.0/10";
 
 /// A multiple of all periodic timers.
-const REST: Duration = Duration::from_secs(60);
+const IDLE_DURATION: Duration = Duration::from_secs(60);
 
 /// The benchmark stages, in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +28,7 @@ pub(crate) enum Stage {
     /// Creates all Deployments and waits until their pods are ready.
     Deploy,
     /// Idles.
-    Rest,
+    Idle,
     /// Updates the pod template of all Deployments, or of `--rolled` of them.
     Roll,
     /// Kills a third of the workers and waits until the API has no ready endpoint on them.
@@ -43,8 +47,8 @@ pub(crate) struct Fleet {
 }
 
 /// Measures a stage's duration in seconds and the CPU time per worker. Runs the stages that it depends on first.
-pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measured> {
-    let mut fleet = lab.fleet.take().map_or_else(|| Fleet::found(lab), Ok)?;
+pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measurement> {
+    let mut fleet = lab.fleet.take().map_or_else(|| Fleet::bootstrap(lab), Ok)?;
     for needed in [Stage::Join, Stage::Deploy].into_iter().take_while(|needed| *needed != stage) {
         if !fleet.done.contains(&needed) {
             fleet.measure(lab, needed)?;
@@ -56,23 +60,23 @@ pub(crate) fn stage(lab: &mut Lab, stage: Stage) -> Result<Measured> {
 }
 
 impl Fleet {
-    fn found(lab: &Lab) -> Result<Self> {
+    fn bootstrap(lab: &Lab) -> Result<Self> {
         let voters = times::voters(lab)?;
-        voters[0].ask(&["pod-range", "add", POD_RANGE])?;
-        let (line, third) = (voters[0].ask(&["token", "create"])?, lab.workers / 3);
+        voters[0].cli(&["pod-range", "add", POD_RANGE])?;
+        let (line, third) = (voters[0].cli(&["token", "create"])?, lab.workers / 3);
         let swarm = |(first, count)| Ok((Swarm::start(&lab.programs, &line, first)?, count));
         let swarms = [(0, third), (third, lab.workers - third)].into_iter().map(swarm).collect::<Result<_>>()?;
         Ok(Self { voters, swarms, done: Vec::new() })
     }
 
-    fn measure(&mut self, lab: &Lab, stage: Stage) -> Result<Measured> {
+    fn measure(&mut self, lab: &Lab, stage: Stage) -> Result<Measurement> {
         self.done.push(stage);
         match stage {
             Stage::Join => self.join(lab),
             Stage::Deploy => self.costs(|fleet| fleet.load(lab, "fleet-deploy", lab.deployments)),
-            Stage::Rest => self.costs(|_| {
+            Stage::Idle => self.costs(|_| {
                 // measured: resource usage over time is the subject of this benchmark
-                sleep(REST);
+                sleep(IDLE_DURATION);
                 Ok(())
             }),
             Stage::Roll => self.costs(|fleet| fleet.load(lab, "fleet-roll", lab.rolled)),
@@ -82,27 +86,27 @@ impl Fleet {
             }),
             Stage::Failover => {
                 let (gap, _) = times::gap(lab, &mut self.voters)?;
-                Ok(Measured { value: gap.as_secs_f64(), ..Measured::default() })
+                Ok(Measurement { value: gap.as_secs_f64(), ..Measurement::default() })
             }
         }
     }
 
-    fn join(&mut self, lab: &Lab) -> Result<Measured> {
+    fn join(&mut self, lab: &Lab) -> Result<Measurement> {
         let measured = self.costs(|fleet| {
             fleet.swarms.iter_mut().try_for_each(|(swarm, count)| swarm.grow(*count))?;
             fleet.load(lab, "fleet-nodes", lab.workers)
         })?;
         let restarts: usize = self.swarms.iter().map(|(swarm, _)| swarm.restarts()).sum::<Result<_>>()?;
-        Ok(Measured { note: format!("{}; {restarts} restarted", measured.note), ..measured })
+        Ok(Measurement { note: format!("{}; {restarts} restarted", measured.note), ..measured })
     }
 
     fn load(&self, lab: &Lab, what: &str, count: u32) -> Result<()> {
         let voter = &self.voters[0];
-        lab.load_at(what, count, &voter.server, &voter.ask(&["kubeconfig"])?, &[voter.pid()?]).map(drop)
+        lab.load_at(what, count, &voter.server, &voter.cli(&["kubeconfig"])?, &[voter.pid()?]).map(drop)
     }
 
     /// Measures the cost of `work` for each surviving worker and each voter.
-    fn costs(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<Measured> {
+    fn costs(&mut self, work: impl FnOnce(&mut Self) -> Result<()>) -> Result<Measurement> {
         let (swarm, workers) = self.swarms.last().context("there are no workers")?;
         let workers = f64::from(*workers);
         let pids =
@@ -116,6 +120,6 @@ impl Fleet {
         let costs = pids.iter().zip(before).map(cost).collect::<Result<Vec<_>>>()?;
         let voters: Vec<_> = costs[1..].iter().map(|(cpu, memory)| format!("{cpu:.1} s and {memory:.0} MiB")).collect();
         let note = format!("{:.1} MiB per worker; voters {}", costs[0].1 / workers, voters.join(", "));
-        Ok(Measured { value, cpu: costs[0].0 * 1e3 / workers, note, latency: None })
+        Ok(Measurement { value, cpu: costs[0].0 * 1e3 / workers, note, latency: None })
     }
 }

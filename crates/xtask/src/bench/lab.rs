@@ -1,21 +1,16 @@
 //! The environment that benchmarks run in. Nodes start on first use and stop when the run ends.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::{
-    Options,
-    fleet::Fleet,
-    node::{self, Node},
-    row::Measured,
-    said,
-    sample::Sample,
-    sandbox::Sandbox,
-};
+use super::fleet::Fleet;
+use super::node::{self, Node};
+use super::row::Measurement;
+use super::sample::Sample;
+use super::sandbox::Sandbox;
+use super::{Options, output_of};
 
 /// Number of the first node, which determines its ports. Chosen so that a demo can keep running.
 const FIRST: u16 = 4;
@@ -32,7 +27,7 @@ pub(crate) struct Programs {
     /// Runs many workers in one process. Built only if a benchmark needs it.
     pub(crate) swarm: Option<PathBuf>,
     /// The directory for all node data.
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 /// The nodes and the benchmark parameters.
@@ -52,7 +47,7 @@ pub(crate) struct Lab {
     node: Option<Node>,
     sandbox: Option<Sandbox>,
     /// The cached network results, in the order of `traffic::NetworkPath`.
-    pub(crate) traffic: Option<[Measured; 4]>,
+    pub(crate) traffic: Option<[Measurement; 4]>,
 }
 
 impl Lab {
@@ -62,9 +57,9 @@ impl Lab {
     /// Fails if they cannot be removed.
     pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
         let Options { seconds, repeats, workers, deployments, rolled, .. } = *options;
-        let folder = &programs.folder;
-        node::remove(folder)?;
-        std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+        let dir = &programs.dir;
+        node::remove(dir)?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(Self {
             programs,
             seconds,
@@ -88,12 +83,12 @@ impl Lab {
         if let Some(sandbox) = self.sandbox {
             sandbox.down()?;
         }
-        node::remove(&self.programs.folder)
+        node::remove(&self.programs.dir)
     }
 
     /// Returns a node that is not started yet. Number 0 is the node for the request benchmarks.
     pub(crate) fn spare(&self, number: u16) -> Node {
-        Node::new(&self.programs.mesh, &self.programs.folder, FIRST + number)
+        Node::new(&self.programs.mesh, &self.programs.dir, FIRST + number)
     }
 
     /// Returns the node for the request benchmarks, starting it if necessary.
@@ -116,7 +111,7 @@ impl Lab {
     /// Fails if they do not start. They require root and containerd.
     pub(crate) fn sandbox(&mut self) -> Result<&Sandbox> {
         if self.sandbox.is_none() {
-            self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.folder, "bench", 2)?);
+            self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.dir, "bench", 2)?);
         }
         self.sandbox.as_ref().context("it was started")
     }
@@ -127,7 +122,7 @@ impl Lab {
     /// Fails if a request fails.
     pub(crate) fn load(&mut self, what: &str, count: u32) -> Result<Sample> {
         let node = self.node()?;
-        let (server, kubeconfig, pid) = (node.server.clone(), node.ask(&["kubeconfig"])?, node.pid()?);
+        let (server, kubeconfig, pid) = (node.server.clone(), node.cli(&["kubeconfig"])?, node.pid()?);
         self.load_at(what, count, &server, &kubeconfig, &[pid])
     }
 
@@ -147,11 +142,11 @@ impl Lab {
         let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
         let mut command = Command::new(&self.programs.load);
         command.args([what, &count.to_string(), server]).arg(path).args([pids, self.seconds.to_string()]);
-        Ok(serde_json::from_str(&said(&mut command)?)?)
+        Ok(serde_json::from_str(&output_of(&mut command)?)?)
     }
 
     fn kubeconfig(&self, text: &str) -> Result<PathBuf> {
-        let path: &Path = &self.programs.folder.join("kubeconfig");
+        let path: &Path = &self.programs.dir.join("kubeconfig");
         std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
         Ok(path.into())
     }

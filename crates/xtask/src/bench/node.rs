@@ -1,14 +1,12 @@
 //! One `mesh` process on loopback. Its ports are derived from its number. All its data is in one directory, so that a
 //! later run can find its process by command line ([`stop_all`]).
 
-use std::{
-    fs::{File, OpenOptions},
-    os::unix::process::CommandExt,
-    path::{Path, PathBuf},
-    process::{Child, Command, Stdio},
-    thread::sleep,
-    time::{Duration, Instant},
-};
+use std::fs::{File, OpenOptions};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
@@ -26,7 +24,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(20);
 pub(crate) const QUORUM_LIMIT: Duration = Duration::from_secs(60);
 
 /// Polling interval for conditions that have no notification.
-const LOOK_PERIOD: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Number of log lines shown when a node fails.
 const SHOWN_LINES: usize = 12;
@@ -43,7 +41,7 @@ pub(crate) struct Node {
     pub(crate) server: String,
     number: u16,
     mesh: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The chaos hooks file that slows its disk.
     hooks: Option<PathBuf>,
     child: Option<Child>,
@@ -51,13 +49,13 @@ pub(crate) struct Node {
 
 impl Node {
     /// Describes a node that is not started yet, with its files under the given directory.
-    pub(crate) fn new(mesh: &Path, folder: &Path, number: u16) -> Self {
+    pub(crate) fn new(mesh: &Path, dir: &Path, number: u16) -> Self {
         Self {
             name: format!("n{number}"),
             server: format!("https://127.0.0.1:{}", PORTS.1 + number),
             number,
             mesh: mesh.into(),
-            folder: folder.into(),
+            dir: dir.into(),
             hooks: None,
             child: None,
         }
@@ -74,11 +72,11 @@ impl Node {
     }
 
     fn data_dir(&self) -> PathBuf {
-        self.folder.join(&self.name)
+        self.dir.join(&self.name)
     }
 
     fn log_path(&self) -> PathBuf {
-        self.folder.join(format!("{}.log", self.name))
+        self.dir.join(format!("{}.log", self.name))
     }
 
     /// Runs `mesh up`, or the `mesh join` command that `mesh token create` printed.
@@ -115,14 +113,14 @@ impl Node {
     pub(crate) fn ready(&mut self) -> Result<Value> {
         let deadline = Instant::now() + READY_LIMIT;
         loop {
-            let answered = self.ask(&["status", "--wait", READY_SECONDS, "-o", "json"]);
+            let output_result = self.cli(&["status", "--wait", READY_SECONDS, "-o", "json"]);
             if let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
-                bail!("node {} exited ({status}): {}", self.name, self.log_end());
+                bail!("node {} exited ({status}): {}", self.name, self.log_tail());
             }
-            match answered {
+            match output_result {
                 Ok(text) => return Ok(serde_json::from_str(&text)?),
                 Err(error) if Instant::now() >= deadline => {
-                    return Err(error.context(format!("log of node {}: {}", self.name, self.log_end())));
+                    return Err(error.context(format!("log of node {}: {}", self.name, self.log_tail())));
                 }
                 Err(_) => {}
             }
@@ -133,12 +131,12 @@ impl Node {
     ///
     /// # Errors
     /// Fails with the command's standard error.
-    pub(crate) fn ask(&self, arguments: &[&str]) -> Result<String> {
+    pub(crate) fn cli(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.mesh);
         command.args(arguments).arg("--data-dir").arg(self.data_dir());
         let output = command.output().with_context(|| format!("cannot run {}", self.mesh.display()))?;
-        let words = String::from_utf8_lossy(&output.stderr).trim().to_owned();
-        ensure!(output.status.success(), "mesh {}: {words}", arguments.join(" "));
+        let stderr = String::from_utf8_lossy(&output.stderr).trim().to_owned();
+        ensure!(output.status.success(), "mesh {}: {stderr}", arguments.join(" "));
         Ok(String::from_utf8(output.stdout)?)
     }
 
@@ -159,10 +157,10 @@ impl Node {
     /// Fails if it is not running or its files cannot be removed.
     pub(crate) fn wipe(mut self) -> Result<()> {
         self.kill()?;
-        let folder = self.data_dir();
+        let dir = self.data_dir();
         // The marker file next to the data directory would prevent bootstrapping a new cluster here.
-        let _ = std::fs::remove_file(folder.with_extension("node"));
-        std::fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
+        let _ = std::fs::remove_file(dir.with_extension("node"));
+        std::fs::remove_dir_all(&dir).with_context(|| format!("cannot remove {}", dir.display()))
     }
 
     /// Returns the process ID.
@@ -173,7 +171,7 @@ impl Node {
         self.child.as_ref().map(Child::id).with_context(|| format!("{} is not running", self.name))
     }
 
-    fn log_end(&self) -> String {
+    fn log_tail(&self) -> String {
         let text = std::fs::read_to_string(self.log_path()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         format!("\n{}", lines[lines.len().saturating_sub(SHOWN_LINES)..].join("\n"))
@@ -202,13 +200,13 @@ pub(crate) fn settled(nodes: &mut [Node]) -> Result<()> {
 ///
 /// # Errors
 /// Returns the last error after `limit`.
-pub(crate) fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Result<T>) -> Result<T> {
+pub(crate) fn eventually<T>(limit: Duration, mut check: impl FnMut() -> Result<T>) -> Result<T> {
     let deadline = Instant::now() + limit;
     loop {
-        match look() {
+        match check() {
             Ok(found) => return Ok(found),
             Err(error) if Instant::now() >= deadline => return Err(error.context(format!("timed out after {limit:?}"))),
-            Err(_) => sleep(LOOK_PERIOD),
+            Err(_) => sleep(POLL_INTERVAL),
         }
     }
 }
@@ -217,11 +215,11 @@ pub(crate) fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Result<T>
 ///
 /// # Errors
 /// Fails if a node does not exit or the directory cannot be removed.
-pub(crate) fn remove(folder: &Path) -> Result<()> {
-    end_all(folder)?;
-    match std::fs::remove_dir_all(folder) {
+pub(crate) fn remove(dir: &Path) -> Result<()> {
+    stop_all(dir)?;
+    match std::fs::remove_dir_all(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).with_context(|| format!("cannot remove {}", folder.display()))
+            Err(error).with_context(|| format!("cannot remove {}", dir.display()))
         }
         _ => Ok(()),
     }
@@ -231,37 +229,37 @@ pub(crate) fn remove(folder: &Path) -> Result<()> {
 ///
 /// # Errors
 /// Fails if one does not exit.
-fn end_all(folder: &Path) -> Result<()> {
-    let found = processes(folder)?;
+fn stop_all(dir: &Path) -> Result<()> {
+    let found = processes(dir)?;
     for pid in &found {
         signal("TERM", *pid)?;
     }
     for pid in &found {
-        let gone = eventually(STOP_LIMIT, || ended(*pid));
+        let gone = eventually(STOP_LIMIT, || has_exited(*pid));
         if gone.is_err() {
             signal("KILL", *pid)?;
-            eventually(STOP_LIMIT, || ended(*pid))?;
+            eventually(STOP_LIMIT, || has_exited(*pid))?;
         }
     }
     Ok(())
 }
 
-fn ended(pid: u32) -> Result<()> {
+fn has_exited(pid: u32) -> Result<()> {
     let state = File::open(format!("/proc/{pid}/stat")).and_then(std::io::read_to_string).unwrap_or_default();
     let state = state.rsplit(')').next().unwrap_or_default().trim_start().to_owned();
     ensure!(state.is_empty() || state.starts_with('Z'), "process {pid} has not exited");
     Ok(())
 }
 
-fn processes(folder: &Path) -> Result<Vec<u32>> {
+fn processes(dir: &Path) -> Result<Vec<u32>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").context("cannot list processes")? {
         let Ok(entry) = entry else { continue };
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
         let line = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let words: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
-        let ours = words.windows(2).any(|pair| pair[0] == "--data-dir" && Path::new(&*pair[1]).starts_with(folder));
-        let node = words.get(1).is_some_and(|command| command == "up" || command == "join");
+        let args: Vec<_> = line.split(|byte| *byte == 0).map(String::from_utf8_lossy).collect();
+        let ours = args.windows(2).any(|pair| pair[0] == "--data-dir" && Path::new(&*pair[1]).starts_with(dir));
+        let node = args.get(1).is_some_and(|command| command == "up" || command == "join");
         if ours && node {
             found.push(pid);
         }
@@ -285,10 +283,10 @@ mod tests {
     #[test]
     fn detects_process_exit() {
         let mut child = Command::new("sleep").arg("60").spawn().expect("sleep runs");
-        assert!(ended(child.id()).is_err());
+        assert!(has_exited(child.id()).is_err());
         signal("KILL", child.id()).expect("signalled");
         child.wait().expect("it exited");
-        assert!(ended(child.id()).is_ok());
+        assert!(has_exited(child.id()).is_ok());
     }
 
     #[test]

@@ -1,15 +1,15 @@
 //! Measures pod startup time, and for comparison the time that `ctr` takes for a container of the same image.
 
-use std::{path::Path, process::Command, time::Instant};
+use std::path::Path;
+use std::process::Command;
+use std::time::Instant;
 
 use anyhow::Result;
 
-use super::{
-    lab::Lab,
-    row::Measured,
-    said,
-    sample::{Sample, cpu_microseconds, ticks},
-};
+use super::lab::Lab;
+use super::output_of;
+use super::row::Measurement;
+use super::sample::{Sample, cpu_microseconds, ticks};
 
 /// Sequential containers per repetition.
 const PODS: u32 = 4;
@@ -21,39 +21,39 @@ const NAMESPACE: &str = "bench";
 pub(super) const CHILDREN: usize = 13;
 
 /// Starts pods through the API, including scheduling. CPU time covers `mesh`, its data plane and containerd.
-pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measured> {
+pub(crate) fn run(lab: &mut Lab, load: &str) -> Result<Measurement> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
     let parts = ["mesh", "dataplane", "containerd"];
     let pids = parts.iter().map(|part| sandbox.pid(1, part)).collect::<Result<Vec<_>>>()?;
     let (server, kubeconfig) = (sandbox.server()?, sandbox.kubeconfig()?);
-    Ok(Measured::time(&lab.load_at(load, count, &server, &kubeconfig, &pids)?))
+    Ok(Measurement::time(&lab.load_at(load, count, &server, &kubeconfig, &pids)?))
 }
 
 /// Runs `ctr run`. CPU time covers `ctr` and containerd.
-pub(crate) fn ctr(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn ctr(lab: &mut Lab) -> Result<Measurement> {
     let count = PODS * u32::from(lab.repeats);
     let sandbox = lab.sandbox()?;
     let (socket, containerd) = (sandbox.socket(), sandbox.pid(1, "containerd")?);
     let archive = sandbox.archive.display().to_string();
-    ask(&socket, &["images", "import", &archive])?;
+    run_ctr(&socket, &["images", "import", &archive])?;
     let (began, mut cpu, mut latencies) = (Instant::now(), 0, Vec::new());
     // The first run is a warm-up and is not counted.
     for number in 0..=count {
         let name = format!("bench-{number}");
         let taken = || Ok::<_, anyhow::Error>(cpu_microseconds(&[containerd])? + ticks("self", CHILDREN)?);
         let (start, before) = (Instant::now(), taken()?);
-        ask(&socket, &["run", "-d", super::sandbox::IMAGE, &name, "sleep", "300"])?;
+        run_ctr(&socket, &["run", "-d", super::sandbox::IMAGE, &name, "sleep", "300"])?;
         if number > 0 {
             latencies.push(start.elapsed());
             cpu += taken()? - before;
         }
-        ask(&socket, &["task", "rm", "-f", &name])?;
-        ask(&socket, &["container", "rm", &name])?;
+        run_ctr(&socket, &["task", "rm", "-f", &name])?;
+        run_ctr(&socket, &["container", "rm", &name])?;
     }
-    Ok(Measured::time(&Sample::new(u64::from(count), latencies, began.elapsed(), cpu)))
+    Ok(Measurement::time(&Sample::new(u64::from(count), latencies, began.elapsed(), cpu)))
 }
 
-fn ask(socket: &Path, arguments: &[&str]) -> Result<String> {
-    said(Command::new("ctr").arg("--address").arg(socket).args(["-n", NAMESPACE]).args(arguments))
+fn run_ctr(socket: &Path, arguments: &[&str]) -> Result<String> {
+    output_of(Command::new("ctr").arg("--address").arg(socket).args(["-n", NAMESPACE]).args(arguments))
 }

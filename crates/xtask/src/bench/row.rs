@@ -3,11 +3,12 @@
 use anyhow::Result;
 use serde::Serialize;
 
-use super::{lab::Lab, sample::Sample};
+use super::lab::Lab;
+use super::sample::Sample;
 
 /// One benchmark. `rows.rs` lists them all.
 #[derive(Debug)]
-pub(crate) struct Row {
+pub(crate) struct Benchmark {
     /// The name for `--only`.
     pub(crate) name: &'static str,
     /// A short description.
@@ -19,13 +20,13 @@ pub(crate) struct Row {
     /// The reference value, and the reference CPU time if known.
     pub(crate) reference: Option<(f64, Option<f64>)>,
     /// Runs the benchmark.
-    pub(crate) run: fn(&mut Lab) -> Result<Measured>,
+    pub(crate) run: fn(&mut Lab) -> Result<Measurement>,
 }
 
 /// A benchmark's result.
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Measured {
+pub(crate) struct Measurement {
     /// The result in the benchmark's unit.
     pub(crate) value: f64,
     /// The p50 and p99 latency in milliseconds.
@@ -38,7 +39,7 @@ pub(crate) struct Measured {
     pub(crate) note: String,
 }
 
-impl Measured {
+impl Measurement {
     /// Reports operations per second, and microseconds of CPU time per operation.
     pub(crate) fn rate(sample: &Sample) -> Self {
         let value = sample.operations as f64 / sample.seconds;
@@ -53,16 +54,16 @@ impl Measured {
 }
 
 /// Prints the table header.
-pub(crate) fn print_head() {
+pub(crate) fn print_header() {
     println!(
         "{:<16} {:<36} {:>15} {:>8} {:>8} {:>15} {:>23} {:>5}",
         "row", "what", "value", "p50 ms", "p99 ms", "CPU", "reference: value, CPU", "load"
     );
 }
 
-impl Row {
+impl Benchmark {
     /// Prints a result. `load` is the machine's load average before the run.
-    pub(crate) fn print(&self, measured: &Measured, load: f64) {
+    pub(crate) fn print(&self, measured: &Measurement, load: f64) {
         let [p50, p99] =
             measured.latency.map_or_else(Default::default, |latency| latency.map(|time| format!("{time:.2}")));
         let reference = self.reference.map_or_else(String::new, |(value, cpu)| match cpu {
@@ -78,7 +79,7 @@ impl Row {
     }
 
     /// Formats a result as JSON.
-    pub(crate) fn json(&self, measured: &Measured, load: f64) -> serde_json::Value {
+    pub(crate) fn json(&self, measured: &Measurement, load: f64) -> serde_json::Value {
         let reference = self.reference.map(|(value, cpu)| serde_json::json!({ "value": value, "cpu": cpu }));
         serde_json::json!({
             "name": self.name, "what": self.what, "unit": self.unit, "cpuUnit": self.cpu_unit,

@@ -3,15 +3,11 @@
 //! The reference values are for kube-apiserver 1.36 with etcd and kube-scheduler, with TLS and fsync enabled, on an
 //! idle machine of CI's size (2 cores). Reference memory is the total of all control plane processes.
 
-use super::{
-    costs, crowds, death,
-    fleet::{self, Stage},
-    lab::Lab,
-    pods, rest,
-    row::{Measured, Row},
-    times,
-    traffic::{self, Way},
-};
+use super::fleet::{self, Stage};
+use super::lab::Lab;
+use super::row::{Benchmark, Measurement};
+use super::traffic::{self, NetworkPath};
+use super::{concurrency, costs, death, idle, pods, times};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -22,18 +18,18 @@ const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
 
 /// All benchmarks, in execution order.
-pub(crate) const ROWS: &[Row] = &[
+pub(crate) const BENCHMARKS: &[Benchmark] = &[
     request("create-1", "create, 1 client", Some((718.0, None)), |lab| rate(lab, "create", 1)),
     request("create-16", "create, 16 clients", Some((2013.0, None)), |lab| rate(lab, "create", 16)),
     request("create-64", "create, 64 clients", Some((2261.0, Some(758.0))), |lab| rate(lab, "create", 64)),
     request("create-custom-16", "create custom resource, 16 clients", None, |lab| rate(lab, "create-custom", 16)),
     request("get-64", "get, 64 clients", Some((4950.0, Some(318.0))), |lab| rate(lab, "get", 64)),
     request("patch-16", "merge patch, 16 clients", Some((1574.0, Some(1121.0))), |lab| rate(lab, "patch", 16)),
-    time("list", "list of 5,000, 7 MB", Some((85.0, Some(113.0))), |lab| Ok(Measured::time(&lab.load("list", 10)?))),
+    time("list", "list of 5,000, 7 MB", Some((85.0, Some(113.0))), |lab| Ok(Measurement::time(&lab.load("list", 10)?))),
     time("watch", "create, seen by 100 watchers", Some((2.3, Some(3.05))), |lab| {
-        Ok(Measured::time(&lab.load("watchers", 100)?))
+        Ok(Measurement::time(&lab.load("watchers", 100)?))
     }),
-    Row {
+    Benchmark {
         name: "memory-loaded",
         what: "resident memory after the load",
         unit: "MiB",
@@ -41,13 +37,17 @@ pub(crate) const ROWS: &[Row] = &[
         reference: Some((1388.0 + 392.0, Some(758.0))),
         run: costs::loaded,
     },
-    request("crowd-watchers", "events to 10,000 watchers", None, crowds::watchers),
-    own("crowd-stalled", "added by 100 stalled watchers", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-stalled")),
-    own("crowd-lists", "added by 100 lists of 25 MB at once", ["MiB", "ms"], |lab| crowds::peak(lab, "crowd-lists")),
-    own("memory-state", "memory per object / its JSON size", ["times", "us/create"], crowds::state),
+    request("crowd-watchers", "events to 10,000 watchers", None, concurrency::watchers),
+    unreferenced("crowd-stalled", "added by 100 stalled watchers", ["MiB", "ms"], |lab| {
+        concurrency::peak(lab, "crowd-stalled")
+    }),
+    unreferenced("crowd-lists", "added by 100 lists of 25 MB at once", ["MiB", "ms"], |lab| {
+        concurrency::peak(lab, "crowd-lists")
+    }),
+    unreferenced("memory-state", "memory per object / its JSON size", ["times", "us/create"], concurrency::state),
     request("schedule", "scheduling with affinity and spread", None, costs::scheduler_alone),
     request("schedule-api", "2,000 pods bound through the API", Some((477.0, None)), costs::scheduler),
-    Row {
+    Benchmark {
         name: "idle-control",
         what: "resident memory of mesh, idle",
         unit: "MiB",
@@ -55,7 +55,7 @@ pub(crate) const ROWS: &[Row] = &[
         reference: Some((280.0 + 45.0 + 121.0 + 66.0, None)),
         run: |lab| costs::idle(lab, "mesh"),
     },
-    Row {
+    Benchmark {
         name: "idle-dataplane",
         what: "resident memory of mesh dataplane, idle",
         unit: "MiB",
@@ -63,9 +63,9 @@ pub(crate) const ROWS: &[Row] = &[
         reference: None,
         run: |lab| costs::idle(lab, "dataplane"),
     },
-    own("rest-50", "idle node, 50 pods, all features", ["MiB", "ms/s"], |lab| rest::run(lab, 50)),
-    own("rest-17", "idle node, 17 pods, all features", ["MiB", "ms/s"], |lab| rest::run(lab, 17)),
-    time("start-new", "start to ready, new cluster", Some((2000.0, None)), times::founded),
+    unreferenced("rest-50", "idle node, 50 pods, all features", ["MiB", "ms/s"], |lab| idle::run(lab, 50)),
+    unreferenced("rest-17", "idle node, 17 pods, all features", ["MiB", "ms/s"], |lab| idle::run(lab, 17)),
+    time("start-new", "start to ready, new cluster", Some((2000.0, None)), times::bootstrapped),
     time("start-again", "start to ready, after a kill", Some((2000.0, None)), times::restarted),
     time("join", "join to ready", None, times::joined),
     time("pod", "pod create to Running", None, |lab| pods::run(lab, "pods")),
@@ -74,48 +74,50 @@ pub(crate) const ROWS: &[Row] = &[
     time("failover", "leader killed to next write", None, times::failover),
     time("failover-slow", "failover with 26 ms slower fsync", None, times::failover_slowly),
     time("dead-machine", "power loss to endpoint removal", None, death::run),
-    own("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, Way::Pods)),
-    own("net-wireguard", "node to node via wireguard-go, TCP", TRAFFIC, |lab| traffic::on(lab, Way::WireGuard)),
-    own("net-veth", "node to node via veth and bridge", TRAFFIC, |lab| traffic::on(lab, Way::Veth)),
-    own("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, Way::Lossy)),
-    own("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
-    own("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
-    own("fleet-rest", "one minute idle", FLEET, |lab| fleet::stage(lab, Stage::Rest)),
-    own("fleet-roll", "rolling update", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
-    own("fleet-lose", "1/3 killed, to endpoint removal", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
-    own("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
+    unreferenced("net-pods", "pod to pod on another node, TCP", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Pods)),
+    unreferenced("net-wireguard", "node to node via wireguard-go, TCP", TRAFFIC, |lab| {
+        traffic::on(lab, NetworkPath::WireGuard)
+    }),
+    unreferenced("net-veth", "node to node via veth and bridge", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Veth)),
+    unreferenced("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Lossy)),
+    unreferenced("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
+    unreferenced("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
+    unreferenced("fleet-rest", "one minute idle", FLEET, |lab| fleet::stage(lab, Stage::Idle)),
+    unreferenced("fleet-roll", "rolling update", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
+    unreferenced("fleet-lose", "1/3 killed, to endpoint removal", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
+    unreferenced("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
 ];
 
 const fn request(
     name: &'static str,
     what: &'static str,
     reference: Option<(f64, Option<f64>)>,
-    run: fn(&mut Lab) -> anyhow::Result<Measured>,
-) -> Row {
-    Row { name, what, unit: "/s", cpu_unit: MICROSECONDS, reference, run }
+    run: fn(&mut Lab) -> anyhow::Result<Measurement>,
+) -> Benchmark {
+    Benchmark { name, what, unit: "/s", cpu_unit: MICROSECONDS, reference, run }
 }
 
 const fn time(
     name: &'static str,
     what: &'static str,
     reference: Option<(f64, Option<f64>)>,
-    run: fn(&mut Lab) -> anyhow::Result<Measured>,
-) -> Row {
-    Row { name, what, unit: "ms", cpu_unit: MILLISECONDS, reference, run }
+    run: fn(&mut Lab) -> anyhow::Result<Measurement>,
+) -> Benchmark {
+    Benchmark { name, what, unit: "ms", cpu_unit: MILLISECONDS, reference, run }
 }
 
 /// Defines a benchmark without a reference value.
-const fn own(
+const fn unreferenced(
     name: &'static str,
     what: &'static str,
     [unit, cpu_unit]: [&'static str; 2],
-    run: fn(&mut Lab) -> anyhow::Result<Measured>,
-) -> Row {
-    Row { name, what, unit, cpu_unit, reference: None, run }
+    run: fn(&mut Lab) -> anyhow::Result<Measurement>,
+) -> Benchmark {
+    Benchmark { name, what, unit, cpu_unit, reference: None, run }
 }
 
-fn rate(lab: &mut Lab, what: &str, clients: u32) -> anyhow::Result<Measured> {
-    Ok(Measured::rate(&lab.load(what, clients)?))
+fn rate(lab: &mut Lab, what: &str, clients: u32) -> anyhow::Result<Measurement> {
+    Ok(Measurement::rate(&lab.load(what, clients)?))
 }
 
 #[cfg(test)]
@@ -124,7 +126,7 @@ mod tests {
 
     #[test]
     fn benchmark_names_are_unique() {
-        let names: std::collections::BTreeSet<_> = ROWS.iter().map(|row| row.name).collect();
-        assert_eq!(names.len(), ROWS.len());
+        let names: std::collections::BTreeSet<_> = BENCHMARKS.iter().map(|row| row.name).collect();
+        assert_eq!(names.len(), BENCHMARKS.len());
     }
 }

@@ -35,8 +35,8 @@ impl Sample {
     pub(crate) fn new(operations: u64, mut latencies: Vec<Duration>, elapsed: Duration, cpu: u64) -> Self {
         latencies.sort_unstable();
         let at = |percent: usize| {
-            let place = (latencies.len() * percent).div_ceil(100).saturating_sub(1);
-            latencies.get(place).map_or(0.0, |time| time.as_secs_f64() * 1e3)
+            let index = (latencies.len() * percent).div_ceil(100).saturating_sub(1);
+            latencies.get(index).map_or(0.0, |time| time.as_secs_f64() * 1e3)
         };
         let cpu = cpu as f64 / operations.max(1) as f64;
         Self { operations, seconds: elapsed.as_secs_f64(), p50: at(50), p99: at(99), cpu, bytes: 0 }
@@ -52,11 +52,11 @@ pub(crate) fn cpu_microseconds(pids: &[u32]) -> Result<u64> {
 }
 
 /// Returns the sum of two adjacent counters in `/proc/PROCESS/stat`, in microseconds.
-pub(crate) fn ticks(process: &str, place: usize) -> Result<u64> {
+pub(crate) fn ticks(process: &str, index: usize) -> Result<u64> {
     let path = format!("/proc/{process}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}: the process has exited"))?;
     // The process name, which ends at the last parenthesis, may contain any character.
     let after = stat.rsplit(')').next().unwrap_or_default();
-    let ticks = after.split_whitespace().skip(place).take(2).filter_map(|word| word.parse::<u64>().ok());
+    let ticks = after.split_whitespace().skip(index).take(2).filter_map(|word| word.parse::<u64>().ok());
     Ok(ticks.sum::<u64>() * TICK_MICROSECONDS)
 }

@@ -1,19 +1,16 @@
 //! A `mesh dev` cluster whose nodes can run pods.
 
-use std::{
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use testkit::image::Image;
 
-use super::{
-    node::{QUORUM_LIMIT, eventually},
-    said,
-};
-use crate::{kubectl, system, test::PACKAGES};
+use super::node::{QUORUM_LIMIT, eventually};
+use super::output_of;
+use crate::test::PACKAGES;
+use crate::{kubectl, system};
 
 /// The image that pods run.
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
@@ -27,7 +24,7 @@ const RUN: &str = "/run/mesh-dev";
 pub(crate) struct Sandbox {
     mesh: PathBuf,
     name: &'static str,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The image as an archive.
     pub(crate) archive: PathBuf,
 }
@@ -37,16 +34,18 @@ impl Sandbox {
     ///
     /// # Errors
     /// Fails without root privileges or if a node does not start.
-    pub(crate) fn up(mesh: &Path, folder: &Path, name: &'static str, nodes: usize) -> Result<Self> {
+    pub(crate) fn up(mesh: &Path, dir: &Path, name: &'static str, nodes: usize) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
         system::install(PACKAGES)?;
-        let sandbox = Self { mesh: mesh.into(), name, folder: folder.into(), archive: folder.join("busybox.tar") };
+        let sandbox = Self { mesh: mesh.into(), name, dir: dir.into(), archive: dir.join("busybox.tar") };
         sandbox.down()?;
         sandbox.dev(&["up", "--nodes", &nodes.to_string()])?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
         for node in 1..=nodes {
             let data_dir = Path::new(HOME).join(name).join(format!("node-{node}")).join("data");
-            said(Command::new(mesh).args(["image", "import"]).arg(&sandbox.archive).arg("--data-dir").arg(data_dir))?;
+            output_of(
+                Command::new(mesh).args(["image", "import"]).arg(&sandbox.archive).arg("--data-dir").arg(data_dir),
+            )?;
         }
         Ok(sandbox)
     }
@@ -61,12 +60,12 @@ impl Sandbox {
 
     /// Runs a `mesh dev` command on this cluster.
     pub(crate) fn dev(&self, arguments: &[&str]) -> Result<String> {
-        said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", self.name]))
+        output_of(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", self.name]))
     }
 
     /// Runs a `mesh chaos` command on this cluster.
     pub(crate) fn chaos(&self, arguments: &[&str]) -> Result<String> {
-        said(Command::new(&self.mesh).arg("chaos").args(arguments).args(["--name", self.name]))
+        output_of(Command::new(&self.mesh).arg("chaos").args(arguments).args(["--name", self.name]))
     }
 
     /// Returns the administrator's kubeconfig for the first node.
@@ -79,16 +78,16 @@ impl Sandbox {
 
     /// Runs kubectl as the administrator and returns its output.
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
-        let config = self.folder.join("sandbox.kubeconfig");
+        let config = self.dir.join("sandbox.kubeconfig");
         std::fs::write(&config, self.kubeconfig()?)?;
-        let tools = kubectl::folder(&self.folder.with_file_name("tools"))?;
+        let tools = kubectl::dir(&self.dir.with_file_name("tools"))?;
         let program = tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl"));
-        said(Command::new(program).arg("--kubeconfig").arg(config).args(arguments))
+        output_of(Command::new(program).arg("--kubeconfig").arg(config).args(arguments))
     }
 
     /// Creates objects, and waits until all Deployments are available.
     pub(crate) fn deploy(&self, objects: &str) -> Result<()> {
-        let file = self.folder.join("objects.yaml");
+        let file = self.dir.join("objects.yaml");
         std::fs::write(&file, objects)?;
         self.kubectl(&["apply", "-f", &file.to_string_lossy()])?;
         self.kubectl(&["wait", "-A", "--for=condition=Available", "deployment", "--all", "--timeout=300s"]).map(drop)
@@ -141,9 +140,9 @@ impl Sandbox {
     /// # Errors
     /// Fails if the node does not have exactly one pod in time.
     pub(crate) fn pod_namespace(&self, node: usize) -> Result<PathBuf> {
-        let folder = Path::new(RUN).join(self.name).join(format!("node-{node}")).join("mesh/netns");
+        let dir = Path::new(RUN).join(self.name).join(format!("node-{node}")).join("mesh/netns");
         eventually(QUORUM_LIMIT, || {
-            let entries = std::fs::read_dir(&folder).with_context(|| folder.display().to_string())?;
+            let entries = std::fs::read_dir(&dir).with_context(|| dir.display().to_string())?;
             let mut found: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
             ensure!(found.len() == 1, "{} pods instead of one on node-{node}", found.len());
             found.pop().context("there is one")

@@ -1,20 +1,19 @@
 //! A process that runs many workers (`actors/examples/swarm`).
 
-use std::{
-    fs::File,
-    io::{BufRead, BufReader, Write},
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-};
+use std::fs::File;
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{lab::Programs, said};
+use super::lab::Programs;
+use super::output_of;
 
 /// Arguments to `nice` that lower the priority and drop capabilities. On separate machines, workers would not compete
 /// with voters for CPU. Without capabilities, volumes are plain directories, so one kernel does not hold the mounts of
 /// a thousand nodes.
-const APART: [&str; 5] = ["-n", "2", "setpriv", "--bounding-set=-all", "--inh-caps=-all"];
+const NICE_ARGS: [&str; 5] = ["-n", "2", "setpriv", "--bounding-set=-all", "--inh-caps=-all"];
 
 /// The process is killed on drop.
 #[derive(Debug)]
@@ -27,34 +26,36 @@ impl Swarm {
     /// Starts the process with one worker. `line` is the output of `mesh token create`, and `first` is the first
     /// worker's number.
     pub(crate) fn start(programs: &Programs, line: &str, first: u32) -> Result<Self> {
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let ["mesh", "join", address, .., "--token", token] = words[..] else { anyhow::bail!("cannot parse the join command") };
-        let log = programs.folder.join(format!("swarm-{first}.log"));
+        let args: Vec<&str> = line.split_whitespace().collect();
+        let ["mesh", "join", address, .., "--token", token] = args[..] else {
+            anyhow::bail!("cannot parse the join command")
+        };
+        let log = programs.dir.join(format!("swarm-{first}.log"));
         let mut command = Command::new("nice");
-        command.args(APART).arg(programs.swarm.as_ref().context("the swarm was not built")?);
-        command.args([address, token]).arg(programs.folder.join("w")).arg(first.to_string());
+        command.args(NICE_ARGS).arg(programs.swarm.as_ref().context("the swarm was not built")?);
+        command.args([address, token]).arg(programs.dir.join("w")).arg(first.to_string());
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?).spawn()?;
         let mut swarm = Self { child, log };
         swarm.grow(1)?;
-        swarm.hurry_signs_of_life()?;
+        swarm.prioritize_heartbeats()?;
         Ok(swarm)
     }
 
     /// Restores the heartbeat thread's priority. A worker on its own machine sends heartbeats however busy it is.
-    fn hurry_signs_of_life(&self) -> Result<()> {
+    fn prioritize_heartbeats(&self) -> Result<()> {
         let mut threads = std::fs::read_dir(format!("/proc/{}/task", self.pid()))?.flatten();
         let is_urgent = |name: String| name.trim() == "urgent";
         let thread = threads.find(|thread| std::fs::read_to_string(thread.path().join("comm")).is_ok_and(is_urgent));
         let thread = thread.context("the swarm has no heartbeat thread")?.file_name();
-        said(Command::new("renice").args(["-n", "0", "-p"]).arg(thread)).map(drop)
+        output_of(Command::new("renice").args(["-n", "0", "-p"]).arg(thread)).map(drop)
     }
 
     /// Joins workers, 200 at a time, until there are `workers`.
     pub(crate) fn grow(&mut self, workers: u32) -> Result<()> {
         writeln!(self.child.stdin.as_mut().context("stdin is not piped")?, "{workers}")?;
-        let mut answer = String::new();
-        BufReader::new(self.child.stdout.as_mut().context("stdout is not piped")?).read_line(&mut answer)?;
-        ensure!(!answer.is_empty(), "the swarm exited: {}", self.last_words()?);
+        let mut response = String::new();
+        BufReader::new(self.child.stdout.as_mut().context("stdout is not piped")?).read_line(&mut response)?;
+        ensure!(!response.is_empty(), "the swarm exited: {}", self.last_error()?);
         Ok(())
     }
 
@@ -63,7 +64,7 @@ impl Swarm {
         Ok(std::fs::read_to_string(&self.log)?.matches("starts again").count())
     }
 
-    fn last_words(&self) -> Result<String> {
+    fn last_error(&self) -> Result<String> {
         let log = std::fs::read_to_string(&self.log)?;
         Ok(log[log.rfind("Error: ").unwrap_or(0)..].into())
     }

@@ -4,12 +4,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-use super::{
-    lab::Lab,
-    node::{self, Node},
-    row::Measured,
-    sample::{Sample, cpu_microseconds},
-};
+use super::lab::Lab;
+use super::node::{self, Node};
+use super::row::Measurement;
+use super::sample::{Sample, cpu_microseconds};
 
 /// Number of the first node for these benchmarks.
 const FIRST: u16 = 2;
@@ -30,7 +28,7 @@ const SLOW_SYNC: Duration = Duration::from_millis(26);
 const WRITES: u32 = 20;
 
 /// Measures bootstrapping single-node clusters.
-pub(crate) fn founded(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn bootstrapped(lab: &mut Lab) -> Result<Measurement> {
     repeat(lab.repeats, || {
         let mut node = lab.spare(FIRST);
         let started = start(&mut node, None)?;
@@ -40,7 +38,7 @@ pub(crate) fn founded(lab: &mut Lab) -> Result<Measured> {
 }
 
 /// Measures repeated restarts of one node after `kill -9`.
-pub(crate) fn restarted(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn restarted(lab: &mut Lab) -> Result<Measurement> {
     let mut node = lab.spare(FIRST);
     start(&mut node, None)?;
     let measured = repeat(lab.repeats, || {
@@ -52,11 +50,11 @@ pub(crate) fn restarted(lab: &mut Lab) -> Result<Measured> {
 }
 
 /// Measures nodes joining a new cluster.
-pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn joined(lab: &mut Lab) -> Result<Measurement> {
     repeat(lab.repeats.div_ceil(JOINERS), || {
         let mut nodes = vec![lab.spare(FIRST)];
         start(&mut nodes[0], None)?;
-        let line = nodes[0].ask(&["token", "create"])?;
+        let line = nodes[0].cli(&["token", "create"])?;
         let mut samples = Vec::new();
         for number in 1..=JOINERS {
             let mut node = lab.spare(FIRST + number);
@@ -69,17 +67,17 @@ pub(crate) fn joined(lab: &mut Lab) -> Result<Measured> {
 }
 
 /// Kills the leader of three voters and writes through another node.
-pub(crate) fn failover(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn failover(lab: &mut Lab) -> Result<Measurement> {
     kill_leaders(lab, voters(lab)?)
 }
 
 /// Like [`failover`], with every sync as slow as the p99 of a virtual machine's disk.
-pub(crate) fn failover_slowly(lab: &mut Lab) -> Result<Measured> {
+pub(crate) fn failover_slowly(lab: &mut Lab) -> Result<Measurement> {
     let nodes = spares(lab).map(|node| node.slowed(SLOW_SYNC)).collect::<Result<_>>()?;
     kill_leaders(lab, cluster(nodes)?)
 }
 
-fn kill_leaders(lab: &Lab, mut nodes: Vec<Node>) -> Result<Measured> {
+fn kill_leaders(lab: &Lab, mut nodes: Vec<Node>) -> Result<Measurement> {
     let measured = repeat(lab.repeats * KILLS, || Ok(vec![gap(lab, &mut nodes)?]))?;
     nodes.into_iter().try_for_each(Node::wipe)?;
     Ok(measured)
@@ -96,7 +94,7 @@ fn spares(lab: &Lab) -> impl Iterator<Item = Node> {
 
 fn cluster(mut nodes: Vec<Node>) -> Result<Vec<Node>> {
     start(&mut nodes[0], None)?;
-    let line = nodes[0].ask(&["token", "create"])?;
+    let line = nodes[0].cli(&["token", "create"])?;
     for node in &mut nodes[1..] {
         start(node, Some(&line))?;
     }
@@ -113,7 +111,7 @@ pub(super) fn gap(lab: &Lab, nodes: &mut [Node]) -> Result<(Duration, u64)> {
     let pids = (0..all).map(|turn| nodes[(leader + turn) % all].pid()).collect::<Result<Vec<_>>>()?;
     // The PIDs start with the leader. Writes go to the next node.
     let other = &nodes[(leader + 1) % all];
-    let sample = lab.load_at("failover", WRITES, &other.server, &other.ask(&["kubeconfig"])?, &pids)?;
+    let sample = lab.load_at("failover", WRITES, &other.server, &other.cli(&["kubeconfig"])?, &pids)?;
     let leader = &mut nodes[leader];
     leader.kill()?;
     start(leader, None)?;
@@ -129,12 +127,12 @@ fn start(node: &mut Node, join: Option<&str>) -> Result<(Duration, u64)> {
 }
 
 /// Repeats `run` and aggregates the elapsed and CPU times.
-pub(super) fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measured> {
+pub(super) fn repeat(times: u16, mut run: impl FnMut() -> Result<Vec<(Duration, u64)>>) -> Result<Measurement> {
     let (began, mut all) = (Instant::now(), Vec::new());
     for _ in 0..times {
         all.extend(run()?);
     }
     let cpu = all.iter().map(|(_, cpu)| cpu).sum();
     let latencies: Vec<_> = all.into_iter().map(|(time, _)| time).collect();
-    Ok(Measured::time(&Sample::new(latencies.len() as u64, latencies, began.elapsed(), cpu)))
+    Ok(Measurement::time(&Sample::new(latencies.len() as u64, latencies, began.elapsed(), cpu)))
 }

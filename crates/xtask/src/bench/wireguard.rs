@@ -1,21 +1,24 @@
 //! A `wireguard-go` tunnel between two nodes, as a baseline for the overlay.
 
-use std::{
-    io::Write,
-    path::PathBuf,
-    process::{Child, Command, Stdio},
-    thread::sleep,
-    time::Duration,
-};
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::thread::sleep;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{said, traffic::inside};
-use crate::system::{self, Need};
+use super::output_of;
+use super::traffic::inside;
+use crate::system::{self, RequiredTool};
 
-const NEEDED: &[Need] = &[
-    Need { program: "wireguard-go", package: "wireguard-go", reason: "is the baseline for the overlay benchmark" },
-    Need { program: "wg", package: "wireguard-tools", reason: "configures wireguard-go" },
+const NEEDED: &[RequiredTool] = &[
+    RequiredTool {
+        program: "wireguard-go",
+        package: "wireguard-go",
+        reason: "is the baseline for the overlay benchmark",
+    },
+    RequiredTool { program: "wg", package: "wireguard-tools", reason: "configures wireguard-go" },
 ];
 
 /// The UDP port on both nodes.
@@ -52,24 +55,24 @@ impl WireGuard {
             command.spawn().context("cannot run wireguard-go")
         };
         let tunnel = Self([run(1)?, run(2)?]);
-        let keys = [said(Command::new("wg").arg("genkey"))?, said(Command::new("wg").arg("genkey"))?];
+        let keys = [output_of(Command::new("wg").arg("genkey"))?, output_of(Command::new("wg").arg("genkey"))?];
         for (node, peer) in [(1, 2), (2, 1)] {
             let (namespace, device) = (&namespaces[node - 1], device(node));
             for _ in 0..DEVICE_TRIES {
-                if said(inside(namespace).args(["wg", "show", &device])).is_ok() {
+                if output_of(inside(namespace).args(["wg", "show", &device])).is_ok() {
                     break;
                 }
                 sleep(DEVICE_PERIOD);
             }
-            let public = told(Command::new("wg").arg("pubkey"), &keys[peer - 1])?;
+            let public = output_with_input(Command::new("wg").arg("pubkey"), &keys[peer - 1])?;
             let (port, endpoint) = (PORT.to_string(), format!("{}:{PORT}", addresses[peer - 1]));
             let range = format!("{}/32", inner(peer));
             let mut set = inside(namespace);
             set.args(["wg", "set", &device, "private-key", "/dev/stdin", "listen-port", &port, "peer", public.trim()]);
-            told(set.args(["allowed-ips", &range, "endpoint", &endpoint]), &keys[node - 1])?;
+            output_with_input(set.args(["allowed-ips", &range, "endpoint", &endpoint]), &keys[node - 1])?;
             let own = format!("{}/24", inner(node));
-            said(inside(namespace).args(["ip", "address", "add", &own, "dev", &device]))?;
-            said(inside(namespace).args(["ip", "link", "set", &device, "mtu", "1420", "up"]))?;
+            output_of(inside(namespace).args(["ip", "address", "add", &own, "dev", &device]))?;
+            output_of(inside(namespace).args(["ip", "link", "set", &device, "mtu", "1420", "up"]))?;
         }
         Ok(tunnel)
     }
@@ -96,7 +99,7 @@ impl Drop for WireGuard {
 }
 
 /// Runs a command with `input` on standard input and returns its output.
-fn told(command: &mut Command, input: &str) -> Result<String> {
+fn output_with_input(command: &mut Command, input: &str) -> Result<String> {
     let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     process.stdin.take().context("stdin is not piped")?.write_all(input.as_bytes())?;
     let output = process.wait_with_output()?;

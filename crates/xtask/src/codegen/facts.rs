@@ -4,13 +4,14 @@
 //! names are matched by module and normalized name. Fields that upstream embeds are flat in JSON but nested in
 //! protobuf, so their number is a path (`2.5`).
 
-use super::{
-    normal,
-    openapi::{Field as JsonField, Schema, Shape},
-    proto::{Field as ProtoField, Markers, Message},
-};
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
 use anyhow::{Context, Result, bail};
-use std::{collections::BTreeMap, fmt::Write};
+
+use super::normalize;
+use super::openapi::{Field as JsonField, Schema, Shape};
+use super::proto::{Field as ProtoField, Markers, Message};
 
 /// The table's header comment.
 const HEADER: &str = "\
@@ -83,7 +84,7 @@ pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<Str
     chosen.sort_by(|left, right| left.name.cmp(&right.name));
     let mut table = HEADER.to_owned();
     for schema in chosen {
-        let message = message(messages, &schema.place);
+        let message = message(messages, &schema.type_path);
         table.push_str(&schema.name);
         if let Some(kind) = &schema.kind {
             write!(table, " kind={kind}")?;
@@ -103,14 +104,14 @@ pub(crate) fn render(schemas: &BTreeMap<String, Schema>, messages: &BTreeMap<Str
 /// Returns the root types and all types that they refer to.
 fn reachable(schemas: &BTreeMap<String, Schema>) -> Result<Vec<&Schema>> {
     let mut pending: Vec<&str> =
-        schemas.values().filter(|schema| is_root(schema)).map(|one| one.place.as_str()).collect();
+        schemas.values().filter(|schema| is_root(schema)).map(|one| one.type_path.as_str()).collect();
     let mut found = BTreeMap::new();
-    while let Some(place) = pending.pop() {
-        if scalar(place).is_some() || found.contains_key(place) {
+    while let Some(type_path) = pending.pop() {
+        if scalar(type_path).is_some() || found.contains_key(type_path) {
             continue;
         }
-        let schema = schemas.get(place).with_context(|| format!("no type at {place}"))?;
-        found.insert(place, schema);
+        let schema = schemas.get(type_path).with_context(|| format!("no type at {type_path}"))?;
+        found.insert(type_path, schema);
         pending.extend(schema.fields.values().filter_map(|field| target(&field.shape)));
     }
     Ok(found.into_values().collect())
@@ -118,25 +119,26 @@ fn reachable(schemas: &BTreeMap<String, Schema>) -> Result<Vec<&Schema>> {
 
 /// Returns a type's protobuf message. Upstream keeps field numbers when a type graduates, so an older version's message
 /// also works.
-fn message<'a>(messages: &'a BTreeMap<String, Message>, place: &str) -> Option<&'a Message> {
-    let older = ["v1beta2", "v1beta1", "v1alpha1"].map(|version| place.replace("::v1::", &format!("::{version}::")));
-    messages.get(place).or_else(|| older.iter().find_map(|place| messages.get(place)))
+fn message<'a>(messages: &'a BTreeMap<String, Message>, type_path: &str) -> Option<&'a Message> {
+    let older =
+        ["v1beta2", "v1beta1", "v1alpha1"].map(|version| type_path.replace("::v1::", &format!("::{version}::")));
+    messages.get(type_path).or_else(|| older.iter().find_map(|type_path| messages.get(type_path)))
 }
 
 fn is_root(schema: &Schema) -> bool {
-    let version = schema.place.rsplit("::").nth(1).unwrap_or_default();
+    let version = schema.type_path.rsplit("::").nth(1).unwrap_or_default();
     let stable = version.strip_prefix('v').is_some_and(|rest| rest.chars().all(|letter| letter.is_ascii_digit()));
-    (stable && schema.kind.is_some()) || schema.place.starts_with("apimachinery::")
+    (stable && schema.kind.is_some()) || schema.type_path.starts_with("apimachinery::")
 }
 
-fn scalar(place: &str) -> Option<&'static str> {
-    SCALARS.iter().find(|(known, _)| *known == place).map(|(_, word)| *word)
+fn scalar(type_path: &str) -> Option<&'static str> {
+    SCALARS.iter().find(|(known, _)| *known == type_path).map(|(_, word)| *word)
 }
 
 fn target(shape: &Shape) -> Option<&str> {
     match shape {
         Shape::Plain(_) => None,
-        Shape::Ref(place) => Some(place),
+        Shape::Ref(type_path) => Some(type_path),
         Shape::List(inner) | Shape::Map(inner) => target(inner),
     }
 }
@@ -188,8 +190,8 @@ impl Join<'_> {
 
     /// Returns the protobuf field for a JSON field, with its path of field numbers from the outermost message.
     fn proto(&self, name: &str) -> Option<(Vec<u32>, &ProtoField)> {
-        let known: Vec<String> = self.schema.fields.keys().map(|name| normal(name)).collect();
-        self.proto_in(self.message?, &normal(name), &known, EMBEDDING_DEPTH)
+        let known: Vec<String> = self.schema.fields.keys().map(|name| normalize(name)).collect();
+        self.proto_in(self.message?, &normalize(name), &known, EMBEDDING_DEPTH)
     }
 
     /// Searches `message` and its embedded messages, which are singular message fields that are not JSON fields.
@@ -217,9 +219,9 @@ impl Join<'_> {
             Shape::Plain(word) => (*word).to_owned(),
             Shape::List(inner) => format!("[]{}", self.shape(inner)?),
             Shape::Map(inner) => format!("{{}}{}", self.shape(inner)?),
-            Shape::Ref(place) => match scalar(place) {
+            Shape::Ref(type_path) => match scalar(type_path) {
                 Some(word) => word.to_owned(),
-                None => format!("@{}", short(&self.schemas.get(place).context("dangling reference")?.name)?),
+                None => format!("@{}", short(&self.schemas.get(type_path).context("dangling reference")?.name)?),
             },
         })
     }

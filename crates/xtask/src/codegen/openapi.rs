@@ -4,10 +4,14 @@
 //! commas are dropped and calls for other types' schemas are turned into `$ref`. The generic list in `list.rs` is
 //! skipped.
 
-use super::{module_of, normal, rust_files};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
-use std::{collections::BTreeMap, fs, path::Path};
+
+use super::{module_of, normalize, rust_files};
 
 /// One type of the API.
 #[derive(Debug)]
@@ -15,7 +19,7 @@ pub(crate) struct Schema {
     /// Upstream's name: `io.k8s.api.core.v1.Pod`.
     pub name: String,
     /// The type's path in both source crates, with the last part normalized: `api::core::v1::pod`.
-    pub place: String,
+    pub type_path: String,
     /// `group/version/Kind`, if the type is an object or an action body.
     pub kind: Option<String>,
     /// Fields by JSON name; empty for scalars.
@@ -56,7 +60,7 @@ pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Schema>> {
             continue;
         }
         let schema = schema(&module_of(root, &file), &source).with_context(|| format!("in {}", file.display()))?;
-        schemas.insert(schema.place.clone(), schema);
+        schemas.insert(schema.type_path.clone(), schema);
     }
     Ok(schemas)
 }
@@ -67,7 +71,7 @@ fn schema(module: &str, source: &str) -> Result<Schema> {
     let json: Value = serde_json::from_str(&json(&format!("{literal}\n}}"))).context("schema literal is not JSON")?;
     let mut schema = Schema {
         name: between(source, "Cow<'static, str> {\n        \"", "\"").context("no schema name")?.to_owned(),
-        place: format!("{module}::{}", normal(rust_name)),
+        type_path: format!("{module}::{}", normalize(rust_name)),
         kind: kind(source),
         fields: BTreeMap::new(),
     };
@@ -91,7 +95,7 @@ fn kind(source: &str) -> Option<String> {
 fn shape(property: &Value) -> Result<Shape> {
     if let Some(path) = property["$ref"].as_str() {
         let (module, name) = path.rsplit_once("::").context("reference without a module")?;
-        return Ok(Shape::Ref(format!("{}::{}", module.trim_start_matches("crate::"), normal(name))));
+        return Ok(Shape::Ref(format!("{}::{}", module.trim_start_matches("crate::"), normalize(name))));
     }
     let text = |key: &str| property[key].as_str().unwrap_or_default();
     Ok(match (text("type"), text("format")) {

@@ -1,9 +1,14 @@
 //! Parses the k8s-pb sources for protobuf field numbers and upstream's comment markers (`+listType=map`). Wire types
 //! are skipped, because they follow from the JSON shape.
 
-use super::{module_of, normal, openapi::between, rust_files};
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
 use anyhow::{Context, Result};
-use std::{collections::BTreeMap, fs, path::Path};
+
+use super::openapi::between;
+use super::{module_of, normalize, rust_files};
 
 /// One protobuf message.
 #[derive(Debug, Default)]
@@ -69,7 +74,7 @@ pub(crate) fn read(root: &Path) -> Result<BTreeMap<String, Message>> {
 }
 
 fn read_module(module: &str, source: &str, messages: &mut BTreeMap<String, Message>) -> Result<()> {
-    let (mut markers, mut attribute, mut place) = (Markers::default(), "", String::new());
+    let (mut markers, mut attribute, mut type_path) = (Markers::default(), "", String::new());
     let joined = join_wrapped(source);
     for line in joined.lines() {
         let trimmed = line.trim();
@@ -78,14 +83,14 @@ fn read_module(module: &str, source: &str, messages: &mut BTreeMap<String, Messa
         } else if trimmed.starts_with("#[prost(") {
             attribute = trimmed;
         } else if let Some(name) = between(line, "pub struct ", " {") {
-            place = format!("{module}::{}", normal(name));
+            type_path = format!("{module}::{}", normalize(name));
             let markers = std::mem::take(&mut markers);
-            messages.insert(place.clone(), Message { markers, ..Message::default() });
+            messages.insert(type_path.clone(), Message { markers, ..Message::default() });
         } else if let Some((name, kind)) = line.strip_prefix("    pub ").and_then(|rest| rest.split_once(": ")) {
             let field = field(module, attribute, kind, std::mem::take(&mut markers))
-                .with_context(|| format!("field {name} of {place}"))?;
-            let message = messages.get_mut(&place).context("field outside of a message")?;
-            message.fields.insert(normal(name.trim_start_matches("r#")), field);
+                .with_context(|| format!("field {name} of {type_path}"))?;
+            let message = messages.get_mut(&type_path).context("field outside of a message")?;
+            message.fields.insert(normalize(name.trim_start_matches("r#")), field);
         } else if !trimmed.starts_with("#[") {
             markers = Markers::default();
         }
@@ -114,23 +119,23 @@ fn join_wrapped(source: &str) -> String {
 
 fn field(module: &str, attribute: &str, kind: &str, markers: Markers) -> Result<Field> {
     let number = between(attribute, "tag = \"", "\"").context("no field number")?.parse()?;
-    let message = attribute.contains("message").then(|| message_place(module, kind));
+    let message = attribute.contains("message").then(|| message_path(module, kind));
     let single = attribute.starts_with("#[prost(message, optional");
     Ok(Field { number, markers, message, single })
 }
 
 /// Resolves a Rust type such as `Option<super::v2::Thing>` to a message path, relative to `module`.
-fn message_place(module: &str, kind: &str) -> String {
+fn message_path(module: &str, kind: &str) -> String {
     let inner = kind.trim_end_matches(',').trim_end_matches('>').rsplit(['<', ' ', ',']).next().unwrap_or_default();
     let mut parts: Vec<&str> = module.split("::").collect();
-    let (folder, name) = inner.rsplit_once("::").unwrap_or(("", inner));
-    for part in folder.split("::").filter(|part| !part.is_empty()) {
+    let (dir, name) = inner.rsplit_once("::").unwrap_or(("", inner));
+    for part in dir.split("::").filter(|part| !part.is_empty()) {
         match part {
             "super" => drop(parts.pop()),
             part => parts.push(part),
         }
     }
-    format!("{}::{}", parts.join("::"), normal(name))
+    format!("{}::{}", parts.join("::"), normalize(name))
 }
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
 //! Sends requests to the example app, from a pod and from outside the cluster.
 
-use std::{
-    collections::BTreeSet,
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::{CALLER, sandbox::Sandbox};
+use super::CALLER;
+use super::sandbox::Sandbox;
 
 /// Requests per batch, enough to reach all three pods with high probability.
 pub(super) const CALLS: usize = 20;
@@ -38,8 +37,8 @@ pub(super) fn from_pod(sandbox: &Sandbox, host: &str) -> Result<Calls> {
         "for i in $(seq {CALLS}); do timeout {} wget -q -O - http://{host}/ || echo failed; done",
         CALL_TIMEOUT.as_secs()
     );
-    let said = sandbox.kubectl(&["-n", "hello", "exec", CALLER, "--", "sh", "-c", &script])?;
-    let pods = said.lines().filter_map(|line| line.strip_prefix("hello from ")?.split(' ').next());
+    let output = sandbox.kubectl(&["-n", "hello", "exec", CALLER, "--", "sh", "-c", &script])?;
+    let pods = output.lines().filter_map(|line| line.strip_prefix("hello from ")?.split(' ').next());
     let pods: Vec<String> = pods.map(Into::into).collect();
     Ok(Calls { failed: CALLS.saturating_sub(pods.len()), pods: pods.into_iter().collect() })
 }
@@ -50,9 +49,9 @@ pub(super) fn from_outside(node: &str) -> Result<String> {
     let mut stream = TcpStream::connect_timeout(&address, CALL_TIMEOUT).with_context(|| address.to_string())?;
     stream.set_read_timeout(Some(CALL_TIMEOUT))?;
     stream.write_all(format!("GET / HTTP/1.1\r\nhost: {node}\r\n\r\n").as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).with_context(|| address.to_string())?;
-    Ok(answer)
+    let mut response = String::new();
+    stream.read_to_string(&mut response).with_context(|| address.to_string())?;
+    Ok(response)
 }
 
 /// Repeats batches until one fully succeeds and reaches at least `pods` pods.
@@ -63,7 +62,10 @@ pub(super) fn settle(sandbox: &Sandbox, since: Instant, pods: usize) -> Result<S
         let calls = from_pod(sandbox, "hello")?;
         if calls.failed == 0 && calls.pods.len() >= pods {
             let seconds = began.as_secs_f32();
-            return Ok(format!("{failed} requests failed, none after {seconds:.1} s; {} pods respond", calls.pods.len()));
+            return Ok(format!(
+                "{failed} requests failed, none after {seconds:.1} s; {} pods respond",
+                calls.pods.len()
+            ));
         }
         failed += calls.failed;
         ensure!(since.elapsed() < SETTLE_LIMIT, "requests still fail after {SETTLE_LIMIT:?}: {calls:?}");

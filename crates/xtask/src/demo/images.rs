@@ -19,9 +19,9 @@ pub(super) const BUSYBOX: &str = "example.local/busybox:1";
 pub(super) fn import(root: &Path, sandbox: &Sandbox) -> Result<String> {
     let program = build::build_static(root, "hello")?;
     let content = std::fs::read(&program).with_context(|| program.display().to_string())?;
-    let folder = root.join("target/images");
-    std::fs::create_dir_all(&folder)?;
-    let (hello, busybox) = (folder.join("hello.tar"), folder.join("busybox.tar"));
+    let dir = root.join("target/images");
+    std::fs::create_dir_all(&dir)?;
+    let (hello, busybox) = (dir.join("hello.tar"), dir.join("busybox.tar"));
     Image::new(HELLO).file("hello", &content, 0o755)?.set("Entrypoint", json!(["/hello"])).write(&hello)?;
     Image::busybox(BUSYBOX)?.write(&busybox)?;
     for node in sandbox.names()? {

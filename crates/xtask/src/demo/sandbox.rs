@@ -1,10 +1,8 @@
 //! Controls the demo's `mesh dev` cluster.
 
-use std::{
-    cell::RefCell,
-    path::{Path, PathBuf},
-    process::Command,
-};
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -46,14 +44,14 @@ impl Sandbox {
 
     /// Stops the nodes and removes all their data.
     pub(super) fn down(&self) -> Result<String> {
-        let said = self.dev(&["down"])?;
-        Ok(said.trim().trim_start_matches("demo: ").to_owned())
+        let output = self.dev(&["down"])?;
+        Ok(output.trim().trim_start_matches("demo: ").to_owned())
     }
 
     /// Kills a node as if it lost power.
     pub(super) fn kill(&self, node: &str) -> Result<String> {
-        let said = self.dev(&["kill", node])?;
-        Ok(said.trim().split_once(": ").map_or_else(String::new, |(_, rest)| rest.to_owned()))
+        let output = self.dev(&["kill", node])?;
+        Ok(output.trim().split_once(": ").map_or_else(String::new, |(_, rest)| rest.to_owned()))
     }
 
     /// Starts a node again and waits until it is ready.
@@ -62,12 +60,12 @@ impl Sandbox {
     }
 
     fn dev(&self, arguments: &[&str]) -> Result<String> {
-        said(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", NAME]))
+        output_of(Command::new(&self.mesh).arg("dev").args(arguments).args(["--name", NAME]))
     }
 
     /// Runs `mesh <arguments>` against a node and returns its output.
     pub(super) fn on(&self, node: &str, arguments: &[&str]) -> Result<String> {
-        said(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(self.data_dir(node)))
+        output_of(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(self.data_dir(node)))
     }
 
     fn home(&self) -> &'static Path {
@@ -129,15 +127,15 @@ impl Sandbox {
         if !arguments.iter().any(|word| WAITERS.contains(word)) {
             command.arg(REQUEST_TIMEOUT);
         }
-        said(command.args(arguments))
+        output_of(command.args(arguments))
     }
 }
 
 /// Runs a command and returns its standard output.
-fn said(command: &mut Command) -> Result<String> {
-    let words = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
+fn output_of(command: &mut Command) -> Result<String> {
+    let args_text = command.get_args().map(|word| word.to_string_lossy().into_owned()).collect::<Vec<_>>().join(" ");
     let output = command.output().with_context(|| format!("cannot run {}", command.get_program().display()))?;
     let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{} {words}: {}", command.get_program().display(), errors.trim());
+    ensure!(output.status.success(), "{} {args_text}: {}", command.get_program().display(), errors.trim());
     Ok(String::from_utf8(output.stdout)?)
 }

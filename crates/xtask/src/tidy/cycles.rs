@@ -2,14 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Rule, sources::Source};
+use super::Rule;
+use super::sources::Source;
 
 /// The rule against import cycles.
 pub(super) const RULES: &[Rule] = &[Rule {
     name: "import cycles",
     reason: "modules that import each other cannot be read or changed separately",
     remedy: "move the shared type into a module that imports neither",
-    refuse: true,
+    is_error: true,
     find: |_, sources| CRATES.iter().filter_map(|root| find_cycle(root, sources)).collect(),
 }];
 

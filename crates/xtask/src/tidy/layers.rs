@@ -1,8 +1,10 @@
 //! Enforces the allowed dependencies between crates. ARCHITECTURE.md shows the layers.
 
-use super::{PURE, Rule, sources::Source};
-use crate::workspace::{Dependency, Workspace};
 use std::collections::BTreeSet;
+
+use super::sources::Source;
+use super::{PURE, Rule};
+use crate::workspace::{Dependency, Workspace};
 
 /// The rules about dependencies.
 pub(super) const RULES: &[Rule] = &[
@@ -11,44 +13,44 @@ pub(super) const RULES: &[Rule] = &[
         reason: "a crate may depend only on the workspace crates that OURS lists for it, so that the core can be \
          simulated",
         remedy: "move the code to the right layer, or justify a change to the list in an ADR",
-        refuse: true,
+        is_error: true,
         find: own_dependencies,
     },
     Rule {
         name: "one owner",
         reason: "only one crate may depend on each framework, so that it can be replaced there",
         remedy: "go through that crate's interface",
-        refuse: true,
+        is_error: true,
         find: owners,
     },
     Rule {
         name: "pure crates",
         reason: "pure crates use no runtime, clock, randomness or I/O; these are passed in as arguments",
         remedy: "take the value as an argument and let an adapter provide it",
-        refuse: true,
+        is_error: true,
         find: impure,
     },
     Rule {
         name: "features",
         reason: "features are unified across the workspace, and these would change serialized data or the build",
         remedy: "find what enables it with `cargo tree -e features -i <crate>` and disable it there",
-        refuse: true,
+        is_error: true,
         find: features,
     },
     Rule {
         name: "one crypto provider",
         reason: "rustls uses ring only; a second provider costs minutes to build and makes the default ambiguous",
         remedy: "find what pulls it in with `cargo tree -i <crate>` and select that crate's ring feature",
-        refuse: true,
+        is_error: true,
         find: banned,
     },
 ];
 
 /// The workspace crates that each crate may depend on. `*` allows all. Dev-dependencies are not restricted.
 const OURS: &[(&str, &[&str])] = &[
-    ("rules", &[]),
-    ("api", &["rules"]),
-    ("api-types", &["api"]),
+    ("api-cel", &[]),
+    ("api", &["api-cel"]),
+    ("api-openapi", &["api"]),
     ("api-common", &["api", "auth", "store"]),
     ("store", &[]),
     ("wal", &[]),
@@ -58,20 +60,20 @@ const OURS: &[(&str, &[&str])] = &[
     ("net-pod", &["clock", "membership", "net-cluster"]),
     ("auth", &["api"]),
     ("clock", &[]),
-    ("heap", &[]),
-    ("unverified", &["clock"]),
-    ("scheduler", &["api", "api-types", "rules"]),
-    ("routing", &["api"]),
-    ("ingress", &["routing", "unverified"]),
-    ("controllers", &["api", "api-types", "auth", "routing", "scheduler"]),
+    ("malloc-tuning", &[]),
+    ("tls-insecure", &["clock"]),
+    ("scheduler", &["api", "api-openapi", "api-cel"]),
+    ("ingress-routes", &["api"]),
+    ("ingress-proxy", &["ingress-routes", "tls-insecure"]),
+    ("controllers", &["api", "api-openapi", "auth", "ingress-routes", "scheduler"]),
     ("container-types", &[]),
-    ("kubelet", &["api", "api-types", "container-types"]),
+    ("kubelet-core", &["api", "api-openapi", "container-types"]),
     ("network-policy", &["api"]),
-    ("runtime", &["api", "clock", "container-types", "unverified"]),
-    ("logs", &["api"]),
-    ("history", &["api"]),
-    ("promql", &["api"]),
-    ("state-metrics", &["api"]),
+    ("container-runtime", &["api", "clock", "container-types", "tls-insecure"]),
+    ("monitoring-logs", &["api"]),
+    ("monitoring-tsdb", &["api"]),
+    ("monitoring-promql", &["api"]),
+    ("monitoring-state-metrics", &["api"]),
     ("dns", &["api"]),
     ("consensus", &["clock", "store", "wal", "net-cluster", "membership"]),
     (
@@ -79,35 +81,35 @@ const OURS: &[(&str, &[&str])] = &[
         &[
             "api",
             "api-common",
-            "api-types",
-            "rules",
+            "api-openapi",
+            "api-cel",
             "store",
             "auth",
             "clock",
-            "logs",
-            "history",
-            "promql",
-            "state-metrics",
-            "unverified",
+            "monitoring-logs",
+            "monitoring-tsdb",
+            "monitoring-promql",
+            "monitoring-state-metrics",
+            "tls-insecure",
         ],
     ),
     ("supervisor", &[]),
-    ("node-api-testing", &["api", "apiserver", "auth", "net-cluster", "node-api", "store"]),
-    ("node-api", &["api", "api-common", "auth", "clock", "net-cluster", "store", "supervisor"]),
+    ("api-client-testing", &["api", "apiserver", "auth", "net-cluster", "api-client", "store"]),
+    ("api-client", &["api", "api-common", "auth", "clock", "net-cluster", "store", "supervisor"]),
     (
-        "kubelet-agent",
+        "kubelet",
         &[
             "api",
             "api-common",
             "clock",
-            "kubelet",
-            "logs",
+            "kubelet-core",
+            "monitoring-logs",
             "net-pod",
             "net-cluster",
-            "node-api",
-            "runtime",
+            "api-client",
+            "container-runtime",
             "supervisor",
-            "unverified",
+            "tls-insecure",
         ],
     ),
     ("actors", &["*"]),
@@ -132,11 +134,11 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("quinn", &["net-cluster", "net-pod"]),
     ("chitchat", &["net-cluster"]),
     ("openraft", &["consensus"]),
-    ("k8s-openapi", &["api-types", "kube-rs"]),
-    ("schemars", &["api-types"]),
+    ("k8s-openapi", &["api-openapi", "kube-rs"]),
+    ("schemars", &["api-openapi"]),
     ("kube", &["kube-rs"]),
     ("k8s-pb", &["xtask"]),
-    ("containerd-client", &["runtime"]),
+    ("containerd-client", &["container-runtime"]),
     ("hickory-proto", &["dns"]),
 ];
 
@@ -245,8 +247,9 @@ fn name<'a>(workspace: &'a Workspace, id: &str) -> &'a str {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use serde_json::{Value, json};
+
+    use super::*;
 
     /// Builds a workspace from its members and `(from, to, kind)` edges. Every name that occurs becomes a package.
     fn workspace(members: &[&str], edges: &[(&str, &str, Option<&str>)], features: Value) -> Workspace {

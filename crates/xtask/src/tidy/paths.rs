@@ -3,18 +3,21 @@
 //!
 //! A path may start at any type, because parts of objects are also read. Only string literals are checked.
 
-use super::{Rule, sources::Source};
-use std::{collections::BTreeMap, fs};
+use std::collections::BTreeMap;
+use std::fs;
+
+use super::Rule;
+use super::sources::Source;
 
 /// The field path rule.
 pub(super) const RULES: &[Rule] = &[Rule {
     name: "paths",
     reason: "a field that no type has always reads as absent",
     remedy: "spell the path as the API does",
-    refuse: true,
+    is_error: true,
     find: |workspace, sources| {
         let text = fs::read_to_string(workspace.root.join("crates/api/src/facts.txt")).unwrap_or_default();
-        wrong(&Facts::read(&text), sources)
+        invalid_paths(&SchemaTable::read(&text), sources)
     },
 }];
 
@@ -28,20 +31,20 @@ const ROOTS: &[&str] = &["/metadata/", "/spec/", "/status/"];
 const FILES: &[&str] = &["/etc/", "/proc/", "/sys/"];
 
 /// Directories whose code reads its own types or custom resources.
-const EXEMPT: &[&str] = &["crates/store/", "crates/mesh/", "crates/xtask/", "crates/routing/src/gateway"];
+const EXEMPT: &[&str] = &["crates/store/", "crates/mesh/", "crates/xtask/", "crates/ingress-routes/src/gateway"];
 
 /// The fields of each type and their shapes, from the schema table.
 #[derive(Debug, Default)]
-struct Facts<'a>(BTreeMap<&'a str, BTreeMap<&'a str, &'a str>>);
+struct SchemaTable<'a>(BTreeMap<&'a str, BTreeMap<&'a str, &'a str>>);
 
-impl<'a> Facts<'a> {
+impl<'a> SchemaTable<'a> {
     fn read(text: &'a str) -> Self {
         let mut types: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
         let mut name = "";
         for line in text.lines().filter(|line| !line.starts_with('#')) {
-            let mut words = line.split_whitespace();
-            let Some(first) = words.next() else { continue };
-            match (line.starts_with(' '), words.nth(1)) {
+            let mut columns = line.split_whitespace();
+            let Some(first) = columns.next() else { continue };
+            match (line.starts_with(' '), columns.nth(1)) {
                 (true, Some(shape)) => _ = types.entry(name).or_default().insert(first, shape),
                 _ => name = first,
             }
@@ -50,7 +53,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns whether the path is valid from at least one type.
-    fn know(&self, path: &str) -> bool {
+    fn contains_path(&self, path: &str) -> bool {
         // A path may also start at a list.
         let parts: Vec<&str> = path.split('/').skip(1).skip_while(|part| is_index(part)).collect();
         self.0.values().any(|fields| self.leads(fields, &parts))
@@ -81,13 +84,13 @@ fn is_index(part: &str) -> bool {
     part == "-" || part.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-fn wrong(facts: &Facts<'_>, sources: &[Source]) -> Vec<String> {
+fn invalid_paths(schema: &SchemaTable<'_>, sources: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for source in
         sources.iter().filter(|source| source.is_rust() && !EXEMPT.iter().any(|own| source.path().starts_with(own)))
     {
         for (at, path) in paths(source.text()) {
-            if !facts.know(path) {
+            if !schema.contains_path(path) {
                 let line = source.text()[..at].lines().count();
                 found.push(format!("{}:{line}: {path}", source.path()));
             }
@@ -126,7 +129,7 @@ mod tests {
 
     #[test]
     fn finds_typos_from_any_starting_type() {
-        let facts = Facts::read(FACTS);
+        let schema = SchemaTable::read(FACTS);
         for (line, expect) in [
             (r#"text(pod, "/spec/nodeName")"#, 0),
             (r#"text(pod, "/spec/nodename")"#, 1),
@@ -139,7 +142,7 @@ mod tests {
             (r#"text("/etc/hosts")"#, 0),
         ] {
             let source = Source::new("crates/api/src/a.rs", line);
-            assert_eq!(wrong(&facts, &[source]).len(), expect, "{line}");
+            assert_eq!(invalid_paths(&schema, &[source]).len(), expect, "{line}");
         }
     }
 }

@@ -1,17 +1,20 @@
 //! Rules for source files and documents.
 
-use super::{PURE, Rule};
+use std::fs;
+use std::path::Path;
+
 use anyhow::{Context, Result};
-use std::{fs, path::Path};
+
+use super::{PURE, Rule};
 
 /// A file with more lines than this is an error.
-const LINES_REFUSED: usize = 500;
+const LINES_ERROR: usize = 500;
 
 /// A file with more lines than this gets a warning.
-const LINES_WARNED: usize = 300;
+const LINES_WARNING: usize = 300;
 
 /// Maximum directory depth, which only guards against symlink loops. The repository is six levels deep.
-const FOLDER_DEPTH: usize = 12;
+const DIR_DEPTH: usize = 12;
 
 /// A file in the repository.
 #[derive(Debug)]
@@ -27,7 +30,7 @@ pub(super) const RULES: &[Rule] = &[
         name: "header",
         reason: "readers need to know a file's purpose before its contents",
         remedy: "start the file with a //! comment: its purpose, any specification, and what it does not cover",
-        refuse: true,
+        is_error: true,
         find: |_, sources| {
             rust(sources).filter(|one| !one.text.starts_with("//!")).map(|one| one.path.clone()).collect()
         },
@@ -36,38 +39,38 @@ pub(super) const RULES: &[Rule] = &[
         name: "length",
         reason: "a file of more than 500 lines has more than one responsibility",
         remedy: "split it",
-        refuse: true,
-        find: |_, sources| long(sources, LINES_REFUSED, usize::MAX),
+        is_error: true,
+        find: |_, sources| long(sources, LINES_ERROR, usize::MAX),
     },
     Rule {
         name: "length",
         reason: "a file of more than 300 lines may have more than one responsibility",
         remedy: "consider splitting it",
-        refuse: false,
-        find: |_, sources| long(sources, LINES_WARNED, LINES_REFUSED),
+        is_error: false,
+        find: |_, sources| long(sources, LINES_WARNING, LINES_ERROR),
     },
     Rule {
         name: "ignored tests",
         reason: "a test that does not run proves nothing and goes stale",
         remedy: "make it run, or delete it",
-        refuse: true,
+        is_error: true,
         find: |_, sources| lines(sources, |_, line, _| line.trim_start().starts_with(concat!("#[ign", "ore"))),
     },
     Rule {
         name: "unfinished code",
         reason: "unfinished code must not look finished",
         remedy: "finish it, or leave the feature out",
-        refuse: true,
+        is_error: true,
         find: |_, sources| {
-            let words = [concat!("todo", "!("), concat!("unimplemented", "!("), concat!("dbg", "!(")];
-            lines(sources, move |_, line, _| words.iter().any(|word| code(line).contains(word)))
+            let patterns = [concat!("todo", "!("), concat!("unimplemented", "!("), concat!("dbg", "!(")];
+            lines(sources, move |_, line, _| patterns.iter().any(|word| code(line).contains(word)))
         },
     },
     Rule {
         name: "sleeping tests",
         reason: "a sleep is too short on a slow machine and too long on a fast one",
         remedy: "wait for the event, or explain on the line above why there is none: `// awaited: ...`",
-        refuse: true,
+        is_error: true,
         find: |_, sources| {
             lines(sources, |source, line, before| {
                 source.is_test(before)
@@ -81,14 +84,14 @@ pub(super) const RULES: &[Rule] = &[
         name: "pure crates",
         reason: "pure crates use no clock, environment or I/O",
         remedy: "take the value as an argument",
-        refuse: true,
+        is_error: true,
         find: |_, sources| lines(sources, |source, line, before| source.is_pure(before) && impure(code(line))),
     },
     Rule {
         name: "one clock",
         reason: "a process must use a single wall clock, which tests can offset",
         remedy: "use the `clock` crate: `clock::now()`, `clock::system()`, `clock::unix_seconds()`",
-        refuse: true,
+        is_error: true,
         find: |_, sources| {
             lines(sources, |source, line, before| {
                 source.is_product(before) && !source.path.starts_with("crates/clock/") && reads_wall_clock(code(line))
@@ -99,7 +102,7 @@ pub(super) const RULES: &[Rule] = &[
         name: "machine paths",
         reason: "documents are read on other machines",
         remedy: "use a path relative to the repository, or a general description",
-        refuse: true,
+        is_error: true,
         find: |_, sources| lines(sources, |source, line, _| source.is_document(line) && machine_path(line)),
     },
 ];
@@ -110,20 +113,20 @@ pub(super) const RULES: &[Rule] = &[
 /// Fails if a directory or file cannot be read.
 pub(super) fn read(root: &Path) -> Result<Vec<Source>> {
     let mut sources = Vec::new();
-    read_folder(root, root, FOLDER_DEPTH, &mut sources)?;
+    read_dir(root, root, DIR_DEPTH, &mut sources)?;
     sources.sort_by(|left, right| left.path.cmp(&right.path));
     Ok(sources)
 }
 
-fn read_folder(root: &Path, folder: &Path, depth: usize, sources: &mut Vec<Source>) -> Result<()> {
-    for entry in fs::read_dir(folder).with_context(|| format!("cannot read {}", folder.display()))? {
+fn read_dir(root: &Path, dir: &Path, depth: usize, sources: &mut Vec<Source>) -> Result<()> {
+    for entry in fs::read_dir(dir).with_context(|| format!("cannot read {}", dir.display()))? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let skipped = name.starts_with("target") || (name.starts_with('.') && name != ".ci");
         let read = [".rs", ".md", ".toml"].iter().any(|end| name.ends_with(end))
-            || folder.file_name().is_some_and(|name| name == ".ci");
+            || dir.file_name().is_some_and(|name| name == ".ci");
         if path.is_dir() && !skipped && depth > 0 {
-            read_folder(root, &path, depth - 1, sources)?;
+            read_dir(root, &path, depth - 1, sources)?;
         } else if path.is_file() && read {
             let text = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
             let path = path.strip_prefix(root).unwrap_or(&path).to_string_lossy().into_owned();
@@ -160,14 +163,14 @@ fn code(line: &str) -> &str {
 }
 
 fn excused(line: &str, before: &[&str]) -> bool {
-    let said = |line: &str| line.contains("// awaited: ");
-    said(line) || before.last().is_some_and(|line| said(line))
+    let has_excuse = |line: &str| line.contains("// awaited: ");
+    has_excuse(line) || before.last().is_some_and(|line| has_excuse(line))
 }
 
 fn impure(code: &str) -> bool {
-    let words =
+    let patterns =
         ["SystemTime::now", "Instant::now", "Timestamp::now", "Zoned::now", "std::fs", "std::env", "std::net::Tcp"];
-    words.iter().any(|word| code.contains(word))
+    patterns.iter().any(|word| code.contains(word))
 }
 
 fn reads_wall_clock(code: &str) -> bool {

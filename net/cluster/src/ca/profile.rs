@@ -1,8 +1,10 @@
 //! Certificate profiles: the names, key usages and signing CA for each kind of certificate.
 
-use std::{net::IpAddr, str::FromStr};
+use std::net::IpAddr;
+use std::str::FromStr;
 
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType, string::Ia5String};
+use rcgen::string::Ia5String;
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose, SanType};
 
 use super::{CaError, CaKind, GROUPS_LIMIT};
 use crate::NodeId;

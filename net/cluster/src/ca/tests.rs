@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
-use rustls::{RootCertStore, pki_types::UnixTime, server::WebPkiClientVerifier};
+use rustls::RootCertStore;
+use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
 use x509_parser::extensions::GeneralName;
 
 use super::*;

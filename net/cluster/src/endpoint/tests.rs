@@ -6,10 +6,8 @@ use futures::future::join_all;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{
-    Peer, Role,
-    testing::{Echo, Node, authority, introduce, soon, voters},
-};
+use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
+use crate::{Peer, Role};
 
 fn serve_all(node: &Node) {
     for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe] {
@@ -23,22 +21,22 @@ async fn pinned_peers_call_each_other() {
     nodes.iter().for_each(serve_all);
     for (from, to) in [(0, 1), (1, 0)] {
         let (from, to) = (&nodes[from], &nodes[to]);
-        let answer = soon(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
+        let answer = with_timeout(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
         assert_eq!(answer, format!("hello 7 Member({}, Voter)", from.id()));
     }
-    soon(nodes[0].endpoint.close()).await;
+    with_timeout(nodes[0].endpoint.close()).await;
 }
 
 /// Responds like [`Echo`] and forwards received heartbeats.
-struct Ear(mpsc::Sender<(NodeId, u64)>);
+struct HeartbeatRecorder(mpsc::Sender<(NodeId, u64)>);
 
-impl Serve for Ear {
+impl Serve for HeartbeatRecorder {
     fn serve(self: Arc<Self>, caller: crate::Caller, method: Method, channel: Channel) -> BoxFuture<'static, ()> {
         Arc::new(Echo).serve(caller, method, channel)
     }
 
-    fn pulse(&self, from: NodeId, word: u64) {
-        self.0.try_send((from, word)).unwrap();
+    fn on_heartbeat(&self, from: NodeId, payload: u64) {
+        self.0.try_send((from, payload)).unwrap();
     }
 }
 
@@ -46,13 +44,13 @@ impl Serve for Ear {
 async fn heartbeats_need_an_open_connection() {
     let nodes = voters(&authority(), 2);
     let (tell, mut told) = mpsc::channel(2);
-    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(Ear(tell)));
+    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(HeartbeatRecorder(tell)));
     let (from, to) = (&nodes[0], nodes[1].id());
-    assert!(!from.endpoint.pulse(to, Protocol::Raft, 1), "there is no connection yet");
-    soon(from.call(to, Protocol::Raft, 7)).await.unwrap();
-    for word in [2, 3] {
-        assert!(from.endpoint.pulse(to, Protocol::Raft, word));
-        assert_eq!(soon(told.recv()).await, Some((from.id(), word)));
+    assert!(!from.endpoint.send_heartbeat(to, Protocol::Raft, 1), "there is no connection yet");
+    with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
+    for payload in [2, 3] {
+        assert!(from.endpoint.send_heartbeat(to, Protocol::Raft, payload));
+        assert_eq!(with_timeout(told.recv()).await, Some((from.id(), payload)));
     }
 }
 
@@ -61,18 +59,18 @@ async fn gossip_receives_leader_heartbeats() {
     let nodes = voters(&authority(), 2);
     let (tell, mut told) = mpsc::channel(2);
     serve_all(&nodes[1]);
-    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(Ear(tell)));
+    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(HeartbeatRecorder(tell)));
     let (from, to) = (&nodes[0], nodes[1].id());
-    soon(from.call(to, Protocol::Raft, 7)).await.unwrap();
-    assert!(from.endpoint.pulse(to, Protocol::Raft, 2));
-    assert_eq!(soon(told.recv()).await, Some((from.id(), 2)));
+    with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
+    assert!(from.endpoint.send_heartbeat(to, Protocol::Raft, 2));
+    assert_eq!(with_timeout(told.recv()).await, Some((from.id(), 2)));
 }
 
 #[tokio::test]
 async fn node_can_call_itself() {
     let nodes = voters(&authority(), 1);
     serve_all(&nodes[0]);
-    soon(nodes[0].call(nodes[0].id(), Protocol::Pipe, 0)).await.unwrap();
+    with_timeout(nodes[0].call(nodes[0].id(), Protocol::Pipe, 0)).await.unwrap();
 }
 
 #[tokio::test]
@@ -83,7 +81,7 @@ async fn rejects_unknown_key_on_all_protocols() {
     // This node knows the member and has a certificate from the same CA, but is not a member.
     nodes[1].peers.replace(vec![nodes[0].peer(Role::Voter)], &[]);
     for protocol in [Protocol::Raft, Protocol::Rpc, Protocol::Gossip, Protocol::Pipe] {
-        assert!(soon(nodes[1].call(nodes[0].id(), protocol, 0)).await.is_err(), "{protocol:?}");
+        assert!(with_timeout(nodes[1].call(nodes[0].id(), protocol, 0)).await.is_err(), "{protocol:?}");
     }
 }
 
@@ -95,7 +93,7 @@ async fn rejects_server_with_wrong_key() {
     let impostor = Node::start(&ca);
     let claimed = Peer { addresses: vec![nodes[1].address], ..impostor.peer(Role::Voter) };
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter), claimed], &[]);
-    let error = soon(nodes[0].call(impostor.id(), Protocol::Raft, 0)).await.unwrap_err();
+    let error = with_timeout(nodes[0].call(impostor.id(), Protocol::Raft, 0)).await.unwrap_err();
     assert!(error.contains("unreachable"), "{error}");
 }
 
@@ -116,8 +114,8 @@ async fn caller_table_is_enforced_per_role() {
     ] {
         nodes[0].peers.replace(vec![nodes[1].peer(role)], &[]);
         // The first call may use the connection that the last change closed.
-        let _ = soon(nodes[1].call(nodes[0].id(), protocol, method)).await;
-        let answer = soon(nodes[1].call(nodes[0].id(), protocol, method)).await;
+        let _ = with_timeout(nodes[1].call(nodes[0].id(), protocol, method)).await;
+        let answer = with_timeout(nodes[1].call(nodes[0].id(), protocol, method)).await;
         assert_eq!(answer.is_ok(), expect, "{role:?} {protocol:?} {method:#x}: {answer:?}");
     }
 }
@@ -126,18 +124,21 @@ async fn caller_table_is_enforced_per_role() {
 async fn rejects_removed_peer_immediately_and_permanently() {
     let nodes = voters(&authority(), 2);
     nodes.iter().for_each(serve_all);
-    let mut open = soon(nodes[1].endpoint.open(nodes[0].id(), Protocol::Rpc, Method(1))).await.unwrap();
-    soon(open.send(b"hello")).await.unwrap();
-    soon(open.receive()).await.unwrap().unwrap();
-    soon(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap();
+    let mut open = with_timeout(nodes[1].endpoint.open(nodes[0].id(), Protocol::Rpc, Method(1))).await.unwrap();
+    with_timeout(open.send(b"hello")).await.unwrap();
+    with_timeout(open.receive()).await.unwrap().unwrap();
+    with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap();
     let gone = [nodes[1].removed()];
     nodes[0].peers.replace(vec![nodes[0].peer(Role::Voter)], &gone);
-    assert!(soon(open.receive()).await.is_err(), "the open stream is closed");
-    assert!(soon(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err());
-    let error = soon(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap_err();
+    assert!(with_timeout(open.receive()).await.is_err(), "the open stream is closed");
+    assert!(with_timeout(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err());
+    let error = with_timeout(nodes[0].call(nodes[1].id(), Protocol::Rpc, 1)).await.unwrap_err();
     assert!(error.contains("not a member"), "{error}");
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
-    assert!(soon(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err(), "a later update changes nothing");
+    assert!(
+        with_timeout(nodes[1].call(nodes[0].id(), Protocol::Rpc, 1)).await.is_err(),
+        "a later update changes nothing"
+    );
 }
 
 #[tokio::test]
@@ -149,7 +150,7 @@ async fn members_ignore_certificate_expiry() {
     let nodes = [Node::start_as(&ca, identity(), any(), old), Node::start_as(&ca, identity(), any(), old)];
     introduce(&nodes.iter().collect::<Vec<_>>(), &[]);
     serve_all(&nodes[0]);
-    soon(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
 }
 
 #[tokio::test]
@@ -161,16 +162,16 @@ async fn reconnects_to_crashed_peer_before_idle_timeout() {
     introduce(&[&client, &old], &[]);
     serve_all(&old);
     let (id, address, identity) = (old.id(), old.address, old.identity.clone());
-    soon(client.call(id, Protocol::Raft, 1)).await.unwrap();
+    with_timeout(client.call(id, Protocol::Raft, 1)).await.unwrap();
     // Abort its tasks without closing connections.
     let ended = tokio::task::spawn_blocking(move || crashing.shutdown_timeout(Duration::from_secs(5)));
-    soon(ended).await.unwrap();
+    with_timeout(ended).await.unwrap();
     drop(old);
     let again = Node::start_as(&ca, identity, address, SystemTime::now());
     again.peers.replace(vec![client.peer(Role::Voter)], &[]);
     serve_all(&again);
     let started = std::time::Instant::now();
-    soon(async { while client.call(id, Protocol::Raft, 1).await.is_err() {} }).await;
+    with_timeout(async { while client.call(id, Protocol::Raft, 1).await.is_err() {} }).await;
     assert!(started.elapsed() < Duration::from_secs(4), "the restarted node should reset the old connection");
 }
 
@@ -189,7 +190,7 @@ async fn falls_back_to_second_address() {
     let mut peer = nodes[0].peer(Role::Voter);
     peer.addresses.insert(0, dead.local_addr().unwrap());
     nodes[1].peers.replace(vec![peer], &[]);
-    soon(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
 }
 
 #[tokio::test]
@@ -197,7 +198,7 @@ async fn many_calls_share_one_connection() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     let calls = (0..300).map(|_| nodes[1].call(nodes[0].id(), Protocol::Rpc, 0x100));
-    for answer in soon(join_all(calls)).await {
+    for answer in with_timeout(join_all(calls)).await {
         answer.unwrap();
     }
     assert_eq!(nodes[1].endpoint.shared.endpoint.open_connections(), 1);
@@ -207,16 +208,16 @@ async fn many_calls_share_one_connection() {
 async fn enforces_frame_size_limit() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
-    let mut channel = soon(nodes[1].endpoint.open(nodes[0].id(), Protocol::Raft, Method(1))).await.unwrap();
+    let mut channel = with_timeout(nodes[1].endpoint.open(nodes[0].id(), Protocol::Raft, Method(1))).await.unwrap();
     let frame = vec![b'x'; 15 << 20];
-    soon(channel.send(&frame)).await.unwrap();
-    let answer = soon(channel.receive()).await.unwrap().unwrap();
+    with_timeout(channel.send(&frame)).await.unwrap();
+    let answer = with_timeout(channel.receive()).await.unwrap().unwrap();
     assert!(answer.starts_with(&frame));
-    assert!(soon(channel.send(&vec![0; 17 << 20])).await.is_err());
+    assert!(with_timeout(channel.send(&vec![0; 17 << 20])).await.is_err());
 }
 
 #[tokio::test]
 async fn unserved_protocol_closes_the_stream() {
     let nodes = voters(&authority(), 2);
-    assert!(soon(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.is_err());
+    assert!(with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.is_err());
 }

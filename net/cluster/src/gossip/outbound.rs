@@ -1,14 +1,14 @@
 //! Sends gossip to members, over one long-lived channel each. A short queue feeds each channel and drops messages when
 //! full.
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::{
-    sync::mpsc,
-    task::JoinSet,
-    time::{sleep, timeout},
-};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::{Channel, Dial, Method, NodeId, Protocol};
 

@@ -3,10 +3,8 @@
 use std::time::Instant;
 
 use super::*;
-use crate::{
-    Protocol, Removed, Role,
-    testing::{Node, authority, introduce, soon, voters},
-};
+use crate::testing::{Node, authority, introduce, voters, with_timeout};
+use crate::{Protocol, Removed, Role};
 
 fn start(node: &Node, generation: u64) -> Gossip {
     start_among(node, generation, watch::Sender::new(false).subscribe())
@@ -25,7 +23,7 @@ fn ids<'a>(nodes: impl IntoIterator<Item = &'a Node>) -> BTreeSet<NodeId> {
 }
 
 async fn until_live(gossip: &Gossip, expect: &BTreeSet<NodeId>) {
-    soon(gossip.live().wait_for(|live| live == expect)).await.unwrap();
+    with_timeout(gossip.live().wait_for(|live| live == expect)).await.unwrap();
 }
 
 #[tokio::test]
@@ -58,7 +56,7 @@ async fn heartbeats_keep_node_live_despite_rare_gossip() {
     let mut live = gossips[0].live();
     live.mark_unchanged();
     // Several times chitchat's failure detection timeout.
-    let doubted = tokio::time::timeout(PULSE_PERIOD * 6, live.changed()).await;
+    let doubted = tokio::time::timeout(HEARTBEAT_INTERVAL * 6, live.changed()).await;
     assert!(doubted.is_err(), "{:?}", live.borrow());
 }
 

@@ -6,30 +6,25 @@
 //! An exchange updates both sides regardless of which one starts it. A member that started one within the last interval
 //! is therefore not contacted. This halves the traffic in small clusters, where all nodes contact each other.
 
-use std::{
-    collections::HashMap,
-    io,
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::HashMap;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use async_trait::async_trait;
 use bytes::Bytes;
-use chitchat::{
-    ChitchatEnvelope, ChitchatMessage,
-    transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec},
-};
+use chitchat::transport::{RecvOutcome, SendOutcome, Socket, Transport, UdpSocket as Codec};
+use chitchat::{ChitchatEnvelope, ChitchatMessage};
 use parking_lot::Mutex;
-use tokio::{
-    io::Interest,
-    sync::mpsc,
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::io::Interest;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::outbound::Outbound;
-use crate::{Dial, NodeId, socket::udp::awaited};
+use crate::socket::udp::register_fd;
+use crate::{Dial, NodeId};
 
 /// Chitchat's largest message, in bytes (its own limit, that of UDP).
 pub(super) const MESSAGE_LIMIT: usize = 65_507;
@@ -44,7 +39,7 @@ const LOOP_TIMEOUT: Duration = Duration::from_millis(50);
 const PREFIX: u128 = 0xfd6d_6573_6800_0000 << 64;
 
 /// Rounds between exchanges with a member whose heartbeats are arriving.
-const ROUNDS_NEAR: u32 = 10;
+const ROUNDS_WITH_HEARTBEATS: u32 = 10;
 
 /// A placeholder, because chitchat's addresses need a port.
 const PORT: u16 = 1;
@@ -63,32 +58,32 @@ pub(super) fn node_at(address: SocketAddr) -> Option<NodeId> {
 
 /// Returns whether a member is live and sending heartbeats. Such a member needs only one exchange per
 /// [`ROUNDS_WITH_HEARTBEATS`].
-type IsNear = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+type HasHeartbeats = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
 
 /// Carries chitchat's messages over [`Dial`]. Can be opened only once.
-pub(super) struct Messages {
+pub(super) struct MemberTransport {
     dial: Arc<dyn Dial>,
     own: NodeId,
     interval: Duration,
-    is_near: IsNear,
+    has_heartbeats: HasHeartbeats,
     inbox: Mutex<Option<mpsc::Receiver<(NodeId, Bytes)>>>,
 }
 
-impl Messages {
+impl MemberTransport {
     /// `interval` is the time between gossip rounds.
     pub(super) fn new(
         dial: Arc<dyn Dial>,
         own: NodeId,
         interval: Duration,
-        is_near: IsNear,
+        has_heartbeats: HasHeartbeats,
         inbox: mpsc::Receiver<(NodeId, Bytes)>,
     ) -> Self {
-        Self { dial, own, interval, is_near, inbox: Mutex::new(Some(inbox)) }
+        Self { dial, own, interval, has_heartbeats, inbox: Mutex::new(Some(inbox)) }
     }
 }
 
 #[async_trait]
-impl Transport for Messages {
+impl Transport for MemberTransport {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
         let inbox = self.inbox.lock().take().context("the gossip transport is already open")?;
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
@@ -102,15 +97,21 @@ impl Transport for Messages {
             own: self.own,
             outbound: Outbound::new(self.dial.clone()),
             inbox,
-            begun: Begun { interval: self.interval, by: HashMap::new() },
-            called: Begun { interval: self.interval * ROUNDS_NEAR - self.interval / 2, by: HashMap::new() },
-            caller: Begun { interval: self.interval * ROUNDS_NEAR + self.interval / 2, by: HashMap::new() },
-            is_near: self.is_near.clone(),
+            received_syns: RecentExchanges { interval: self.interval, by: HashMap::new() },
+            called: RecentExchanges {
+                interval: self.interval * ROUNDS_WITH_HEARTBEATS - self.interval / 2,
+                by: HashMap::new(),
+            },
+            caller: RecentExchanges {
+                interval: self.interval * ROUNDS_WITH_HEARTBEATS + self.interval / 2,
+                by: HashMap::new(),
+            },
+            has_heartbeats: self.has_heartbeats.clone(),
             codec,
             tap,
             tap_address,
             buffer: vec![0; MESSAGE_LIMIT].into(),
-            within: None,
+            in_flight: None,
         }))
     }
 }
@@ -119,12 +120,12 @@ struct MemberSocket {
     own: NodeId,
     outbound: Outbound,
     inbox: mpsc::Receiver<(NodeId, Bytes)>,
-    begun: Begun,
+    received_syns: RecentExchanges,
     /// Exchanges within [`ROUNDS_WITH_HEARTBEATS`] that this node started (`called`) and that the peer started
     /// (`caller`). The side that started one also starts the next.
-    called: Begun,
-    caller: Begun,
-    is_near: IsNear,
+    called: RecentExchanges,
+    caller: RecentExchanges,
+    has_heartbeats: HasHeartbeats,
     /// Chitchat's end of the loopback pair.
     codec: Codec,
     /// Our end of the loopback pair. It is connected, so it receives from no other socket.
@@ -132,24 +133,24 @@ struct MemberSocket {
     tap_address: SocketAddr,
     buffer: Box<[u8]>,
     /// The sender and deadline of the one message that is in the loopback.
-    within: Option<(NodeId, Instant)>,
+    in_flight: Option<(NodeId, Instant)>,
 }
 
 /// Records when recent exchanges with each member started.
-struct Begun {
+struct RecentExchanges {
     interval: Duration,
     /// Holds only the last interval, so the inbox's throughput bounds its size.
     by: HashMap<NodeId, Instant>,
 }
 
-impl Begun {
-    fn note(&mut self, node: NodeId, now: Instant) {
+impl RecentExchanges {
+    fn record(&mut self, node: NodeId, now: Instant) {
         let interval = self.interval;
         self.by.retain(|_, at| now.duration_since(*at) < interval);
         self.by.insert(node, now);
     }
 
-    fn lately(&self, node: NodeId, now: Instant) -> bool {
+    fn is_recent(&self, node: NodeId, now: Instant) -> bool {
         self.by.get(&node).is_some_and(|at| now.duration_since(*at) < self.interval)
     }
 }
@@ -157,10 +158,11 @@ impl Begun {
 impl MemberSocket {
     /// Returns whether this node should start an exchange with a member now.
     fn take_turn(&mut self, node: NodeId, now: Instant) -> bool {
-        let rests = (self.is_near)(node) && (self.called.lately(node, now) || self.caller.lately(node, now));
-        let is_due = !rests && !self.begun.lately(node, now);
+        let can_skip =
+            (self.has_heartbeats)(node) && (self.called.is_recent(node, now) || self.caller.is_recent(node, now));
+        let is_due = !can_skip && !self.received_syns.is_recent(node, now);
         if is_due {
-            self.called.note(node, now);
+            self.called.record(node, now);
         }
         is_due
     }
@@ -171,7 +173,7 @@ async fn receive(tap: &UdpSocket, buffer: &mut [u8]) -> io::Result<usize> {
     loop {
         match tap.recv(buffer) {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                let _ = awaited(tap.try_clone()?, Interest::READABLE)?.readable().await?;
+                let _ = register_fd(tap.try_clone()?, Interest::READABLE)?.readable().await?;
             }
             received => return received,
         }
@@ -185,8 +187,8 @@ impl Socket for MemberSocket {
     }
 
     async fn send(&mut self, to: SocketAddr, envelope: ChitchatEnvelope) -> anyhow::Result<SendOutcome> {
-        let begins = matches!(envelope.message, ChitchatMessage::Syn { .. });
-        if begins && node_at(to).is_some_and(|node| !self.take_turn(node, Instant::now())) {
+        let is_syn = matches!(envelope.message, ChitchatMessage::Syn { .. });
+        if is_syn && node_at(to).is_some_and(|node| !self.take_turn(node, Instant::now())) {
             return Ok(SendOutcome { num_bytes_sent: 0 });
         }
         let outcome = self.codec.send(self.tap_address, envelope).await?;
@@ -201,28 +203,28 @@ impl Socket for MemberSocket {
     /// Cancel-safe: the message in the loopback is tracked in `self`.
     async fn recv(&mut self) -> anyhow::Result<RecvOutcome> {
         loop {
-            if let Some((node, deadline)) = self.within {
+            if let Some((node, deadline)) = self.in_flight {
                 let received = timeout_at(deadline, self.codec.recv()).await;
                 match received {
                     Ok(outcome) => {
                         let outcome = outcome?;
                         // Ignore datagrams from other local processes.
                         if outcome.from_addr == self.tap_address {
-                            self.within = None;
+                            self.in_flight = None;
                             if matches!(outcome.envelope.message, ChitchatMessage::Syn { .. }) {
-                                self.begun.note(node, Instant::now());
-                                self.caller.note(node, Instant::now());
+                                self.received_syns.record(node, Instant::now());
+                                self.caller.record(node, Instant::now());
                             }
                             return Ok(RecvOutcome { from_addr: address_of(node), ..outcome });
                         }
                     }
-                    Err(_) => self.within = None,
+                    Err(_) => self.in_flight = None,
                 }
             } else {
                 let (node, message) = self.inbox.recv().await.context("gossip is stopping")?;
                 if message.starts_with(&MAGIC) {
                     self.tap.send(&message)?;
-                    self.within = Some((node, Instant::now() + LOOP_TIMEOUT));
+                    self.in_flight = Some((node, Instant::now() + LOOP_TIMEOUT));
                 }
             }
         }
@@ -236,14 +238,18 @@ mod tests {
     #[test]
     fn skips_member_that_recently_started_an_exchange() {
         let (one, other, start) = (NodeId(1), NodeId(2), Instant::now());
-        let mut begun = Begun { interval: Duration::from_millis(300), by: HashMap::new() };
-        begun.note(one, start);
-        for (after, lately) in [(0, true), (299, true), (300, false)] {
+        let mut received_syns = RecentExchanges { interval: Duration::from_millis(300), by: HashMap::new() };
+        received_syns.record(one, start);
+        for (after, is_recent) in [(0, true), (299, true), (300, false)] {
             let now = start + Duration::from_millis(after);
-            assert_eq!((begun.lately(one, now), begun.lately(other, now)), (lately, false), "{after}");
+            assert_eq!(
+                (received_syns.is_recent(one, now), received_syns.is_recent(other, now)),
+                (is_recent, false),
+                "{after}"
+            );
         }
-        begun.note(other, start + Duration::from_millis(300));
-        assert_eq!(begun.by.len(), 1, "the old entry expires");
+        received_syns.record(other, start + Duration::from_millis(300));
+        assert_eq!(received_syns.by.len(), 1, "the old entry expires");
     }
 
     #[test]

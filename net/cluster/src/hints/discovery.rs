@@ -5,24 +5,21 @@
 //! the source IP. It keeps clusters on one subnet apart and stops replays from other addresses. It is not a proof of
 //! identity: the result is only a hint.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    io,
-    net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket},
-    time::Duration,
-};
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, UdpSocket};
+use std::time::Duration;
 
 use ipnet::IpNet;
 use ring::hmac;
-use tokio::{sync::broadcast::error::RecvError, time::Instant};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::time::Instant;
 use tracing::debug;
 
 use super::Source;
-use crate::{
-    Endpoint, KeyFingerprint, NodeId, Role,
-    host::{self, LocalAddress},
-    key::sha256,
-};
+use crate::host::{self, LocalAddress};
+use crate::key::sha256;
+use crate::{Endpoint, KeyFingerprint, NodeId, Role};
 
 /// The first byte. It continues the numbering of the encrypted datagram kinds and does not have QUIC's fixed bit set.
 const KIND: u8 = 9;
@@ -105,7 +102,7 @@ impl Discovery {
         let ports: BTreeSet<u16> = peers.iter().flat_map(|peer| &peer.addresses).map(SocketAddr::port).collect();
         for local in host::local_addresses() {
             let Some(from) = own.iter().find(|address| address.ip() == local.network.addr()) else { continue };
-            for to in ports.iter().take(PORTS_MAX).filter_map(|port| everyone(&local, *port)) {
+            for to in ports.iter().take(PORTS_MAX).filter_map(|port| link_broadcast_address(&local, *port)) {
                 self.send(*from, to, WANTS_REPLY);
             }
         }
@@ -165,7 +162,7 @@ impl Discovery {
 }
 
 /// Returns the address that reaches every host on this interface's link.
-fn everyone(local: &LocalAddress, port: u16) -> Option<SocketAddr> {
+fn link_broadcast_address(local: &LocalAddress, port: u16) -> Option<SocketAddr> {
     let index = local.broadcast_interface?;
     match local.network {
         // A /31 or /32 has no broadcast address (RFC 3021).
@@ -215,7 +212,7 @@ mod tests {
         ];
         for (network, broadcast_interface, expected) in rows {
             let local = LocalAddress { network: network.parse().unwrap(), broadcast_interface };
-            assert_eq!(everyone(&local, 7443).map(|to| to.to_string()).as_deref(), expected, "{network}");
+            assert_eq!(link_broadcast_address(&local, 7443).map(|to| to.to_string()).as_deref(), expected, "{network}");
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The [`HINTS`] call: a member reports its own addresses and requests those of the members that it cannot reach.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
 use super::Source;
-use crate::{Channel, ChannelError, Dial, DialError, Endpoint, NodeId, Protocol, calls::HINTS};
+use crate::calls::HINTS;
+use crate::{Channel, ChannelError, Dial, DialError, Endpoint, NodeId, Protocol};
 
 /// Maximum members per request. Covers all voters, even during a membership change.
 const WANTED_MAX: usize = 16;

@@ -1,18 +1,16 @@
 //! Tests the hint table, and real loopback endpoints that change address.
 
-use std::{net::UdpSocket, time::SystemTime};
+use std::net::UdpSocket;
+use std::time::SystemTime;
 
-use futures::{FutureExt, future::BoxFuture};
+use futures::FutureExt;
+use futures::future::BoxFuture;
 
-use super::{
-    exchange::{self, HintRequest},
-    *,
-};
-use crate::{
-    Caller, Channel, Endpoint, KeyFingerprint, Method, Peer, Protocol, Role, Serve,
-    ca::Ca,
-    testing::{Echo, Node, authority, introduce, soon, voters},
-};
+use super::exchange::{self, HintRequest};
+use super::*;
+use crate::ca::Ca;
+use crate::testing::{Echo, Node, authority, introduce, voters, with_timeout};
+use crate::{Caller, Channel, Endpoint, KeyFingerprint, Method, Peer, Protocol, Role, Serve};
 
 const MEMBER: NodeId = NodeId(2);
 
@@ -109,9 +107,9 @@ fn with_stale_records(ca: &Ca, count: usize, unmoved: usize) -> (Vec<Node>, UdpS
 #[tokio::test]
 async fn a_member_is_dialed_where_its_last_connection_came_from() {
     let (nodes, _dead) = with_stale_records(&authority(), 2, 1);
-    soon(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[1].call(nodes[0].id(), Protocol::Raft, 1)).await.unwrap();
     assert_eq!(nodes[0].endpoint.hints().of(nodes[1].id()), [nodes[1].address]);
-    soon(nodes[0].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[0].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
 }
 
 #[tokio::test]
@@ -119,20 +117,20 @@ async fn one_member_that_kept_its_address_reunites_the_others() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 1);
     for (node, other) in [(&nodes[1], &nodes[2]), (&nodes[2], &nodes[1])] {
         let request = HintRequest { addresses: vec![node.address], moved: true, wanted: vec![other.id()] };
-        soon(exchange::call(&node.endpoint, nodes[0].id(), &request)).await.unwrap();
+        with_timeout(exchange::call(&node.endpoint, nodes[0].id(), &request)).await.unwrap();
     }
-    soon(nodes[2].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
-    soon(nodes[1].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[2].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
+    with_timeout(nodes[1].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_hint_at_which_another_key_responds_is_never_used() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 2);
     nodes[0].endpoint.hints().add(nodes[2].id(), Source::Reported, &[nodes[1].address]);
-    let error = soon(nodes[0].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap_err();
+    let error = with_timeout(nodes[0].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap_err();
     assert!(error.contains(&nodes[1].address.to_string()), "it was dialed, and rejected: {error}");
-    assert!(soon(nodes[0].endpoint.verify_addresses(nodes[2].id(), &[nodes[1].address])).await.is_err());
-    soon(nodes[1].endpoint.verify_addresses(nodes[2].id(), &[nodes[2].address])).await.unwrap();
+    assert!(with_timeout(nodes[0].endpoint.verify_addresses(nodes[2].id(), &[nodes[1].address])).await.is_err());
+    with_timeout(nodes[1].endpoint.verify_addresses(nodes[2].id(), &[nodes[2].address])).await.unwrap();
 }
 
 #[tokio::test]
@@ -140,17 +138,17 @@ async fn a_changed_record_replaces_connections_to_the_old_address_and_clears_hin
     let ca = authority();
     let nodes = voters(&ca, 2);
     nodes[1].endpoint.serve(Protocol::Pipe, Arc::new(Echo));
-    soon(nodes[0].call(nodes[1].id(), Protocol::Pipe, 0)).await.unwrap();
+    with_timeout(nodes[0].call(nodes[1].id(), Protocol::Pipe, 0)).await.unwrap();
     let new = moved(&ca, &nodes[1]);
     let mut changes = nodes[0].endpoint.hints().changes();
     introduce(&[&nodes[0], &new], &[]);
-    soon(changes.changed()).await.unwrap();
+    with_timeout(changes.changed()).await.unwrap();
     assert_eq!(nodes[0].endpoint.hints().of(new.id()), [nodes[1].address]);
     // The old endpoint still responds, and must not win the next dial on a busy machine.
     let dead = UdpSocket::bind("127.0.0.1:0").unwrap();
     nodes[0].endpoint.hints().clear(new.id());
     nodes[0].endpoint.hints().add(new.id(), Source::Reported, &[dead.local_addr().unwrap()]);
     // Only the new endpoint does not serve this protocol.
-    assert!(soon(nodes[0].call(new.id(), Protocol::Pipe, 0)).await.is_err());
+    assert!(with_timeout(nodes[0].call(new.id(), Protocol::Pipe, 0)).await.is_err());
     assert_eq!(nodes[0].endpoint.hints().of(new.id()), []);
 }

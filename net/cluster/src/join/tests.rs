@@ -2,24 +2,24 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use futures::{FutureExt, future::BoxFuture};
-use rand::{SeedableRng, rngs::StdRng};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use rand::SeedableRng;
+use rand::rngs::StdRng;
 
 use super::*;
-use crate::{
-    Admission, KeyFingerprint, NodeId, Role, TokenId,
-    ca::{Ca, Profile},
-    testing::{Node, authority, soon},
-    wire::{WIRE, WireRange},
-};
+use crate::ca::{Ca, Profile};
+use crate::testing::{Node, authority, with_timeout};
+use crate::wire::{WIRE, WireRange};
+use crate::{Admission, KeyFingerprint, NodeId, Role, TokenId};
 
 /// Returns each of `refusals` in turn, then admits.
 struct Fake {
     ca: Ca,
-    answer_ca: Ca,
-    refusals: Vec<JoinRefusal>,
-    asked: AtomicUsize,
-    seen: Mutex<Vec<JoinRequest>>,
+    signing_ca: Ca,
+    refusals: Vec<JoinRejection>,
+    calls: AtomicUsize,
+    requests: Mutex<Vec<JoinRequest>>,
 }
 
 impl Admission for Fake {
@@ -28,29 +28,29 @@ impl Admission for Fake {
         request: JoinRequest,
         key: KeyFingerprint,
         from: SocketAddr,
-    ) -> BoxFuture<'_, Result<JoinAnswer, JoinRefusal>> {
+    ) -> BoxFuture<'_, Result<JoinResponse, JoinRejection>> {
         assert!(from.ip().is_loopback());
-        let turn = self.asked.fetch_add(1, Ordering::SeqCst);
-        self.seen.lock().unwrap().push(request.clone());
+        let turn = self.calls.fetch_add(1, Ordering::SeqCst);
+        self.requests.lock().unwrap().push(request.clone());
         let reply = match self.refusals.get(turn) {
             Some(refusal) => Err(refusal.clone()),
-            None => Ok(self.answer(&request, key)),
+            None => Ok(self.response(&request, key)),
         };
         async move { reply }.boxed()
     }
 }
 
 impl Fake {
-    fn answer(&self, request: &JoinRequest, key: KeyFingerprint) -> JoinAnswer {
+    fn response(&self, request: &JoinRequest, key: KeyFingerprint) -> JoinResponse {
         let profile = Profile::Node { cluster: "test".into(), id: request.node, name: request.name.clone() };
         let year = Duration::from_secs(365 * 24 * 3600);
-        let certificate = self.answer_ca.issue_from_csr(&profile, &request.csr, SystemTime::now(), year).unwrap();
+        let certificate = self.signing_ca.issue_from_csr(&profile, &request.csr, SystemTime::now(), year).unwrap();
         assert_eq!(crate::key::of_certificate(&certificate), Some(key));
-        JoinAnswer {
+        JoinResponse {
             wire: WIRE.newest,
             already: false,
             certificate,
-            authority: self.answer_ca.certificate().to_vec(),
+            authority: self.signing_ca.certificate().to_vec(),
             api_authority: Vec::new(),
             cluster: "test".into(),
             incarnation: 1,
@@ -66,15 +66,15 @@ struct Lab {
     fake: Arc<Fake>,
     token: Token,
     joiner: Identity,
-    patience: Duration,
+    timeout: Duration,
 }
 
-fn fake(ca: &Ca, refusals: Vec<JoinRefusal>) -> Fake {
+fn fake(ca: &Ca, refusals: Vec<JoinRejection>) -> Fake {
     let again = || Ca::from_bytes(&ca.to_bytes()).unwrap();
-    Fake { ca: again(), answer_ca: again(), refusals, asked: AtomicUsize::new(0), seen: Mutex::default() }
+    Fake { ca: again(), signing_ca: again(), refusals, calls: AtomicUsize::new(0), requests: Mutex::default() }
 }
 
-fn lab(refusals: Vec<JoinRefusal>) -> Lab {
+fn lab(refusals: Vec<JoinRejection>) -> Lab {
     lab_with(fake(&authority(), refusals))
 }
 
@@ -84,8 +84,8 @@ fn lab_with(fake: Fake) -> Lab {
     let token = Token::create(&fake.ca.fingerprint(), &mut rng);
     let fake = Arc::new(fake);
     server.endpoint.admit(fake.clone());
-    let patience = Duration::from_secs(10);
-    Lab { server, fake, token, joiner: Identity::ephemeral(&mut rng).unwrap(), patience }
+    let timeout = Duration::from_secs(10);
+    Lab { server, fake, token, joiner: Identity::ephemeral(&mut rng).unwrap(), timeout }
 }
 
 fn request(token: &Token) -> JoinRequest {
@@ -93,12 +93,12 @@ fn request(token: &Token) -> JoinRequest {
 }
 
 impl Lab {
-    async fn join_as(&self, request: JoinRequest) -> Result<JoinAnswer, JoinError> {
-        let patience = self.patience;
-        soon(join(&self.joiner, &self.token, &[self.server.address], request, SystemTime::now(), patience)).await
+    async fn join_as(&self, request: JoinRequest) -> Result<JoinResponse, JoinError> {
+        let timeout = self.timeout;
+        with_timeout(join(&self.joiner, &self.token, &[self.server.address], request, SystemTime::now(), timeout)).await
     }
 
-    async fn join(&self) -> Result<JoinAnswer, JoinError> {
+    async fn join(&self) -> Result<JoinResponse, JoinError> {
         self.join_as(request(&self.token)).await
     }
 }
@@ -110,7 +110,7 @@ async fn joins_with_token_and_can_repeat() {
         let answer = lab.join().await.unwrap();
         assert!(is_signed_by(&answer.certificate, lab.fake.ca.certificate()));
     }
-    let seen = lab.fake.seen.lock().unwrap();
+    let seen = lab.fake.requests.lock().unwrap();
     assert_eq!((seen[0].node, seen[0].secret.clone()), (lab.joiner.id(), lab.token.secret.clone()));
 }
 
@@ -131,8 +131,8 @@ async fn rejects_removed_id_or_key_before_admission() {
         let (id, key) = if by_id { (own.0, KeyFingerprint([1; 32])) } else { (NodeId(1), own.1) };
         lab.server.peers.replace(vec![], &[crate::Removed { id, key }]);
         let error = lab.join().await.unwrap_err();
-        assert!(matches!(error, JoinError::Refused(JoinRefusal::Removed(id)) if id == own.0), "{error}");
-        assert_eq!(lab.fake.asked.load(Ordering::SeqCst), 0);
+        assert!(matches!(error, JoinError::Refused(JoinRejection::Removed(id)) if id == own.0), "{error}");
+        assert_eq!(lab.fake.calls.load(Ordering::SeqCst), 0);
     }
 }
 
@@ -141,14 +141,14 @@ async fn each_rejection_suggests_a_fix() {
     let id = TokenId([1; 5]);
     let range = WireRange { oldest: 8, newest: 9 };
     for (refusal, word) in [
-        (JoinRefusal::UnknownToken(id), "mesh token create"),
-        (JoinRefusal::WrongSecret(id), "paste the whole line"),
-        (JoinRefusal::ExpiredToken(id), "expired"),
-        (JoinRefusal::UsedToken(id), "has been used"),
-        (JoinRefusal::NameTaken { name: "n2".into(), holder: NodeId(1) }, "--replace"),
-        (JoinRefusal::OtherCluster { ours: "a".into(), theirs: "b".into() }, "mesh leave"),
-        (JoinRefusal::Removed(NodeId(1)), "delete member.json"),
-        (JoinRefusal::Version { ours: range, theirs: WIRE }, "install the release"),
+        (JoinRejection::UnknownToken(id), "mesh token create"),
+        (JoinRejection::WrongSecret(id), "paste the whole line"),
+        (JoinRejection::ExpiredToken(id), "expired"),
+        (JoinRejection::UsedToken(id), "has been used"),
+        (JoinRejection::NameTaken { name: "n2".into(), holder: NodeId(1) }, "--replace"),
+        (JoinRejection::OtherCluster { ours: "a".into(), theirs: "b".into() }, "mesh leave"),
+        (JoinRejection::Removed(NodeId(1)), "delete member.json"),
+        (JoinRejection::Version { ours: range, theirs: WIRE }, "install the release"),
     ] {
         let error = lab(vec![refusal.clone()]).join().await.unwrap_err();
         assert!(error.to_string().contains(word), "{error}");
@@ -158,20 +158,20 @@ async fn each_rejection_suggests_a_fix() {
 
 #[tokio::test]
 async fn retries_when_cluster_is_busy() {
-    let lab = lab(vec![JoinRefusal::Busy { retry_after_ms: 1 }]);
+    let lab = lab(vec![JoinRejection::Busy { retry_after_ms: 1 }]);
     lab.join().await.unwrap();
-    assert_eq!(lab.fake.asked.load(Ordering::SeqCst), 2);
+    assert_eq!(lab.fake.calls.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]
 async fn non_voter_redirects_to_voters() {
     let ca = authority();
     let voter = lab_with(fake(&ca, vec![]));
-    let elsewhere = JoinRefusal::elsewhere(&[voter.server.address]);
+    let elsewhere = JoinRejection::redirect(&[voter.server.address]);
     assert!(elsewhere.to_string().starts_with("this node is no voter; join through one of 127.0.0.1:"), "{elsewhere}");
     let standby = lab_with(fake(&ca, vec![elsewhere]));
     standby.join().await.unwrap();
-    let asked = [&standby, &voter].map(|lab| lab.fake.asked.load(Ordering::SeqCst));
+    let asked = [&standby, &voter].map(|lab| lab.fake.calls.load(Ordering::SeqCst));
     assert_eq!(asked, [1, 1]);
 }
 
@@ -182,7 +182,7 @@ async fn secret_is_not_sent_to_another_cluster() {
     let error = lab.join().await.unwrap_err();
     assert!(matches!(error, JoinError::WrongCluster { .. }), "{error}");
     assert!(error.to_string().contains(&lab.server.address.to_string()));
-    assert_eq!(lab.fake.asked.load(Ordering::SeqCst), 0);
+    assert_eq!(lab.fake.calls.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -198,7 +198,7 @@ async fn secret_is_not_sent_to_impostor_with_copied_ca() {
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [impostor.address];
     let asked = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
-    assert!(soon(asked).await.is_err());
+    assert!(with_timeout(asked).await.is_err());
 }
 
 fn node_profile(node: &Node) -> Profile {
@@ -209,13 +209,13 @@ fn node_profile(node: &Node) -> Profile {
 async fn rejects_response_from_another_ca() {
     let fake = Fake {
         ca: authority(),
-        answer_ca: authority(),
+        signing_ca: authority(),
         refusals: vec![],
-        asked: AtomicUsize::new(0),
-        seen: Mutex::default(),
+        calls: AtomicUsize::new(0),
+        requests: Mutex::default(),
     };
     let error = lab_with(fake).join().await.unwrap_err();
-    assert!(matches!(error, JoinError::BadAnswer(_)), "{error}");
+    assert!(matches!(error, JoinError::BadResponse(_)), "{error}");
 }
 
 #[tokio::test]
@@ -231,7 +231,7 @@ async fn invalid_request_never_reaches_admission() {
         let error = lab.join_as(bad).await.unwrap_err().to_string();
         assert!(error.contains(word), "{error}");
     }
-    assert_eq!(lab.fake.asked.load(Ordering::SeqCst), 0);
+    assert_eq!(lab.fake.calls.load(Ordering::SeqCst), 0);
 }
 
 #[tokio::test]
@@ -239,7 +239,7 @@ async fn unreachable_error_includes_address() {
     let mut lab = lab(vec![]);
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     lab.server.address = silent.local_addr().unwrap();
-    lab.patience = Duration::ZERO;
+    lab.timeout = Duration::ZERO;
     let error = lab.join().await.unwrap_err();
     assert!(error.to_string().contains(&lab.server.address.to_string()), "{error}");
     assert!(matches!(error, JoinError::Unreachable { .. }));
@@ -253,8 +253,8 @@ async fn reports_node_that_accepts_no_joins() {
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [server.address];
     let asked = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
-    let error = soon(asked).await.unwrap_err();
-    assert!(matches!(error, JoinError::Broken(_) | JoinError::NoAnswer), "{error}");
+    let error = with_timeout(asked).await.unwrap_err();
+    assert!(matches!(error, JoinError::Broken(_) | JoinError::NoResponse), "{error}");
 }
 
 #[tokio::test]
@@ -262,9 +262,9 @@ async fn two_hundred_join_at_once() {
     let lab = lab(vec![]);
     let joins = (0..200).map(|_| async {
         let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
-        let patience = Duration::from_secs(60);
+        let timeout = Duration::from_secs(60);
         let request = request(&lab.token);
-        join(&joiner, &lab.token, &[lab.server.address], request, SystemTime::now(), patience).await.map(drop)
+        join(&joiner, &lab.token, &[lab.server.address], request, SystemTime::now(), timeout).await.map(drop)
     });
     let outcomes = tokio::time::timeout(Duration::from_secs(90), futures::future::join_all(joins)).await.unwrap();
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.is_err()).collect();

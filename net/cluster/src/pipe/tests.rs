@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::Role;
-use crate::testing::{Node, authority, soon};
+use crate::testing::{Node, authority, with_timeout};
 
 /// After the client finishes, sends its name, echoes the input and sends "bye".
 struct Repeat(&'static str);
@@ -11,10 +11,10 @@ impl AcceptStream for Repeat {
     fn accept(&self, _: NodeId, mut stream: PipeStream) -> BoxFuture<'static, ()> {
         let name = self.0;
         async move {
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).await.unwrap();
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).await.unwrap();
             stream.write_all(name.as_bytes()).await.unwrap();
-            stream.write_all(&heard).await.unwrap();
+            stream.write_all(&received).await.unwrap();
             stream.write_all(b"bye").await.unwrap();
             stream.shutdown().await.unwrap();
         }
@@ -45,8 +45,8 @@ async fn lab(serving: &[(usize, &'static str)]) -> Lab {
         voters.chain([worker.peer(Role::Worker)]).collect()
     };
     [&worker, &voters[0], &voters[1]].iter().for_each(|node| assert!(node.peers.replace(members(), &[]).is_empty()));
-    for (place, name) in serving {
-        voters[*place].endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(Repeat(name))));
+    for (index, name) in serving {
+        voters[*index].endpoint.serve(Protocol::Pipe, PipeServer::new(Arc::new(Repeat(name))));
     }
     let live = watch::Sender::new(BTreeSet::new()).subscribe();
     let pipes = PipeListener::new(Arc::new(worker.endpoint.clone()), worker.peers.clone(), live);
@@ -56,18 +56,18 @@ async fn lab(serving: &[(usize, &'static str)]) -> Lab {
     Lab { worker, voters, address, task }
 }
 
-async fn ask(lab: &Lab, text: &[u8]) -> Vec<u8> {
-    soon(async {
+async fn round_trip(lab: &Lab, text: &[u8]) -> Vec<u8> {
+    with_timeout(async {
         let mut client = TcpStream::connect(lab.address).await.unwrap();
         // Read and write concurrently, or a large payload would fill all buffers and deadlock.
         let (mut reader, mut writer) = client.split();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         let write = async {
             let _ = writer.write_all(text).await;
             let _ = writer.shutdown().await;
         };
-        let (_, _) = tokio::join!(write, reader.read_to_end(&mut answer));
-        answer
+        let (_, _) = tokio::join!(write, reader.read_to_end(&mut response));
+        response
     })
     .await
 }
@@ -77,33 +77,33 @@ async fn forwards_bytes_and_half_close() {
     let lab = lab(&[(0, ""), (1, "")]).await;
     let large: Vec<u8> = (0..3_000_000u32).map(|byte| byte as u8).collect();
     for text in [b"".as_slice(), b"hello", &large] {
-        assert!(ask(&lab, text).await == [text, b"bye"].concat(), "{} bytes", text.len());
+        assert!(round_trip(&lab, text).await == [text, b"bye"].concat(), "{} bytes", text.len());
     }
 }
 
 #[tokio::test]
 async fn connections_spread_over_the_voters() {
     let lab = lab(&[(0, "a"), (1, "b")]).await;
-    let mut answers = vec![ask(&lab, b"").await, ask(&lab, b"").await];
-    answers.sort();
-    assert_eq!(answers, [b"abye", b"bbye"]);
+    let mut responses = vec![round_trip(&lab, b"").await, round_trip(&lab, b"").await];
+    responses.sort();
+    assert_eq!(responses, [b"abye", b"bbye"]);
 }
 
 #[tokio::test]
 async fn fails_over_to_next_voter() {
     let lab = lab(&[(1, "b")]).await;
     for _ in 0..4 {
-        assert_eq!(ask(&lab, b"hello").await, b"bhellobye");
+        assert_eq!(round_trip(&lab, b"hello").await, b"bhellobye");
     }
-    soon(lab.voters[0].endpoint.close()).await;
+    with_timeout(lab.voters[0].endpoint.close()).await;
     for _ in 0..2 {
-        assert_eq!(ask(&lab, b"hello").await, b"bhellobye");
+        assert_eq!(round_trip(&lab, b"hello").await, b"bhellobye");
     }
 }
 
 #[tokio::test]
 async fn without_a_voter_the_connection_is_closed() {
     let lab = lab(&[]).await;
-    assert_eq!(ask(&lab, b"hello").await, b"");
+    assert_eq!(round_trip(&lab, b"hello").await, b"");
     let _ = lab.worker.id();
 }

@@ -1,21 +1,15 @@
 //! Tests the real endpoint over an in-memory network that drops every tenth datagram.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Weak,
-        atomic::{AtomicUsize, Ordering},
-    },
-};
+use std::collections::HashMap;
+use std::sync::Weak;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{
-    Endpoint, EndpointConfig, Identity, PeerTable, Protocol, Role,
-    testing::{Echo, Node, authority, certificate, introduce, soon},
-};
+use crate::testing::{Echo, Node, authority, certificate, introduce, with_timeout};
+use crate::{Endpoint, EndpointConfig, Identity, PeerTable, Protocol, Role};
 
 /// Queue length per endpoint. Further datagrams are dropped.
 const QUEUE: usize = 1024;
@@ -90,7 +84,7 @@ async fn endpoint_works_over_lossy_custom_transport() {
     assert_eq!(nodes[0].peer(Role::Voter).addresses, ["10.0.0.1:7443".parse().unwrap()]);
     nodes[1].endpoint.serve(Protocol::Raft, Arc::new(Echo));
     for _ in 0..50 {
-        soon(nodes[0].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
+        with_timeout(nodes[0].call(nodes[1].id(), Protocol::Raft, 1)).await.unwrap();
     }
     assert!(network.sent.load(Ordering::Relaxed) > 100);
 }

@@ -3,48 +3,45 @@
 //! The kernel signals writability after every sent packet. Quinn's own socket always subscribes to that, which doubles
 //! the events per packet. This socket waits for writability only after a send would block.
 
-use std::{
-    future::Future,
-    io::{self, ErrorKind, IoSliceMut},
-    net::{SocketAddr, UdpSocket},
-    os::fd::{AsRawFd, RawFd},
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, ready},
-};
+use std::future::Future;
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::{AsRawFd, RawFd};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
 
-use quinn::{
-    AsyncUdpSocket, UdpPoller,
-    udp::{RecvMeta, Transmit, UdpSocketState},
-};
-use tokio::io::{Interest, unix::AsyncFd};
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// Registers a file or socket with the calling runtime's reactor.
 #[expect(
     deprecated,
     reason = "the replacement is unsafe, which is forbidden here; files and sockets own their descriptors"
 )]
-pub fn awaited<T: AsRawFd>(owner: T, interest: Interest) -> io::Result<AsyncFd<T>> {
+pub fn register_fd<T: AsRawFd>(owner: T, interest: Interest) -> io::Result<AsyncFd<T>> {
     AsyncFd::with_interest(owner, interest)
 }
 
 /// A socket with a flag for whether its send buffer is full.
 #[derive(Debug)]
-pub struct Room {
+pub struct SendState {
+    /// The socket that packets are sent on.
     pub socket: UdpSocket,
     full: AtomicBool,
 }
 
-impl Room {
+impl SendState {
+    /// Wraps a socket whose send buffer is not full.
     pub fn of(socket: UdpSocket) -> Arc<Self> {
         Arc::new(Self { socket, full: false.into() })
     }
 
     /// Records whether a send would have blocked, and passes the result on.
-    pub fn note(&self, sent: io::Result<()>) -> io::Result<()> {
+    pub fn record(&self, sent: io::Result<()>) -> io::Result<()> {
         if sent.as_ref().is_err_and(|error| error.kind() == ErrorKind::WouldBlock) {
             self.full.store(true, Ordering::Relaxed);
         }
@@ -52,14 +49,14 @@ impl Room {
     }
 
     /// Waits until the socket is writable.
-    pub async fn more(&self) -> io::Result<()> {
-        let _ = awaited(self.socket.try_clone()?, Interest::WRITABLE)?.writable().await?;
+    pub async fn writable(&self) -> io::Result<()> {
+        let _ = register_fd(self.socket.try_clone()?, Interest::WRITABLE)?.writable().await?;
         self.full.store(false, Ordering::Relaxed);
         Ok(())
     }
 }
 
-impl AsRawFd for Room {
+impl AsRawFd for SendState {
     fn as_raw_fd(&self) -> RawFd {
         self.socket.as_raw_fd()
     }
@@ -68,7 +65,7 @@ impl AsRawFd for Room {
 /// A UDP socket for quinn.
 #[derive(Debug)]
 pub(crate) struct Udp {
-    socket: AsyncFd<Arc<Room>>,
+    socket: AsyncFd<Arc<SendState>>,
     state: UdpSocketState,
 }
 
@@ -76,7 +73,7 @@ impl Udp {
     /// Wraps a bound socket. Call this on the runtime that will read it.
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        Ok(Self { socket: awaited(Room::of(socket), Interest::READABLE)?, state })
+        Ok(Self { socket: register_fd(SendState::of(socket), Interest::READABLE)?, state })
     }
 
     fn socket(&self) -> &UdpSocket {
@@ -90,7 +87,7 @@ impl AsyncUdpSocket for Udp {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.get_ref().note(self.state.send(self.socket().into(), transmit))
+        self.socket.get_ref().record(self.state.send(self.socket().into(), transmit))
     }
 
     fn poll_recv(
@@ -128,13 +125,14 @@ impl AsyncUdpSocket for Udp {
 
 /// Polled before each packet. Waits for writability only after a send would have blocked.
 pub struct Writable {
-    room: Arc<Room>,
+    send_state: Arc<SendState>,
     waiting: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send + Sync>>>,
 }
 
 impl Writable {
-    pub fn new(room: Arc<Room>) -> Self {
-        Self { room, waiting: None }
+    /// Creates a poller for this socket.
+    pub fn new(send_state: Arc<SendState>) -> Self {
+        Self { send_state, waiting: None }
     }
 }
 
@@ -146,11 +144,11 @@ impl std::fmt::Debug for Writable {
 
 impl UdpPoller for Writable {
     fn poll_writable(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.waiting.is_none() && !self.room.full.load(Ordering::Relaxed) {
+        if self.waiting.is_none() && !self.send_state.full.load(Ordering::Relaxed) {
             return Poll::Ready(Ok(()));
         }
-        let room = self.room.clone();
-        let waiting = self.waiting.get_or_insert_with(|| Box::pin(async move { room.more().await }));
+        let send_state = self.send_state.clone();
+        let waiting = self.waiting.get_or_insert_with(|| Box::pin(async move { send_state.writable().await }));
         let result = ready!(waiting.as_mut().poll(context));
         self.waiting = None;
         Poll::Ready(result)
@@ -174,11 +172,11 @@ mod tests {
         let mut idle = Context::from_waker(std::task::Waker::noop());
         assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "ready without a system call");
         let full = Err(io::Error::from(ErrorKind::WouldBlock));
-        near.socket.get_ref().note(full).expect_err("passed on");
+        near.socket.get_ref().record(full).expect_err("passed on");
         std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("writable again");
         assert!(!near.socket.get_ref().full.load(Ordering::Relaxed));
-        let answer = near.local_addr().expect("an address");
-        far.send_to(b"answer", answer).expect("sent");
+        let near_address = near.local_addr().expect("an address");
+        far.send_to(b"answer", near_address).expect("sent");
         let mut meta = [RecvMeta::default()];
         let received =
             std::future::poll_fn(|context| near.poll_recv(context, &mut [IoSliceMut::new(&mut buffer)], &mut meta));

@@ -25,8 +25,8 @@ fn request() -> JoinRequest {
     }
 }
 
-fn answer() -> JoinAnswer {
-    JoinAnswer {
+fn response() -> JoinResponse {
+    JoinResponse {
         wire: 1,
         already: false,
         certificate: vec![1],
@@ -53,20 +53,20 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn decodes_v1_messages() {
     assert_eq!(hex(&encode_request(request())), REQUEST_V1);
-    assert_eq!(hex(&encode_reply(Ok(answer()))), ANSWER_V1);
+    assert_eq!(hex(&encode_reply(Ok(response()))), RESPONSE_V1);
     let (ours, theirs) = ("a".to_string(), "b".to_string());
     let range = WireRange { oldest: 1, newest: 2 };
     for (refusal, sample) in [
-        (JoinRefusal::UnknownToken(TokenId([1; 5])), "0001000101010101"),
-        (JoinRefusal::WrongSecret(TokenId([1; 5])), "0001010101010101"),
-        (JoinRefusal::ExpiredToken(TokenId([1; 5])), "0001020101010101"),
-        (JoinRefusal::UsedToken(TokenId([1; 5])), "0001030101010101"),
-        (JoinRefusal::NameTaken { name: "n".into(), holder: NodeId(2) }, "000104016e02"),
-        (JoinRefusal::OtherCluster { ours, theirs }, "00010501610162"),
-        (JoinRefusal::Removed(NodeId(2)), "00010602"),
-        (JoinRefusal::Version { ours: range, theirs: range }, "00010701020102"),
-        (JoinRefusal::Invalid("x".into()), "0001080178"),
-        (JoinRefusal::Busy { retry_after_ms: 7 }, "00010907"),
+        (JoinRejection::UnknownToken(TokenId([1; 5])), "0001000101010101"),
+        (JoinRejection::WrongSecret(TokenId([1; 5])), "0001010101010101"),
+        (JoinRejection::ExpiredToken(TokenId([1; 5])), "0001020101010101"),
+        (JoinRejection::UsedToken(TokenId([1; 5])), "0001030101010101"),
+        (JoinRejection::NameTaken { name: "n".into(), holder: NodeId(2) }, "000104016e02"),
+        (JoinRejection::OtherCluster { ours, theirs }, "00010501610162"),
+        (JoinRejection::Removed(NodeId(2)), "00010602"),
+        (JoinRejection::Version { ours: range, theirs: range }, "00010701020102"),
+        (JoinRejection::Invalid("x".into()), "0001080178"),
+        (JoinRejection::Busy { retry_after_ms: 7 }, "00010907"),
     ] {
         let bytes = encode_reply(Err(refusal.clone()));
         assert_eq!(hex(&bytes), sample, "{refusal:?}");
@@ -77,7 +77,7 @@ fn decodes_v1_messages() {
 #[test]
 fn messages_round_trip() {
     assert_eq!(decode_request(&encode_request(request())), Ok(request()));
-    assert_eq!(decode_reply(&encode_reply(Ok(answer()))), Ok(Ok(answer())));
+    assert_eq!(decode_reply(&encode_reply(Ok(response()))), Ok(Ok(response())));
 }
 
 #[test]
@@ -124,14 +124,14 @@ proptest::proptest! {
     }
 
     #[test]
-    fn a_flipped_byte_never_panics(place in 0usize..200, flip in 1u8..) {
+    fn a_flipped_byte_never_panics(index in 0usize..200, flip in 1u8..) {
         let mut bytes = encode_request(request());
-        let place = place % bytes.len();
-        bytes[place] ^= flip;
+        let index = index % bytes.len();
+        bytes[index] ^= flip;
         let _ = decode_request(&bytes);
     }
 }
 
 const REQUEST_V1: &str = "00010105302e312e300102030405000102030405060708090a0b0c0d0e0fab026e310102300002000a000001fb131d01fd000000000000000000000000000001fb131d01000a000001fb2b1901017a01011d746f706f6c6f67792e6b756265726e657465732e696f2f726567696f6e017200";
 
-const ANSWER_V1: &str = "00000100010101020103016304050106070707070707070707070707070707070707070707070707070707070707070701000a000001fb131d02016e01080909090909090909090909090909090909090909090909090909090909090909";
+const RESPONSE_V1: &str = "00000100010101020103016304050106070707070707070707070707070707070707070707070707070707070707070701000a000001fb131d02016e01080909090909090909090909090909090909090909090909090909090909090909";

@@ -44,7 +44,7 @@ impl Request {
     }
 
     /// Builds the reply that maps the target address to `own`.
-    pub(super) fn answer(&self, own: Mac) -> Vec<u8> {
+    pub(super) fn reply(&self, own: Mac) -> Vec<u8> {
         arp(REPLY, (own, self.target), (self.mac, self.ip), self.mac)
     }
 }
@@ -68,9 +68,9 @@ pub(super) fn solicited(message: &[u8]) -> Option<Ipv6Addr> {
 }
 
 /// Builds a solicited or unsolicited neighbour advertisement. The kernel adds the checksum.
-pub(super) fn advertisement(own: Mac, target: Ipv6Addr, is_answer: bool) -> Vec<u8> {
+pub(super) fn advertisement(own: Mac, target: Ipv6Addr, is_reply: bool) -> Vec<u8> {
     // The Override flag is always set. The Solicited flag is set for replies.
-    let flags = if is_answer { 0x60 } else { 0x20 };
+    let flags = if is_reply { 0x60 } else { 0x20 };
     let parts: [&[u8]; 4] = [&[ADVERTISEMENT, 0, 0, 0, flags, 0, 0, 0], &target.octets(), &[2, 1], &own];
     parts.concat()
 }
@@ -89,28 +89,28 @@ mod tests {
     fn replies_only_to_arp_requests() {
         let asker = ([9; 6], Ipv4Addr::new(10, 0, 0, 9));
         let target = Ipv4Addr::new(10, 0, 0, 240);
-        let question = arp(REQUEST, asker, ([0; 6], target), BROADCAST);
-        let request = Request::read(&question).unwrap();
+        let request_frame = arp(REQUEST, asker, ([0; 6], target), BROADCAST);
+        let request = Request::read(&request_frame).unwrap();
         assert_eq!(request.target, target);
-        let answer = request.answer([2; 6]);
+        let answer = request.reply([2; 6]);
         assert_eq!(
             (answer.len(), &answer[..12], &answer[20..22]),
             (42, &[[9; 6], [2; 6]].concat()[..], &[0, REPLY][..])
         );
         assert_eq!(Request::read(&answer), None);
-        for length in 0..question.len() {
-            assert_eq!(Request::read(&question[..length]), None, "{length} bytes");
+        for length in 0..request_frame.len() {
+            assert_eq!(Request::read(&request_frame[..length]), None, "{length} bytes");
         }
     }
 
     #[test]
     fn parses_solicitation_target() {
         let target: Ipv6Addr = "fd00::12:3456".parse().unwrap();
-        let mut question = vec![0; 24];
-        question[0] = SOLICITATION;
-        question[8..].copy_from_slice(&target.octets());
-        assert_eq!(solicited(&question), Some(target));
-        assert_eq!((solicited(&question[..23]), solicited(&advertisement([2; 6], target, true))), (None, None));
+        let mut request_frame = vec![0; 24];
+        request_frame[0] = SOLICITATION;
+        request_frame[8..].copy_from_slice(&target.octets());
+        assert_eq!(solicited(&request_frame), Some(target));
+        assert_eq!((solicited(&request_frame[..23]), solicited(&advertisement([2; 6], target, true))), (None, None));
         assert_eq!(solicited_group(target), "ff02::1:ff12:3456".parse::<Ipv6Addr>().unwrap());
     }
 }

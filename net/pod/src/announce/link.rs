@@ -32,8 +32,8 @@ impl Link {
     pub fn all() -> io::Result<Vec<Self>> {
         let mut links: BTreeMap<String, Self> = BTreeMap::new();
         let mut subnets: Vec<(String, IpNet)> = Vec::new();
-        let wanted = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST;
-        for found in getifaddrs()?.filter(|found| found.flags.contains(wanted)) {
+        let required_flags = InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST | InterfaceFlags::IFF_MULTICAST;
+        for found in getifaddrs()?.filter(|found| found.flags.contains(required_flags)) {
             let Some(address) = found.address else { continue };
             if let Some(address) = address.as_link_addr().copied()
                 && let (Some(mac), Ok(index)) = (address.addr(), u32::try_from(address.ifindex()))
@@ -52,13 +52,13 @@ impl Link {
     }
 
     /// Returns whether `address` is in one of the link's subnets and is not this machine's own address.
-    pub(super) fn leads_to(&self, address: IpAddr) -> bool {
+    pub(super) fn is_on_link(&self, address: IpAddr) -> bool {
         self.subnets.iter().any(|subnet| subnet.contains(&address))
             && self.subnets.iter().all(|subnet| subnet.addr() != address)
     }
 
     /// Returns whether a machine with these addresses is on the link. A match in one IP family is enough.
-    pub(super) fn is_with(&self, addresses: &[IpAddr]) -> bool {
+    pub(super) fn contains_any(&self, addresses: &[IpAddr]) -> bool {
         addresses.iter().any(|address| self.subnets.iter().any(|subnet| subnet.contains(address)))
     }
 }

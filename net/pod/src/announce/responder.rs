@@ -17,37 +17,37 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, warn};
 
-use super::choose::Duty;
+use super::election::Assignment;
 use super::frames::{self, Request};
 use super::link::Link;
 
 /// How many times a new address is announced, in case a packet is lost.
-const TOLD: u32 = 3;
+const ANNOUNCE_COUNT: u32 = 3;
 
 /// Interval between announcements.
-const TOLD_EVERY: Duration = Duration::from_secs(1);
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receive buffer size in bytes. ARP frames and solicitations are smaller.
-const QUESTION_LIMIT: usize = 256;
+const REQUEST_LIMIT: usize = 256;
 
 /// The link-local all-nodes multicast address.
-const EVERYBODY: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
+const ALL_NODES: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1);
 
 /// The addresses that this node announces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Duties {
+pub struct Assignments {
     /// The links that the addresses refer to.
     pub links: Vec<Link>,
     /// Each address with its link.
-    pub addresses: BTreeSet<Duty>,
+    pub addresses: BTreeSet<Assignment>,
     /// When this changes, all addresses are announced again, because other nodes may have claimed them.
-    pub round: u64,
+    pub generation: u64,
 }
 
 /// Answers ARP and neighbour discovery until dropped.
 #[derive(Debug)]
 pub struct Responder {
-    duties: watch::Sender<Duties>,
+    assignments: watch::Sender<Assignments>,
     _tasks: JoinSet<()>,
 }
 
@@ -58,21 +58,21 @@ impl Responder {
     /// # Errors
     /// Fails if a raw socket cannot be opened, which requires `CAP_NET_RAW`.
     pub fn start() -> io::Result<Self> {
-        let (duties, mut tasks) = (watch::Sender::new(Duties::default()), JoinSet::new());
+        let (assignments, mut tasks) = (watch::Sender::new(Assignments::default()), JoinSet::new());
         let arp = Socket::new(Domain::PACKET, Type::RAW, Some(Protocol::from(i32::from(frames::ARP.to_be()))))?;
-        tasks.spawn(run(Arp, open(arp)?, duties.subscribe()));
+        tasks.spawn(run(Arp, open(arp)?, assignments.subscribe()));
         match ndp() {
-            Ok(socket) => drop(tasks.spawn(run(Ndp::default(), open(socket)?, duties.subscribe()))),
+            Ok(socket) => drop(tasks.spawn(run(Ndp::default(), open(socket)?, assignments.subscribe()))),
             Err(error) => debug!(%error, "IPv6 addresses will not be announced"),
         }
-        Ok(Self { duties, _tasks: tasks })
+        Ok(Self { assignments, _tasks: tasks })
     }
 
     /// Replaces the set of announced addresses.
-    pub fn answer_for(&self, duties: Duties) {
-        self.duties.send_if_modified(|before| {
-            let changed = *before != duties;
-            *before = duties;
+    pub fn set_assignments(&self, assignments: Assignments) {
+        self.assignments.send_if_modified(|before| {
+            let changed = *before != assignments;
+            *before = assignments;
             changed
         });
     }
@@ -94,18 +94,18 @@ fn ndp() -> io::Result<Socket> {
 }
 
 /// An address resolution protocol for one IP family.
-trait Speaks: Send + 'static {
+trait NeighbourProtocol: Send + 'static {
     /// The socket address type of a message's source or destination.
     type Address: SockaddrLike + Send + Sync;
 
     /// Returns whether `address` belongs to this IP family.
-    fn takes(&self, address: IpAddr) -> bool;
+    fn handles(&self, address: IpAddr) -> bool;
 
     /// Called on each change, before any announcement is sent.
-    fn prepare(&mut self, _: &Socket, _: &Duties) {}
+    fn prepare(&mut self, _: &Socket, _: &Assignments) {}
 
     /// Returns the reply to a request, if it is for an assigned address.
-    fn answer(&self, question: &[u8], from: &Self::Address, duties: &Duties) -> Option<Message<Self::Address>>;
+    fn reply(&self, packet: &[u8], from: &Self::Address, assignments: &Assignments) -> Option<Message<Self::Address>>;
 
     /// Returns the unsolicited announcement for an address.
     fn announcement(&self, link: &Link, address: IpAddr) -> Option<Message<Self::Address>>;
@@ -114,38 +114,42 @@ trait Speaks: Send + 'static {
 /// A payload and its destination.
 type Message<A> = (Vec<u8>, A);
 
-async fn run<S: Speaks>(mut speaks: S, socket: AsyncFd<Socket>, mut news: watch::Receiver<Duties>) {
-    let mut duties = Duties::default();
+async fn run<S: NeighbourProtocol>(
+    mut protocol: S,
+    socket: AsyncFd<Socket>,
+    mut updates: watch::Receiver<Assignments>,
+) {
+    let mut assignments = Assignments::default();
     // Remaining announcements per address.
-    let (mut untold, mut next) = (BTreeMap::<Duty, u32>::new(), Instant::now());
+    let (mut pending, mut next) = (BTreeMap::<Assignment, u32>::new(), Instant::now());
     loop {
         tokio::select! {
-            changed = news.changed() => {
+            changed = updates.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                let now = news.borrow_and_update().clone();
-                speaks.prepare(socket.get_ref(), &now);
-                untold.retain(|duty, _| now.addresses.contains(duty));
-                let is_news = |duty: &&Duty| now.round != duties.round || !duties.addresses.contains(duty);
-                let new = now.addresses.iter().filter(|duty| speaks.takes(duty.address)).filter(is_news);
-                untold.extend(new.map(|duty| (*duty, TOLD)));
-                (duties, next) = (now, Instant::now());
+                let now = updates.borrow_and_update().clone();
+                protocol.prepare(socket.get_ref(), &now);
+                pending.retain(|assignment, _| now.addresses.contains(assignment));
+                let is_new = |assignment: &&Assignment| now.generation != assignments.generation || !assignments.addresses.contains(assignment);
+                let new = now.addresses.iter().filter(|assignment| protocol.handles(assignment.address)).filter(is_new);
+                pending.extend(new.map(|assignment| (*assignment, ANNOUNCE_COUNT)));
+                (assignments, next) = (now, Instant::now());
             }
-            () = sleep_until(next), if !untold.is_empty() => {
-                for duty in untold.keys() {
-                    let link = duties.links.iter().find(|link| link.index == duty.link);
-                    if let Some(message) = link.and_then(|link| speaks.announcement(link, duty.address)) {
+            () = sleep_until(next), if !pending.is_empty() => {
+                for assignment in pending.keys() {
+                    let link = assignments.links.iter().find(|link| link.index == assignment.link);
+                    if let Some(message) = link.and_then(|link| protocol.announcement(link, assignment.address)) {
                         send(socket.get_ref(), &message);
                     }
                 }
-                untold.values_mut().for_each(|left| *left -= 1);
-                untold.retain(|_, left| *left > 0);
-                next = Instant::now() + TOLD_EVERY;
+                pending.values_mut().for_each(|left| *left -= 1);
+                pending.retain(|_, left| *left > 0);
+                next = Instant::now() + ANNOUNCE_INTERVAL;
             }
-            question = receive::<S::Address>(&socket) => match question {
-                Ok((question, from)) => {
-                    if let Some(message) = speaks.answer(&question, &from, &duties) {
+            packet = receive::<S::Address>(&socket) => match packet {
+                Ok((packet, from)) => {
+                    if let Some(message) = protocol.reply(&packet, &from, &assignments) {
                         send(socket.get_ref(), &message);
                     }
                 }
@@ -158,7 +162,7 @@ async fn run<S: Speaks>(mut speaks: S, socket: AsyncFd<Socket>, mut news: watch:
 
 async fn receive<A: SockaddrLike>(socket: &AsyncFd<Socket>) -> io::Result<(Vec<u8>, A)> {
     loop {
-        let mut buffer = vec![0; QUESTION_LIMIT];
+        let mut buffer = vec![0; REQUEST_LIMIT];
         let mut ready = socket.readable().await?;
         let received = ready.try_io(|socket| Ok(recvfrom::<A>(socket.as_raw_fd(), &mut buffer)?));
         if let Ok(received) = received {
@@ -178,18 +182,18 @@ fn send<A: SockaddrLike>(socket: &Socket, (bytes, to): &Message<A>) {
 
 struct Arp;
 
-impl Speaks for Arp {
+impl NeighbourProtocol for Arp {
     type Address = LinkAddr;
 
-    fn takes(&self, address: IpAddr) -> bool {
+    fn handles(&self, address: IpAddr) -> bool {
         address.is_ipv4()
     }
 
-    fn answer(&self, question: &[u8], from: &LinkAddr, duties: &Duties) -> Option<Message<LinkAddr>> {
-        let request = Request::read(question)?;
-        let link = duties.links.iter().find(|link| link.index as usize == from.ifindex())?;
-        let duty = Duty { link: link.index, address: request.target.into() };
-        duties.addresses.contains(&duty).then_some((request.answer(link.mac), link.address?))
+    fn reply(&self, packet: &[u8], from: &LinkAddr, assignments: &Assignments) -> Option<Message<LinkAddr>> {
+        let request = Request::read(packet)?;
+        let link = assignments.links.iter().find(|link| link.index as usize == from.ifindex())?;
+        let assignment = Assignment { link: link.index, address: request.target.into() };
+        assignments.addresses.contains(&assignment).then_some((request.reply(link.mac), link.address?))
     }
 
     fn announcement(&self, link: &Link, address: IpAddr) -> Option<Message<LinkAddr>> {
@@ -202,43 +206,43 @@ impl Speaks for Arp {
 #[derive(Default)]
 struct Ndp(BTreeSet<(u32, Ipv6Addr)>);
 
-impl Speaks for Ndp {
+impl NeighbourProtocol for Ndp {
     type Address = SockaddrIn6;
 
-    fn takes(&self, address: IpAddr) -> bool {
+    fn handles(&self, address: IpAddr) -> bool {
         address.is_ipv6()
     }
 
-    fn prepare(&mut self, socket: &Socket, duties: &Duties) {
-        let group = |duty: &Duty| match duty.address {
-            IpAddr::V6(ip) => Some((duty.link, frames::solicited_group(ip))),
+    fn prepare(&mut self, socket: &Socket, assignments: &Assignments) {
+        let group = |assignment: &Assignment| match assignment.address {
+            IpAddr::V6(ip) => Some((assignment.link, frames::solicited_group(ip))),
             IpAddr::V4(_) => None,
         };
-        let wanted: BTreeSet<_> = duties.addresses.iter().filter_map(group).collect();
-        for (link, group) in self.0.difference(&wanted) {
+        let desired: BTreeSet<_> = assignments.addresses.iter().filter_map(group).collect();
+        for (link, group) in self.0.difference(&desired) {
             // The link may have been deleted, which also removes the membership.
             let _ = socket.leave_multicast_v6(group, *link);
         }
-        for (link, group) in wanted.difference(&self.0) {
+        for (link, group) in desired.difference(&self.0) {
             if let Err(error) = socket.join_multicast_v6(group, *link) {
                 warn!(%error, %group, "cannot join the solicited-node multicast group; neighbour solicitations will not be received");
             }
         }
-        self.0 = wanted;
+        self.0 = desired;
     }
 
-    fn answer(&self, question: &[u8], from: &SockaddrIn6, duties: &Duties) -> Option<Message<SockaddrIn6>> {
-        let target = frames::solicited(question)?;
-        let duty = duties.addresses.iter().find(|duty| duty.address == IpAddr::V6(target))?;
-        let link = duties.links.iter().find(|link| link.index == duty.link)?;
+    fn reply(&self, packet: &[u8], from: &SockaddrIn6, assignments: &Assignments) -> Option<Message<SockaddrIn6>> {
+        let target = frames::solicited(packet)?;
+        let assignment = assignments.addresses.iter().find(|assignment| assignment.address == IpAddr::V6(target))?;
+        let link = assignments.links.iter().find(|link| link.index == assignment.link)?;
         // A solicitation from the unspecified address is duplicate address detection. Reply to all nodes.
-        let (to, is_answer) = if from.ip().is_unspecified() { (EVERYBODY, false) } else { (from.ip(), true) };
-        Some((frames::advertisement(link.mac, target, is_answer), at(to, link)))
+        let (to, is_reply) = if from.ip().is_unspecified() { (ALL_NODES, false) } else { (from.ip(), true) };
+        Some((frames::advertisement(link.mac, target, is_reply), at(to, link)))
     }
 
     fn announcement(&self, link: &Link, address: IpAddr) -> Option<Message<SockaddrIn6>> {
         let IpAddr::V6(address) = address else { return None };
-        Some((frames::advertisement(link.mac, address, false), at(EVERYBODY, link)))
+        Some((frames::advertisement(link.mac, address, false), at(ALL_NODES, link)))
     }
 }
 

@@ -17,7 +17,7 @@ fn ip(machine: &Machine, arguments: &str) -> String {
 }
 
 /// Sends a packet to `address` and returns the neighbour table entry for it.
-fn asked(neighbour: &Machine, address: &str) -> String {
+fn resolve(neighbour: &Machine, address: &str) -> String {
     let any = if address.contains(':') { "::" } else { "0.0.0.0" };
     let socket = neighbour.run(|| UdpSocket::bind((any, 0)).unwrap());
     socket.set_read_timeout(Some(crate::testing::lab::PACKET_TIMEOUT)).unwrap();
@@ -36,21 +36,21 @@ fn neighbours_resolve_address_only_while_announced() {
         ip(machine, &format!("address add fd51::{host}/64 dev up0 nodad"));
     }
     let links = node.run(|| Link::all().unwrap());
-    let wanted = ADDRESSES.map(|address| Wanted { address: address.parse::<IpAddr>().unwrap(), nodes: None });
-    let addresses = duties(&wanted, &links, "node", &[]);
+    let wanted = ADDRESSES.map(|address| ServiceAddress { address: address.parse::<IpAddr>().unwrap(), nodes: None });
+    let addresses = assignments(&wanted, &links, "node", &[]);
     assert_eq!(addresses.len(), 2, "{links:?}");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let responder = node.run(|| {
         let _runtime = runtime.enter();
         Responder::start().unwrap()
     });
-    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "resolved before the announcement");
-    responder.answer_for(Duties { links: links.clone(), addresses, round: 0 });
+    assert!(!resolve(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "resolved before the announcement");
+    responder.set_assignments(Assignments { links: links.clone(), addresses, generation: 0 });
     for address in ADDRESSES {
-        let known = asked(&neighbour, address);
+        let known = resolve(&neighbour, address);
         assert!(known.contains("02:00:00:00:00:01"), "{address}: {known}");
     }
-    responder.answer_for(Duties { links, addresses: BTreeSet::new(), round: 0 });
+    responder.set_assignments(Assignments { links, addresses: BTreeSet::new(), generation: 0 });
     ip(&neighbour, "neigh flush all");
-    assert!(!asked(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "still resolved after withdrawal");
+    assert!(!resolve(&neighbour, ADDRESSES[0]).contains("02:00:00:00:00:01"), "still resolved after withdrawal");
 }

@@ -10,13 +10,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
+use net_cluster::codec;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tokio_seqpacket::ancillary::{AncillaryMessageWriter, OwnedAncillaryMessage};
 use tokio_seqpacket::{UnixSeqpacket, UnixSeqpacketListener};
 
 use super::LinkError;
-use net_cluster::codec;
 
 /// Name of the socket in the state directory.
 pub const SOCKET: &str = "api.sock";
@@ -25,14 +25,14 @@ pub const SOCKET: &str = "api.sock";
 const NOTE_LIMIT: usize = 16 << 10;
 
 /// Size of the ancillary data buffer, for a cmsg(3) header and at most two descriptors.
-const DESCRIPTORS_ROOM: usize = 64;
+const ANCILLARY_BUFFER_SIZE: usize = 64;
 
 /// A local process normally responds within a millisecond. This allows for a machine that is swapping.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A message between the two processes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Note {
+pub enum HandoverMessage {
     /// Sent by the data plane after connecting and in response to [`HandoverMessage::Close`]. Carries the listening
     /// socket that it holds, if any.
     Kept,
@@ -50,14 +50,14 @@ pub enum Note {
 
 #[derive(Serialize, Deserialize)]
 enum Frame {
-    V1(Note),
+    V1(HandoverMessage),
 }
 
-pub(crate) fn bytes(note: Note) -> Vec<u8> {
+pub(crate) fn bytes(note: HandoverMessage) -> Vec<u8> {
     codec::encode(&Frame::V1(note))
 }
 
-pub(crate) fn note(bytes: &[u8]) -> io::Result<Note> {
+pub(crate) fn note(bytes: &[u8]) -> io::Result<HandoverMessage> {
     codec::decode::<Frame, NOTE_LIMIT>(bytes).map(|Frame::V1(note)| note).map_err(io::Error::other)
 }
 
@@ -79,8 +79,8 @@ impl Handover {
             }
             Err(error) => return Err(error),
         };
-        let kept = link.kept().await?;
-        Ok(Some((link, kept)))
+        let held = link.receive_listener().await?;
+        Ok(Some((link, held)))
     }
 
     /// Tells the data plane to close the socket that it holds.
@@ -88,31 +88,31 @@ impl Handover {
     /// # Errors
     /// See [`Handover::connect`].
     pub async fn close(&self) -> io::Result<()> {
-        self.send(Note::Close, &[]).await?;
-        self.kept().await.map(drop)
+        self.send(HandoverMessage::Close, &[]).await?;
+        self.receive_listener().await.map(drop)
     }
 
-    async fn kept(&self) -> io::Result<Option<OwnedFd>> {
-        let answer = async {
+    async fn receive_listener(&self) -> io::Result<Option<OwnedFd>> {
+        let response = async {
             loop {
                 match self.next().await? {
-                    Some((Note::Kept, sockets)) => return Ok(sockets.into_iter().next()),
+                    Some((HandoverMessage::Kept, sockets)) => return Ok(sockets.into_iter().next()),
                     Some(_) => {}
                     None => return Err(ErrorKind::UnexpectedEof.into()),
                 }
             }
         };
-        timeout(ANSWER_LIMIT, answer).await.map_err(|_| io::Error::from(ErrorKind::TimedOut))?
+        timeout(RESPONSE_TIMEOUT, response).await.map_err(|_| io::Error::from(ErrorKind::TimedOut))?
     }
 
     /// Sends a message with attached sockets.
     ///
     /// # Errors
     /// Fails on an I/O error.
-    pub async fn send(&self, note: Note, sockets: &[&(dyn AsFd + Sync)]) -> io::Result<()> {
+    pub async fn send(&self, note: HandoverMessage, sockets: &[&(dyn AsFd + Sync)]) -> io::Result<()> {
         let bytes = bytes(note);
-        let mut room = [0; DESCRIPTORS_ROOM];
-        let mut descriptors = AncillaryMessageWriter::new(&mut room);
+        let mut ancillary = [0; ANCILLARY_BUFFER_SIZE];
+        let mut descriptors = AncillaryMessageWriter::new(&mut ancillary);
         if !sockets.is_empty() {
             let sockets: Vec<_> = sockets.iter().map(|socket| socket.as_fd()).collect();
             descriptors.add_fds(sockets).map_err(|_| io::Error::from(ErrorKind::InvalidInput))?;
@@ -124,7 +124,7 @@ impl Handover {
     ///
     /// # Errors
     /// Fails on an I/O error or an unknown message.
-    pub async fn next(&self) -> io::Result<Option<(Note, Vec<OwnedFd>)>> {
+    pub async fn next(&self) -> io::Result<Option<(HandoverMessage, Vec<OwnedFd>)>> {
         match self.read().await {
             // The peer exited with unread messages. The kernel reports that once, before it delivers the data that the
             // peer had sent.
@@ -133,9 +133,9 @@ impl Handover {
         }
     }
 
-    async fn read(&self) -> io::Result<Option<(Note, Vec<OwnedFd>)>> {
-        let (mut bytes, mut room) = (vec![0; NOTE_LIMIT], [0; DESCRIPTORS_ROOM]);
-        let (read, descriptors) = self.0.recv_with_ancillary(&mut bytes, &mut room).await?;
+    async fn read(&self) -> io::Result<Option<(HandoverMessage, Vec<OwnedFd>)>> {
+        let (mut bytes, mut ancillary) = (vec![0; NOTE_LIMIT], [0; ANCILLARY_BUFFER_SIZE]);
+        let (read, descriptors) = self.0.recv_with_ancillary(&mut bytes, &mut ancillary).await?;
         let sockets = descriptors.into_messages().filter_map(|message| match message {
             OwnedAncillaryMessage::FileDescriptors(sockets) => Some(sockets.collect::<Vec<_>>()),
             OwnedAncillaryMessage::Other(_) => None,
@@ -184,7 +184,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::testing::soon;
+    use crate::testing::with_timeout;
 
     #[tokio::test]
     async fn listener_is_handed_back_with_its_address() {
@@ -193,24 +193,24 @@ mod tests {
         let mut listener = HandoverListener::open(dir.path()).unwrap();
         let keep = async {
             let first = listener.accept().await.unwrap();
-            first.send(Note::Kept, &[]).await.unwrap();
+            first.send(HandoverMessage::Kept, &[]).await.unwrap();
             let (note, sockets) = first.next().await.unwrap().unwrap();
-            assert_eq!((note, sockets.len()), (Note::Keep, 1));
+            assert_eq!((note, sockets.len()), (HandoverMessage::Keep, 1));
             assert!(first.next().await.unwrap().is_none(), "the control process has exited");
             let second = listener.accept().await.unwrap();
-            second.send(Note::Kept, &[&sockets[0]]).await.unwrap();
+            second.send(HandoverMessage::Kept, &[&sockets[0]]).await.unwrap();
         };
         let ask = async {
             let (link, kept) = Handover::connect(dir.path()).await.unwrap().unwrap();
             assert!(kept.is_none());
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = socket.local_addr().unwrap();
-            link.send(Note::Keep, &[&socket]).await.unwrap();
+            link.send(HandoverMessage::Keep, &[&socket]).await.unwrap();
             drop((link, socket));
             let (_, kept) = Handover::connect(dir.path()).await.unwrap().unwrap();
             assert_eq!(TcpListener::from(kept.unwrap()).local_addr().unwrap(), address);
         };
-        soon(async { tokio::join!(keep, ask) }).await;
+        with_timeout(async { tokio::join!(keep, ask) }).await;
     }
 
     #[tokio::test]
@@ -220,20 +220,20 @@ mod tests {
         let leave = async {
             let link = listener.accept().await.unwrap();
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-            link.send(Note::Kept, &[]).await.unwrap();
+            link.send(HandoverMessage::Kept, &[]).await.unwrap();
             for _ in 0..3 {
-                link.send(Note::Relay, &[&socket, &socket]).await.unwrap();
+                link.send(HandoverMessage::Relay, &[&socket, &socket]).await.unwrap();
             }
             link
         };
-        soon(async {
+        with_timeout(async {
             let (leaving, link) = tokio::join!(leave, Handover::connect(dir.path()));
             let (link, _) = link.unwrap().unwrap();
-            link.send(Note::Accepts(true), &[]).await.unwrap();
+            link.send(HandoverMessage::Accepts(true), &[]).await.unwrap();
             drop(leaving);
             for _ in 0..3 {
                 let (note, sockets) = link.next().await.unwrap().unwrap();
-                assert_eq!((note, sockets.len()), (Note::Relay, 2));
+                assert_eq!((note, sockets.len()), (HandoverMessage::Relay, 2));
             }
             assert!(link.next().await.unwrap().is_none(), "the peer has exited");
         })
@@ -242,14 +242,14 @@ mod tests {
 
     #[test]
     fn decodes_v1_messages() {
-        let voters = Note::Voters(vec!["192.0.2.1:6443".parse().unwrap()]);
+        let voters = HandoverMessage::Voters(vec!["192.0.2.1:6443".parse().unwrap()]);
         for (note, sample) in [
-            (Note::Kept, &[0, 0][..]),
-            (Note::Keep, &[0, 1]),
-            (Note::Close, &[0, 2]),
+            (HandoverMessage::Kept, &[0, 0][..]),
+            (HandoverMessage::Keep, &[0, 1]),
+            (HandoverMessage::Close, &[0, 2]),
             (voters, &[0, 3, 1, 0, 192, 0, 2, 1, 251, 43, 25]),
-            (Note::Accepts(true), &[0, 4, 1]),
-            (Note::Relay, &[0, 5]),
+            (HandoverMessage::Accepts(true), &[0, 4, 1]),
+            (HandoverMessage::Relay, &[0, 5]),
         ] {
             assert_eq!(codec::encode(&Frame::V1(note.clone())), sample, "{note:?}");
             assert!(matches!(codec::decode::<Frame, NOTE_LIMIT>(sample), Ok(Frame::V1(read)) if read == note));

@@ -6,18 +6,18 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use net_cluster::channel::{Channel, ChannelError, Receiver, Sender};
 use tokio::io::BufReader;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::wire::{FRAME_LIMIT, Order, Report, WIRE};
-use net_cluster::channel::{Channel, ChannelError, Receiver, Sender};
+use super::wire::{DataplaneCommand, FRAME_LIMIT, Report, WIRE};
 
 /// Name of the socket in the state directory.
 pub const SOCKET: &str = "dataplane.sock";
 
 /// A local process normally responds within a millisecond. This allows for a machine that is swapping.
-const GREETING_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An error on the connection to the data plane.
 #[derive(Debug, thiserror::Error)]
@@ -38,10 +38,10 @@ pub enum LinkError {
     Broken(#[from] ChannelError),
     /// The peer closed the connection.
     #[error("the data plane connection was closed")]
-    Ended,
+    Closed,
     /// The peer sent an unknown or unexpected message.
     #[error("received an unknown message on the data plane connection")]
-    Strange,
+    UnexpectedMessage,
     /// The two sides have no protocol version in common.
     #[error("the data plane uses protocol version {theirs}, but this binary uses {WIRE}")]
     Version {
@@ -49,8 +49,8 @@ pub enum LinkError {
         theirs: net_cluster::wire::WireRange,
     },
     /// The peer did not respond in time.
-    #[error("the data plane did not respond within {GREETING_LIMIT:?}")]
-    Late,
+    #[error("the data plane did not respond within {RESPONSE_TIMEOUT:?}")]
+    Timeout,
 }
 
 /// The data plane's listening socket.
@@ -103,11 +103,11 @@ pub(super) fn bind<T>(path: &Path, listen: impl FnOnce(PathBuf) -> io::Result<T>
             _ => {}
         }
         // Bind under a temporary name so that no client connects before the mode is set.
-        let beside = path.with_extension("sock.new");
-        let _ = std::fs::remove_file(&beside);
-        let listener = listen(beside.clone())?;
-        std::fs::set_permissions(&beside, Permissions::from_mode(0o600))?;
-        std::fs::rename(&beside, path)?;
+        let temp_path = path.with_extension("sock.new");
+        let _ = std::fs::remove_file(&temp_path);
+        let listener = listen(temp_path.clone())?;
+        std::fs::set_permissions(&temp_path, Permissions::from_mode(0o600))?;
+        std::fs::rename(&temp_path, path)?;
         Ok(listener)
     };
     open().map_err(|source| LinkError::Socket { path: path.to_owned(), source })
@@ -127,36 +127,38 @@ impl Server {
     ///
     /// # Errors
     /// See [`LinkError`].
-    pub async fn greet(mut self, build: &str) -> Result<(Orders, Reports), LinkError> {
-        let greeting = timeout(GREETING_LIMIT, self.0.receive_within(FRAME_LIMIT)).await;
-        let greeting = greeting.map_err(|_| LinkError::Late)??.ok_or(LinkError::Ended)?;
-        let Ok(Order::Hello { wire, .. }) = Order::decode(&greeting) else { return Err(LinkError::Strange) };
+    pub async fn handshake(mut self, build: &str) -> Result<(CommandReceiver, ReportSender), LinkError> {
+        let greeting = timeout(RESPONSE_TIMEOUT, self.0.receive_within(FRAME_LIMIT)).await;
+        let greeting = greeting.map_err(|_| LinkError::Timeout)??.ok_or(LinkError::Closed)?;
+        let Ok(DataplaneCommand::Hello { wire, .. }) = DataplaneCommand::decode(&greeting) else {
+            return Err(LinkError::UnexpectedMessage);
+        };
         let welcome = Report::Welcome { wire: WIRE, build: build.to_owned(), pid: std::process::id() };
         self.0.send(&welcome.encode()).await?;
         WIRE.agree(wire).ok_or(LinkError::Version { theirs: wire })?;
         let (receiver, sender) = self.0.split();
-        Ok((Orders(receiver), Reports(sender)))
+        Ok((CommandReceiver(receiver), ReportSender(sender)))
     }
 }
 
 /// The data plane's receiver of commands.
-pub struct Orders(Receiver);
+pub struct CommandReceiver(Receiver);
 
-impl Orders {
+impl CommandReceiver {
     /// Receives the next command, or `None` when the connection closes.
     ///
     /// # Errors
     /// See [`LinkError`].
-    pub async fn next(&mut self) -> Result<Option<Order>, LinkError> {
+    pub async fn next(&mut self) -> Result<Option<DataplaneCommand>, LinkError> {
         let Some(frame) = self.0.receive().await? else { return Ok(None) };
-        Order::decode(&frame).map(Some).map_err(|_| LinkError::Strange)
+        DataplaneCommand::decode(&frame).map(Some).map_err(|_| LinkError::UnexpectedMessage)
     }
 }
 
 /// The data plane's sender of reports.
-pub struct Reports(Sender);
+pub struct ReportSender(Sender);
 
-impl Reports {
+impl ReportSender {
     /// Sends a report.
     ///
     /// # Errors
@@ -196,10 +198,13 @@ pub async fn connect(state_dir: &Path, build: &str) -> Result<Link, LinkError> {
         Err(source) => return Err(LinkError::Socket { path, source }),
     };
     let mut channel = channel(stream);
-    channel.send(&Order::Hello { wire: WIRE, build: build.to_owned() }.encode()).await?;
-    let welcome = timeout(GREETING_LIMIT, channel.receive_within(FRAME_LIMIT)).await.map_err(|_| LinkError::Late)??;
-    let welcome = welcome.ok_or(LinkError::Ended)?;
-    let Ok(Report::Welcome { wire, build, pid }) = Report::decode(&welcome) else { return Err(LinkError::Strange) };
+    channel.send(&DataplaneCommand::Hello { wire: WIRE, build: build.to_owned() }.encode()).await?;
+    let welcome =
+        timeout(RESPONSE_TIMEOUT, channel.receive_within(FRAME_LIMIT)).await.map_err(|_| LinkError::Timeout)??;
+    let welcome = welcome.ok_or(LinkError::Closed)?;
+    let Ok(Report::Welcome { wire, build, pid }) = Report::decode(&welcome) else {
+        return Err(LinkError::UnexpectedMessage);
+    };
     WIRE.agree(wire).ok_or(LinkError::Version { theirs: wire })?;
     let (receiver, sender) = channel.split();
     Ok(Link { build, pid, receiver, sender })
@@ -210,8 +215,8 @@ impl Link {
     ///
     /// # Errors
     /// See [`LinkError`].
-    pub async fn send(&mut self, order: Order) -> Result<(), LinkError> {
-        Ok(self.sender.send(&order.encode()).await?)
+    pub async fn send(&mut self, command: DataplaneCommand) -> Result<(), LinkError> {
+        Ok(self.sender.send(&command.encode()).await?)
     }
 
     /// Receives the next report, or `None` when the connection closes.
@@ -226,26 +231,26 @@ impl Link {
     ///
     /// # Errors
     /// See [`LinkError`].
-    pub async fn ask(&mut self, order: Order) -> Result<Report, LinkError> {
-        self.send(order).await?;
-        timeout(GREETING_LIMIT, self.next()).await.map_err(|_| LinkError::Late)??.ok_or(LinkError::Ended)
+    pub async fn request(&mut self, command: DataplaneCommand) -> Result<Report, LinkError> {
+        self.send(command).await?;
+        timeout(RESPONSE_TIMEOUT, self.next()).await.map_err(|_| LinkError::Timeout)??.ok_or(LinkError::Closed)
     }
 
     /// Splits the connection into its reading and writing halves.
-    pub fn split(self) -> (LinkReports, LinkOrders) {
-        (LinkReports(self.receiver), LinkOrders(self.sender))
+    pub fn split(self) -> (ReportReceiver, CommandSender) {
+        (ReportReceiver(self.receiver), CommandSender(self.sender))
     }
 }
 
 async fn next(receiver: &mut Receiver) -> Result<Option<Report>, LinkError> {
     let Some(frame) = receiver.receive().await? else { return Ok(None) };
-    Report::decode(&frame).map(Some).map_err(|_| LinkError::Strange)
+    Report::decode(&frame).map(Some).map_err(|_| LinkError::UnexpectedMessage)
 }
 
 /// The reading half of a [`Link`].
-pub struct LinkReports(Receiver);
+pub struct ReportReceiver(Receiver);
 
-impl LinkReports {
+impl ReportReceiver {
     /// See [`Link::next`].
     ///
     /// # Errors
@@ -256,22 +261,22 @@ impl LinkReports {
 }
 
 /// The writing half of a [`Link`].
-pub struct LinkOrders(Sender);
+pub struct CommandSender(Sender);
 
-impl LinkOrders {
+impl CommandSender {
     /// Sends commands in order.
     ///
     /// # Errors
     /// See [`LinkError`].
-    pub async fn send(&mut self, orders: impl IntoIterator<Item = Order>) -> Result<(), LinkError> {
-        Ok(self.0.send_all(orders.into_iter().map(|order| order.encode())).await?)
+    pub async fn send(&mut self, commands: impl IntoIterator<Item = DataplaneCommand>) -> Result<(), LinkError> {
+        Ok(self.0.send_all(commands.into_iter().map(|command| command.encode())).await?)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::soon;
+    use crate::testing::with_timeout;
 
     #[tokio::test]
     async fn handshake_identifies_data_plane_then_commands_flow() {
@@ -281,16 +286,16 @@ mod tests {
         let mode = std::fs::metadata(dir.path().join(SOCKET)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         let serve = async {
-            let (mut orders, mut reports) = listener.accept().await.unwrap().greet("b2").await.unwrap();
-            assert_eq!(orders.next().await.unwrap(), Some(Order::Observe));
+            let (mut commands, mut reports) = listener.accept().await.unwrap().handshake("b2").await.unwrap();
+            assert_eq!(commands.next().await.unwrap(), Some(DataplaneCommand::Observe));
             reports.send(Report::Status(Status::default())).await.unwrap();
         };
         let ask = async {
             let mut link = connect(dir.path(), "b1").await.unwrap();
             assert_eq!((link.build.as_str(), link.pid), ("b2", std::process::id()));
-            assert_eq!(link.ask(Order::Observe).await.unwrap(), Report::Status(Status::default()));
+            assert_eq!(link.request(DataplaneCommand::Observe).await.unwrap(), Report::Status(Status::default()));
         };
-        soon(async { tokio::join!(serve, ask) }).await;
+        with_timeout(async { tokio::join!(serve, ask) }).await;
         // The stale socket of a killed process is replaced.
         drop(listener);
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));

@@ -10,12 +10,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
-
-use crate::overlay::OverlayPeer;
 use net_cluster::codec::{self, Malformed};
 use net_cluster::wire::WireRange;
 use net_cluster::{KeyFingerprint, NodeId};
+use serde::{Deserialize, Serialize};
+
+use crate::overlay::OverlayPeer;
 
 /// The protocol versions that this binary supports.
 pub const WIRE: WireRange = WireRange { oldest: 1, newest: 1 };
@@ -74,7 +74,7 @@ pub struct ObjectRef {
 
 /// The data plane's configuration for its own node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeFacts {
+pub struct DataplaneNode {
     /// The node ID.
     pub id: NodeId,
     /// The name of its Node object.
@@ -99,7 +99,7 @@ pub struct NodeFacts {
 
 /// Another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PeerFacts {
+pub struct DataplanePeer {
     /// The node ID.
     pub id: NodeId,
     /// The name of its Node object.
@@ -112,7 +112,7 @@ pub struct PeerFacts {
     pub pod_ranges: Vec<IpNet>,
 }
 
-impl PeerFacts {
+impl DataplanePeer {
     /// Converts to the overlay's peer type.
     pub fn overlay(&self) -> OverlayPeer {
         OverlayPeer {
@@ -126,7 +126,7 @@ impl PeerFacts {
 
 /// A message to the data plane.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Order {
+pub enum DataplaneCommand {
     /// The first message on every connection.
     Hello {
         /// The sender's supported protocol versions.
@@ -135,9 +135,9 @@ pub enum Order {
         build: String,
     },
     /// The local node's configuration.
-    Node(NodeFacts),
+    Node(DataplaneNode),
     /// All other members.
-    Peers(Vec<PeerFacts>),
+    Peers(Vec<DataplanePeer>),
     /// Starts a full list of the objects whose kinds are in [`ObjectKind::SERVED`].
     Begin,
     /// Creates, updates or deletes an object.
@@ -160,7 +160,7 @@ pub enum Order {
     /// Starts a full list of the objects of these kinds.
     BeginOf(Vec<ObjectKind>),
     /// Adds or updates some members and leaves the rest unchanged.
-    SomePeers(Vec<PeerFacts>),
+    SomePeers(Vec<DataplanePeer>),
 }
 
 /// A message from the data plane.
@@ -209,8 +209,8 @@ pub struct Status {
 }
 
 #[derive(Serialize, Deserialize)]
-enum OrderFrame {
-    V1(Order),
+enum CommandFrame {
+    V1(DataplaneCommand),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -218,15 +218,15 @@ enum ReportFrame {
     V1(Report),
 }
 
-impl Order {
+impl DataplaneCommand {
     /// Encodes the command as a frame.
     pub fn encode(self) -> Vec<u8> {
-        codec::encode(&OrderFrame::V1(self))
+        codec::encode(&CommandFrame::V1(self))
     }
 
     pub(super) fn decode(frame: &[u8]) -> Result<Self, Malformed> {
-        let OrderFrame::V1(order) = codec::decode::<_, FRAME_LIMIT>(frame)?;
-        Ok(order)
+        let CommandFrame::V1(command) = codec::decode::<_, FRAME_LIMIT>(frame)?;
+        Ok(command)
     }
 }
 

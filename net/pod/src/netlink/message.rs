@@ -1,20 +1,16 @@
 //! Builds the messages that [`Netlink`](super::Netlink) sends. Fields that the kernel fills in are omitted.
 
-use std::{
-    net::IpAddr,
-    os::fd::{AsRawFd, BorrowedFd},
-};
+use std::net::IpAddr;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
 use ipnet::IpNet;
-use netlink_packet_route::{
-    AddressFamily,
-    address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope},
-    link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage},
-    neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState},
-    route::{
-        RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
-        RouteType,
-    },
+use netlink_packet_route::AddressFamily;
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
+use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
+use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
+use netlink_packet_route::route::{
+    RouteAddress, RouteAttribute, RouteFlags, RouteHeader, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
+    RouteType,
 };
 
 use super::Mac;
@@ -22,9 +18,9 @@ use super::Mac;
 /// A veth pair with one end in another network namespace.
 pub(crate) struct Veth<'a> {
     /// Name and MAC address of the local end.
-    pub(crate) here: (&'a str, Mac),
+    pub(crate) local: (&'a str, Mac),
     /// Name and MAC address of the peer end.
-    pub(crate) there: (&'a str, Mac),
+    pub(crate) peer: (&'a str, Mac),
     /// The peer end's namespace.
     pub(crate) namespace: BorrowedFd<'a>,
     /// The MTU of both ends.
@@ -33,10 +29,10 @@ pub(crate) struct Veth<'a> {
 
 impl Veth<'_> {
     pub(super) fn message(&self) -> LinkMessage {
-        let mut there = end(self.there, self.mtu);
+        let mut there = end(self.peer, self.mtu);
         there.attributes.push(LinkAttribute::NetNsFd(self.namespace.as_raw_fd()));
         let data = LinkInfo::Data(InfoData::Veth(InfoVeth::Peer(there)));
-        let mut here = end(self.here, self.mtu);
+        let mut here = end(self.local, self.mtu);
         here.attributes.push(LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Veth), data]));
         here
     }

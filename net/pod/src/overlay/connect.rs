@@ -1,38 +1,34 @@
 //! Establishes overlay tunnels: dials, accepts and authorizes peers, and reports dead paths.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
+use net_cluster::callers::may_connect;
+use net_cluster::hints::canonical;
+use net_cluster::pool::connect_any;
+use net_cluster::tls::{self, Expect};
+use net_cluster::{Caller, Protocol};
 use quinn::{ConnectionError, Incoming};
-use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore},
-    time::{Instant, sleep, sleep_until, timeout},
-};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{debug, error, info};
 
-use super::{
-    Carriage, PathState,
-    engine::Engine,
-    peers::{Origin, Slot},
-    sealed::Offer,
-    tunnel::{Greeting, GreetingError, Tunnel, code},
-};
-use net_cluster::{
-    Caller, Protocol,
-    callers::opens,
-    hints::canonical,
-    pool::connect_any,
-    tls::{self, Expect},
-};
+use super::engine::Engine;
+use super::peers::{Origin, Slot};
+use super::sealed::Offer;
+use super::tunnel::{Greeting, GreetingError, Tunnel, code};
+use super::{PathState, TransportMode};
 
 /// How long a path may have no tunnel before it is dead. Applies at startup and after the peer closes a tunnel, for
 /// example to restart.
-const FOUND_WITHIN: Duration = Duration::from_secs(3);
+const CONNECT_GRACE: Duration = Duration::from_secs(3);
 
 /// The same limit after the peer announced that it stops permanently.
-const BACK_WITHIN: Duration = Duration::from_millis(500);
+const LEFT_GRACE: Duration = Duration::from_millis(500);
 
 /// The node with the higher ID waits this long before dialing, which makes duplicate connections rare.
-const LET_THE_OTHER_DIAL: Duration = Duration::from_millis(250);
+const DIAL_DELAY: Duration = Duration::from_millis(250);
 
 /// Bounds of the exponential backoff between dials. Jitter is added.
 const REDIAL_FIRST: Duration = Duration::from_millis(100);
@@ -48,16 +44,16 @@ const HANDSHAKES_UNVALIDATED: usize = 128;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keys are rotated after this long regardless of use, so that a compromised node does not expose older traffic.
-const KEYS_LAST: Duration = Duration::from_secs(3600);
+const KEY_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Retry interval for key rotation. Rotation starts when a key has half of its packet budget left.
-const RENEW_AGAIN: Duration = Duration::from_secs(5);
+const REKEY_RETRY: Duration = Duration::from_secs(5);
 
 /// Time allowed for path MTU discovery on a tunnel that started with the minimum MTU.
-const FELT_OUT_AFTER: Duration = Duration::from_secs(5);
+const MTU_DISCOVERY_TIME: Duration = Duration::from_secs(5);
 
 /// How long a duplicate tunnel is still read before it is closed.
-const CLOSE_OTHER_AFTER: Duration = Duration::from_secs(1);
+const DUPLICATE_LINGER: Duration = Duration::from_secs(1);
 
 /// Returns whether the peer announced that it stops permanently.
 fn has_left(reason: &ConnectionError) -> bool {
@@ -72,7 +68,7 @@ impl Engine {
         tokio::spawn(self.clone().downlink(slot.clone(), tunnel.clone()));
         if let Some(other) = slot.adopt(self.me, origin, tunnel.clone()) {
             tokio::spawn(async move {
-                sleep(CLOSE_OTHER_AFTER).await;
+                sleep(DUPLICATE_LINGER).await;
                 other.close(code::DUPLICATE, "another connection is preferred");
             });
         }
@@ -88,32 +84,32 @@ impl Engine {
                 continue;
             }
             match handshakes.clone().try_acquire_owned() {
-                Ok(permit) => drop(tokio::spawn(self.clone().greet(incoming, permit))),
+                Ok(permit) => drop(tokio::spawn(self.clone().handle_incoming(incoming, permit))),
                 Err(_) => incoming.refuse(),
             }
         }
     }
 
     /// Authorizes an incoming connection by its authenticated key.
-    async fn greet(self: Arc<Self>, incoming: Incoming, _permit: OwnedSemaphorePermit) {
+    async fn handle_incoming(self: Arc<Self>, incoming: Incoming, _permit: OwnedSemaphorePermit) {
         let address = incoming.remote_address();
         let mut server = self.server.clone();
-        server.transport_config(self.widths.transport(&[address], false));
+        server.transport_config(self.path_mtus.transport(&[address], false));
         let Ok(connecting) = incoming.accept_with(Arc::new(server)) else { return };
         let connection = match timeout(HANDSHAKE_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => connection,
             failed => {
                 // The peer's packet arrived, so our response may have exceeded the path MTU.
-                self.widths.lost(address.ip());
+                self.path_mtus.record_loss(address.ip());
                 return debug!(%address, ?failed, "handshake failed or timed out");
             }
         };
-        let caller = match tls::proven_key(connection.peer_identity()) {
+        let caller = match tls::peer_key(connection.peer_identity()) {
             Some(key) => self.table.load().caller(&key),
             None => Caller::Anonymous,
         };
         let slot = match caller {
-            Caller::Member(id, _) if opens(Protocol::Pods, caller) => self.directory.slot(id),
+            Caller::Member(id, _) if may_connect(Protocol::Pods, caller) => self.directory.slot(id),
             _ => None,
         };
         let tunnel = Arc::new(Tunnel::new(connection));
@@ -121,21 +117,23 @@ impl Engine {
             debug!(%address, ?caller, "caller rejected");
             return tunnel.close(code::REFUSED, "not a member");
         };
-        match tunnel.greeted().await {
+        match tunnel.receive_greeting().await {
             Ok(greeting) => self.welcome(&slot, greeting, &tunnel),
             Err(reason) => {
-                self.note(address, &reason);
+                self.record_greeting_error(address, &reason);
                 debug!(%address, %reason, "no greeting from caller");
             }
         }
     }
 
     /// A greeting is padded to full packet size, so losing one in either direction indicates a small path MTU.
-    fn note(&self, address: SocketAddr, reason: &GreetingError) {
+    fn record_greeting_error(&self, address: SocketAddr, reason: &GreetingError) {
         match reason {
-            GreetingError::Timeout(_) => self.widths.lost(address.ip()),
-            GreetingError::Closed(ConnectionError::ApplicationClosed(close)) if close.error_code == code::UNHEARD => {
-                self.widths.lost(address.ip());
+            GreetingError::Timeout(_) => self.path_mtus.record_loss(address.ip()),
+            GreetingError::Closed(ConnectionError::ApplicationClosed(close))
+                if close.error_code == code::NO_GREETING =>
+            {
+                self.path_mtus.record_loss(address.ip());
             }
             _ => {}
         }
@@ -143,7 +141,7 @@ impl Engine {
 
     /// Sends the greeting on an accepted tunnel and starts using it.
     fn welcome(self: &Arc<Self>, slot: &Arc<Slot>, theirs: Greeting, tunnel: &Arc<Tunnel>) {
-        match tunnel.greet(self.greeting(slot, tunnel)) {
+        match tunnel.send_greeting(self.greeting(slot, tunnel)) {
             Ok(()) => {
                 self.seal_to(tunnel, theirs);
                 self.adopt(slot, Origin { dialed_by: slot.id, instance: theirs.instance }, tunnel);
@@ -154,25 +152,25 @@ impl Engine {
 
     /// Builds this node's greeting and starts accepting the peer's encrypted datagrams.
     fn greeting(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>) -> Greeting {
-        let seals = self.carriage != Carriage::Quic;
+        let seals = self.mode != TransportMode::Quic;
         let id = seals.then(|| self.openers.add(slot, tunnel, self.packets_per_key)).flatten();
         Greeting { instance: self.instance, offer: id.map(|id| Offer { id, longest: self.mtu }) }
     }
 
     /// Switches to encrypted datagrams if the peer offers to accept them.
     fn seal_to(&self, tunnel: &Tunnel, theirs: Greeting) {
-        if let Some(offer) = theirs.offer.filter(|_| self.carriage != Carriage::Quic) {
+        if let Some(offer) = theirs.offer.filter(|_| self.mode != TransportMode::Quic) {
             tunnel.seal(offer, self.mtu, self.packets_per_key);
         }
     }
 
     /// Rotates keys by opening a new connection, on the side that dialed. The old connection is used until then.
-    async fn renew(self: Arc<Self>, slot: Arc<Slot>, mut tunnel: Arc<Tunnel>) {
+    async fn rekey(self: Arc<Self>, slot: Arc<Slot>, mut tunnel: Arc<Tunnel>) {
         // QUIC datagrams do not need this, because QUIC updates its own keys.
-        while tunnel.sealed().is_some() {
+        while tunnel.sealer().is_some() {
             tokio::select! {
-                () = tunnel.worn().notified() => {}
-                () = sleep(KEYS_LAST.mul_f64(rand::random_range(0.8..1.0))) => {}
+                () = tunnel.rekey_needed().notified() => {}
+                () = sleep(KEY_LIFETIME.mul_f64(rand::random_range(0.8..1.0))) => {}
                 _ = tunnel.closed() => return,
             }
             while tunnel.is_open() {
@@ -182,71 +180,71 @@ impl Engine {
                         tunnel = fresh;
                         break;
                     }
-                    Err(reason) => debug!(peer = %slot.id, %reason, "cannot rotate keys, retrying in {RENEW_AGAIN:?}"),
+                    Err(reason) => debug!(peer = %slot.id, %reason, "cannot rotate keys, retrying in {REKEY_RETRY:?}"),
                 }
-                sleep(RENEW_AGAIN).await;
+                sleep(REKEY_RETRY).await;
             }
         }
     }
 
     /// Maintains the tunnel to one peer until the peer is removed.
-    pub(super) async fn keep(self: Arc<Self>, slot: Arc<Slot>) {
-        let mut patience = FOUND_WITHIN;
+    pub(super) async fn maintain_tunnel(self: Arc<Self>, slot: Arc<Slot>) {
+        let mut grace = CONNECT_GRACE;
         loop {
-            self.seek(&slot, Instant::now() + patience).await;
-            self.directory.tell(slot.id, PathState::Alive);
-            while let Some(tunnel) = slot.standing() {
-                patience = self.outlast(&slot, &tunnel).await;
+            self.wait_for_tunnel(&slot, Instant::now() + grace).await;
+            self.directory.set_path_state(slot.id, PathState::Alive);
+            while let Some(tunnel) = slot.open_tunnel() {
+                grace = self.wait_for_close(&slot, &tunnel).await;
             }
         }
     }
 
     /// Waits for a tunnel to close. Returns how long the next one may take before the path is dead.
-    async fn outlast(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
+    async fn wait_for_close(&self, slot: &Slot, tunnel: &Tunnel) -> Duration {
         let reason = tokio::select! {
             reason = tunnel.closed() => reason,
-            () = self.until_silent(slot) => {
-                tunnel.close(code::SILENT, "heartbeat timeout");
+            () = self.heartbeat_until_dead(slot) => {
+                tunnel.close(code::HEARTBEAT_TIMEOUT, "heartbeat timeout");
                 ConnectionError::TimedOut
             }
         };
         debug!(peer = %slot.id, %reason, "tunnel down");
-        self.note(tunnel.address(), &GreetingError::Closed(reason.clone()));
+        self.record_greeting_error(tunnel.address(), &GreetingError::Closed(reason.clone()));
         match reason {
             ConnectionError::TimedOut => Duration::ZERO,
-            _ if has_left(&reason) => BACK_WITHIN,
-            _ => FOUND_WITHIN,
+            _ if has_left(&reason) => LEFT_GRACE,
+            _ => CONNECT_GRACE,
         }
     }
 
     /// Dials until a tunnel is open. Marks the path dead at `dead_at`.
-    async fn seek(self: &Arc<Self>, slot: &Arc<Slot>, dead_at: Instant) {
+    async fn wait_for_tunnel(self: &Arc<Self>, slot: &Arc<Slot>, dead_at: Instant) {
         let mut adopted = slot.adopted.subscribe();
-        let dying = async {
+        let mark_dead = async {
             sleep_until(dead_at).await;
             info!(peer = %slot.id, "node is unreachable over the overlay");
-            self.directory.tell(slot.id, PathState::Dead);
+            self.directory.set_path_state(slot.id, PathState::Dead);
             std::future::pending::<()>().await;
         };
         tokio::select! {
             () = self.dial(slot) => {}
-            () = dying => {}
+            () = mark_dead => {}
             // The slot owns the sender, so this cannot fail.
-            _ = adopted.wait_for(|_| slot.standing().is_some()) => {}
+            _ = adopted.wait_for(|_| slot.open_tunnel().is_some()) => {}
         }
     }
 
     async fn dial(self: &Arc<Self>, slot: &Arc<Slot>) {
-        let mut pause = if self.me < slot.id { Duration::ZERO } else { LET_THE_OTHER_DIAL };
+        let mut pause = if self.me < slot.id { Duration::ZERO } else { DIAL_DELAY };
         // No response means that the peer is down or that full-size packets are lost, so also try the minimum MTU.
-        for narrow in [false, true, true].into_iter().cycle() {
-            if slot.standing().is_some() {
+        for use_min_mtu in [false, true, true].into_iter().cycle() {
+            if slot.open_tunnel().is_some() {
                 return;
             }
             sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
             // Spawn the dial so that it continues if the peer's dial succeeds first. The peer may have dropped its
             // connection in favour of this one.
-            let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), narrow));
+            let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), use_min_mtu));
             if let Err(error) = dialing.await {
                 error!(%error, "dialing panicked");
             }
@@ -257,20 +255,20 @@ impl Engine {
     /// Dials a peer at its new address at once, so that its tunnel is replaced before the path counts as dead.
     pub(super) fn redial(self: &Arc<Self>, slot: Arc<Slot>) {
         let addresses = &slot.peer.load_full().addresses;
-        if slot.standing().is_none_or(|tunnel| !addresses.contains(&canonical(tunnel.address()))) {
+        if slot.open_tunnel().is_none_or(|tunnel| !addresses.contains(&canonical(tunnel.address()))) {
             tokio::spawn(self.clone().dial_once(slot, false));
         }
     }
 
-    async fn dial_once(self: Arc<Self>, slot: Arc<Slot>, narrow: bool) {
-        match self.connect(&slot, narrow).await {
+    async fn dial_once(self: Arc<Self>, slot: Arc<Slot>, use_min_mtu: bool) {
+        match self.connect(&slot, use_min_mtu).await {
             Ok((origin, tunnel)) => {
                 self.adopt(&slot, origin, &tunnel);
                 // Encrypted datagrams have their own path MTU discovery.
-                if tunnel.sealed().is_some() {
-                    tokio::spawn(self.renew(slot, tunnel));
-                } else if narrow {
-                    tokio::spawn(self.widen(slot, tunnel));
+                if tunnel.sealer().is_some() {
+                    tokio::spawn(self.rekey(slot, tunnel));
+                } else if use_min_mtu {
+                    tokio::spawn(self.restore_full_mtu(slot, tunnel));
                 }
             }
             Err(reason) => debug!(peer = %slot.id, %reason, "cannot connect to peer"),
@@ -278,9 +276,9 @@ impl Engine {
     }
 
     /// If full-size packets fit after all, the peer was only down. Reconnects with a fixed MTU.
-    async fn widen(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
-        sleep(FELT_OUT_AFTER).await;
-        if !tunnel.is_open() || !self.widths.fit(tunnel.limit()) {
+    async fn restore_full_mtu(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
+        sleep(MTU_DISCOVERY_TIME).await;
+        if !tunnel.is_open() || !self.path_mtus.fit(tunnel.limit()) {
             return;
         }
         if let Ok((origin, tunnel)) = self.connect(&slot, false).await {
@@ -288,15 +286,16 @@ impl Engine {
         }
     }
 
-    async fn connect(&self, slot: &Arc<Slot>, narrow: bool) -> Result<(Origin, Arc<Tunnel>), String> {
+    async fn connect(&self, slot: &Arc<Slot>, use_min_mtu: bool) -> Result<(Origin, Arc<Tunnel>), String> {
         let peer = slot.peer.load_full();
         let client = tls::client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
-        config.transport_config(self.widths.transport(&peer.addresses, narrow));
+        config.transport_config(self.path_mtus.transport(&peer.addresses, use_min_mtu));
         let connection = connect_any(&self.endpoint, &config, &peer.addresses).await?;
         let tunnel = Arc::new(Tunnel::new(connection));
-        tunnel.greet(self.greeting(slot, &tunnel)).map_err(|error| error.to_string())?;
-        let greeted = tunnel.greeted().await.inspect_err(|reason| self.note(tunnel.address(), reason));
+        tunnel.send_greeting(self.greeting(slot, &tunnel)).map_err(|error| error.to_string())?;
+        let greeted =
+            tunnel.receive_greeting().await.inspect_err(|reason| self.record_greeting_error(tunnel.address(), reason));
         let theirs = greeted.map_err(|error| error.to_string())?;
         self.seal_to(&tunnel, theirs);
         Ok((Origin { dialed_by: self.me, instance: theirs.instance }, tunnel))

@@ -3,36 +3,31 @@
 //! With `vnet_hdr`, the device exchanges GSO packets of up to 64 KiB, so the kernel's network stack runs once per
 //! batch.
 
-use std::{
-    collections::BTreeSet,
-    fs::File,
-    io::{self, IoSlice, Write},
-    net::IpAddr,
-    num::NonZero,
-    os::fd::AsFd,
-};
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, IoSlice, Write};
+use std::net::IpAddr;
+use std::num::NonZero;
+use std::os::fd::AsFd;
 
 use ipnet::IpNet;
-use tokio::io::{Interest, unix::AsyncFd};
+use net_cluster::socket::udp::register_fd;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tun_rs::DeviceBuilder;
 
-use super::{
-    join::{JOINED_MAX, Joined, Piece, join},
-    offload::Offload,
-    packet::flow,
-};
-use crate::{
-    netlink::{Netlink, Route, Target},
-    pod::let_speak_ipv6,
-};
-use net_cluster::socket::udp::awaited;
+use super::gro::{Coalesced, MAX_SEGMENTS, Piece, coalesce};
+use super::offload::Offload;
+use super::packet::flow;
+use crate::netlink::{Netlink, Route, Target};
+use crate::pod::enable_ipv6;
 
 /// The device name. There is one per network namespace, owned by the node.
 pub const OVERLAY_LINK: &str = "mesh0";
 
 /// Metric of the blackhole routes that stop pod traffic from leaving unencrypted via the default route while the device
 /// is gone.
-const GUARD_METRIC: u32 = 8_192;
+const BLACKHOLE_METRIC: u32 = 8_192;
 
 /// Bounds on the number of device queues, each with its own thread. There is one per core, but small machines also get
 /// several so that light flows do not wait behind heavy ones.
@@ -46,7 +41,7 @@ pub(super) struct Device {
     /// flows.
     queues: Vec<File>,
     /// Whether the kernel supports UDP GSO on the device.
-    joins_udp: bool,
+    udp_gso: bool,
 }
 
 impl Device {
@@ -66,13 +61,13 @@ impl Device {
         queues.iter().try_for_each(|queue| queue.set_nonblocking(true))?;
         let link = link(&mut netlink)?;
         if addresses.iter().any(IpAddr::is_ipv6) {
-            let_speak_ipv6(OVERLAY_LINK)?;
+            enable_ipv6(OVERLAY_LINK)?;
         }
         addresses.iter().try_for_each(|address| netlink.add_address(link, *address))?;
         netlink.set_up(link, Some(u32::from(mtu)))?;
-        let joins_udp = queues[0].udp_gso();
+        let udp_gso = queues[0].udp_gso();
         let queues = queues.iter().map(|queue| Ok(queue.as_fd().try_clone_to_owned()?.into()));
-        Ok(Self { queues: queues.collect::<io::Result<_>>()?, joins_udp })
+        Ok(Self { queues: queues.collect::<io::Result<_>>()?, udp_gso })
     }
 
     pub(super) fn queues(&self) -> usize {
@@ -82,31 +77,31 @@ impl Device {
     /// Returns a reader for a queue. Each packet is prefixed with an [`Offload`] header. Call this on the runtime that
     /// awaits it.
     pub(super) fn reader(&self, queue: usize) -> io::Result<AsyncFd<File>> {
-        awaited(self.queues[queue].try_clone()?, Interest::READABLE)
+        register_fd(self.queues[queue].try_clone()?, Interest::READABLE)
     }
 
     /// Writes packets to the kernel, coalescing consecutive packets of a flow. Returns the number written and the first
     /// error.
     pub(super) fn write(&self, buffer: &mut [u8], mut pieces: &[Piece]) -> (usize, Option<io::Error>) {
-        let (mut taken, mut why) = (0, None);
+        let (mut taken, mut first_error) = (0, None);
         while !pieces.is_empty() {
-            let joined = join(buffer, pieces, self.joins_udp);
-            let (now, later) = pieces.split_at(joined.count);
-            match self.write_joined(buffer, now, &joined) {
+            let coalesced = coalesce(buffer, pieces, self.udp_gso);
+            let (now, later) = pieces.split_at(coalesced.count);
+            match self.write_coalesced(buffer, now, &coalesced) {
                 Ok(()) => taken += now.len(),
-                Err(error) => why = why.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
             pieces = later;
         }
-        (taken, why)
+        (taken, first_error)
     }
 
-    fn write_joined(&self, buffer: &[u8], pieces: &[Piece], joined: &Joined) -> io::Result<()> {
-        let (about, head) = (joined.offload.to_bytes(), usize::from(joined.offload.head));
-        let mut parts = [IoSlice::new(&[]); 1 + JOINED_MAX];
-        parts[0] = IoSlice::new(&about);
-        for (place, (part, piece)) in parts[1..].iter_mut().zip(pieces).enumerate() {
-            *part = IoSlice::new(&piece.of(buffer)[if place == 0 { 0 } else { head }..]);
+    fn write_coalesced(&self, buffer: &[u8], pieces: &[Piece], coalesced: &Coalesced) -> io::Result<()> {
+        let (vnet_header, head) = (coalesced.offload.to_bytes(), usize::from(coalesced.offload.head));
+        let mut parts = [IoSlice::new(&[]); 1 + MAX_SEGMENTS];
+        parts[0] = IoSlice::new(&vnet_header);
+        for (index, (part, piece)) in parts[1..].iter_mut().zip(pieces).enumerate() {
+            *part = IoSlice::new(&piece.of(buffer)[if index == 0 { 0 } else { head }..]);
         }
         let queue = flow(pieces[0].of(buffer)) as usize % self.queues.len();
         (&self.queues[queue]).write_vectored(&parts[..=pieces.len()]).map(drop)
@@ -114,8 +109,8 @@ impl Device {
 
     /// Writes a locally generated packet.
     pub(super) fn write_one(&self, packet: &[u8]) -> io::Result<()> {
-        let about = Offload::default().to_bytes();
-        (&self.queues[0]).write_vectored(&[IoSlice::new(&about), IoSlice::new(packet)]).map(drop)
+        let vnet_header = Offload::default().to_bytes();
+        (&self.queues[0]).write_vectored(&[IoSlice::new(&vnet_header), IoSlice::new(packet)]).map(drop)
     }
 }
 
@@ -124,19 +119,19 @@ fn link(netlink: &mut Netlink) -> io::Result<u32> {
 }
 
 /// Updates the routes over the device from `present` to `desired`.
-pub(super) fn set_routes(present: &BTreeSet<IpNet>, wanted: &BTreeSet<IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
+pub(super) fn set_routes(present: &BTreeSet<IpNet>, desired: &BTreeSet<IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
     let mut netlink = Netlink::open()?;
     let link = link(&mut netlink)?;
-    for gone in present.difference(wanted) {
+    for gone in present.difference(desired) {
         remove_routes(&mut netlink, *gone)?;
     }
-    for new in wanted.difference(present) {
+    for new in desired.difference(present) {
         let source = addresses.iter().copied().find(|address| address.is_ipv4() == new.addr().is_ipv4());
         // This node has no address of that IP family, so the kernel may reject the route.
         if source.is_none() {
             continue;
         }
-        netlink.set_route(&Route { target: Target::Discard, metric: GUARD_METRIC, ..Route::new(*new) })?;
+        netlink.set_route(&Route { target: Target::Discard, metric: BLACKHOLE_METRIC, ..Route::new(*new) })?;
         netlink.set_route(&Route { target: Target::Link(link), source, ..Route::new(*new) })?;
     }
     Ok(())

@@ -1,37 +1,28 @@
 //! The overlay's shared state, and the task that keeps peers and routes in sync with the membership. Sibling modules
 //! add tunnel setup and the send and receive paths, which run on their own threads.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    io,
-    net::IpAddr,
-    sync::Arc,
-    time::Duration,
-};
+use std::collections::{BTreeSet, HashMap};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
 
 use ipnet::IpNet;
-use tokio::{
-    sync::watch,
-    task::AbortHandle,
-    time::{sleep, timeout},
-};
+use net_cluster::tls::{self, Credentials};
+use net_cluster::{NodeId, Peer, PeerTable, Role};
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::{
-    Carriage, Counters, OverlayConfig, OverlayError, OverlayPeer,
-    device::{self, Device},
-    join::Piece,
-    peers::{Directory, Slot},
-    port::Port,
-    sealed::Openers,
-    transport,
-    tunnel::{BATCH, Tunnel, code},
-    width::Widths,
-};
-use net_cluster::{
-    NodeId, Peer, PeerTable, Role,
-    tls::{self, Credentials},
-};
+use super::device::{self, Device};
+use super::gro::Piece;
+use super::path_mtu::PathMtus;
+use super::peers::{Directory, Slot};
+use super::port::Port;
+use super::sealed::Openers;
+use super::tunnel::{BATCH, Tunnel, code};
+use super::{Counters, OverlayConfig, OverlayError, OverlayPeer, TransportMode, transport};
 
 /// Retry interval after a route update fails.
 const ROUTES_RETRY: Duration = Duration::from_secs(1);
@@ -49,13 +40,13 @@ pub(super) struct Engine {
     pub(super) credentials: Arc<Credentials>,
     /// Configuration for incoming connections, without the MTU settings.
     pub(super) server: quinn::ServerConfig,
-    pub(super) widths: Widths,
+    pub(super) path_mtus: PathMtus,
     pub(super) table: Arc<PeerTable>,
     pub(super) directory: Directory,
     pub(super) port: Arc<Port>,
     pub(super) openers: Openers,
     pub(super) device: Device,
-    pub(super) carriage: Carriage,
+    pub(super) mode: TransportMode,
     /// The pod MTU.
     pub(super) mtu: u16,
     /// Maximum number of packets encrypted with one key.
@@ -68,7 +59,7 @@ impl Engine {
     pub(super) fn open(config: &OverlayConfig, packets_per_key: u64) -> Result<Arc<Self>, OverlayError> {
         let credentials = credentials(config)?;
         let server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::PODS)?));
-        let port = Port::new(transport::socket(config.listen)?, config.carriage != Carriage::Single);
+        let port = Port::new(transport::socket(config.listen)?, config.mode != TransportMode::Single);
         let port = Arc::new(port.map_err(OverlayError::Socket)?);
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint(&config.identity, config.mtu),
@@ -85,13 +76,13 @@ impl Engine {
             endpoint,
             credentials,
             server,
-            widths: Widths::new(config.mtu),
+            path_mtus: PathMtus::new(config.mtu),
             table: PeerTable::new(),
             directory: Directory::new(config.ranges.clone()),
             port,
             openers: Openers::default(),
             device,
-            carriage: config.carriage,
+            mode: config.mode,
             mtu: config.mtu,
             packets_per_key,
             counters: Arc::default(),
@@ -102,20 +93,20 @@ impl Engine {
     pub(super) async fn run(self: Arc<Self>, peers: watch::Receiver<Vec<OverlayPeer>>) -> io::Error {
         tokio::select! {
             () = self.clone().accept() => io::Error::other("the endpoint closed"),
-            () = self.clone().follow(peers) => io::Error::other("the membership watch stopped"),
+            () = self.clone().sync_peers(peers) => io::Error::other("the membership watch stopped"),
         }
     }
 
     /// Closes all connections. If `permanent` is set, also removes the routes.
-    pub(super) async fn close(&self, for_good: bool) {
-        if for_good {
+    pub(super) async fn close(&self, permanent: bool) {
+        if permanent {
             let ranges: BTreeSet<IpNet> =
                 self.directory.slots().iter().flat_map(|slot| slot.peer.load().pod_ranges.clone()).collect();
             if let Err(error) = device::clear_routes(&ranges) {
                 warn!(%error, "cannot remove the routes to other nodes' pods");
             }
         }
-        self.endpoint.close(if for_good { code::LEFT } else { code::STOPPED }, b"stopping");
+        self.endpoint.close(if permanent { code::LEFT } else { code::STOPPED }, b"stopping");
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
     }
 
@@ -123,7 +114,7 @@ impl Engine {
     pub(super) async fn downlink(self: Arc<Self>, slot: Arc<Slot>, tunnel: Arc<Tunnel>) {
         let (mut batch, mut buffer, mut pieces) = (Vec::with_capacity(BATCH), Vec::new(), Vec::new());
         while tunnel.receive(&mut batch).await.is_ok() {
-            slot.hear();
+            slot.mark_alive();
             // Empty datagrams are liveness probes.
             batch.retain(|packet| !packet.is_empty());
             let mut admitted = None;
@@ -139,15 +130,15 @@ impl Engine {
     }
 
     /// Keeps peers and routes in sync with the membership. If the sender is dropped, the last state stays in effect.
-    async fn follow(self: Arc<Self>, mut peers: watch::Receiver<Vec<OverlayPeer>>) {
-        let mut keepers: HashMap<NodeId, AbortHandle> = HashMap::new();
+    async fn sync_peers(self: Arc<Self>, mut peers: watch::Receiver<Vec<OverlayPeer>>) {
+        let mut tasks: HashMap<NodeId, AbortHandle> = HashMap::new();
         let mut routed = BTreeSet::new();
         loop {
             let now = peers.borrow_and_update().clone();
-            let wanted = self.update(now, &mut keepers);
+            let desired = self.update(now, &mut tasks);
             let mut is_routed = true;
-            match device::set_routes(&routed, &wanted, &self.addresses) {
-                Ok(()) => routed = wanted,
+            match device::set_routes(&routed, &desired, &self.addresses) {
+                Ok(()) => routed = desired,
                 Err(error) => {
                     is_routed = false;
                     warn!(%error, "cannot set the routes to other nodes' pods, retrying in {ROUTES_RETRY:?}");
@@ -163,11 +154,7 @@ impl Engine {
     }
 
     /// Applies a new peer list and returns the peers' pod CIDRs.
-    fn update(
-        self: &Arc<Self>,
-        peers: Vec<OverlayPeer>,
-        keepers: &mut HashMap<NodeId, AbortHandle>,
-    ) -> BTreeSet<IpNet> {
+    fn update(self: &Arc<Self>, peers: Vec<OverlayPeer>, tasks: &mut HashMap<NodeId, AbortHandle>) -> BTreeSet<IpNet> {
         for refused in self.table.replace(peers.iter().map(member).collect(), &[]) {
             warn!(%refused, "ignoring a peer");
         }
@@ -176,13 +163,13 @@ impl Engine {
         let changed = self.directory.replace(self.me, peers.into_iter().filter(is_known).collect());
         changed.moved.into_iter().for_each(|slot| self.redial(slot));
         for id in changed.removed {
-            if let Some(keeper) = keepers.remove(&id) {
-                keeper.abort();
+            if let Some(task) = tasks.remove(&id) {
+                task.abort();
             }
         }
         for slot in changed.added {
             let id = slot.id;
-            keepers.insert(id, tokio::spawn(self.clone().keep(slot)).abort_handle());
+            tasks.insert(id, tokio::spawn(self.clone().maintain_tunnel(slot)).abort_handle());
         }
         changed.ranges
     }

@@ -1,13 +1,12 @@
 //! Fuzzing entry point for packets from peers. See [`crate::fuzz`]. Not for other use.
 
-use super::{
-    MTU_MIN,
-    join::{Piece, join},
-    offload::Offload,
-    sealed::Offer,
-    segment::Segments,
-};
 use net_cluster::cipher::Header;
+
+use super::MTU_MIN;
+use super::gro::{Piece, coalesce};
+use super::offload::Offload;
+use super::sealed::Offer;
+use super::segment::Segments;
 
 /// Treats the input as decrypted packets: a 2-byte length, then consecutive packets of that length. Coalesces them as
 /// for the kernel and segments the result again.
@@ -15,13 +14,13 @@ pub(crate) fn pass_packets(bytes: &[u8]) {
     let _ = (Header::read(bytes), Offer::read(bytes), Offload::split(bytes));
     let Some((length, packets)) = bytes.split_first_chunk() else { return };
     let (length, mut buffer) = (usize::from(u16::from_be_bytes(*length)).max(1), packets.to_vec());
-    let places = (0..packets.len()).step_by(length);
+    let offsets = (0..packets.len()).step_by(length);
     let of = |at: usize, is_partial| Piece { at, length: length.min(packets.len() - at), is_partial };
     for is_partial in [true, false] {
-        let pieces: Vec<_> = places.clone().map(|at| of(at, is_partial)).collect();
+        let pieces: Vec<_> = offsets.clone().map(|at| of(at, is_partial)).collect();
         let mut rest = &pieces[..];
         while !rest.is_empty() {
-            let joined = join(&mut buffer, rest, true);
+            let joined = coalesce(&mut buffer, rest, true);
             let (now, later) = rest.split_at(joined.count);
             let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[usize::from(joined.offload.head)..]);
             let packet: Vec<u8> = now[0].of(&buffer).iter().chain(after).copied().collect();

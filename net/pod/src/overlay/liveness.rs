@@ -6,20 +6,22 @@
 
 use std::time::Duration;
 
+use net_cluster::cipher::{Kind, OVERHEAD};
 use tokio::time::sleep;
 
-use super::{engine::Engine, peers::Slot, tunnel::Tunnel};
-use net_cluster::cipher::{Kind, OVERHEAD};
+use super::engine::Engine;
+use super::peers::Slot;
+use super::tunnel::Tunnel;
 
-const PULSE_PERIOD: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A peer is probed after this long without a packet.
-const LATE: Duration = Duration::from_millis(600);
+const PROBE_AFTER: Duration = Duration::from_millis(600);
 
-const ASK_PERIOD: Duration = Duration::from_millis(50);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Minimum number of unanswered probes. After this machine was paused, all peers appear idle.
-const QUESTIONS_MIN: u32 = 12;
+const MIN_PROBES: u32 = 12;
 
 /// A peer is dead after this long without a packet, plus one round trip. The goal is to stop using its endpoints within
 /// 2 s.
@@ -27,43 +29,43 @@ const DEAD_AFTER: Duration = Duration::from_millis(1750);
 
 impl Engine {
     /// Sends heartbeats to a peer, and returns when the peer is dead.
-    pub(super) async fn until_silent(&self, slot: &Slot) {
+    pub(super) async fn heartbeat_until_dead(&self, slot: &Slot) {
         loop {
-            clock::tick(PULSE_PERIOD).await;
-            let Some(tunnel) = slot.standing() else { continue };
-            self.pulse(&tunnel);
-            if slot.silence() >= LATE && !answers(slot, &tunnel).await {
+            clock::tick(HEARTBEAT_INTERVAL).await;
+            let Some(tunnel) = slot.open_tunnel() else { continue };
+            self.send_heartbeat(&tunnel);
+            if slot.idle_time() >= PROBE_AFTER && !responds_to_probes(slot, &tunnel).await {
                 return;
             }
         }
     }
 
-    fn pulse(&self, tunnel: &Tunnel) {
-        let Some(sealed) = tunnel.sealed() else { return };
-        let mut pulse = [0; OVERHEAD];
-        sealed.seal(Kind::Pulse, &mut pulse);
-        self.port.post(sealed.way(), &pulse);
+    fn send_heartbeat(&self, tunnel: &Tunnel) {
+        let Some(sealed) = tunnel.sealer() else { return };
+        let mut datagram = [0; OVERHEAD];
+        sealed.seal(Kind::Heartbeat, &mut datagram);
+        self.port.post(sealed.path(), &datagram);
     }
 }
 
-async fn answers(slot: &Slot, tunnel: &Tunnel) -> bool {
-    let (before, mut asked) = (tunnel.acknowledgements(), 0);
-    while !is_dead(slot.silence(), asked, tunnel.connection().rtt()) {
-        tunnel.ask();
-        asked += 1;
-        sleep(ASK_PERIOD).await;
+async fn responds_to_probes(slot: &Slot, tunnel: &Tunnel) -> bool {
+    let (before, mut probes) = (tunnel.acknowledgements(), 0);
+    while !is_dead(slot.idle_time(), probes, tunnel.connection().rtt()) {
+        tunnel.send_liveness_probe();
+        probes += 1;
+        sleep(PROBE_INTERVAL).await;
         if tunnel.acknowledgements() != before {
-            slot.hear();
+            slot.mark_alive();
         }
-        if slot.silence() < LATE {
+        if slot.idle_time() < PROBE_AFTER {
             return true;
         }
     }
     false
 }
 
-fn is_dead(silence: Duration, asked: u32, round_trip: Duration) -> bool {
-    asked >= QUESTIONS_MIN && silence >= DEAD_AFTER + round_trip
+fn is_dead(idle: Duration, probes: u32, round_trip: Duration) -> bool {
+    probes >= MIN_PROBES && idle >= DEAD_AFTER + round_trip
 }
 
 #[cfg(test)]
@@ -79,9 +81,9 @@ mod tests {
             ("this machine stood still", 60_000, 1, 1, false),
             ("the answer may be on its way", 2000, 20, 600, false),
         ];
-        for (what, silence, asked, round_trip, expect) in rows {
-            let [silence, round_trip] = [silence, round_trip].map(Duration::from_millis);
-            assert_eq!(is_dead(silence, asked, round_trip), expect, "{what}");
+        for (what, idle, probes, round_trip, expect) in rows {
+            let [idle, round_trip] = [idle, round_trip].map(Duration::from_millis);
+            assert_eq!(is_dead(idle, probes, round_trip), expect, "{what}");
         }
     }
 }

@@ -49,10 +49,10 @@ impl Offload {
             5 => Kind::Udp,
             _ => return None,
         };
-        let (start, place) = (number(6), number(6).checked_add(number(8))?);
-        let checksum = (header[0] & NEEDS_CHECKSUM != 0).then_some((start, place));
-        let sound = checksum.is_none_or(|(_, place)| usize::from(place) + 2 <= packet.len());
-        sound.then_some((Self { kind, head: number(2), step: number(4), checksum }, packet))
+        let (start, checksum_at) = (number(6), number(6).checked_add(number(8))?);
+        let checksum = (header[0] & NEEDS_CHECKSUM != 0).then_some((start, checksum_at));
+        let is_valid = checksum.is_none_or(|(_, checksum_at)| usize::from(checksum_at) + 2 <= packet.len());
+        is_valid.then_some((Self { kind, head: number(2), step: number(4), checksum }, packet))
     }
 
     /// Encodes the header for the kernel.
@@ -61,10 +61,10 @@ impl Offload {
         bytes[1] = self.kind as u8;
         bytes[2..4].copy_from_slice(&self.head.to_ne_bytes());
         bytes[4..6].copy_from_slice(&self.step.to_ne_bytes());
-        if let Some((start, place)) = self.checksum {
+        if let Some((start, checksum_at)) = self.checksum {
             bytes[0] = NEEDS_CHECKSUM;
             bytes[6..8].copy_from_slice(&start.to_ne_bytes());
-            bytes[8..].copy_from_slice(&(place - start).to_ne_bytes());
+            bytes[8..].copy_from_slice(&(checksum_at - start).to_ne_bytes());
         }
         bytes
     }

@@ -4,16 +4,16 @@
 //! positions where its segments will be encrypted, which avoids a copy. A packet with a different layout is
 //! reassembled.
 
-use std::{
-    array,
-    fs::File,
-    io::{self, IoSliceMut, Read},
-    ops::Range,
-    sync::Arc,
-};
+use std::array;
+use std::fs::File;
+use std::io::{self, IoSliceMut, Read};
+use std::ops::Range;
+use std::sync::Arc;
 
-use super::{offload, tunnel::Tunnel};
 use net_cluster::cipher::{HEADER, OVERHEAD};
+
+use super::offload;
+use super::tunnel::Tunnel;
 
 /// Maximum size of any packet, in bytes.
 pub(super) const PACKET_MAX: usize = 65_535;
@@ -25,10 +25,10 @@ const BATCH_MAX: usize = 65_507;
 const DATAGRAMS_MAX: usize = 64;
 
 /// Buffer size. Fits all segments of a GSO packet with their headers, for any layout that [`Layout::of`] accepts.
-const ROOM: usize = 96 << 10;
+const CAPACITY: usize = 96 << 10;
 
 /// Returns how many encrypted packets of `mtu` bytes fit in one batch.
-pub(crate) fn packets_at_once(mtu: u32) -> u32 {
+pub(crate) fn packets_per_batch(mtu: u32) -> u32 {
     let datagram = mtu as usize + OVERHEAD;
     (BATCH_MAX / datagram).clamp(1, DATAGRAMS_MAX) as u32
 }
@@ -45,8 +45,8 @@ pub(super) struct Layout {
 impl Layout {
     /// Returns the layout if a packet of maximum size fits the buffer when segmented this way.
     pub(super) fn of(head: usize, step: usize) -> Option<Self> {
-        let (layout, places) = (Self { head, step }, PACKET_MAX.div_ceil(step.max(1)));
-        (places <= DATAGRAMS_MAX && places * layout.datagram() <= ROOM).then_some(layout)
+        let (layout, slots) = (Self { head, step }, PACKET_MAX.div_ceil(step.max(1)));
+        (slots <= DATAGRAMS_MAX && slots * layout.datagram() <= CAPACITY).then_some(layout)
     }
 
     fn datagram(self) -> usize {
@@ -79,7 +79,7 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub(super) fn new() -> Self {
-        Self { tunnel: None, datagrams: vec![0; ROOM], length: 0, count: 0, step: 0, layout: None }
+        Self { tunnel: None, datagrams: vec![0; CAPACITY], length: 0, count: 0, step: 0, layout: None }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -100,14 +100,14 @@ impl Outbox {
     /// the buffer. In that case `read` holds only the headers.
     pub(super) fn read(&mut self, mut device: &File, read: &mut [u8]) -> io::Result<(usize, Option<Layout>)> {
         let Some(layout) = self.layout else { return Ok((device.read(read)?, None)) };
-        let places = PACKET_MAX.div_ceil(layout.step);
-        let mut datagrams = self.datagrams.chunks_exact_mut(layout.datagram()).take(places);
+        let slots = PACKET_MAX.div_ceil(layout.step);
+        let mut datagrams = self.datagrams.chunks_exact_mut(layout.datagram()).take(slots);
         let mut start = Some(&mut read[..layout.start()]);
         let mut parts: [IoSliceMut<'_>; 1 + DATAGRAMS_MAX] = array::from_fn(|_| {
             let next = start.take().or_else(|| datagrams.next().map(|datagram| &mut datagram[layout.payload()]));
             IoSliceMut::new(next.unwrap_or_default())
         });
-        let length = device.read_vectored(&mut parts[..=places])?;
+        let length = device.read_vectored(&mut parts[..=slots])?;
         self.layout = None;
         Ok((length, (length > layout.start()).then_some(layout)))
     }
@@ -121,7 +121,7 @@ impl Outbox {
     }
 
     /// Returns whether a datagram of this length can join the batch.
-    pub(super) fn has_room(&self, length: usize) -> bool {
+    pub(super) fn fits(&self, length: usize) -> bool {
         let is_alike = length <= self.step && self.length == self.count * self.step;
         self.count == 0 || is_alike && self.length + length <= BATCH_MAX && self.count < DATAGRAMS_MAX
     }

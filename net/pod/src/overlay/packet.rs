@@ -14,7 +14,7 @@ pub(super) const ICMP_V4: u8 = 1;
 pub(super) const ICMP_V6: u8 = 58;
 
 /// Returns the source and destination, or `None` if the packet is not a complete IP packet.
-pub(super) fn ends(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
+pub(super) fn source_and_destination(packet: &[u8]) -> Option<(IpAddr, IpAddr)> {
     match packet.first()? >> 4 {
         4 if packet.len() >= V4_HEADER => {
             let whole = usize::from(be16(packet, 2)) == packet.len() && header_v4(packet).is_some();
@@ -110,7 +110,7 @@ pub(super) fn put16(packet: &mut [u8], at: usize, value: u16) {
 }
 
 fn array<const N: usize>(packet: &[u8], at: usize) -> [u8; N] {
-    std::array::from_fn(|place| packet[at + place])
+    std::array::from_fn(|index| packet[at + index])
 }
 
 /// Returns the unfolded sum of 16-bit words. An odd last byte is padded with zero.
@@ -129,7 +129,7 @@ pub(super) fn fold(mut sum: u32) -> u16 {
 }
 
 /// Writes an IPv4 header's checksum.
-pub(super) fn seal_v4(header: &mut [u8]) {
+pub(super) fn set_v4_checksum(header: &mut [u8]) {
     put16(header, 10, 0);
     let checksum = fold(sum(header));
     put16(header, 10, checksum);
@@ -149,15 +149,15 @@ mod tests {
     fn rejects_incomplete_packets() {
         let mut v4 = vec![0x45, 0, 0, 24, 0, 0, 0, 0, 64, 17, 0, 0, 10, 0, 0, 1, 10, 0, 0, 2, 1, 2, 3, 4];
         let both = |source: &str, to: &str| Some((source.parse().unwrap(), to.parse().unwrap()));
-        assert_eq!(ends(&v4), both("10.0.0.1", "10.0.0.2"));
+        assert_eq!(source_and_destination(&v4), both("10.0.0.1", "10.0.0.2"));
         assert_eq!(destination(&v4), Some("10.0.0.2".parse().unwrap()));
-        (0..v4.len()).for_each(|length| assert_eq!(ends(&v4[..length]), None, "{length}"));
+        (0..v4.len()).for_each(|length| assert_eq!(source_and_destination(&v4[..length]), None, "{length}"));
         v4[0] = 0x4f;
-        assert_eq!(ends(&v4), None, "the header length exceeds the packet");
+        assert_eq!(source_and_destination(&v4), None, "the header length exceeds the packet");
         let mut v6 = vec![0; 41];
         (v6[0], v6[5], v6[23], v6[39]) = (0x60, 1, 1, 2);
-        assert_eq!(ends(&v6), both("::1", "::2"));
-        assert_eq!(ends(&v6[..40]), None);
+        assert_eq!(source_and_destination(&v6), both("::1", "::2"));
+        assert_eq!(source_and_destination(&v6[..40]), None);
     }
 
     #[test]

@@ -5,25 +5,21 @@
 //! shows that the peer restarted and lost all its connections. A peer that dials long after the current tunnel came up
 //! has also lost that tunnel.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ipnet::IpNet;
+use net_cluster::NodeId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::{
-    OverlayPeer, PathState,
-    routes::Routes,
-    tunnel::{Tunnel, code},
-};
-use net_cluster::NodeId;
+use super::routes::Routes;
+use super::tunnel::{Tunnel, code};
+use super::{OverlayPeer, PathState};
 
 /// Two racing dials complete within this time of each other, because the handshake and greeting time out sooner.
 const RACE_WINDOW: Duration = Duration::from_secs(4);
@@ -50,7 +46,7 @@ pub(super) struct Slot {
     /// Incremented for each new tunnel, to wake waiting tasks.
     pub(super) adopted: watch::Sender<u64>,
     /// When the last authenticated packet arrived.
-    heard: Mutex<Instant>,
+    last_received: Mutex<Instant>,
 }
 
 impl Slot {
@@ -61,32 +57,32 @@ impl Slot {
             tunnel: ArcSwapOption::empty(),
             origin: Mutex::new(None),
             adopted: watch::Sender::new(0),
-            heard: Mutex::new(Instant::now()),
+            last_received: Mutex::new(Instant::now()),
         })
     }
 
     /// Records that an authenticated packet just arrived.
-    pub(super) fn hear(&self) {
-        *self.heard.lock() = Instant::now();
+    pub(super) fn mark_alive(&self) {
+        *self.last_received.lock() = Instant::now();
     }
 
     /// Returns the time since the last authenticated packet.
-    pub(super) fn silence(&self) -> Duration {
-        self.heard.lock().elapsed()
+    pub(super) fn idle_time(&self) -> Duration {
+        self.last_received.lock().elapsed()
     }
 
     /// Returns the tunnel if it is open.
-    pub(super) fn standing(&self) -> Option<Arc<Tunnel>> {
+    pub(super) fn open_tunnel(&self) -> Option<Arc<Tunnel>> {
         self.tunnel.load_full().filter(|tunnel| tunnel.is_open())
     }
 
     /// Switches to a new tunnel unless the current one is preferred. Returns the tunnel that is not used, if any.
     pub(super) fn adopt(&self, me: NodeId, origin: Origin, tunnel: Arc<Tunnel>) -> Option<Arc<Tunnel>> {
-        self.hear();
+        self.mark_alive();
         let mut present = self.origin.lock();
-        let old = self.standing();
+        let old = self.open_tunnel();
         if old.is_some()
-            && present.is_some_and(|(present, since)| is_kept(me.min(self.id), present, since.elapsed(), origin))
+            && present.is_some_and(|(present, since)| keeps_current(me.min(self.id), present, since.elapsed(), origin))
         {
             return Some(tunnel);
         }
@@ -108,7 +104,7 @@ impl Slot {
 ///
 /// An old tunnel is never kept. If its address is dead, the peer's repeated dials would count as heartbeats and keep it
 /// in use until QUIC's idle timeout.
-fn is_kept(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bool {
+fn keeps_current(preferred: NodeId, present: Origin, age: Duration, new: Origin) -> bool {
     age < RACE_WINDOW
         && present.instance == new.instance
         && present.dialed_by == preferred
@@ -207,7 +203,7 @@ impl Directory {
     }
 
     /// Publishes a path's state if it changed.
-    pub(super) fn tell(&self, id: NodeId, state: PathState) {
+    pub(super) fn set_path_state(&self, id: NodeId, state: PathState) {
         self.paths.send_if_modified(|paths| match paths.get_mut(&id) {
             Some(known) if *known != state => {
                 *known = state;
@@ -220,8 +216,9 @@ impl Directory {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use net_cluster::KeyFingerprint;
+
+    use super::*;
 
     fn peer(id: u64, key: u8, range: &str) -> OverlayPeer {
         let pod_ranges = vec![range.parse().unwrap()];
@@ -231,12 +228,13 @@ mod tests {
     #[test]
     fn both_sides_keep_the_same_connection() {
         let [low, high] = [NodeId(1), NodeId(2)];
-        for (present, new, kept) in [(low, high, true), (low, low, false), (high, low, false), (high, high, false)] {
+        for (present, new, expected) in [(low, high, true), (low, low, false), (high, low, false), (high, high, false)]
+        {
             let present = Origin { dialed_by: present, instance: 1 };
             let new = Origin { dialed_by: new, instance: 1 };
-            assert_eq!(is_kept(low, present, Duration::ZERO, new), kept, "{present:?} {new:?}");
-            assert!(!is_kept(low, present, RACE_WINDOW, new), "the peer has lost the current tunnel");
-            assert!(!is_kept(low, present, Duration::ZERO, Origin { instance: 2, ..new }), "the peer restarted");
+            assert_eq!(keeps_current(low, present, Duration::ZERO, new), expected, "{present:?} {new:?}");
+            assert!(!keeps_current(low, present, RACE_WINDOW, new), "the peer has lost the current tunnel");
+            assert!(!keeps_current(low, present, Duration::ZERO, Origin { instance: 2, ..new }), "the peer restarted");
         }
     }
 
@@ -256,7 +254,7 @@ mod tests {
         assert_eq!(replace(&[peer(1, 1, "10.42.1.0/24"), peer(2, 2, "10.42.2.0/24")]), (vec![2], 0, 2));
         let owner = |address: &str| directory.routes.load().find(address.parse().unwrap()).map(|slot| slot.id.0);
         assert_eq!((owner("10.42.1.5"), owner("10.42.2.5"), owner("10.42.3.5")), (Some(1), Some(2), None));
-        directory.tell(NodeId(2), PathState::Alive);
+        directory.set_path_state(NodeId(2), PathState::Alive);
         assert_eq!(replace(&[peer(1, 1, "10.42.3.0/24"), peer(2, 2, "10.42.2.0/24")]), (vec![], 0, 2));
         assert_eq!((owner("10.42.1.5"), owner("10.42.3.5")), (None, Some(1)));
         assert_eq!(directory.paths.borrow()[&NodeId(2)], PathState::Alive);

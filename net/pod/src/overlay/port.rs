@@ -4,42 +4,34 @@
 //! which peers keep set unless greasing is negotiated (RFC 9287). Packets are batched with `UDP_SEGMENT` and `UDP_GRO`
 //! where those work.
 
-use std::{
-    io::{self, ErrorKind, IoSliceMut},
-    net::{IpAddr, SocketAddr, UdpSocket},
-    pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    task::{Context, Poll, ready},
-    time::Duration,
-};
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::{IpAddr, SocketAddr, UdpSocket};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
+use net_cluster::socket::udp::{SendState, Writable, register_fd};
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
-use quinn::{
-    AsyncUdpSocket, UdpPoller,
-    udp::{RecvMeta, Transmit, UdpSocketState},
-};
-use tokio::{
-    io::{Interest, unix::AsyncFd},
-    sync::mpsc,
-    time::timeout,
-};
+use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tracing::{info, warn};
-
-use net_cluster::socket::udp::{Room, Writable, awaited};
 
 /// Capacity of the queue for quinn, in GRO batches. Further packets are dropped, as by a full socket buffer.
 const QUEUE: usize = 512;
 
 /// How long to wait for space in the send buffer before dropping packets.
-const PATIENCE: Duration = Duration::from_millis(20);
+const SEND_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The addresses for sending to a peer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Way {
+pub(super) struct UdpPath {
     /// The peer's address.
     pub(super) to: SocketAddr,
     /// The local address that the peer sent to, if known. Its firewall or NAT accepts replies only from that address.
@@ -47,49 +39,49 @@ pub(super) struct Way {
 }
 
 /// A received QUIC datagram.
-type Arrived = (Vec<u8>, RecvMeta);
+type QuicDatagram = (Vec<u8>, RecvMeta);
 
 /// The overlay's UDP socket.
 #[derive(Debug)]
 pub(super) struct Port {
-    room: Arc<Room>,
+    shared: Arc<SendState>,
     state: UdpSocketState,
     /// Whether to send with GSO.
-    joins: AtomicBool,
-    queue: mpsc::Sender<Arrived>,
-    arrived: Mutex<mpsc::Receiver<Arrived>>,
+    offload: AtomicBool,
+    queue: mpsc::Sender<QuicDatagram>,
+    arrived: Mutex<mpsc::Receiver<QuicDatagram>>,
 }
 
 impl Port {
     /// Wraps a bound socket. `offload` enables GSO and GRO.
-    pub(super) fn new(socket: UdpSocket, joins: bool) -> io::Result<Self> {
+    pub(super) fn new(socket: UdpSocket, offload: bool) -> io::Result<Self> {
         let state = UdpSocketState::new((&socket).into())?;
-        if !joins {
+        if !offload {
             setsockopt(&socket, sockopt::UdpGroSegment, &false)?;
         }
         let (queue, arrived) = mpsc::channel(QUEUE);
-        Ok(Self { room: Room::of(socket), state, joins: joins.into(), queue, arrived: Mutex::new(arrived) })
+        Ok(Self { shared: SendState::of(socket), state, offload: offload.into(), queue, arrived: Mutex::new(arrived) })
     }
 
     /// Returns a readiness handle. Call this on the runtime that awaits it.
     pub(super) fn readable(&self) -> io::Result<AsyncFd<UdpSocket>> {
-        awaited(self.room.socket.try_clone()?, Interest::READABLE)
+        register_fd(self.shared.socket.try_clone()?, Interest::READABLE)
     }
 
     /// Reads available datagrams without blocking.
     pub(super) fn receive(&self, buffers: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> io::Result<usize> {
-        self.state.recv((&self.room.socket).into(), buffers, meta)
+        self.state.recv((&self.shared.socket).into(), buffers, meta)
     }
 
     /// Queues a datagram for quinn, or drops it if the queue is full.
-    pub(super) fn leave_to_quic(&self, datagram: &[u8], meta: RecvMeta) {
+    pub(super) fn forward_to_quic(&self, datagram: &[u8], meta: RecvMeta) {
         let _ = self.queue.try_send((datagram.to_vec(), meta));
     }
 
     /// Sends datagrams of `step` bytes each. The last may be shorter. Waits briefly if the send buffer is full.
-    pub(super) async fn send(&self, way: Way, datagrams: &[u8], step: usize) -> io::Result<()> {
-        if datagrams.len() <= step || self.joins.load(Ordering::Relaxed) && self.state.max_gso_segments() > 1 {
-            match self.send_one(way, datagrams, step).await {
+    pub(super) async fn send(&self, path: UdpPath, datagrams: &[u8], step: usize) -> io::Result<()> {
+        if datagrams.len() <= step || self.offload.load(Ordering::Relaxed) && self.state.max_gso_segments() > 1 {
+            match self.send_one(path, datagrams, step).await {
                 // The device does not support GSO, which the kernel reports only on send.
                 Err(error)
                     if datagrams.len() > step && error.kind() != ErrorKind::WouldBlock && !is_too_long(&error) => {}
@@ -97,45 +89,45 @@ impl Port {
             }
         }
         for datagram in datagrams.chunks(step) {
-            self.send_one(way, datagram, step).await?;
+            self.send_one(path, datagram, step).await?;
         }
         Ok(())
     }
 
     /// Sends with one system call. `contents` is split into packets of `step` bytes.
-    pub(super) async fn send_one(&self, way: Way, contents: &[u8], step: usize) -> io::Result<()> {
+    pub(super) async fn send_one(&self, path: UdpPath, contents: &[u8], step: usize) -> io::Result<()> {
         let transmit = Transmit {
-            destination: way.to,
+            destination: path.to,
             ecn: None,
             contents,
             segment_size: (contents.len() > step).then_some(step),
-            src_ip: way.from,
+            src_ip: path.from,
         };
-        match self.state.try_send((&self.room.socket).into(), &transmit) {
+        match self.state.try_send((&self.shared.socket).into(), &transmit) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                timeout(PATIENCE, self.room.more()).await.map_err(|_| error)??;
-                self.state.try_send((&self.room.socket).into(), &transmit)
+                timeout(SEND_TIMEOUT, self.shared.writable()).await.map_err(|_| error)??;
+                self.state.try_send((&self.shared.socket).into(), &transmit)
             }
             sent => sent,
         }
     }
 
     /// Sends one datagram without blocking, or drops it.
-    pub(super) fn post(&self, way: Way, contents: &[u8]) {
-        let transmit = Transmit { destination: way.to, ecn: None, contents, segment_size: None, src_ip: way.from };
-        let _ = self.state.try_send((&self.room.socket).into(), &transmit);
+    pub(super) fn post(&self, path: UdpPath, contents: &[u8]) {
+        let transmit = Transmit { destination: path.to, ecn: None, contents, segment_size: None, src_ip: path.from };
+        let _ = self.state.try_send((&self.shared.socket).into(), &transmit);
     }
 
     /// Disables GSO.
-    pub(super) fn send_apart(&self) {
-        if self.joins.swap(false, Ordering::Relaxed) {
+    pub(super) fn disable_gso(&self) {
+        if self.offload.swap(false, Ordering::Relaxed) {
             info!("the NIC drops GSO packets; sending packets individually from now on");
         }
     }
 
     /// Disables GRO.
-    pub(super) fn receive_apart(&self) {
-        let set = setsockopt(&self.room.socket, sockopt::UdpGroSegment, &false);
+    pub(super) fn disable_gro(&self) {
+        let set = setsockopt(&self.shared.socket, sockopt::UdpGroSegment, &false);
         warn!(?set, "cannot decrypt packets coalesced by the kernel; disabling GRO");
     }
 }
@@ -147,11 +139,11 @@ pub(super) fn is_too_long(error: &io::Error) -> bool {
 
 impl AsyncUdpSocket for Port {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Writable::new(self.room.clone()))
+        Box::pin(Writable::new(self.shared.clone()))
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.room.note(self.state.send((&self.room.socket).into(), transmit))
+        self.shared.record(self.state.send((&self.shared.socket).into(), transmit))
     }
 
     fn poll_recv(
@@ -173,7 +165,7 @@ impl AsyncUdpSocket for Port {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.room.socket.local_addr()
+        self.shared.socket.local_addr()
     }
 
     fn may_fragment(&self) -> bool {
@@ -181,7 +173,7 @@ impl AsyncUdpSocket for Port {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        if self.joins.load(Ordering::Relaxed) { self.state.max_gso_segments() } else { 1 }
+        if self.offload.load(Ordering::Relaxed) { self.state.max_gso_segments() } else { 1 }
     }
 
     fn max_receive_segments(&self) -> usize {

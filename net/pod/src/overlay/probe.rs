@@ -12,16 +12,16 @@ use std::time::{Duration, Instant};
 const PERIOD: Duration = Duration::from_millis(500);
 
 /// Acknowledgement timeout. A later acknowledgement can still raise the limit.
-const PATIENCE: Duration = Duration::from_millis(250);
+const ACK_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Interval between searches for a larger MTU while the limit is below the target.
-const WIDEN: Duration = Duration::from_secs(30);
+const RAISE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Number of probes in a search burst.
-const VOLLEY: usize = 16;
+const BURST: usize = 16;
 
 /// The search stops at this resolution in bytes.
-const CLOSE: usize = 8;
+const RESOLUTION: usize = 8;
 
 /// GSO is considered broken in the NIC or driver after this many consecutive losses of GSO probes whose size passed as
 /// single packets.
@@ -29,20 +29,20 @@ const SEGMENTS_LOST: u32 = 3;
 
 /// The probes to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Question {
+pub(super) enum ProbeRequest {
     /// Two packets of this size in one GSO batch, which is how most traffic is sent.
-    Still(usize),
+    Confirm(usize),
     /// One packet of each size.
-    Which(Vec<usize>),
+    Search(Vec<usize>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Quiet,
+    Idle,
     /// Waiting for confirmation of the current limit.
-    Asked,
+    Confirming,
     /// Searching with sizes `step` bytes apart. `before` is the size whose loss started the search.
-    Sought {
+    Searching {
         before: Option<usize>,
         step: usize,
     },
@@ -53,22 +53,22 @@ enum State {
 pub(super) struct Probe {
     /// The size that every path supports.
     shortest: usize,
-    wanted: usize,
+    target: usize,
     limit: usize,
     state: State,
     /// The largest acknowledged size in the current round.
-    heard: usize,
+    acked: usize,
     /// When to poll again.
     due: Instant,
-    widen_at: Instant,
+    raise_at: Instant,
     segments_lost: u32,
 }
 
 impl Probe {
     /// Starts from a path that is known to carry `limit` bytes.
-    pub(super) fn new(shortest: usize, limit: usize, wanted: usize, now: Instant) -> Self {
-        let limit = limit.clamp(shortest, wanted.max(shortest));
-        Self { shortest, wanted, limit, state: State::Quiet, heard: 0, due: now, widen_at: now, segments_lost: 0 }
+    pub(super) fn new(shortest: usize, limit: usize, target: usize, now: Instant) -> Self {
+        let limit = limit.clamp(shortest, target.max(shortest));
+        Self { shortest, target, limit, state: State::Idle, acked: 0, due: now, raise_at: now, segments_lost: 0 }
     }
 
     /// Returns the current path MTU.
@@ -87,70 +87,72 @@ impl Probe {
     }
 
     /// Handles the acknowledgement of a probe of this size.
-    pub(super) fn heard(&mut self, length: usize) {
-        self.heard = self.heard.max(length);
-        self.limit = self.limit.max(length.min(self.wanted));
+    pub(super) fn acked(&mut self, length: usize) {
+        self.acked = self.acked.max(length);
+        self.limit = self.limit.max(length.min(self.target));
     }
 
     /// Handles `EMSGSIZE` from the outgoing device.
-    pub(super) fn refused(&mut self, now: Instant) {
+    pub(super) fn on_too_long(&mut self, now: Instant) {
         if self.limit > self.shortest {
-            (self.state, self.heard, self.due) = (State::Asked, 0, now);
+            (self.state, self.acked, self.due) = (State::Confirming, 0, now);
         }
     }
 
     /// Returns the probes to send now, if any.
-    pub(super) fn ask(&mut self, now: Instant) -> Option<Question> {
+    pub(super) fn poll(&mut self, now: Instant) -> Option<ProbeRequest> {
         if now < self.due {
             return None;
         }
         match self.state {
-            State::Asked if self.heard < self.limit => {
+            State::Confirming if self.acked < self.limit => {
                 let before = std::mem::replace(&mut self.limit, self.shortest);
-                Some(self.seek(Some(before), self.wanted, now))
+                Some(self.search(Some(before), self.target, now))
             }
-            State::Sought { before, .. } if self.heard == 0 => Some(self.seek(before, self.wanted, now)),
-            State::Sought { before, step } => {
+            State::Searching { before, .. } if self.acked == 0 => Some(self.search(before, self.target, now)),
+            State::Searching { before, step } => {
                 self.segments_lost = match before {
-                    Some(before) if self.heard >= before => self.segments_lost + 1,
+                    Some(before) if self.acked >= before => self.segments_lost + 1,
                     Some(_) => 0,
                     None => self.segments_lost,
                 };
-                if step > CLOSE && self.limit < self.wanted {
-                    return Some(self.seek(None, self.limit + step, now));
+                if step > RESOLUTION && self.limit < self.target {
+                    return Some(self.search(None, self.limit + step, now));
                 }
-                self.rest(now)
+                self.go_idle(now)
             }
-            State::Asked => {
+            State::Confirming => {
                 self.segments_lost = 0;
-                self.rest(now)
+                self.go_idle(now)
             }
-            State::Quiet if self.limit < self.wanted && now >= self.widen_at => Some(self.seek(None, self.wanted, now)),
-            State::Quiet => {
-                (self.state, self.heard, self.due) = (State::Asked, 0, now + PATIENCE);
-                Some(Question::Still(self.limit))
+            State::Idle if self.limit < self.target && now >= self.raise_at => {
+                Some(self.search(None, self.target, now))
+            }
+            State::Idle => {
+                (self.state, self.acked, self.due) = (State::Confirming, 0, now + ACK_TIMEOUT);
+                Some(ProbeRequest::Confirm(self.limit))
             }
         }
     }
 
-    fn rest(&mut self, now: Instant) -> Option<Question> {
-        (self.state, self.due) = (State::Quiet, now + PERIOD - PATIENCE);
+    fn go_idle(&mut self, now: Instant) -> Option<ProbeRequest> {
+        (self.state, self.due) = (State::Idle, now + PERIOD - ACK_TIMEOUT);
         None
     }
 
     /// Starts a search between the confirmed limit and `to`.
-    fn seek(&mut self, before: Option<usize>, to: usize, now: Instant) -> Question {
-        let to = to.min(self.wanted);
-        if to == self.wanted {
-            self.widen_at = now + WIDEN;
+    fn search(&mut self, before: Option<usize>, to: usize, now: Instant) -> ProbeRequest {
+        let to = to.min(self.target);
+        if to == self.target {
+            self.raise_at = now + RAISE_INTERVAL;
         }
-        let step = to.saturating_sub(self.limit).div_ceil(VOLLEY - 1);
-        let mut lengths: Vec<usize> = (0..VOLLEY).map(|place| (self.limit + step * place).min(to)).collect();
+        let step = to.saturating_sub(self.limit).div_ceil(BURST - 1);
+        let mut lengths: Vec<usize> = (0..BURST).map(|index| (self.limit + step * index).min(to)).collect();
         lengths.extend(before);
         lengths.sort_unstable();
         lengths.dedup();
-        (self.state, self.heard, self.due) = (State::Sought { before, step }, 0, now + PATIENCE);
-        Question::Which(lengths)
+        (self.state, self.acked, self.due) = (State::Searching { before, step }, 0, now + ACK_TIMEOUT);
+        ProbeRequest::Search(lengths)
     }
 }
 
@@ -160,13 +162,13 @@ mod tests {
 
     /// Simulates `millis` ms of traffic on a path with the given MTU, which drops GSO packets unless `segments` is set.
     /// Returns the final limit.
-    fn run(probe: &mut Probe, now: &mut Instant, millis: u64, width: usize, segments: bool) -> usize {
+    fn run(probe: &mut Probe, now: &mut Instant, millis: u64, path_mtu: usize, segments: bool) -> usize {
         for _ in 0..millis {
             *now += Duration::from_millis(1);
-            match probe.ask(*now) {
-                Some(Question::Still(length)) if length <= width && segments => probe.heard(length),
-                Some(Question::Which(lengths)) => {
-                    lengths.into_iter().filter(|length| *length <= width).for_each(|length| probe.heard(length));
+            match probe.poll(*now) {
+                Some(ProbeRequest::Confirm(length)) if length <= path_mtu && segments => probe.acked(length),
+                Some(ProbeRequest::Search(lengths)) => {
+                    lengths.into_iter().filter(|length| *length <= path_mtu).for_each(|length| probe.acked(length));
                 }
                 _ => {}
             }
@@ -212,7 +214,7 @@ mod tests {
         assert_eq!(run(&mut probe, &mut now, 4_000, 9000, false), 1414);
         assert!(probe.loses_segments());
         let mut probe = Probe::new(1172, 1414, 1414, now);
-        probe.refused(now);
+        probe.on_too_long(now);
         assert_eq!(run(&mut probe, &mut now, 2, 1300, true), 1291, "EMSGSIZE takes effect immediately");
     }
 }

@@ -1,15 +1,14 @@
 //! Property tests of segmentation and coalescing against a model that builds each packet from scratch. Covers IP
 //! families, protocols, options, flags and odd lengths.
 
-use proptest::{collection::vec, prelude::*};
+use proptest::collection::vec;
+use proptest::prelude::*;
 
-use super::{
-    join::{Piece, join},
-    offload::{Kind, Offload},
-    outbox::Layout,
-    packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, fold, pseudo, put16, seal_v4, sum},
-    segment::Segments,
-};
+use super::gro::{Piece, coalesce};
+use super::offload::{Kind, Offload};
+use super::outbox::Layout;
+use super::packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, fold, pseudo, put16, set_v4_checksum, sum};
+use super::segment::Segments;
 
 /// A packet described by its fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +64,7 @@ impl Packet {
             put16(&mut packet, 2, length as u16);
             put16(&mut packet, 4, self.id);
             put16(&mut packet, 6, 0x4000);
-            seal_v4(&mut packet);
+            set_v4_checksum(&mut packet);
         }
         packet.extend_from_slice(&transport);
         let pseudo = pseudo(&packet, protocol, length - start);
@@ -134,7 +133,7 @@ fn packets(longest: usize) -> impl Strategy<Value = Packet> {
 }
 
 /// Concatenates packets as they are in a buffer after decryption.
-fn lay(packets: &[Vec<u8>], partial: &[bool]) -> (Vec<u8>, Vec<Piece>) {
+fn concat_packets(packets: &[Vec<u8>], partial: &[bool]) -> (Vec<u8>, Vec<Piece>) {
     let (mut buffer, mut pieces) = (Vec::new(), Vec::new());
     for (packet, is_partial) in packets.iter().zip(partial) {
         pieces.push(Piece { at: buffer.len(), length: packet.len(), is_partial: *is_partial });
@@ -159,7 +158,7 @@ proptest! {
             prop_assert_eq!(&written, &one.bytes(true), "{}", place);
             // The result is the same when the payload is already in place and only headers are written.
             let head = &bytes[..bytes.len() - packet.payload.len()];
-            let laid = Segments::laid(&offload, head, bytes.len(), step, limit).expect("the layout matches");
+            let laid = Segments::in_place(&offload, head, bytes.len(), step, limit).expect("the layout matches");
             let mut there = vec![0; laid.length(place)];
             there[head.len()..].copy_from_slice(&one.payload);
             laid.write(place, &mut there);
@@ -174,10 +173,10 @@ proptest! {
         let (bytes, offload) = (packet.bytes(true), packet.offload(step));
         let (head, limit) = (bytes.len() - packet.payload.len(), 4_000);
         if other != head && other < bytes.len() {
-            prop_assert!(Segments::laid(&offload, &bytes[..other], bytes.len(), step, limit).is_none());
+            prop_assert!(Segments::in_place(&offload, &bytes[..other], bytes.len(), step, limit).is_none());
         }
-        prop_assert!(Segments::laid(&offload, &bytes[..head], bytes.len(), step + 1, limit).is_none());
-        prop_assert!(Segments::laid(&Offload::default(), &bytes[..head], bytes.len(), step, limit).is_none());
+        prop_assert!(Segments::in_place(&offload, &bytes[..head], bytes.len(), step + 1, limit).is_none());
+        prop_assert!(Segments::in_place(&Offload::default(), &bytes[..head], bytes.len(), step, limit).is_none());
     }
 
     /// For any packets in any order, the kernel receives the same packets in the same order.
@@ -194,10 +193,10 @@ proptest! {
         }
         let bytes: Vec<_> = sent.iter().map(|(packet, partial)| packet.bytes(*partial)).collect();
         let partial: Vec<_> = sent.iter().map(|(_, partial)| *partial).collect();
-        let (mut buffer, pieces) = lay(&bytes, &partial);
+        let (mut buffer, pieces) = concat_packets(&bytes, &partial);
         let (mut rest, mut place) = (&pieces[..], 0);
         while !rest.is_empty() {
-            let joined = join(&mut buffer, rest, true);
+            let joined = coalesce(&mut buffer, rest, true);
             prop_assert!(joined.count > 0);
             let (now, later) = rest.split_at(joined.count);
             let head = usize::from(joined.offload.head);

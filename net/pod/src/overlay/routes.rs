@@ -1,9 +1,7 @@
 //! Longest-prefix matching, to find the node that owns an address. Does no I/O.
 
-use std::{
-    collections::{BTreeMap, HashMap},
-    net::IpAddr,
-};
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 

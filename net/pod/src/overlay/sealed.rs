@@ -3,29 +3,23 @@
 //! Each side's greeting includes an [`Offer`] with the ID of its decryption key. A peer that sends no offer runs an
 //! older version and receives QUIC datagrams.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
-    },
-    time::Instant,
-};
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use net_cluster::cipher::{self, Header, Key, Kind, OVERHEAD};
 use parking_lot::Mutex;
 use quinn::{Connection, Side};
 use tokio::sync::Notify;
 
-use super::{
-    peers::Slot,
-    port::Way,
-    probe::{Probe, Question},
-    transport::SHORTEST,
-    tunnel::Tunnel,
-    window::Window,
-};
-use net_cluster::cipher::{self, Header, Key, Kind, OVERHEAD};
+use super::peers::Slot;
+use super::port::UdpPath;
+use super::probe::{Probe, ProbeRequest};
+use super::transport::MIN_UDP_PAYLOAD;
+use super::tunnel::Tunnel;
+use super::window::ReplayWindow;
 
 /// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-pods-1";
@@ -75,16 +69,16 @@ impl Offer {
 
 /// Encrypts datagrams for one peer.
 #[derive(Debug)]
-pub(super) struct Sealed {
+pub(super) struct Sealer {
     key: Key,
     id: u32,
-    way: Mutex<Way>,
+    path: Mutex<UdpPath>,
     /// Whether the peer dialed. Only a client may change its address (RFC 9000 §9).
     may_move: bool,
     sealed: AtomicU64,
-    most: u64,
+    max_packets: u64,
     /// Notified when the key should be rotated by opening a new connection.
-    worn: Arc<Notify>,
+    rekey_needed: Arc<Notify>,
     probe: Mutex<Probe>,
     /// A lock-free copy of the probe's limit, for senders.
     limit: AtomicUsize,
@@ -93,7 +87,7 @@ pub(super) struct Sealed {
     began: Instant,
 }
 
-impl Sealed {
+impl Sealer {
     /// Creates a sealer from the peer's offer. `limit` is the packet size that the connection is known to carry, and
     /// `longest` is the local MTU.
     pub(super) fn new(
@@ -101,21 +95,21 @@ impl Sealed {
         offer: Offer,
         limit: usize,
         longest: u16,
-        worn: Arc<Notify>,
-        most: u64,
+        rekey_needed: Arc<Notify>,
+        max_packets: u64,
     ) -> Option<Self> {
         let key = exported(connection, connection.side())?;
-        let (began, wanted) = (Instant::now(), usize::from(longest.min(offer.longest)));
-        let probe = Probe::new(usize::from(SHORTEST) - OVERHEAD, limit, wanted, began);
+        let (began, target) = (Instant::now(), usize::from(longest.min(offer.longest)));
+        let probe = Probe::new(usize::from(MIN_UDP_PAYLOAD) - OVERHEAD, limit, target, began);
         let limit = AtomicUsize::new(probe.limit());
         Some(Self {
             key,
             id: offer.id,
-            way: Mutex::new(Way { to: connection.remote_address(), from: connection.local_ip() }),
+            path: Mutex::new(UdpPath { to: connection.remote_address(), from: connection.local_ip() }),
             may_move: connection.side().is_server(),
             sealed: AtomicU64::new(0),
-            most,
-            worn,
+            max_packets,
+            rekey_needed,
             probe: Mutex::new(probe),
             limit,
             due: AtomicU64::new(0),
@@ -124,15 +118,15 @@ impl Sealed {
     }
 
     /// Returns the peer's current UDP path.
-    pub(super) fn way(&self) -> Way {
-        *self.way.lock()
+    pub(super) fn path(&self) -> UdpPath {
+        *self.path.lock()
     }
 
     /// Switches to the path of the peer's latest packet. QUIC would also migrate, but it sends very little here, and
     /// its packets are lost when the path is saturated.
-    fn follow(&self, way: Way) {
+    fn migrate(&self, path: UdpPath) {
         if self.may_move {
-            *self.way.lock() = way;
+            *self.path.lock() = path;
         }
     }
 
@@ -142,27 +136,27 @@ impl Sealed {
     }
 
     /// Returns whether the key has reached its packet limit. Rotation has already been requested by then.
-    pub(super) fn is_used_up(&self) -> bool {
-        self.sealed.load(Ordering::Relaxed) + SPARE >= self.most
+    pub(super) fn is_exhausted(&self) -> bool {
+        self.sealed.load(Ordering::Relaxed) + SPARE >= self.max_packets
     }
 
     /// Encrypts a datagram. See [`Key::seal`].
     pub(super) fn seal(&self, kind: Kind, datagram: &mut [u8]) {
         let counter = self.sealed.fetch_add(1, Ordering::Relaxed) + 1;
-        if counter == self.most / 2 {
-            self.worn.notify_one();
+        if counter == self.max_packets / 2 {
+            self.rekey_needed.notify_one();
         }
         self.key.seal(Header { kind, id: self.id, counter }, datagram);
     }
 
     /// Returns the path MTU probes that are due, if any.
-    pub(super) fn ask(&self) -> Option<Question> {
+    pub(super) fn due_probes(&self) -> Option<ProbeRequest> {
         let now = Instant::now();
         let passed = now.duration_since(self.began).as_millis() as u64;
         if passed < self.due.load(Ordering::Relaxed) {
             return None;
         }
-        self.probe(|probe| probe.ask(now))
+        self.probe(|probe| probe.poll(now))
     }
 
     /// Runs `work` on the path MTU discovery state.
@@ -186,17 +180,17 @@ pub(super) struct Opener {
     /// The tunnel for sending acknowledgements.
     pub(super) tunnel: Weak<Tunnel>,
     key: Key,
-    window: Mutex<Window>,
+    window: Mutex<ReplayWindow>,
     /// The counter value at which the key should be rotated.
-    worn_at: u64,
-    is_worn: AtomicBool,
+    rekey_at: u64,
+    rekey_requested: AtomicBool,
 }
 
 /// Why a datagram was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unopened {
+pub(super) enum OpenError {
     /// The key ID is unknown. It usually belongs to a previous process.
-    Strange,
+    UnknownKey,
     /// Authentication failed.
     Forged,
     /// A duplicate, or older than the replay window.
@@ -205,25 +199,25 @@ pub(super) enum Unopened {
 
 impl Opener {
     /// Decrypts a datagram in place. See [`Key::open`].
-    pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Result<usize, Unopened> {
+    pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Result<usize, OpenError> {
         let mut window = self.window.lock();
         if !window.is_new(header.counter) {
-            return Err(Unopened::Replayed);
+            return Err(OpenError::Replayed);
         }
-        let length = self.key.open(header, datagram).ok_or(Unopened::Forged)?;
-        window.note(header.counter);
-        if header.counter >= self.worn_at && !self.is_worn.swap(true, Ordering::Relaxed) {
-            self.tunnel.upgrade().inspect(|tunnel| tunnel.worn().notify_one());
+        let length = self.key.open(header, datagram).ok_or(OpenError::Forged)?;
+        window.record(header.counter);
+        if header.counter >= self.rekey_at && !self.rekey_requested.swap(true, Ordering::Relaxed) {
+            self.tunnel.upgrade().inspect(|tunnel| tunnel.rekey_needed().notify_one());
         }
         Ok(length)
     }
 
     /// Marks the peer alive after an authenticated packet, and updates its path unless the packet was reordered.
-    pub(super) fn hear(&self, header: Header, way: Way) {
-        self.slot.hear();
+    pub(super) fn on_authenticated(&self, header: Header, path: UdpPath) {
+        self.slot.mark_alive();
         let tunnel = self.tunnel.upgrade().filter(|_| self.window.lock().top == header.counter);
-        if let Some(sealed) = tunnel.as_deref().and_then(Tunnel::sealed) {
-            sealed.follow(way);
+        if let Some(sealed) = tunnel.as_deref().and_then(Tunnel::sealer) {
+            sealed.migrate(path);
         }
     }
 }
@@ -234,15 +228,15 @@ pub(super) struct Openers(ArcSwap<HashMap<u32, Arc<Opener>>>);
 
 impl Openers {
     /// Registers an opener for a peer and returns its key ID. `max_packets` is the limit per key.
-    pub(super) fn add(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>, most: u64) -> Option<u32> {
+    pub(super) fn add(&self, slot: &Arc<Slot>, tunnel: &Arc<Tunnel>, max_packets: u64) -> Option<u32> {
         let connection = tunnel.connection();
         let opener = Arc::new(Opener {
             slot: slot.clone(),
             tunnel: Arc::downgrade(tunnel),
             key: exported(connection, !connection.side())?,
-            window: Mutex::new(Window::new()),
-            worn_at: most / 2,
-            is_worn: AtomicBool::new(false),
+            window: Mutex::new(ReplayWindow::new()),
+            rekey_at: max_packets / 2,
+            rekey_requested: AtomicBool::new(false),
         });
         let mut id = rand::random::<u32>() >> (u32::BITS - cipher::ID_BITS);
         self.0.rcu(|openers| {
@@ -281,7 +275,11 @@ mod tests {
         let offer = Offer { id: 0x12_3456, longest: 8914 };
         let [layout, rest @ ..] = offer.to_bytes();
         assert_eq!(Offer::read(&offer.to_bytes()), Some(offer));
-        assert_eq!(Offer::read(&[&[layout + 1], &rest[..]].concat()), Some(offer), "a later layout version also supports ours");
+        assert_eq!(
+            Offer::read(&[&[layout + 1], &rest[..]].concat()),
+            Some(offer),
+            "a later layout version also supports ours"
+        );
         assert_eq!([Offer::read(&[0; 100]), Offer::read(&[1; 5])], [None, None]);
     }
 

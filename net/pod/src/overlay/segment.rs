@@ -6,10 +6,8 @@
 
 use std::ops::Range;
 
-use super::{
-    offload::{Kind, Offload},
-    packet::{TCP, Transport, UDP, V6_HEADER, be16, complete, fold, pseudo, put16, sum},
-};
+use super::offload::{Kind, Offload};
+use super::packet::{TCP, Transport, UDP, V6_HEADER, be16, complete, fold, pseudo, put16, sum};
 
 /// TCP flags that only the last segment keeps. `CWR` is kept only by the first.
 const FIN_AND_PSH: u8 = 0x09;
@@ -18,7 +16,7 @@ const SYN_OR_RST_OR_URG: u8 = 0x26;
 
 /// Why a packet cannot be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Unfit {
+pub(super) enum SegmentError {
     /// It exceeds the path MTU and cannot be segmented.
     TooLong,
     /// It is malformed.
@@ -50,34 +48,50 @@ pub(super) struct Segments<'a> {
 
 impl<'a> Segments<'a> {
     /// Splits a packet into segments of at most `limit` bytes.
-    pub(super) fn of(offload: &Offload, packet: &'a [u8], limit: usize) -> Result<Self, Unfit> {
+    pub(super) fn of(offload: &Offload, packet: &'a [u8], limit: usize) -> Result<Self, SegmentError> {
         match offload.kind {
             Kind::One if packet.len() <= limit => Ok(Self::one(offload, packet)),
-            Kind::One => {
-                Self::cut(Transport::of(packet).ok_or(Unfit::TooLong)?, usize::MAX, packet, packet.len(), limit)
-            }
-            kind => Self::many(kind, offload, packet, packet.len(), limit),
+            Kind::One => Self::split(
+                Transport::of(packet).ok_or(SegmentError::TooLong)?,
+                usize::MAX,
+                packet,
+                packet.len(),
+                limit,
+            ),
+            kind => Self::from_gso(kind, offload, packet, packet.len(), limit),
         }
     }
 
     /// Describes a GSO packet of `length` bytes whose payload was already read into place, `step` bytes per segment.
     /// Returns `None` if the packet does not have that layout.
-    pub(super) fn laid(offload: &Offload, head: &'a [u8], length: usize, step: usize, limit: usize) -> Option<Self> {
-        let is_many = offload.kind != Kind::One && usize::from(offload.step) == step;
-        let segments = is_many.then(|| Self::many(offload.kind, offload, head, length, limit).ok()).flatten()?;
+    pub(super) fn in_place(
+        offload: &Offload,
+        head: &'a [u8],
+        length: usize,
+        step: usize,
+        limit: usize,
+    ) -> Option<Self> {
+        let is_gso = offload.kind != Kind::One && usize::from(offload.step) == step;
+        let segments = is_gso.then(|| Self::from_gso(offload.kind, offload, head, length, limit).ok()).flatten()?;
         (segments.head.len() == head.len() && !segments.is_shortened).then_some(segments)
     }
 
-    fn many(kind: Kind, offload: &Offload, packet: &'a [u8], length: usize, limit: usize) -> Result<Self, Unfit> {
-        let (start, _) = offload.checksum.ok_or(Unfit::Malformed)?;
+    fn from_gso(
+        kind: Kind,
+        offload: &Offload,
+        packet: &'a [u8],
+        length: usize,
+        limit: usize,
+    ) -> Result<Self, SegmentError> {
+        let (start, _) = offload.checksum.ok_or(SegmentError::Malformed)?;
         let protocol = if kind == Kind::Udp { UDP } else { TCP };
-        let transport = Transport::at(protocol, start.into()).ok_or(Unfit::Malformed)?;
-        Self::cut(transport, offload.step.into(), packet, length, limit)
+        let transport = Transport::at(protocol, start.into()).ok_or(SegmentError::Malformed)?;
+        Self::split(transport, offload.step.into(), packet, length, limit)
     }
 
     fn one(offload: &Offload, packet: &'a [u8]) -> Self {
-        let checksum = offload.checksum.map(|(start, place)| (usize::from(start), usize::from(place)));
-        let checksum = checksum.filter(|(start, place)| start <= place && place + 2 <= packet.len());
+        let checksum = offload.checksum.map(|(start, checksum_at)| (usize::from(start), usize::from(checksum_at)));
+        let checksum = checksum.filter(|(start, checksum_at)| start <= checksum_at && checksum_at + 2 <= packet.len());
         // The receiver looks for the checksum only at its standard offset.
         let usual = Transport::of(packet).map(|found| (found.start, found.checksum));
         let is_partial = checksum.is_some() && checksum == usual;
@@ -95,19 +109,25 @@ impl<'a> Segments<'a> {
     }
 
     /// `packet` starts with all headers. `length` is the length of the whole packet.
-    fn cut(transport: Transport, step: usize, packet: &'a [u8], length: usize, limit: usize) -> Result<Self, Unfit> {
+    fn split(
+        transport: Transport,
+        step: usize,
+        packet: &'a [u8],
+        length: usize,
+        limit: usize,
+    ) -> Result<Self, SegmentError> {
         let Transport { protocol, start, checksum } = transport;
         if packet.len() < start + 20 && protocol == TCP || packet.len() < start + 8 || start < 20 {
-            return Err(Unfit::Malformed);
+            return Err(SegmentError::Malformed);
         }
         let head = if protocol == TCP { start + usize::from(packet[start + 12] >> 4) * 4 } else { start + 8 };
         if step == 0 || head < checksum + 2 || head >= length || head > packet.len() {
-            return Err(if step == usize::MAX { Unfit::TooLong } else { Unfit::Malformed });
+            return Err(if step == usize::MAX { SegmentError::TooLong } else { SegmentError::Malformed });
         }
         let is_shortened = head.saturating_add(step) > limit;
-        let is_whole = protocol != TCP || packet[start + 13] & SYN_OR_RST_OR_URG != 0;
-        if is_shortened && (is_whole || head >= limit) {
-            return Err(Unfit::TooLong);
+        let is_indivisible = protocol != TCP || packet[start + 13] & SYN_OR_RST_OR_URG != 0;
+        if is_shortened && (is_indivisible || head >= limit) {
+            return Err(SegmentError::TooLong);
         }
         let (size, (head, payload)) = (length - head, packet.split_at(head));
         let is_partial = Transport::of(packet) == Some(transport);
@@ -130,26 +150,26 @@ impl<'a> Segments<'a> {
     }
 
     /// Returns a segment's range within the payload.
-    fn range(&self, place: usize) -> Range<usize> {
-        let start = place * self.step;
+    fn range(&self, index: usize) -> Range<usize> {
+        let start = index * self.step;
         start..self.size.min(start + self.step)
     }
 
     /// Returns a segment's length.
-    pub(super) fn length(&self, place: usize) -> usize {
-        self.head.len() + self.range(place).len()
+    pub(super) fn length(&self, index: usize) -> usize {
+        self.head.len() + self.range(index).len()
     }
 
     /// Writes a segment to `packet`, which must have exactly its length. A payload that is already in place is not
     /// copied.
-    pub(super) fn write(&self, place: usize, packet: &mut [u8]) {
+    pub(super) fn write(&self, index: usize, packet: &mut [u8]) {
         let (head, payload) = packet.split_at_mut(self.head.len());
         head.copy_from_slice(self.head);
         if !self.payload.is_empty() {
-            payload.copy_from_slice(&self.payload[self.range(place)]);
+            payload.copy_from_slice(&self.payload[self.range(index)]);
         }
         if let Some(transport) = self.transport {
-            self.adapt(place, transport, packet);
+            self.fix_headers(index, transport, packet);
         }
         if let Some((start, checksum)) = self.checksum.filter(|_| !self.is_partial) {
             complete(packet, start, checksum);
@@ -157,11 +177,11 @@ impl<'a> Segments<'a> {
     }
 
     /// Writes the header fields that differ per segment.
-    fn adapt(&self, place: usize, transport: Transport, packet: &mut [u8]) {
+    fn fix_headers(&self, index: usize, transport: Transport, packet: &mut [u8]) {
         let Transport { protocol, start, checksum } = transport;
         let (length, [network, pseudo]) = (packet.len(), self.sums);
         if packet[0] >> 4 == 4 {
-            let id = be16(packet, 4).wrapping_add(place as u16);
+            let id = be16(packet, 4).wrapping_add(index as u16);
             put16(packet, 2, length as u16);
             put16(packet, 4, id);
             put16(packet, 10, fold(network + length as u32 + u32::from(id)));
@@ -171,11 +191,11 @@ impl<'a> Segments<'a> {
         if protocol == UDP {
             put16(packet, start + 4, (length - start) as u16);
         } else {
-            let at = |place: usize| packet[start + 4 + place];
-            let sequence = u32::from_be_bytes([at(0), at(1), at(2), at(3)]).wrapping_add((place * self.step) as u32);
+            let at = |index: usize| packet[start + 4 + index];
+            let sequence = u32::from_be_bytes([at(0), at(1), at(2), at(3)]).wrapping_add((index * self.step) as u32);
             packet[start + 4..start + 8].copy_from_slice(&sequence.to_be_bytes());
-            packet[start + 13] &= if place + 1 == self.count() { 0xff } else { !FIN_AND_PSH };
-            packet[start + 13] &= if place == 0 { 0xff } else { !CWR };
+            packet[start + 13] &= if index + 1 == self.count() { 0xff } else { !FIN_AND_PSH };
+            packet[start + 13] &= if index == 0 { 0xff } else { !CWR };
         }
         put16(packet, checksum, !fold(pseudo + (length - start) as u32));
     }
@@ -183,9 +203,9 @@ impl<'a> Segments<'a> {
     /// Returns all segments with complete checksums, for peers that do not accept partial ones.
     pub(super) fn complete(mut self) -> impl Iterator<Item = Vec<u8>> {
         self.is_partial = false;
-        (0..self.count()).map(move |place| {
-            let mut packet = vec![0; self.length(place)];
-            self.write(place, &mut packet);
+        (0..self.count()).map(move |index| {
+            let mut packet = vec![0; self.length(index)];
+            self.write(index, &mut packet);
             packet
         })
     }

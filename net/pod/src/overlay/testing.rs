@@ -1,6 +1,6 @@
 //! Builds packets for tests.
 
-use super::packet::{TCP, UDP, V4_HEADER, V6_HEADER, fold, pseudo, put16, seal_v4, sum};
+use super::packet::{TCP, UDP, V4_HEADER, V6_HEADER, fold, pseudo, put16, set_v4_checksum, sum};
 
 fn packet(v6: bool, protocol: u8, transport: &[u8]) -> Vec<u8> {
     let start = if v6 { V6_HEADER } else { V4_HEADER };
@@ -14,7 +14,7 @@ fn packet(v6: bool, protocol: u8, transport: &[u8]) -> Vec<u8> {
         (packet[0], packet[8], packet[9], packet[15], packet[19]) = (0x45, 64, protocol, 1, 2);
         put16(&mut packet, 2, length as u16);
         put16(&mut packet, 6, 0x4000);
-        seal_v4(&mut packet[..V4_HEADER]);
+        set_v4_checksum(&mut packet[..V4_HEADER]);
     }
     let checksum = fold(pseudo(&packet, protocol, length - start) + sum(&packet[start..]));
     put16(&mut packet, start + if protocol == TCP { 16 } else { 6 }, checksum);

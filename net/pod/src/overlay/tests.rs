@@ -3,19 +3,15 @@
 mod faults;
 mod flood;
 
-use std::{
-    sync::atomic::Ordering,
-    time::{Duration, Instant},
-};
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use super::*;
-use crate::{
-    pod::{PodNetwork, PodNetworkConfig, overlay_address},
-    testing::lab::{Machine, parse},
-};
+use crate::pod::{PodNetwork, PodNetworkConfig, overlay_address};
+use crate::testing::lab::{Machine, parse};
 
 /// A generous timeout, for a loaded machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node with one pod. Its addresses are derived from its number.
 struct Node {
@@ -25,7 +21,7 @@ struct Node {
     network: PodNetwork,
     pod: Machine,
     mtu: u16,
-    carriage: Carriage,
+    mode: TransportMode,
     packets_per_key: u64,
     peers: watch::Sender<Vec<OverlayPeer>>,
     overlay: Option<Overlay>,
@@ -44,7 +40,7 @@ impl Node {
         let pod = Machine::mounted(&runtime.block_on(network.attach("pod")).unwrap().netns);
         let identity = Arc::new(Identity::ephemeral(&mut rand::rng()).unwrap());
         let (peers, _) = watch::channel(Vec::new());
-        let (carriage, packets_per_key) = (Carriage::default(), sealed::packets_per_key(mtu));
+        let (carriage, packets_per_key) = (TransportMode::default(), sealed::packets_per_key(mtu));
         Self {
             number,
             machine,
@@ -52,7 +48,7 @@ impl Node {
             network,
             pod,
             mtu,
-            carriage,
+            mode: carriage,
             packets_per_key,
             peers,
             overlay: None,
@@ -86,7 +82,7 @@ impl Node {
             ranges: ranges(self.number),
             addresses: ranges(self.number).into_iter().filter_map(overlay_address).collect(),
             mtu: self.mtu,
-            carriage: self.carriage,
+            mode: self.mode,
         };
         let (peers, packets_per_key) = (self.peers.subscribe(), self.packets_per_key);
         self.overlay = Some(self.machine.run(|| Overlay::start_with(config, peers, packets_per_key).unwrap()));
@@ -97,7 +93,7 @@ impl Node {
     }
 
     /// Stops the overlay as a process exit would.
-    fn lose(&mut self) {
+    fn crash(&mut self) {
         let mut ended = self.overlay.take().unwrap().ended.clone();
         self.runtime.block_on(async { drop(ended.wait_for(|ended| *ended).await) });
     }
@@ -111,7 +107,7 @@ impl Node {
         let started = Instant::now();
         let mut paths = self.overlay().paths();
         let wait = async { paths.wait_for(|paths| paths.get(&peer) == Some(&state)).await.map(drop) };
-        self.runtime.block_on(async { tokio::time::timeout(PATIENCE, wait).await }).unwrap().unwrap();
+        self.runtime.block_on(async { tokio::time::timeout(TIMEOUT, wait).await }).unwrap().unwrap();
         started.elapsed()
     }
 }
@@ -171,9 +167,9 @@ fn pods_of_two_nodes_reach_each_other() {
 
 #[test]
 fn older_peer_receives_quic_datagrams() {
-    for carriages in [[Carriage::Quic, Carriage::Joined], [Carriage::Joined, Carriage::Quic]] {
+    for carriages in [[TransportMode::Quic, TransportMode::Joined], [TransportMode::Joined, TransportMode::Quic]] {
         let [mut a, mut b] = pair([1414, 1414]);
-        (a.carriage, b.carriage) = (carriages[0], carriages[1]);
+        (a.mode, b.mode) = (carriages[0], carriages[1]);
         let [a, b] = started([a, b]);
         for (from, to) in [(&a, &b), (&b, &a)] {
             for (own, address) in from.addresses().into_iter().zip(to.addresses()) {
@@ -260,7 +256,7 @@ fn restarted_peer_reconnects_before_path_is_dead() {
         let (from, to) = (still.addresses()[0], restarted.addresses()[0]);
         // Simulate a kill: the peer receives no close.
         restarted.machine.set_link("up0", false);
-        restarted.lose();
+        restarted.crash();
         restarted.machine.set_link("up0", true);
         restarted.machine.route("up0", &format!("192.0.2.{}", still.number));
         restarted.start();
@@ -293,7 +289,7 @@ fn no_plaintext_leaves_while_overlay_is_down() {
     // Add a default route, as on a real machine.
     a.machine.route("up0", "0.0.0.0/0");
     b.machine.route("up0", "10.42.1.0/24");
-    a.lose();
+    a.crash();
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), None);
 }
 
@@ -307,7 +303,7 @@ fn rejects_second_overlay_and_small_mtu() {
         ranges: ranges(1),
         addresses: vec![],
         mtu: 1280,
-        carriage: Carriage::default(),
+        mode: TransportMode::default(),
     };
     let mut start = |mtu| {
         config.mtu = mtu;

@@ -1,7 +1,9 @@
 //! Builds the ICMP error for a packet that exceeds the path MTU and cannot be segmented (RFC 1191 §4, RFC 8201 §3).
 //! Does no I/O.
 
-use super::packet::{ICMP_V4, ICMP_V6, V4_HEADER, V6_HEADER, be16, fold, header_v4, pseudo, put16, seal_v4, sum};
+use super::packet::{
+    ICMP_V4, ICMP_V6, V4_HEADER, V6_HEADER, be16, fold, header_v4, pseudo, put16, set_v4_checksum, sum,
+};
 
 /// Maximum bytes of the original packet to quote. The error must fit the minimum IPv6 MTU (RFC 4443 §2.4) or 576 bytes
 /// for IPv4 (RFC 1812 §4.3.2.3).
@@ -30,20 +32,20 @@ fn too_big_v4(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
         return None;
     }
     let quoted = &packet[..packet.len().min(QUOTED_V4)];
-    let mut answer = vec![0; V4_HEADER + 8];
-    answer.extend_from_slice(quoted);
-    answer[0] = 0x45;
-    let length = answer.len() as u16;
-    put16(&mut answer, 2, length);
-    (answer[8], answer[9]) = (TTL, ICMP_V4);
-    answer[12..16].copy_from_slice(&packet[16..20]);
-    answer[16..20].copy_from_slice(&packet[12..16]);
-    seal_v4(&mut answer[..V4_HEADER]);
-    (answer[V4_HEADER], answer[V4_HEADER + 1]) = (3, 4);
-    put16(&mut answer, V4_HEADER + 6, limit as u16);
-    let checksum = fold(sum(&answer[V4_HEADER..]));
-    put16(&mut answer, V4_HEADER + 2, checksum);
-    Some(answer)
+    let mut reply = vec![0; V4_HEADER + 8];
+    reply.extend_from_slice(quoted);
+    reply[0] = 0x45;
+    let length = reply.len() as u16;
+    put16(&mut reply, 2, length);
+    (reply[8], reply[9]) = (TTL, ICMP_V4);
+    reply[12..16].copy_from_slice(&packet[16..20]);
+    reply[16..20].copy_from_slice(&packet[12..16]);
+    set_v4_checksum(&mut reply[..V4_HEADER]);
+    (reply[V4_HEADER], reply[V4_HEADER + 1]) = (3, 4);
+    put16(&mut reply, V4_HEADER + 6, limit as u16);
+    let checksum = fold(sum(&reply[V4_HEADER..]));
+    put16(&mut reply, V4_HEADER + 2, checksum);
+    Some(reply)
 }
 
 /// Builds "packet too big", with the original destination as its source.
@@ -54,28 +56,29 @@ fn too_big_v6(packet: &[u8], limit: usize) -> Option<Vec<u8>> {
         return None;
     }
     let quoted = &packet[..packet.len().min(QUOTED_V6)];
-    let mut answer = vec![0; V6_HEADER + 8];
-    answer.extend_from_slice(quoted);
-    answer[0] = 0x60;
-    let length = answer.len() - V6_HEADER;
-    put16(&mut answer, 4, length as u16);
-    (answer[6], answer[7]) = (ICMP_V6, TTL);
-    answer[8..24].copy_from_slice(&packet[24..40]);
-    answer[24..40].copy_from_slice(&packet[8..24]);
-    answer[V6_HEADER] = 2;
-    answer[V6_HEADER + 4..V6_HEADER + 8].copy_from_slice(&(limit as u32).to_be_bytes());
-    let checksum = fold(pseudo(&answer, ICMP_V6, length) + sum(&answer[V6_HEADER..]));
-    put16(&mut answer, V6_HEADER + 2, checksum);
-    Some(answer)
+    let mut reply = vec![0; V6_HEADER + 8];
+    reply.extend_from_slice(quoted);
+    reply[0] = 0x60;
+    let length = reply.len() - V6_HEADER;
+    put16(&mut reply, 4, length as u16);
+    (reply[6], reply[7]) = (ICMP_V6, TTL);
+    reply[8..24].copy_from_slice(&packet[24..40]);
+    reply[24..40].copy_from_slice(&packet[8..24]);
+    reply[V6_HEADER] = 2;
+    reply[V6_HEADER + 4..V6_HEADER + 8].copy_from_slice(&(limit as u32).to_be_bytes());
+    let checksum = fold(pseudo(&reply, ICMP_V6, length) + sum(&reply[V6_HEADER..]));
+    put16(&mut reply, V6_HEADER + 2, checksum);
+    Some(reply)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::overlay::{packet::ends, testing::tcp};
+    use crate::overlay::packet::source_and_destination;
+    use crate::overlay::testing::tcp;
 
     /// Returns whether a packet's checksums are valid.
-    fn is_sealed(packet: &[u8], protocol: u8, start: usize) -> bool {
+    fn has_valid_checksums(packet: &[u8], protocol: u8, start: usize) -> bool {
         let over = if protocol == ICMP_V4 { 0 } else { pseudo(packet, protocol, packet.len() - start) };
         let header = packet[0] >> 4 == 6 || fold(sum(&packet[..start])) == 0;
         header && fold(over + sum(&packet[start..])) == 0
@@ -86,13 +89,13 @@ mod tests {
         for v6 in [false, true] {
             let packet = tcp(v6, 0x02, 1400);
             let (start, protocol) = if v6 { (V6_HEADER, ICMP_V6) } else { (V4_HEADER, ICMP_V4) };
-            let answer = too_big(&packet, 1300).expect("an ICMP error");
-            let (source, destination) = ends(&packet).unwrap();
-            assert_eq!(ends(&answer), Some((destination, source)));
-            assert!(is_sealed(&answer, protocol, start));
-            assert_eq!(be16(&answer, start + 6), 1300);
-            assert!(answer[start + 8..] == packet[..answer.len() - start - 8] && answer.len() <= 1280);
-            assert_eq!(too_big(&answer, 100), None, "no error in response to an error");
+            let reply = too_big(&packet, 1300).expect("an ICMP error");
+            let (source, destination) = source_and_destination(&packet).unwrap();
+            assert_eq!(source_and_destination(&reply), Some((destination, source)));
+            assert!(has_valid_checksums(&reply, protocol, start));
+            assert_eq!(be16(&reply, start + 6), 1300);
+            assert!(reply[start + 8..] == packet[..reply.len() - start - 8] && reply.len() <= 1280);
+            assert_eq!(too_big(&reply, 100), None, "no error in response to an error");
         }
         let mut fragment = tcp(false, 0x10, 1400);
         put16(&mut fragment, 6, 0x0010);

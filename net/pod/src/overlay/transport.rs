@@ -4,23 +4,16 @@
 //! mostly TCP, which has its own congestion control. A second layer costs three quarters of the throughput as soon as
 //! packets are lost.
 
-use std::{
-    any::Any,
-    io,
-    net::{SocketAddr, UdpSocket},
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::any::Any;
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use quinn::{
-    AckFrequencyConfig, MtuDiscoveryConfig, TransportConfig, VarInt,
-    congestion::{Controller, ControllerFactory},
-};
-
-use net_cluster::{
-    BindError, Identity, bind,
-    transport::{endpoint_config, enlarge},
-};
+use net_cluster::transport::{endpoint_config, set_buffer_size};
+use net_cluster::{BindError, Identity, bind};
+use quinn::congestion::{Controller, ControllerFactory};
+use quinn::{AckFrequencyConfig, MtuDiscoveryConfig, TransportConfig, VarInt};
 
 /// Closes unmonitored connections. Heartbeats detect a dead peer much sooner. The shorter of the two ends' timeouts
 /// applies, and a version with a shorter one sends its own keep-alives.
@@ -55,11 +48,11 @@ const OVERHEAD: u16 = 38;
 const SOCKET_BUFFER: usize = 8 << 20;
 
 /// The minimum UDP payload that QUIC requires of a path (RFC 9000 §14).
-pub(super) const SHORTEST: u16 = 1200;
+pub(super) const MIN_UDP_PAYLOAD: u16 = 1200;
 
 /// Returns the settings for UDP payloads of up to `payload` bytes. With `discover_mtu`, the connection starts at the
 /// minimum and runs path MTU discovery.
-pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
+pub(super) fn config(payload: u16, discover_mtu: bool) -> Arc<TransportConfig> {
     let mut acknowledgements = AckFrequencyConfig::default();
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(ACKNOWLEDGE_EVERY))
@@ -75,13 +68,13 @@ pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
         .initial_mtu(payload)
         .min_mtu(payload)
         .ack_frequency_config(Some(acknowledgements))
-        .congestion_controller_factory(Arc::new(Uncontrolled))
+        .congestion_controller_factory(Arc::new(FixedWindow))
         .datagram_send_buffer_size(SEND_BUFFER)
         .datagram_receive_buffer_size(Some(RECEIVE_BUFFER));
-    if narrow {
+    if discover_mtu {
         let mut discovery = MtuDiscoveryConfig::default();
         discovery.upper_bound(payload).minimum_change(1);
-        config.initial_mtu(SHORTEST).min_mtu(SHORTEST).mtu_discovery_config(Some(discovery));
+        config.initial_mtu(MIN_UDP_PAYLOAD).min_mtu(MIN_UDP_PAYLOAD).mtu_discovery_config(Some(discovery));
     }
     Arc::new(config)
 }
@@ -89,19 +82,19 @@ pub(super) fn config(payload: u16, narrow: bool) -> Arc<TransportConfig> {
 /// Returns the endpoint settings. See [`crate::transport`] for how restarts are handled.
 pub(super) fn endpoint(identity: &Identity, mtu: u16) -> quinn::EndpointConfig {
     let mut config = endpoint_config(identity);
-    config.max_udp_payload_size(outer(mtu)).expect("within QUIC's bounds: 1200 to 65527 bytes");
+    config.max_udp_payload_size(udp_payload_size(mtu)).expect("within QUIC's bounds: 1200 to 65527 bytes");
     config
 }
 
 /// Returns the UDP payload size for a packet of `mtu` bytes.
-pub(super) fn outer(mtu: u16) -> u16 {
-    mtu.saturating_add(OVERHEAD).clamp(SHORTEST, 65_527)
+pub(super) fn udp_payload_size(mtu: u16) -> u16 {
+    mtu.saturating_add(OVERHEAD).clamp(MIN_UDP_PAYLOAD, 65_527)
 }
 
 /// Binds the overlay port and enlarges its buffers as far as the kernel allows.
 pub(super) fn socket(address: SocketAddr) -> Result<UdpSocket, BindError> {
     let socket = bind(address, "--pods-listen")?;
-    enlarge(&socket, SOCKET_BUFFER).map_err(|error| BindError::Io {
+    set_buffer_size(&socket, SOCKET_BUFFER).map_err(|error| BindError::Io {
         address,
         flag: "--pods-listen",
         source: io::Error::from(error),
@@ -111,15 +104,15 @@ pub(super) fn socket(address: SocketAddr) -> Result<UdpSocket, BindError> {
 
 /// A congestion controller with a fixed, very large window.
 #[derive(Clone, Debug)]
-struct Uncontrolled;
+struct FixedWindow;
 
-impl ControllerFactory for Uncontrolled {
+impl ControllerFactory for FixedWindow {
     fn build(self: Arc<Self>, _: Instant, _: u16) -> Box<dyn Controller> {
         Box::new(Self)
     }
 }
 
-impl Controller for Uncontrolled {
+impl Controller for FixedWindow {
     fn on_congestion_event(&mut self, _: Instant, _: Instant, _: bool, _: u64) {}
 
     fn on_mtu_update(&mut self, _: u16) {}

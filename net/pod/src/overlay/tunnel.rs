@@ -1,27 +1,24 @@
 //! The tunnel to one peer: a mutually authenticated QUIC connection. Packets are sent as encrypted datagrams alongside
 //! it, or as QUIC datagrams if the peer supports nothing else.
 
-use std::{
-    net::SocketAddr,
-    sync::{
-        Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
 use quinn::{Connection, ConnectionError, SendDatagramError, VarInt};
-use tokio::{sync::Notify, time::timeout};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
-use super::sealed::{Offer, Sealed};
+use super::sealed::{Offer, Sealer};
 
 /// Maximum packets per batch, slightly more than a 64 KiB GSO packet has.
 pub(super) const BATCH: usize = 64;
 
 /// A tunnel that accepts no packet for this long is treated as stuck, so that it does not block other tunnels.
-const PATIENCE: Duration = Duration::from_millis(20);
+const SEND_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// The first byte of a greeting, which no IP packet starts with. It is followed by the sender's instance ID (8 bytes,
 /// big-endian), its [`Offer`] and zero padding to full packet size.
@@ -58,11 +55,11 @@ pub(super) mod code {
     /// Both sides prefer another connection.
     pub(in crate::overlay) const DUPLICATE: VarInt = VarInt::from_u32(2);
     /// The peer's greeting did not arrive, so its packets probably exceed the path MTU.
-    pub(in crate::overlay) const UNHEARD: VarInt = VarInt::from_u32(3);
+    pub(in crate::overlay) const NO_GREETING: VarInt = VarInt::from_u32(3);
     /// The endpoint is stopping permanently. Peers should not wait for it.
     pub(in crate::overlay) const LEFT: VarInt = VarInt::from_u32(4);
     /// The peer's heartbeats timed out.
-    pub(in crate::overlay) const SILENT: VarInt = VarInt::from_u32(5);
+    pub(in crate::overlay) const HEARTBEAT_TIMEOUT: VarInt = VarInt::from_u32(5);
 }
 
 /// The first message on a tunnel.
@@ -80,14 +77,14 @@ pub(super) struct Tunnel {
     connection: Connection,
     is_stuck: AtomicBool,
     /// Set once the peer's offer has arrived.
-    sealed: OnceLock<Sealed>,
-    worn: Arc<Notify>,
+    sealer: OnceLock<Sealer>,
+    rekey_needed: Arc<Notify>,
 }
 
 impl Tunnel {
     /// Wraps an authenticated connection.
     pub(super) fn new(connection: Connection) -> Self {
-        Self { connection, is_stuck: AtomicBool::new(false), sealed: OnceLock::new(), worn: Arc::default() }
+        Self { connection, is_stuck: AtomicBool::new(false), sealer: OnceLock::new(), rekey_needed: Arc::default() }
     }
 
     /// Returns the underlying QUIC connection.
@@ -97,21 +94,23 @@ impl Tunnel {
 
     /// Starts sending encrypted datagrams as the peer offered. `longest` is the local MTU and `max_packets` is the
     /// limit per key.
-    pub(super) fn seal(&self, offer: Offer, longest: u16, most: u64) {
-        if let Some(sealed) = Sealed::new(&self.connection, offer, self.limit(), longest, self.worn.clone(), most) {
+    pub(super) fn seal(&self, offer: Offer, longest: u16, max_packets: u64) {
+        if let Some(sealed) =
+            Sealer::new(&self.connection, offer, self.limit(), longest, self.rekey_needed.clone(), max_packets)
+        {
             // A peer makes only one offer.
-            let _ = self.sealed.set(sealed);
+            let _ = self.sealer.set(sealed);
         }
     }
 
     /// Returns the sealer, if there is one and its key is not exhausted.
-    pub(super) fn sealed(&self) -> Option<&Sealed> {
-        self.sealed.get().filter(|sealed| !sealed.is_used_up())
+    pub(super) fn sealer(&self) -> Option<&Sealer> {
+        self.sealer.get().filter(|sealed| !sealed.is_exhausted())
     }
 
     /// Notified when a key has reached half of its packet limit.
-    pub(super) fn worn(&self) -> &Notify {
-        &self.worn
+    pub(super) fn rekey_needed(&self) -> &Notify {
+        &self.rekey_needed
     }
 
     /// Returns the peer's address.
@@ -130,7 +129,7 @@ impl Tunnel {
     }
 
     /// Sends an empty datagram, which a live peer acknowledges.
-    pub(super) fn ask(&self) {
+    pub(super) fn send_liveness_probe(&self) {
         // A send failure shows up as a missing acknowledgement.
         let _ = self.connection.send_datagram(Bytes::new());
     }
@@ -141,7 +140,7 @@ impl Tunnel {
     }
 
     /// Sends the greeting. The instance ID is a random number that is fixed for the life of the process.
-    pub(super) fn greet(&self, own: Greeting) -> Result<(), GreetingError> {
+    pub(super) fn send_greeting(&self, own: Greeting) -> Result<(), GreetingError> {
         let mut greeting = vec![GREETING];
         greeting.extend_from_slice(&own.instance.to_be_bytes());
         greeting.extend_from_slice(&own.offer.map_or([0; Offer::LENGTH], Offer::to_bytes));
@@ -150,7 +149,7 @@ impl Tunnel {
     }
 
     /// Waits for the peer's greeting and drops any earlier datagrams.
-    pub(super) async fn greeted(&self) -> Result<Greeting, GreetingError> {
+    pub(super) async fn receive_greeting(&self) -> Result<Greeting, GreetingError> {
         let greeting = async {
             loop {
                 let packet = self.connection.read_datagram().await?;
@@ -162,7 +161,7 @@ impl Tunnel {
             }
         };
         timeout(GREETING_TIMEOUT, greeting).await.unwrap_or_else(|_| {
-            self.close(code::UNHEARD, "greeting timed out");
+            self.close(code::NO_GREETING, "greeting timed out");
             Err(GreetingError::Timeout(self.limit()))
         })
     }
@@ -185,7 +184,7 @@ impl Tunnel {
                 }
             }
         };
-        let is_stuck = timeout(PATIENCE, sending).await.is_err();
+        let is_stuck = timeout(SEND_TIMEOUT, sending).await.is_err();
         self.is_stuck.store(is_stuck, Ordering::Relaxed);
         count - sent
     }

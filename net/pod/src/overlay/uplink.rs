@@ -1,34 +1,30 @@
 //! The overlay's send path. One thread per device queue reads packets, encrypts them and sends them in batches
 //! ([`Outbox`]).
 
-use std::{
-    io::{self, ErrorKind},
-    net::IpAddr,
-    sync::Arc,
-    time::Instant,
-};
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
+use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
 use tokio::task::yield_now;
 use tracing::debug;
 
-use super::{
-    Counters,
-    engine::Engine,
-    offload::{self, Offload},
-    outbox::{Layout, Outbox, PACKET_MAX},
-    packet::destination,
-    port::is_too_long,
-    probe::Question,
-    sealed::Sealed,
-    segment::{Segments, Unfit},
-    too_big::too_big,
-    tunnel::Tunnel,
-};
-use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
+use super::Counters;
+use super::engine::Engine;
+use super::offload::{self, Offload};
+use super::outbox::{Layout, Outbox, PACKET_MAX};
+use super::packet::destination;
+use super::port::is_too_long;
+use super::probe::ProbeRequest;
+use super::sealed::Sealer;
+use super::segment::{SegmentError, Segments};
+use super::too_big::too_big;
+use super::tunnel::Tunnel;
 
 /// Packets read before yielding to other tasks on this thread.
-const TURN: usize = 64;
+const PACKETS_PER_YIELD: usize = 64;
 
 impl Engine {
     /// Serves one queue until the device fails.
@@ -43,12 +39,12 @@ impl Engine {
                 Ok(ready) => ready,
                 Err(error) => return error,
             };
-            for _ in 0..TURN {
+            for _ in 0..PACKETS_PER_YIELD {
                 if outbox.is_expecting() {
                     self.flush(&mut outbox).await;
                 }
                 match outbox.read(device.get_ref(), &mut buffer) {
-                    Ok((length, layout)) => self.take_up(&mut outbox, &mut buffer[..length], layout).await,
+                    Ok((length, layout)) => self.handle_read(&mut outbox, &mut buffer[..length], layout).await,
                     Err(error) if error.kind() == ErrorKind::WouldBlock => {
                         ready.clear_ready();
                         break;
@@ -62,9 +58,9 @@ impl Engine {
     }
 
     /// Forwards a packet. A payload that was read into place is encrypted there if it has the expected layout.
-    async fn take_up(&self, outbox: &mut Outbox, read: &mut [u8], layout: Option<Layout>) {
+    async fn handle_read(&self, outbox: &mut Outbox, read: &mut [u8], layout: Option<Layout>) {
         if let Some(layout) = layout {
-            if self.seal_laid(outbox, read, layout).is_some() {
+            if self.seal_in_place(outbox, read, layout).is_some() {
                 return;
             }
             outbox.gather(layout, read);
@@ -72,13 +68,13 @@ impl Engine {
         self.forward(outbox, read).await;
     }
 
-    fn seal_laid(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
+    fn seal_in_place(&self, outbox: &mut Outbox, read: &[u8], layout: Layout) -> Option<()> {
         let (offload, head) = Offload::split(&read[..layout.start()])?;
         let tunnel = self.tunnel_to(destination(head)?)?;
-        let sealed = tunnel.sealed()?;
+        let sealed = tunnel.sealer()?;
         let length = read.len() - offload::LENGTH;
-        let segments = Segments::laid(&offload, head, length, layout.step, sealed.limit())?;
-        (0..segments.count()).for_each(|place| seal(outbox, sealed, &segments, place));
+        let segments = Segments::in_place(&offload, head, length, layout.step, sealed.limit())?;
+        (0..segments.count()).for_each(|index| seal(outbox, sealed, &segments, index));
         outbox.expect(Some(layout));
         outbox.tunnel = Some(tunnel);
         Some(())
@@ -90,18 +86,18 @@ impl Engine {
         let Some(tunnel) = destination(packet).and_then(|address| self.tunnel_to(address)) else {
             return Counters::add(&self.counters.unrouted, 1);
         };
-        let limit = tunnel.sealed().map_or_else(|| tunnel.limit(), Sealed::limit);
+        let limit = tunnel.sealer().map_or_else(|| tunnel.limit(), Sealer::limit);
         if limit == 0 {
             return Counters::add(&self.counters.unrouted, 1);
         }
         let segments = match Segments::of(&offload, packet, limit) {
             Ok(segments) => segments,
-            Err(Unfit::TooLong) => return self.answer(packet, limit),
-            Err(Unfit::Malformed) => return Counters::add(&self.counters.malformed, 1),
+            Err(SegmentError::TooLong) => return self.send_too_big(packet, limit),
+            Err(SegmentError::Malformed) => return Counters::add(&self.counters.malformed, 1),
         };
         Counters::add(&self.counters.too_long, usize::from(segments.is_shortened));
-        if tunnel.sealed().is_some() {
-            self.pack(outbox, &tunnel, &segments).await;
+        if tunnel.sealer().is_some() {
+            self.enqueue(outbox, &tunnel, &segments).await;
         } else {
             self.flush(outbox).await;
             let mut packets: Vec<Bytes> = segments.complete().map(Bytes::from).collect();
@@ -116,24 +112,24 @@ impl Engine {
     }
 
     /// Sends an ICMP error for an oversized packet to its sender.
-    fn answer(&self, packet: &[u8], limit: usize) {
+    fn send_too_big(&self, packet: &[u8], limit: usize) {
         Counters::add(&self.counters.too_long, 1);
-        if let Some(Err(error)) = too_big(packet, limit).map(|answer| self.device.write_one(&answer)) {
+        if let Some(Err(error)) = too_big(packet, limit).map(|reply| self.device.write_one(&reply)) {
             debug!(%error, "cannot send an ICMP packet-too-big error");
         }
     }
 
-    async fn pack(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, segments: &Segments<'_>) {
+    async fn enqueue(&self, outbox: &mut Outbox, tunnel: &Arc<Tunnel>, segments: &Segments<'_>) {
         if !outbox.tunnel.as_ref().is_some_and(|present| Arc::ptr_eq(present, tunnel)) {
             self.flush(outbox).await;
             outbox.tunnel = Some(tunnel.clone());
         }
-        let Some(sealed) = tunnel.sealed() else { return };
-        for place in 0..segments.count() {
-            if !outbox.has_room(segments.length(place) + OVERHEAD) {
+        let Some(sealed) = tunnel.sealer() else { return };
+        for index in 0..segments.count() {
+            if !outbox.fits(segments.length(index) + OVERHEAD) {
                 self.flush(outbox).await;
             }
-            seal(outbox, sealed, segments, place);
+            seal(outbox, sealed, segments, index);
         }
         outbox.expect(segments.layout().and_then(|(head, step)| Layout::of(head, step)));
     }
@@ -143,20 +139,20 @@ impl Engine {
         let Some(tunnel) = outbox.tunnel.clone().filter(|_| !outbox.is_empty()) else { return };
         let (batches, step) = outbox.take();
         // The key was exhausted in the meantime.
-        let Some(sealed) = tunnel.sealed() else { return };
-        let way = sealed.way();
-        let mut is_refused = false;
+        let Some(sealed) = tunnel.sealer() else { return };
+        let path = sealed.path();
+        let mut is_too_big = false;
         for batch in batches {
-            let sent = self.port.send(way, batch, step).await;
+            let sent = self.port.send(path, batch, step).await;
             let count = batch.len().div_ceil(step);
             self.count(if sent.is_ok() { count } else { 0 }, count);
-            is_refused |= sent.is_err_and(|error| is_too_long(&error));
+            is_too_big |= sent.is_err_and(|error| is_too_long(&error));
         }
-        if is_refused {
-            sealed.probe(|probe| probe.refused(Instant::now()));
+        if is_too_big {
+            sealed.probe(|probe| probe.on_too_long(Instant::now()));
         }
-        if let Some(question) = sealed.ask() {
-            self.ask(sealed, question).await;
+        if let Some(request) = sealed.due_probes() {
+            self.send_probes(sealed, request).await;
         }
     }
 
@@ -165,37 +161,37 @@ impl Engine {
         Counters::add(&self.counters.unsent, of - sent);
     }
 
-    async fn ask(&self, sealed: &Sealed, question: Question) {
-        let way = sealed.way();
-        let question_of = |length: usize| {
+    async fn send_probes(&self, sealed: &Sealer, request: ProbeRequest) {
+        let path = sealed.path();
+        let probe_of = |length: usize| {
             let mut datagram = vec![0; length + OVERHEAD];
             sealed.seal(Kind::Probe, &mut datagram);
             datagram
         };
         // Ignore send errors. A lost or rejected probe is itself the result.
-        match question {
-            Question::Still(length) => {
-                let both = [question_of(length), question_of(length)].concat();
-                let _ = self.port.send(way, &both, length + OVERHEAD).await;
+        match request {
+            ProbeRequest::Confirm(length) => {
+                let both = [probe_of(length), probe_of(length)].concat();
+                let _ = self.port.send(path, &both, length + OVERHEAD).await;
             }
-            Question::Which(lengths) => {
+            ProbeRequest::Search(lengths) => {
                 for length in lengths {
-                    let _ = self.port.send(way, &question_of(length), length + OVERHEAD).await;
+                    let _ = self.port.send(path, &probe_of(length), length + OVERHEAD).await;
                 }
             }
         }
         if sealed.probe(|probe| probe.loses_segments()) {
-            self.port.send_apart();
+            self.port.disable_gso();
         }
     }
 }
 
 /// Writes one segment into the outbox and encrypts it in place.
-fn seal(outbox: &mut Outbox, sealed: &Sealed, segments: &Segments<'_>, place: usize) {
+fn seal(outbox: &mut Outbox, sealed: &Sealer, segments: &Segments<'_>, index: usize) {
     let kind = if segments.is_partial { Kind::Partial } else { Kind::Packet };
-    let length = segments.length(place);
+    let length = segments.length(index);
     outbox.add(OVERHEAD + length, |datagram| {
-        segments.write(place, &mut datagram[HEADER..HEADER + length]);
+        segments.write(index, &mut datagram[HEADER..HEADER + length]);
         sealed.seal(kind, datagram);
     });
 }

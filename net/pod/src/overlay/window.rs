@@ -6,13 +6,13 @@ const WORDS: usize = 128;
 
 /// The replay window.
 #[derive(Debug)]
-pub(super) struct Window {
+pub(super) struct ReplayWindow {
     /// The highest counter received.
     pub(super) top: u64,
     seen: [u64; WORDS],
 }
 
-impl Window {
+impl ReplayWindow {
     /// Creates an empty window. Counters start at 1.
     pub(super) fn new() -> Self {
         Self { top: 0, seen: [0; WORDS] }
@@ -20,12 +20,12 @@ impl Window {
 
     /// Returns whether this counter is new. Call this before decrypting, which costs more.
     pub(super) fn is_new(&self, counter: u64) -> bool {
-        let (word, bit) = place(counter);
+        let (word, bit) = bit_position(counter);
         counter > self.top || self.top - counter < (WORDS as u64 - 1) * 64 && self.seen[word] & bit == 0
     }
 
     /// Records the counter of an authenticated packet. Returns whether it was new.
-    pub(super) fn note(&mut self, counter: u64) -> bool {
+    pub(super) fn record(&mut self, counter: u64) -> bool {
         if !self.is_new(counter) {
             return false;
         }
@@ -34,13 +34,13 @@ impl Window {
             (1..=(to - from).min(WORDS as u64)).for_each(|step| self.seen[((from + step) % WORDS as u64) as usize] = 0);
             self.top = counter;
         }
-        let (word, bit) = place(counter);
+        let (word, bit) = bit_position(counter);
         self.seen[word] |= bit;
         true
     }
 }
 
-fn place(counter: u64) -> (usize, u64) {
+fn bit_position(counter: u64) -> (usize, u64) {
     ((counter / 64 % WORDS as u64) as usize, 1 << (counter % 64))
 }
 
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn accepts_each_counter_once_within_window() {
-        let mut window = Window::new();
+        let mut window = ReplayWindow::new();
         for (counter, expect) in [
             (1, true),
             (1, false),
@@ -71,7 +71,7 @@ mod tests {
             (u64::MAX, true),
             (u64::MAX, false),
         ] {
-            assert_eq!((window.is_new(counter), window.note(counter)), (expect, expect), "{counter}");
+            assert_eq!((window.is_new(counter), window.record(counter)), (expect, expect), "{counter}");
         }
     }
 }

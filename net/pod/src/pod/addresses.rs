@@ -3,10 +3,8 @@
 //! Allocation is round-robin, so that a freed address is reused as late as possible. Peers, resolvers and conntrack may
 //! still associate it with its former pod.
 
-use std::{
-    collections::BTreeSet,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-};
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use ipnet::IpNet;
 

@@ -3,18 +3,17 @@
 //! The kernel is authoritative: after a start, only the pods that exist in the kernel are tracked. The file adds the
 //! next candidate address. It does not survive a reboot, so it is replaced atomically but not synced.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs, io,
-    net::IpAddr,
-    path::{Path, PathBuf},
-};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{PodNetworkError, addresses::Pool};
+use super::PodNetworkError;
+use super::addresses::Pool;
 
 /// Name of the file within the state directory.
 pub const FILE: &str = "pod-network.json";
@@ -27,7 +26,7 @@ const VERSION: u32 = 1;
 
 /// The contents of the file.
 #[derive(Debug, Serialize, Deserialize, PartialEq, Eq)]
-struct Page {
+struct IpamFile {
     version: u32,
     /// The next candidate address in each CIDR.
     next: Vec<IpAddr>,
@@ -49,11 +48,13 @@ impl Ipam {
         let path = directory.join(FILE);
         let mut pools: Vec<Pool> = ranges.iter().copied().map(Pool::new).collect();
         match read(&path) {
-            Ok(Some(page)) => {
-                page.next.iter().for_each(|next| pools.iter_mut().for_each(|pool| pool.skip_to(*next)));
+            Ok(Some(contents)) => {
+                contents.next.iter().for_each(|next| pools.iter_mut().for_each(|pool| pool.skip_to(*next)));
             }
             Ok(None) => {}
-            Err(error) => warn!(%error, path = %path.display(), "cannot read the pod address file; using only the kernel's state"),
+            Err(error) => {
+                warn!(%error, path = %path.display(), "cannot read the pod address file; using only the kernel's state")
+            }
         }
         Self { path, pools, pods: BTreeMap::new() }
     }
@@ -101,10 +102,10 @@ impl Ipam {
     /// Replaces the file.
     pub(super) fn save(&self) -> io::Result<()> {
         let next = self.pools.iter().map(Pool::next).collect();
-        let page = Page { version: VERSION, next, pods: self.pods.clone() };
-        let aside = self.path.with_extension("json.new");
-        fs::write(&aside, serde_json::to_vec(&page)?)?;
-        fs::rename(&aside, &self.path)
+        let contents = IpamFile { version: VERSION, next, pods: self.pods.clone() };
+        let temp_path = self.path.with_extension("json.new");
+        fs::write(&temp_path, serde_json::to_vec(&contents)?)?;
+        fs::rename(&temp_path, &self.path)
     }
 
     /// Removes the file.
@@ -116,16 +117,16 @@ impl Ipam {
     }
 }
 
-fn read(path: &Path) -> io::Result<Option<Page>> {
+fn read(path: &Path) -> io::Result<Option<IpamFile>> {
     match fs::metadata(path) {
         Ok(file) if file.len() > FILE_LIMIT => return Err(io::Error::other("too long")),
         Ok(_) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     }
-    let page: Page = serde_json::from_slice(&fs::read(path)?)?;
-    match page.version {
-        VERSION => Ok(Some(page)),
+    let contents: IpamFile = serde_json::from_slice(&fs::read(path)?)?;
+    match contents.version {
+        VERSION => Ok(Some(contents)),
         version => Err(io::Error::other(format!("unsupported version {version}, expected {VERSION}"))),
     }
 }
@@ -182,9 +183,9 @@ mod tests {
     #[test]
     fn file_format_is_stable() {
         let sample = r#"{"version":1,"next":["10.42.1.4","fd00::4"],"pods":{"a":["10.42.1.2","fd00::2"]}}"#;
-        let page: Page = serde_json::from_str(sample).unwrap();
-        assert_eq!(page.pods["a"].len(), 2);
-        assert_eq!(serde_json::to_string(&page).unwrap(), sample);
+        let contents: IpamFile = serde_json::from_str(sample).unwrap();
+        assert_eq!(contents.pods["a"].len(), 2);
+        assert_eq!(serde_json::to_string(&contents).unwrap(), sample);
     }
 
     #[test]

@@ -3,22 +3,18 @@
 //! A pod's next hops are `169.254.1.1` and `fe80::1`, which no interface has. Both ends of the pair have permanent
 //! neighbour entries for each other, so ARP, neighbour discovery and proxy ARP are not needed.
 
-use std::{
-    fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    path::Path,
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+use std::{fs, io};
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
+use net_cluster::key::sha256;
 use socket2::{Domain, Socket, Type};
 use tracing::debug;
 
-use crate::{
-    netlink::{LOOPBACK, Mac, Netlink, Route, Target, Veth},
-    netns::{self, Namespace},
-    overlay::packets_at_once,
-};
-use net_cluster::key::sha256;
+use crate::netlink::{LOOPBACK, Mac, Netlink, Route, Target, Veth};
+use crate::netns::{self, Namespace};
+use crate::overlay::packets_per_batch;
 
 /// The name prefix of the host ends of pod veth pairs. No other link uses it.
 pub const HOST_LINK_PREFIX: &str = "pod";
@@ -71,7 +67,7 @@ pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
         if let Some(stale) = outside.link(&name)? {
             outside.delete_link(stale)?;
         }
-        let ends = Veth { here: (&name, HOST_MAC), there: (POD_LINK, mac), namespace: namespace.as_fd(), mtu: pod.mtu };
+        let ends = Veth { local: (&name, HOST_MAC), peer: (POD_LINK, mac), namespace: namespace.as_fd(), mtu: pod.mtu };
         outside.add_veth(&ends)?;
         namespace.enter()?;
     }
@@ -84,13 +80,13 @@ pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
 fn attach_inside(pod: &Pod<'_>, netlink: &mut Netlink) -> io::Result<()> {
     let link = found(netlink.link(POD_LINK)?)?;
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
-        let_speak_ipv6(POD_LINK)?;
+        enable_ipv6(POD_LINK)?;
         set("ipv6/conf/eth0/accept_ra", "0")?;
         set("ipv6/conf/eth0/accept_dad", "0")?;
     }
     netlink.set_up(link, Some(pod.mtu))?;
     // Limit GSO packets so that each fits in one overlay batch instead of two.
-    if let Err(error) = netlink.set_segments(link, packets_at_once(pod.mtu)) {
+    if let Err(error) = netlink.set_gso_max_segments(link, packets_per_batch(pod.mtu)) {
         debug!(%error, "cannot limit the size of GSO packets");
     }
     for address in pod.addresses {
@@ -133,7 +129,7 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
     // Drop packets with a spoofed source address.
     set(&format!("ipv4/conf/{name}/rp_filter"), "1")?;
     if pod.addresses.iter().any(IpAddr::is_ipv6) {
-        let_speak_ipv6(name)?;
+        enable_ipv6(name)?;
     }
     netlink.set_up(link, Some(pod.mtu))?;
     for address in pod.addresses {
@@ -148,13 +144,13 @@ fn attach_outside(pod: &Pod<'_>, name: &str, mac: Mac) -> io::Result<()> {
 ///
 /// # Errors
 /// Fails on an I/O error, or with `NotFound` if the pod is gone.
-pub fn admit_loopback(uid: &str) -> io::Result<()> {
+pub fn enable_route_localnet(uid: &str) -> io::Result<()> {
     set(&format!("ipv4/conf/{}/route_localnet", host_link(uid)), "1")
 }
 
 /// Detaches a pod. Succeeds if it is not attached.
 pub(super) fn detach(uid: &str, path: &Path, node: &Namespace) -> io::Result<()> {
-    netns::apart(|| {
+    netns::run_on_new_thread(|| {
         node.enter()?;
         let mut netlink = Netlink::open()?;
         // Deleting the link also removes its peer and its routes.
@@ -168,7 +164,7 @@ pub(super) fn detach(uid: &str, path: &Path, node: &Namespace) -> io::Result<()>
 
 /// Returns the addresses configured in a pod's namespace.
 pub(super) fn addresses(pod: &Namespace) -> io::Result<Vec<IpAddr>> {
-    netns::apart(|| {
+    netns::run_on_new_thread(|| {
         pod.enter()?;
         let mut netlink = Netlink::open()?;
         match netlink.link(POD_LINK)? {
@@ -211,12 +207,12 @@ fn keep_router_advertisements() -> io::Result<()> {
 }
 
 /// Returns whether the kernel supports the address's IP family. IPv6 can be disabled at boot.
-pub fn is_spoken(address: IpAddr) -> bool {
+pub fn is_family_supported(address: IpAddr) -> bool {
     address.is_ipv4() || Path::new("/proc/sys/net/ipv6").exists()
 }
 
 /// Enables IPv6 on a link. Many hosts disable it by default for new links.
-pub(crate) fn let_speak_ipv6(link: &str) -> io::Result<()> {
+pub(crate) fn enable_ipv6(link: &str) -> io::Result<()> {
     set(&format!("ipv6/conf/{link}/disable_ipv6"), "0")
 }
 

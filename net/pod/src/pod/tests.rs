@@ -1,10 +1,8 @@
 //! Tests pod networking in real namespaces. Each test simulates a node in its own namespace. Requires root.
 
-use std::{
-    fs,
-    net::{TcpListener, TcpStream},
-    time::{Duration, Instant},
-};
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::time::{Duration, Instant};
 
 use super::*;
 use crate::testing::lab::{Machine, parse};

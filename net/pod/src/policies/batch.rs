@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use super::skeleton::{TABLE, text, version_chain};
-use crate::services::Facts;
+use crate::services::NodeNetwork;
 use crate::services::batch::write_elements;
-use crate::services::program::Element;
+use crate::services::frontend_state::Element;
 
 /// One atomic transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,8 +63,8 @@ impl Batch {
     }
 
     /// Like [`Batch::text`], but atomically recreates the table.
-    pub(super) fn rebuild_text(&self, facts: &Facts) -> String {
-        let (version, fixed) = (version_chain(facts), text(facts));
+    pub(super) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
+        let (version, fixed) = (version_chain(node_network), text(node_network));
         format!("{REMOVE}table {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}", self.text())
     }
 }

@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ipnet::IpNet;
+use net_cluster::key::sha256;
 
-use super::objects::{Action, Allowed, Peer, PodRules, Ports, Ruled};
+use super::objects::{Action, ConnectionMatch, Peer, PodRules, Ports, TierRule};
 use crate::services::Family;
 use crate::services::chain::{digit, header};
 use crate::services::objects::Protocol;
-use net_cluster::key::sha256;
 
 /// The direction of a connection, from the pod's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,10 +63,10 @@ pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec
     let goto = |chain: &[String]| format!("goto {}", name(direction, chain));
     let second = match own {
         Some(allowed) => Some(self::rules(direction, allowed)),
-        None => (!baseline.is_empty()).then(|| ruled(direction, baseline, PASS)),
+        None => (!baseline.is_empty()).then(|| tier_rules(direction, baseline, PASS)),
     };
     let next = second.as_deref().map_or_else(|| PASS.to_owned(), goto);
-    let first = (!admin.is_empty()).then(|| ruled(direction, admin, &next));
+    let first = (!admin.is_empty()).then(|| tier_rules(direction, admin, &next));
     let entry = first.as_deref().map_or(next, goto);
     (entry, second.into_iter().chain(first).collect())
 }
@@ -75,13 +75,13 @@ pub(super) fn chains(direction: Direction, rules: &PodRules) -> (String, Vec<Vec
 const PASS: &str = "return";
 
 /// Renders one tier of cluster-wide rules in order. Unmatched packets continue with `next`.
-fn ruled(direction: Direction, rules: &[Ruled], next: &str) -> Vec<String> {
+fn tier_rules(direction: Direction, rules: &[TierRule], next: &str) -> Vec<String> {
     let verdict = |action| match action {
         Action::Accept => PASS,
         Action::Deny => "drop",
         Action::Pass => next,
     };
-    let line = |rule: &Ruled| {
+    let line = |rule: &TierRule| {
         let verdict = verdict(rule.action);
         conditions(direction, &rule.connections).into_iter().map(move |one| format!("{one}{verdict}"))
     };
@@ -89,7 +89,7 @@ fn ruled(direction: Direction, rules: &[Ruled], next: &str) -> Vec<String> {
 }
 
 /// Renders NetworkPolicy rules for nft.
-pub(super) fn rules(direction: Direction, allowed: &[Allowed]) -> Vec<String> {
+pub(super) fn rules(direction: Direction, allowed: &[ConnectionMatch]) -> Vec<String> {
     let conditions = conditions(direction, allowed);
     if conditions.contains("") {
         return vec![PASS.to_owned()];
@@ -99,7 +99,7 @@ pub(super) fn rules(direction: Direction, allowed: &[Allowed]) -> Vec<String> {
 
 /// Returns the alternative match expressions for these connections. An empty expression matches everything. IP blocks
 /// with the same ports share one set.
-fn conditions(direction: Direction, allowed: &[Allowed]) -> BTreeSet<String> {
+fn conditions(direction: Direction, allowed: &[ConnectionMatch]) -> BTreeSet<String> {
     let mut passes = BTreeSet::new();
     let mut blocks: BTreeMap<_, Vec<IpNet>> = BTreeMap::new();
     for one in allowed {
@@ -149,22 +149,23 @@ fn within(direction: Direction, family: Family, ranges: &[IpNet], outside: bool)
     (!ours.is_empty()).then(|| format!("{} {} {not}{{ {} }} ", header(family), direction.other(), texts.join(", ")))
 }
 
-fn with_ports(family: Family, peer: &str, told: Option<&[Ports]>) -> Vec<String> {
-    let Some(told) = told else { return vec![peer.to_owned()] };
-    let named = told.iter().filter_map(|one| match one {
+fn with_ports(family: Family, peer: &str, port_list: Option<&[Ports]>) -> Vec<String> {
+    let Some(port_list) = port_list else { return vec![peer.to_owned()] };
+    let named = port_list.iter().filter_map(|one| match one {
         Ports::Named(id) => Some(format!("{} daddr . meta l4proto . th dport @{}", header(family), ports(family, id))),
         Ports::Range { .. } => None,
     });
-    let by_number = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter().filter_map(|one| numbers(one, told));
+    let by_number =
+        [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter().filter_map(|one| numbers(one, port_list));
     by_number.chain(named).map(|ports| format!("{peer}{ports} ")).collect()
 }
 
 /// Returns the match on one protocol's ports. Ranges are merged because nft rejects duplicates.
-fn numbers(wanted: Protocol, told: &[Ports]) -> Option<String> {
-    let mut ranges: Vec<(u16, u16)> = told
+fn numbers(target_protocol: Protocol, port_list: &[Ports]) -> Option<String> {
+    let mut ranges: Vec<(u16, u16)> = port_list
         .iter()
         .filter_map(|one| match one {
-            Ports::Range { protocol, first, last } if *protocol == wanted => Some((*first, *last)),
+            Ports::Range { protocol, first, last } if *protocol == target_protocol => Some((*first, *last)),
             _ => None,
         })
         .collect();
@@ -176,7 +177,7 @@ fn numbers(wanted: Protocol, told: &[Ports]) -> Option<String> {
             _ => merged.push((first, last)),
         }
     }
-    let protocol = match wanted {
+    let protocol = match target_protocol {
         Protocol::Tcp => "tcp",
         Protocol::Udp => "udp",
         Protocol::Sctp => "sctp",
@@ -196,7 +197,7 @@ mod tests {
     use super::*;
 
     fn check(direction: Direction, allowed: &Value, expect: &[&str]) {
-        let allowed: Vec<Allowed> = serde_json::from_value(allowed.clone()).unwrap();
+        let allowed: Vec<ConnectionMatch> = serde_json::from_value(allowed.clone()).unwrap();
         assert_eq!(rules(direction, &allowed), expect);
     }
 
@@ -233,12 +234,12 @@ mod tests {
     fn admin_tier_comes_first_and_baseline_last() {
         let set = |id: &str| json!([{ "peer": { "set": id }, "ports": null }]);
         let any = json!([{ "peer": "any", "ports": null }]);
-        let ruled = |all: &[(&str, &Value)]| -> Value {
+        let tier_rules = |all: &[(&str, &Value)]| -> Value {
             all.iter().map(|(action, connections)| json!({ "action": action, "connections": connections })).collect()
         };
-        let admin = ruled(&[("accept", &set("a")), ("pass", &set("b")), ("deny", &any)]);
+        let admin = tier_rules(&[("accept", &set("a")), ("pass", &set("b")), ("deny", &any)]);
         let both = |own: Value| {
-            let baseline = ruled(&[("deny", &set("c"))]);
+            let baseline = tier_rules(&[("deny", &set("c"))]);
             let rules = json!({
                 "addresses": [], "ingress": own, "egress": null,
                 "admin": { "ingress": admin, "egress": [] }, "baseline": { "ingress": baseline, "egress": [] },

@@ -15,12 +15,12 @@ pub struct Enforcer {
     /// The desired state. Call [`Enforcer::sync`] after changing it.
     pub table: Table,
     nft: Nft,
-    kernel: Kernel,
+    kernel: KernelState,
 }
 
 /// What the kernel is known to hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kernel {
+enum KernelState {
     Unknown,
     NoTable,
     Table,
@@ -29,7 +29,7 @@ enum Kernel {
 impl Enforcer {
     /// Creates an enforcer. The kernel is not changed until the first [`Enforcer::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
-        Self { table, nft, kernel: Kernel::Unknown }
+        Self { table, nft, kernel: KernelState::Unknown }
     }
 
     /// Applies pending changes and returns their number.
@@ -39,17 +39,17 @@ impl Enforcer {
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
         let batch = self.table.batch();
-        let before = std::mem::replace(&mut self.kernel, Kernel::Unknown);
-        let changed = match (self.table.is_wanted(), before) {
-            (false, Kernel::NoTable) => 0,
+        let before = std::mem::replace(&mut self.kernel, KernelState::Unknown);
+        let changed = match (self.table.is_enabled(), before) {
+            (false, KernelState::NoTable) => 0,
             (false, _) => {
                 self.nft.run(REMOVE).await?;
-                usize::from(before == Kernel::Table)
+                usize::from(before == KernelState::Table)
             }
-            (true, Kernel::Table) => self.apply(&batch).await?,
+            (true, KernelState::Table) => self.apply(&batch).await?,
             (true, _) => self.install().await?,
         };
-        self.kernel = if self.table.is_wanted() { Kernel::Table } else { Kernel::NoTable };
+        self.kernel = if self.table.is_enabled() { KernelState::Table } else { KernelState::NoTable };
         if changed > 0 {
             debug!(changed, isolated = self.table.isolated(), "network policies applied in {:?}", started.elapsed());
         }
@@ -65,23 +65,23 @@ impl Enforcer {
 
     /// Reconciles the kernel's table with the desired state. Recreates it if its skeleton version differs.
     async fn install(&self) -> Result<usize, NftError> {
-        let wanted = self.table.everything();
-        let version = version_chain(self.table.facts());
+        let desired = self.table.everything();
+        let version = version_chain(self.table.node_network());
         let Some(present) = self.nft.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) else {
-            self.nft.run(&wanted.rebuild_text(self.table.facts())).await?;
+            self.nft.run(&desired.rebuild_text(self.table.node_network())).await?;
             info!(isolated = self.table.isolated(), "created the network policy table");
-            return Ok(wanted.len());
+            return Ok(desired.len());
         };
         let ours = |name: &&String| ["peers", "ports", "ingress_", "egress_"].iter().any(|own| name.starts_with(own));
-        let gone_sets = present.sets.iter().filter(ours).filter(|name| !wanted.sets.contains_key(*name));
-        let gone_chains = present.chains.iter().filter(ours).filter(|name| !wanted.chains.contains_key(*name));
+        let gone_sets = present.sets.iter().filter(ours).filter(|name| !desired.sets.contains_key(*name));
+        let gone_chains = present.chains.iter().filter(ours).filter(|name| !desired.chains.contains_key(*name));
         let batch = Batch {
             gone_sets: gone_sets.cloned().collect(),
             gone_chains: gone_chains.cloned().collect(),
-            delete: present.elements.difference(&wanted.add).cloned().collect(),
-            add: wanted.add.difference(&present.elements).cloned().collect(),
-            sets: wanted.sets.into_iter().filter(|(name, _)| !present.sets.contains(name)).collect(),
-            chains: wanted.chains.into_iter().filter(|(name, _)| !present.chains.contains(name)).collect(),
+            delete: present.elements.difference(&desired.add).cloned().collect(),
+            add: desired.add.difference(&present.elements).cloned().collect(),
+            sets: desired.sets.into_iter().filter(|(name, _)| !present.sets.contains(name)).collect(),
+            chains: desired.chains.into_iter().filter(|(name, _)| !present.chains.contains(name)).collect(),
         };
         self.apply(&batch).await
     }
@@ -91,11 +91,11 @@ impl Enforcer {
     ///
     /// # Errors
     /// See [`NftError`].
-    pub async fn look(&mut self) -> Result<(), NftError> {
-        let version = version_chain(self.table.facts());
-        if self.kernel == Kernel::Table && !self.nft.has_chain(TABLE, &version).await? {
+    pub async fn verify(&mut self) -> Result<(), NftError> {
+        let version = version_chain(self.table.node_network());
+        if self.kernel == KernelState::Table && !self.nft.has_chain(TABLE, &version).await? {
             warn!("the network policy table was removed from the kernel; restoring it");
-            self.kernel = Kernel::Unknown;
+            self.kernel = KernelState::Unknown;
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::Deserialize;
 
-use crate::services::objects::{Protocol, Unreadable};
+use crate::services::objects::{ObjectParseError, Protocol};
 
 /// The ingress and egress rules of a pod on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -13,33 +13,33 @@ pub struct PodRules {
     /// The pod's addresses.
     pub addresses: Vec<IpAddr>,
     /// The allowed incoming connections. `None` allows all.
-    pub ingress: Option<Vec<Allowed>>,
+    pub ingress: Option<Vec<ConnectionMatch>>,
     /// The allowed outgoing connections. `None` allows all.
-    pub egress: Option<Vec<Allowed>>,
+    pub egress: Option<Vec<ConnectionMatch>>,
     /// Admin-tier rules, evaluated before NetworkPolicies.
     #[serde(default)]
-    pub admin: Rulings,
+    pub admin: TierRules,
     /// Baseline-tier rules, evaluated if no NetworkPolicy applies.
     #[serde(default)]
-    pub baseline: Rulings,
+    pub baseline: TierRules,
 }
 
 /// One tier of cluster-wide rules. The first matching rule decides.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub struct Rulings {
+pub struct TierRules {
     /// Rules for incoming connections.
-    pub ingress: Vec<Ruled>,
+    pub ingress: Vec<TierRule>,
     /// Rules for outgoing connections.
-    pub egress: Vec<Ruled>,
+    pub egress: Vec<TierRule>,
 }
 
 /// A cluster-wide rule.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Ruled {
+pub struct TierRule {
     /// The action for matching connections.
     pub action: Action,
     /// The connections that match.
-    pub connections: Vec<Allowed>,
+    pub connections: Vec<ConnectionMatch>,
 }
 
 /// The action of a cluster-wide rule.
@@ -56,7 +56,7 @@ pub enum Action {
 
 /// The connections that a rule matches.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Allowed {
+pub struct ConnectionMatch {
     /// The peer.
     pub peer: Peer,
     /// The destination ports. `None` matches all ports and protocols without ports.
@@ -113,14 +113,14 @@ impl PodRules {
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "pod policy rules", source })
+    pub fn read(json: &[u8]) -> Result<Self, ObjectParseError> {
+        serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "pod policy rules", source })
     }
 
     /// Returns the rules for traffic to the pod's own node. NetworkPolicies always allow that traffic, so the baseline
     /// tier is skipped if one selects the pod.
     pub(super) fn towards_node(&self) -> Self {
-        let baseline = if self.egress.is_some() { Rulings::default() } else { self.baseline.clone() };
+        let baseline = if self.egress.is_some() { TierRules::default() } else { self.baseline.clone() };
         Self { admin: self.admin.clone(), baseline, ..Self::default() }
     }
 
@@ -138,7 +138,7 @@ impl Member {
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "policy set member", source })
+    pub fn read(json: &[u8]) -> Result<Self, ObjectParseError> {
+        serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "policy set member", source })
     }
 }

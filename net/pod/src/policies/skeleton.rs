@@ -7,12 +7,12 @@
 use std::fmt::Write;
 
 use ipnet::IpNet;
+use net_cluster::key::sha256;
 
 use super::chain::Direction;
 use crate::services::chain::{digit, header};
 use crate::services::skeleton::ranges;
-use crate::services::{Facts, Family};
-use net_cluster::key::sha256;
+use crate::services::{Family, NodeNetwork};
 
 /// The table, in the node's own network namespace.
 pub(super) const TABLE: &str = "inet mesh_policies";
@@ -21,19 +21,19 @@ pub(super) const TABLE: &str = "inet mesh_policies";
 pub(super) const TO_NODE: &str = "to_node";
 
 /// Accepts packets of connections that were already allowed.
-const RUNNING: &str = "ct state established,related accept";
+const ESTABLISHED: &str = "ct state established,related accept";
 
 /// IPv6 does not work in a pod without neighbour discovery.
 const NEIGHBOUR_DISCOVERY: &str = "icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept";
 
 /// Returns a chain name that hashes the static part, to detect a table from another version or configuration.
-pub(super) fn version_chain(facts: &Facts) -> String {
-    let digest = sha256(&[text(facts).as_bytes()]);
+pub(super) fn version_chain(node_network: &NodeNetwork) -> String {
+    let digest = sha256(&[text(node_network).as_bytes()]);
     digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
 }
 
 /// Renders the static part for an empty table.
-pub(super) fn text(facts: &Facts) -> String {
+pub(super) fn text(node_network: &NodeNetwork) -> String {
     let mut out = String::new();
     // Writing into a string cannot fail.
     let mut chain = |name: &str, hook: &str, rules: Vec<String>| {
@@ -42,9 +42,9 @@ pub(super) fn text(facts: &Facts) -> String {
             let _ = writeln!(out, "add rule {TABLE} {name} {rule}");
         }
     };
-    let (mut forwarded, mut names) = (vec![RUNNING.to_owned()], Vec::new());
+    let (mut forwarded, mut names) = (vec![ESTABLISHED.to_owned()], Vec::new());
     // Accept loopback traffic, because the node's overlay address is inside its pod CIDR.
-    let mut received = [RUNNING, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned).to_vec();
+    let mut received = [ESTABLISHED, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned).to_vec();
     let mut sets = String::new();
     for family in Family::ALL {
         let (ip, digit) = (header(family), digit(family));
@@ -56,7 +56,7 @@ pub(super) fn text(facts: &Facts) -> String {
         for map in [Direction::Egress.map(), Direction::Ingress.map(), TO_NODE] {
             let _ = writeln!(sets, "map {TABLE} {map}{digit} {{ type {address} : verdict; }}");
         }
-        let Some(own) = ranges(&facts.own_pods, family) else { continue };
+        let Some(own) = ranges(&node_network.own_pods, family) else { continue };
         // A pod may reach itself, also through a Service.
         forwarded.push(format!("{ip} saddr . {ip} daddr @selves{digit} accept"));
         for (direction, side) in [(Direction::Egress, "saddr"), (Direction::Ingress, "daddr")] {
@@ -64,7 +64,7 @@ pub(super) fn text(facts: &Facts) -> String {
             chain(&format!("of_{map}"), "", vec![format!("{ip} {side} vmap @{map}"), "drop".into()]);
             forwarded.push(format!("{ip} {side} {own} jump of_{map}"));
         }
-        let dns: Vec<IpNet> = facts.own_services.iter().copied().map(IpNet::from).collect();
+        let dns: Vec<IpNet> = node_network.own_services.iter().copied().map(IpNet::from).collect();
         if let Some(dns) = ranges(&dns, family) {
             names.push(format!("ct state new {ip} saddr {own} {ip} daddr {dns} jump of_egress{digit}"));
             received.push(format!("{ip} daddr {dns} accept"));

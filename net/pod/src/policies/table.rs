@@ -5,30 +5,30 @@ use std::net::IpAddr;
 
 use super::batch::Batch;
 use super::chain::{self, Direction};
-use super::claims::Claims;
-use super::objects::{Allowed, Member, Peer, PodRules, Ports};
+use super::objects::{ConnectionMatch, Member, Peer, PodRules, Ports};
+use super::ref_counts::RefCounts;
 use super::skeleton::TO_NODE;
-use crate::services::program::Element;
-use crate::services::{Facts, Family, ObjectKey};
+use crate::services::frontend_state::Element;
+use crate::services::{Family, NodeNetwork, ObjectKey};
 
 /// The desired sets, chains and elements for network policies.
 #[derive(Debug)]
 pub struct Table {
-    facts: Facts,
-    is_wanted: bool,
+    node_network: NodeNetwork,
+    is_enabled: bool,
     pods: BTreeMap<ObjectKey, PodRules>,
     members: BTreeMap<ObjectKey, Member>,
     /// Types of sets, by name.
-    sets: Claims<String, String>,
+    sets: RefCounts<String, String>,
     /// Rules of chains, by name.
-    chains: Claims<String, Vec<String>>,
+    chains: RefCounts<String, Vec<String>>,
     /// Element data by set and key. If an address has two verdicts, the `goto` to a chain wins.
-    elements: Claims<(String, String), String>,
+    elements: RefCounts<(String, String), String>,
 }
 
 /// The kernel objects that one API object needs.
 #[derive(Default)]
-struct Wants {
+struct KernelObjects {
     sets: Vec<(String, String)>,
     chains: Vec<(String, Vec<String>)>,
     elements: Vec<Element>,
@@ -36,48 +36,48 @@ struct Wants {
 
 impl Table {
     /// Creates a table without policies.
-    pub fn new(facts: Facts) -> Self {
+    pub fn new(node_network: NodeNetwork) -> Self {
         Self {
-            facts,
-            is_wanted: false,
+            node_network,
+            is_enabled: false,
             pods: BTreeMap::new(),
             members: BTreeMap::new(),
-            sets: Claims::default(),
-            chains: Claims::default(),
-            elements: Claims::default(),
+            sets: RefCounts::default(),
+            chains: RefCounts::default(),
+            elements: RefCounts::default(),
         }
     }
 
     /// Sets whether any policies exist. Without any, the kernel has no table.
-    pub fn set_wanted(&mut self, is_wanted: bool) {
-        self.is_wanted = is_wanted;
+    pub fn set_enabled(&mut self, is_enabled: bool) {
+        self.is_enabled = is_enabled;
     }
 
-    pub(super) fn is_wanted(&self) -> bool {
-        self.is_wanted
+    pub(super) fn is_enabled(&self) -> bool {
+        self.is_enabled
     }
 
     /// Sets the rules of a local pod, or removes them with `None`.
     pub fn set_rules(&mut self, key: ObjectKey, rules: Option<PodRules>) {
-        let after = rules.as_ref().map(Wants::of_rules);
+        let after = rules.as_ref().map(KernelObjects::of_rules);
         let before = match rules {
             Some(rules) => self.pods.insert(key, rules),
             None => self.pods.remove(&key),
         };
-        self.replace(before.as_ref().map(Wants::of_rules), after);
+        self.replace(before.as_ref().map(KernelObjects::of_rules), after);
     }
 
     /// Sets a pod's set memberships, or removes them with `None`.
     pub fn set_member(&mut self, key: ObjectKey, member: Option<Member>) {
-        let after = member.as_ref().map(Wants::of_member);
+        let after = member.as_ref().map(KernelObjects::of_member);
         let before = match member {
             Some(member) => self.members.insert(key, member),
             None => self.members.remove(&key),
         };
-        self.replace(before.as_ref().map(Wants::of_member), after);
+        self.replace(before.as_ref().map(KernelObjects::of_member), after);
     }
 
-    fn replace(&mut self, before: Option<Wants>, after: Option<Wants>) {
+    fn replace(&mut self, before: Option<KernelObjects>, after: Option<KernelObjects>) {
         let (before, after) = (before.unwrap_or_default(), after.unwrap_or_default());
         after.sets.into_iter().for_each(|(name, kind)| self.sets.add(name, kind));
         after.chains.into_iter().for_each(|(name, rules)| self.chains.add(name, rules));
@@ -88,8 +88,8 @@ impl Table {
     }
 
     /// Returns the configuration that the static part is built from.
-    pub fn facts(&self) -> &Facts {
-        &self.facts
+    pub fn node_network(&self) -> &NodeNetwork {
+        &self.node_network
     }
 
     /// Returns the number of local pods that a policy selects.
@@ -136,26 +136,26 @@ impl Table {
     }
 }
 
-impl Wants {
+impl KernelObjects {
     fn of_rules(rules: &PodRules) -> Self {
-        let mut wants = Self::default();
+        let mut objects = Self::default();
         let ruled =
             [&rules.admin, &rules.baseline].into_iter().flat_map(|tier| tier.ingress.iter().chain(&tier.egress));
         let own = [&rules.egress, &rules.ingress].into_iter().flatten();
-        wants.sets.extend(sets_of(own.flatten().chain(ruled.flat_map(|rule| &rule.connections))));
+        objects.sets.extend(sets_of(own.flatten().chain(ruled.flat_map(|rule| &rule.connections))));
         for direction in [Direction::Egress, Direction::Ingress] {
-            wants.lead(direction.map(), &rules.addresses, direction, rules);
+            objects.add_chains(direction.map(), &rules.addresses, direction, rules);
         }
-        wants.lead(TO_NODE, &rules.addresses, Direction::Egress, &rules.towards_node());
+        objects.add_chains(TO_NODE, &rules.addresses, Direction::Egress, &rules.towards_node());
         if rules.is_isolated() {
             let itself = |ip: &IpAddr| Element::new("selves", Family::of(ip), format!("{ip} . {ip}"), String::new());
-            wants.elements.extend(rules.addresses.iter().map(itself));
+            objects.elements.extend(rules.addresses.iter().map(itself));
         }
-        wants
+        objects
     }
 
     /// Adds the chains for `rules`, and the map elements that point to them from `addresses`.
-    fn lead(&mut self, map: &str, addresses: &[IpAddr], direction: Direction, rules: &PodRules) {
+    fn add_chains(&mut self, map: &str, addresses: &[IpAddr], direction: Direction, rules: &PodRules) {
         let (verdict, chains) = chain::chains(direction, rules);
         self.chains.extend(chains.into_iter().map(|rules| (chain::name(direction, &rules), rules)));
         let element = |ip: &IpAddr| Element::new(map, Family::of(ip), ip.to_string(), verdict.clone());
@@ -164,19 +164,19 @@ impl Wants {
 
     /// A member also references its sets, because the rules that use them may arrive later.
     fn of_member(member: &Member) -> Self {
-        let mut wants = Self::default();
+        let mut objects = Self::default();
         for ip in &member.addresses {
             let family = Family::of(ip);
             let mut element = |(name, kind): (String, String), key: String| {
-                wants.elements.push(Element { set: name.clone(), key, data: String::new() });
-                wants.sets.push((name, kind));
+                objects.elements.push(Element { set: name.clone(), key, data: String::new() });
+                objects.sets.push((name, kind));
             };
             member.sets.iter().for_each(|id| element(set_of_peers(family, id), ip.to_string()));
             for (id, protocol, number) in &member.ports {
                 element(set_of_ports(family, id), format!("{ip} . {} . {number}", protocol.number()));
             }
         }
-        wants
+        objects
     }
 }
 
@@ -196,7 +196,7 @@ fn set_of_ports(family: Family, id: &str) -> (String, String) {
 }
 
 /// Returns the distinct sets that the rules refer to.
-fn sets_of<'a>(allowed: impl Iterator<Item = &'a Allowed>) -> BTreeSet<(String, String)> {
+fn sets_of<'a>(allowed: impl Iterator<Item = &'a ConnectionMatch>) -> BTreeSet<(String, String)> {
     let mut sets = BTreeSet::new();
     for (one, family) in allowed.flat_map(|one| Family::ALL.map(|family| (one, family))) {
         if let Peer::Set(id) = &one.peer {

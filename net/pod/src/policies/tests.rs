@@ -7,8 +7,8 @@ use std::net::{IpAddr, SocketAddr};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::services::tests::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, ask, serve};
-use crate::services::tests::{facts, service, slice};
+use crate::services::tests::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, query, serve};
+use crate::services::tests::{node_network, service, slice};
 use crate::services::{Nft, ObjectKey};
 
 fn key(name: &str) -> ObjectKey {
@@ -31,7 +31,7 @@ fn from_set(id: &str) -> Value {
 
 /// Checks the transaction that `change` produces for one isolated pod with one peer.
 fn check(change: impl FnOnce(&mut Table), expect: &[&str]) {
-    let mut table = Table::new(facts());
+    let mut table = Table::new(node_network());
     let rules = rules("10.42.0.2", &from_set("ab"), &Value::Null);
     let allowed = rules.iter().flat_map(|rules| rules.ingress.clone()).flatten().collect::<Vec<_>>();
     table.set_rules(key("a"), rules);
@@ -94,8 +94,8 @@ impl Pods {
     fn start() -> Self {
         let mut lab = Lab::start();
         lab.change(|_| {});
-        let mut table = Table::new(facts());
-        table.set_wanted(true);
+        let mut table = Table::new(node_network());
+        table.set_enabled(true);
         Self { lab, enforcer: Enforcer::new(table, Nft::default()) }
     }
 
@@ -105,7 +105,7 @@ impl Pods {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         self.lab.node.run(|| {
             runtime.block_on(async {
-                enforcer.look().await.unwrap();
+                enforcer.verify().await.unwrap();
                 enforcer.sync().await.unwrap()
             })
         })
@@ -113,8 +113,8 @@ impl Pods {
 
     /// Simulates a restarted process whose table `fill` populates.
     fn restart(&mut self, fill: impl FnOnce(&mut Table)) -> usize {
-        let mut table = Table::new(facts());
-        table.set_wanted(true);
+        let mut table = Table::new(node_network());
+        table.set_enabled(true);
         self.enforcer = Enforcer::new(table, Nft::default());
         self.change(fill)
     }
@@ -124,8 +124,8 @@ fn open(table: &mut Table, name: &str, ip: IpAddr) {
     table.set_rules(key(name), rules(&ip.to_string(), &Value::Null, &Value::Null));
 }
 
-fn is_dropped<T: std::fmt::Debug>(answer: std::io::Result<T>) {
-    let kind = answer.unwrap_err().kind();
+fn is_dropped<T: std::fmt::Debug>(result: std::io::Result<T>) {
+    let kind = result.unwrap_err().kind();
     assert!([ErrorKind::TimedOut, ErrorKind::WouldBlock].contains(&kind), "{kind:?}");
 }
 
@@ -136,29 +136,29 @@ fn enforces_both_ends_and_keeps_established_connections() {
     serve(&a, "a", 8080);
     let to_a = format!("{a_ip}:8080");
     let mut running = Connection::open(&b, &to_a).unwrap();
-    running.ask().unwrap();
+    running.query().unwrap();
     pods.change(|_| {});
-    is_dropped(ask(&b, &to_a));
-    assert!(ask(&pods.lab.node, &to_a).is_ok(), "its own node reaches a pod that is not known yet");
+    is_dropped(query(&b, &to_a));
+    assert!(query(&pods.lab.node, &to_a).is_ok(), "its own node reaches a pod that is not known yet");
     pods.change(|table| {
         open(table, "a", a_ip);
         open(table, "b", b_ip);
     });
-    assert!(ask(&b, &to_a).is_ok());
+    assert!(query(&b, &to_a).is_ok());
     pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &from_set("ab"), &Value::Null)));
-    is_dropped(ask(&b, &to_a));
-    assert!(ask(&pods.lab.node, &to_a).is_ok() && running.ask().is_ok());
+    is_dropped(query(&b, &to_a));
+    assert!(query(&pods.lab.node, &to_a).is_ok() && running.query().is_ok());
     pods.change(|table| table.set_member(key("b"), member(&b_ip.to_string(), &["ab"], &json!([]))));
-    assert!(ask(&b, &to_a).is_ok());
+    assert!(query(&b, &to_a).is_ok());
     pods.change(|table| table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &json!([]))));
-    is_dropped(ask(&b, &to_a));
+    is_dropped(query(&b, &to_a));
     let named = json!([{ "peer": "any", "ports": [{ "named": "cd" }] }]);
     pods.change(|table| {
         table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
         table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
     });
-    assert!(ask(&b, &to_a).is_ok());
-    is_dropped(Datagrams::open(&b, &to_a).ask());
+    assert!(query(&b, &to_a).is_ok());
+    is_dropped(Datagrams::open(&b, &to_a).query());
     let fill = |table: &mut Table| {
         table.set_member(key("a"), member(&a_ip.to_string(), &[], &json!([["cd", "TCP", 8080]])));
         table.set_rules(key("b"), rules(&b_ip.to_string(), &Value::Null, &named));
@@ -166,9 +166,9 @@ fn enforces_both_ends_and_keeps_established_connections() {
     };
     assert!(pods.restart(fill) > 0, "only the differences are applied");
     assert_eq!(pods.restart(fill), 0, "nothing had to change");
-    assert!(ask(&b, &to_a).is_ok());
-    pods.change(|table| table.set_wanted(false));
-    assert!(Datagrams::open(&b, &to_a).ask().is_ok(), "no table, no rules");
+    assert!(query(&b, &to_a).is_ok());
+    pods.change(|table| table.set_enabled(false));
+    assert!(Datagrams::open(&b, &to_a).query().is_ok(), "no table, no rules");
 }
 
 #[test]
@@ -195,12 +195,12 @@ fn service_traffic_is_checked_by_client_and_endpoint() {
             table.set_rules(key("a"), rules(&a_ip.to_string(), &only(port), &json!([])));
         });
         for to in ["10.43.0.5:80", &node_port] {
-            assert_eq!(ask(&b, to).is_ok(), passes, "{to} by {port}");
+            assert_eq!(query(&b, to).is_ok(), passes, "{to} by {port}");
         }
     }
-    assert_eq!(ask(&b, &node_port).unwrap(), format!("a {b_ip}"), "a pod is seen as itself");
-    assert!(ask(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
-    is_dropped(ask(&a, &format!("{b_ip}:8080")));
+    assert_eq!(query(&b, &node_port).unwrap(), format!("a {b_ip}"), "a pod is seen as itself");
+    assert!(query(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
+    is_dropped(query(&a, &format!("{b_ip}:8080")));
 }
 
 #[test]
@@ -221,13 +221,13 @@ fn only_cluster_policies_block_traffic_to_own_node() {
         rules["addresses"] = json!(addresses);
         pods.change(|table| table.set_rules(key("a"), PodRules::read(rules.to_string().as_bytes()).ok()));
         for address in &addresses {
-            assert!(ask(&pods.lab.node, &SocketAddr::new(*address, 8080).to_string()).is_ok(), "probes: {rules}");
+            assert!(query(&pods.lab.node, &SocketAddr::new(*address, 8080).to_string()).is_ok(), "probes: {rules}");
         }
         for to in [format!("{NODE}:8080"), format!("[{NODE_V6}]:8080")] {
-            assert_eq!(ask(&a, &to).is_ok(), passes, "{to}: {rules}");
+            assert_eq!(query(&a, &to).is_ok(), passes, "{to}: {rules}");
         }
     }
-    assert!(ask(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is not treated as a pod");
+    assert!(query(&pods.lab.node, "10.42.0.1:8080").is_ok(), "the node is not treated as a pod");
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn cluster_dns_is_subject_to_policies() {
         }
     });
     pods.lab.change(|table| table.set_dns_port(Some(10_053)));
-    let ask_names = |a: &_| Datagrams::open(a, "10.43.0.10:53").ask();
+    let ask_names = |a: &_| Datagrams::open(a, "10.43.0.10:53").query();
     pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &json!([]))));
     is_dropped(ask_names(&a));
     let names =
@@ -254,5 +254,5 @@ fn cluster_dns_is_subject_to_policies() {
         table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &names));
     });
     assert!(ask_names(&a).is_ok());
-    is_dropped(ask(&a, "10.43.0.10:53"));
+    is_dropped(query(&a, "10.43.0.10:53"));
 }

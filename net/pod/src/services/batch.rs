@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use super::chain::Chain;
 use super::frontend::Frontend;
-use super::program::Element;
-use super::skeleton::{self, Facts, TABLE};
+use super::frontend_state::Element;
+use super::skeleton::{self, NodeNetwork, TABLE};
 
 /// One transaction. Deleting and adding the same key replaces the element atomically.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,15 +47,15 @@ impl Batch {
     pub(super) fn replace(&mut self, before: Vec<Element>, after: Vec<Element>) {
         let (before, after): (BTreeSet<_>, BTreeSet<_>) = (before.into_iter().collect(), after.into_iter().collect());
         for gone in before.difference(&after) {
-            self.drop_or(gone, false);
+            self.record(gone, false);
         }
         for new in after.difference(&before) {
-            self.drop_or(new, true);
+            self.record(new, true);
         }
     }
 
     /// Records an addition or deletion. Opposite changes within one batch cancel out.
-    fn drop_or(&mut self, element: &Element, add: bool) {
+    fn record(&mut self, element: &Element, add: bool) {
         let (same, other) = if add { (&mut self.add, &mut self.delete) } else { (&mut self.delete, &mut self.add) };
         if !other.remove(element) {
             same.insert(element.clone());
@@ -79,9 +79,9 @@ impl Batch {
     }
 
     /// Like [`Batch::text`], but atomically recreates the table.
-    pub(super) fn rebuild_text(&self, facts: &Facts) -> String {
-        let version = skeleton::version_chain(facts);
-        let fixed = skeleton::text(facts);
+    pub(super) fn rebuild_text(&self, node_network: &NodeNetwork) -> String {
+        let version = skeleton::version_chain(node_network);
+        let fixed = skeleton::text(node_network);
         format!(
             "table {TABLE}\ndelete table {TABLE}\ntable {TABLE}\n{fixed}chain {TABLE} {version} {{ }}\n{}",
             self.text()

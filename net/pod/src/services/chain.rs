@@ -4,8 +4,9 @@
 //! The packet mark carries the randomly chosen slot and, with session affinity, then the endpoint's ID. Only the first
 //! packet of a connection passes through these chains. Conntrack handles the rest.
 
-use super::frontend::Family;
 use net_cluster::key::sha256;
+
+use super::frontend::Family;
 
 /// Upper half of the packet mark if the client address is preserved. The lower half is the slot.
 const PLAIN_MARK: u32 = 0x4d45_0000;
@@ -42,7 +43,7 @@ pub(super) enum Chain {
     /// Selects an endpoint.
     Serve(Serve),
     /// Filters by client address.
-    Fence(Fence),
+    SourceFilter(SourceFilter),
 }
 
 impl Chain {
@@ -50,7 +51,7 @@ impl Chain {
     pub(super) fn name(&self) -> String {
         match self {
             Self::Serve(serve) => serve.name(),
-            Self::Fence(fence) => fence.name(),
+            Self::SourceFilter(filter) => filter.name(),
         }
     }
 
@@ -58,20 +59,20 @@ impl Chain {
     pub(super) fn rules(&self) -> Vec<String> {
         match self {
             Self::Serve(serve) => serve.rules(),
-            Self::Fence(fence) => fence.rules(),
+            Self::SourceFilter(filter) => filter.rules(),
         }
     }
 }
 
 /// Allows only clients in these CIDRs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fence {
+pub(super) struct SourceFilter {
     pub(super) family: Family,
     /// Sorted, in nft syntax.
     pub(super) ranges: Vec<String>,
 }
 
-impl Fence {
+impl SourceFilter {
     pub(super) fn name(&self) -> String {
         let digest = sha256(&[self.ranges.join(" ").as_bytes()]);
         let digits: String = digest.iter().take(8).map(|byte| format!("{byte:02x}")).collect();
@@ -114,14 +115,14 @@ impl Serve {
 
     pub(super) fn rules(&self) -> Vec<String> {
         let (digit, ip) = (digit(self.family), header(self.family));
-        let frontend = front_of(self.family, self.node_port);
+        let frontend = frontend_key(self.family, self.node_port);
         let base = base(self.masquerade, self.inside);
         let draw = format!("meta mark set numgen random mod {} offset {base}", self.endpoints);
         let to = format!("meta l4proto {{ tcp, udp, sctp }} dnat {ip} addr . port to {frontend} . meta mark map");
         let Some(seconds) = self.affinity_seconds else {
             return vec![draw, format!("{to} @slots{digit}")];
         };
-        if !remembers(self.family) {
+        if !tracks_affinity(self.family) {
             let draw =
                 format!("meta mark set jhash {ip} saddr mod {} seed {CLIENT_SEED} offset {base}", self.endpoints);
             return vec![draw, format!("{to} @slots{digit}")];
@@ -143,7 +144,7 @@ impl Serve {
 
 /// Returns whether session affinity is tracked per client. An IPv6 key is too long for nft up to 1.0.6, which would
 /// crash. IPv6 clients are hashed by address instead, which is stable while the endpoints do not change.
-pub(super) fn remembers(family: Family) -> bool {
+pub(super) fn tracks_affinity(family: Family) -> bool {
     family == Family::V4
 }
 
@@ -156,7 +157,7 @@ pub(crate) fn header(family: Family) -> &'static str {
 }
 
 /// Returns the nft expression for a packet's frontend key. For a NodePort, the address is masked to zero.
-pub(super) fn front_of(family: Family, node_port: bool) -> String {
+pub(super) fn frontend_key(family: Family, node_port: bool) -> String {
     let zero = if node_port { format!(" & {}", family.unspecified()) } else { String::new() };
     format!("{} daddr{zero} . meta l4proto . th dport", header(family))
 }

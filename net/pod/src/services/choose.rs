@@ -37,38 +37,38 @@ pub enum Choice {
     /// To one of these endpoints. Never empty.
     Endpoints(Vec<SocketAddr>),
     /// There are no endpoints. The connection is rejected.
-    Nowhere,
+    NoEndpoints,
     /// The policy is `Local` and this node has no endpoint. Packets are dropped as upstream does, so that load
     /// balancers fail over.
-    NotHere,
+    NoLocalEndpoints,
 }
 
 /// An endpoint's address for a Service port, with its EndpointSlice entry.
 pub type Candidate<'a> = (SocketAddr, &'a Endpoint);
 
 /// Selects among the endpoints of one Service port and IP family.
-pub fn choose(candidates: &[Candidate<'_>], policy: Policy, around: &Topology) -> Choice {
+pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology) -> Choice {
     let ready = |one: &Endpoint| one.ready;
-    let ending = |one: &Endpoint| one.serving && one.terminating;
-    let live = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !around.dead.contains(node));
-    let here = |one: &Endpoint| one.node.as_ref() == Some(&around.node);
-    let wanted: Vec<Vec<SocketAddr>> = match policy {
+    let terminating = |one: &Endpoint| one.serving && one.terminating;
+    let live = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.dead.contains(node));
+    let here = |one: &Endpoint| one.node.as_ref() == Some(&topology.node);
+    let tiers: Vec<Vec<SocketAddr>> = match policy {
         Policy::Local => {
-            vec![pick(candidates, |one| here(one) && ready(one)), pick(candidates, |one| here(one) && ending(one))]
+            vec![pick(candidates, |one| here(one) && ready(one)), pick(candidates, |one| here(one) && terminating(one))]
         }
         Policy::Cluster => vec![
-            hinted(candidates, |one| ready(one) && live(one), around),
+            hinted(candidates, |one| ready(one) && live(one), topology),
             pick(candidates, |one| ready(one) && live(one)),
-            pick(candidates, |one| ending(one) && live(one)),
+            pick(candidates, |one| terminating(one) && live(one)),
             pick(candidates, ready),
-            pick(candidates, ending),
+            pick(candidates, terminating),
         ],
     };
-    if let Some(best) = wanted.into_iter().find(|some| !some.is_empty()) {
+    if let Some(best) = tiers.into_iter().find(|some| !some.is_empty()) {
         return Choice::Endpoints(best);
     }
-    let elsewhere = policy == Policy::Local && candidates.iter().any(|(_, one)| ready(one) || ending(one));
-    if elsewhere { Choice::NotHere } else { Choice::Nowhere }
+    let elsewhere = policy == Policy::Local && candidates.iter().any(|(_, one)| ready(one) || terminating(one));
+    if elsewhere { Choice::NoLocalEndpoints } else { Choice::NoEndpoints }
 }
 
 fn pick(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool) -> Vec<SocketAddr> {
@@ -81,11 +81,11 @@ type Hints = fn(&Endpoint) -> &Vec<String>;
 
 /// Returns the endpoints hinted for this node, or else for this zone. Hints apply only if every eligible endpoint has
 /// them.
-fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, around: &Topology) -> Vec<SocketAddr> {
-    let scopes: [(Hints, &String); 2] = [(|one| &one.nodes, &around.node), (|one| &one.zones, &around.zone)];
+fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, topology: &Topology) -> Vec<SocketAddr> {
+    let scopes: [(Hints, &String); 2] = [(|one| &one.nodes, &topology.node), (|one| &one.zones, &topology.zone)];
     for (hints, own) in scopes {
-        let all_say = candidates.iter().filter(|(_, one)| fits(one)).all(|(_, one)| !hints(one).is_empty());
-        let ours = if all_say { pick(candidates, |one| fits(one) && hints(one).contains(own)) } else { Vec::new() };
+        let all_hinted = candidates.iter().filter(|(_, one)| fits(one)).all(|(_, one)| !hints(one).is_empty());
+        let ours = if all_hinted { pick(candidates, |one| fits(one) && hints(one).contains(own)) } else { Vec::new() };
         if !ours.is_empty() {
             return ours;
         }
@@ -97,7 +97,7 @@ fn hinted(candidates: &[Candidate<'_>], fits: impl Fn(&Endpoint) -> bool, around
 mod tests {
     use super::*;
 
-    /// Builds a `ready`, `ending` or `gone` endpoint on `node` with a hint for `zone`.
+    /// Builds a `ready`, `terminating` or `gone` endpoint on `node` with a hint for `zone`.
     fn endpoint(state: &str, node: &str, zone: &str) -> Endpoint {
         Endpoint {
             address: "10.42.0.1".parse().unwrap(),
@@ -112,7 +112,7 @@ mod tests {
 
     /// Endpoints are `(state, node, zone)`; their ports are 1, 2, 3...
     fn check(policy: Policy, dead: &[&str], endpoints: &[(&str, &str, &str)], expect: &[u16]) {
-        let around = Topology {
+        let topology = Topology {
             node: "here".into(),
             zone: "a".into(),
             dead: dead.iter().map(|&name| name.to_owned()).collect(),
@@ -120,10 +120,10 @@ mod tests {
         let made: Vec<_> = endpoints.iter().map(|(state, node, zone)| endpoint(state, node, zone)).collect();
         let candidates: Vec<_> =
             made.iter().zip(1..).map(|(one, port)| (SocketAddr::new(one.address, port), one)).collect();
-        let ports = match choose(&candidates, policy, &around) {
+        let ports = match choose(&candidates, policy, &topology) {
             Choice::Endpoints(some) => some.iter().map(SocketAddr::port).collect(),
-            Choice::Nowhere => vec![],
-            Choice::NotHere => vec![u16::MAX],
+            Choice::NoEndpoints => vec![],
+            Choice::NoLocalEndpoints => vec![u16::MAX],
         };
         assert_eq!(ports, expect, "{policy:?} {dead:?} {endpoints:?}");
     }

@@ -11,8 +11,9 @@ use std::io;
 use std::net::SocketAddr;
 
 use ipnet::IpNet;
-use message::{Flow, Said};
-use netlink_sys::{Socket, SocketAddr as NetlinkAddr, protocols::NETLINK_NETFILTER};
+use message::{Flow, Reply};
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
 
 use super::batch::Withdrawn;
 use super::frontend::Frontend;
@@ -46,10 +47,10 @@ impl Conntrack {
     ///
     /// # Errors
     /// Fails on a netlink error. A flow that has already expired is not an error.
-    pub fn forget(&mut self, withdrawn: &[Withdrawn]) -> io::Result<usize> {
+    pub fn delete_stale(&mut self, withdrawn: &[Withdrawn]) -> io::Result<usize> {
         let frontends: BTreeMap<Frontend, &BTreeSet<SocketAddr>> =
             withdrawn.iter().map(|one| (one.frontend, &one.keep)).collect();
-        self.forget_all(|flow| is_stale(flow, &frontends))
+        self.delete_matching(|flow| is_stale(flow, &frontends))
     }
 
     /// Deletes all TCP flows through a frontend to endpoints in these unreachable CIDRs.
@@ -57,16 +58,16 @@ impl Conntrack {
     /// # Errors
     /// See [`Conntrack::delete_stale`].
     pub fn reset(&mut self, ranges: &[IpNet]) -> io::Result<usize> {
-        self.forget_all(|flow| {
-            let gone = ranges.iter().any(|range| range.contains(&flow.answers.ip()));
-            gone && flow.protocol == Protocol::Tcp.number() && flow.answers != flow.asked
+        self.delete_matching(|flow| {
+            let gone = ranges.iter().any(|range| range.contains(&flow.reply_src.ip()));
+            gone && flow.protocol == Protocol::Tcp.number() && flow.reply_src != flow.original_dst
         })
     }
 
-    fn forget_all(&mut self, stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
+    fn delete_matching(&mut self, stale: impl Fn(&Flow) -> bool) -> io::Result<usize> {
         let stale = self.dump(stale)?;
         for flow in &stale {
-            self.ask(|sequence| message::delete(sequence, flow), |_| {}).or_else(|error| {
+            self.call(|sequence| message::delete(sequence, flow), |_| {}).or_else(|error| {
                 let ended = error.kind() == io::ErrorKind::NotFound;
                 if ended { Ok(()) } else { Err(error) }
             })?;
@@ -74,26 +75,26 @@ impl Conntrack {
         Ok(stale.len())
     }
 
-    fn dump(&mut self, wanted: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
+    fn dump(&mut self, filter: impl Fn(&Flow) -> bool) -> io::Result<Vec<Flow>> {
         let mut found = Vec::new();
-        self.ask(message::dump, |flow| {
-            if found.len() < FLOWS_LIMIT && wanted(&flow) {
+        self.call(message::dump, |flow| {
+            if found.len() < FLOWS_LIMIT && filter(&flow) {
                 found.push(flow);
             }
         })?;
         Ok(found)
     }
 
-    fn ask(&mut self, question: impl Fn(u32) -> Vec<u8>, mut take: impl FnMut(Flow)) -> io::Result<()> {
+    fn call(&mut self, request: impl Fn(u32) -> Vec<u8>, mut take: impl FnMut(Flow)) -> io::Result<()> {
         self.sequence = self.sequence.wrapping_add(1);
-        self.socket.send(&question(self.sequence), 0)?;
+        self.socket.send(&request(self.sequence), 0)?;
         for _ in 0..DATAGRAMS_LIMIT {
             let (datagram, _) = self.socket.recv_from_full()?;
-            for said in message::read(&datagram, self.sequence) {
-                match said {
-                    Said::Flow(flow) => take(flow),
-                    Said::Done => return Ok(()),
-                    Said::Error(code) => return Err(io::Error::from_raw_os_error(code)),
+            for reply in message::read(&datagram, self.sequence) {
+                match reply {
+                    Reply::Flow(flow) => take(flow),
+                    Reply::Done => return Ok(()),
+                    Reply::Error(code) => return Err(io::Error::from_raw_os_error(code)),
                 }
             }
         }
@@ -107,11 +108,11 @@ fn is_stale(flow: &Flow, frontends: &BTreeMap<Frontend, &BTreeSet<SocketAddr>>) 
     if flow.protocol != Protocol::Udp.number() {
         return false;
     }
-    let frontend = |address| Frontend::new(address, Protocol::Udp, flow.asked.port());
-    let gone = |frontend: &Frontend| frontends.get(frontend).is_some_and(|keep| !keep.contains(&flow.answers));
-    let own = frontend(flow.asked.ip());
-    let node = frontend(super::frontend::Family::of(&flow.asked.ip()).unspecified());
-    let through = flow.answers == flow.asked && flow.answered != flow.client;
+    let frontend = |address| Frontend::new(address, Protocol::Udp, flow.original_dst.port());
+    let gone = |frontend: &Frontend| frontends.get(frontend).is_some_and(|keep| !keep.contains(&flow.reply_src));
+    let own = frontend(flow.original_dst.ip());
+    let node = frontend(super::frontend::Family::of(&flow.original_dst.ip()).unspecified());
+    let through = flow.reply_src == flow.original_dst && flow.reply_dst != flow.client;
     gone(&own) || (!through && !frontends.contains_key(&own) && gone(&node))
 }
 
@@ -123,11 +124,11 @@ mod tests {
     /// remaining endpoint.
     fn check(frontend: &str, flow: [&str; 4], stale: bool) {
         let address = |text: &str| text.parse::<SocketAddr>().unwrap();
-        let asked = address(frontend);
-        let frontend = Frontend::new(asked.ip(), Protocol::Udp, asked.port());
+        let original_dst = address(frontend);
+        let frontend = Frontend::new(original_dst.ip(), Protocol::Udp, original_dst.port());
         let keep = BTreeSet::from([address("10.42.0.7:53")]);
-        let [client, asked, answers, answered] = flow.map(address);
-        let flow = Flow { protocol: 17, client, asked, answers, answered, original: Vec::new() };
+        let [client, original_dst, reply_src, reply_dst] = flow.map(address);
+        let flow = Flow { protocol: 17, client, original_dst, reply_src, reply_dst, original: Vec::new() };
         assert_eq!(is_stale(&flow, &BTreeMap::from([(frontend, &keep)])), stale, "{flow:?}");
     }
 

@@ -88,7 +88,7 @@ pub enum Verdict {
 }
 
 /// One address and port of a Service, with its traffic policy.
-struct Door {
+struct ExposedPort {
     address: IpAddr,
     port: u16,
     policy: Policy,
@@ -99,22 +99,22 @@ struct Door {
 }
 
 /// Returns all frontends of a Service.
-pub fn verdicts(service: &Service, slices: &[&Slice], around: &Topology) -> BTreeMap<Frontend, Verdict> {
+pub fn verdicts(service: &Service, slices: &[&Slice], topology: &Topology) -> BTreeMap<Frontend, Verdict> {
     let mut all = BTreeMap::new();
     let families = service.cluster_ips.iter().map(Family::of);
     for (port, family) in service.ports.iter().flat_map(|port| families.clone().map(move |family| (port, family))) {
         let candidates = candidates(slices, port, family);
-        for door in doors(service, port, family) {
-            let frontend = Frontend::new(door.address, port.protocol, door.port);
+        for exposed in exposed_ports(service, port, family) {
+            let frontend = Frontend::new(exposed.address, port.protocol, exposed.port);
             // Clients inside the cluster bypass the load balancer and use the `Cluster` policy.
-            if door.outside && door.policy == Policy::Local {
-                let inner = Door { policy: Policy::Cluster, outside: false, balanced: false, ..door };
-                let verdict = verdict(service, &candidates, &inner, around);
+            if exposed.outside && exposed.policy == Policy::Local {
+                let inner = ExposedPort { policy: Policy::Cluster, outside: false, balanced: false, ..exposed };
+                let verdict = verdict(service, &candidates, &inner, topology);
                 if matches!(verdict, Verdict::Serve { .. }) {
                     all.insert(Frontend { inside: true, ..frontend }, verdict);
                 }
             }
-            all.insert(frontend, verdict(service, &candidates, &door, around));
+            all.insert(frontend, verdict(service, &candidates, &exposed, topology));
         }
     }
     all
@@ -127,29 +127,30 @@ pub fn to_proxy(service: &Service, node: &[IpAddr]) -> BTreeMap<Frontend, Verdic
     let mut all = BTreeMap::new();
     let ports = service.ports.iter().filter(|port| port.protocol == Protocol::Tcp);
     for (port, own) in ports.flat_map(|port| node.iter().map(move |own| (port, own))) {
-        for door in doors(service, port, Family::of(own)) {
+        for exposed in exposed_ports(service, port, Family::of(own)) {
             let endpoints = vec![SocketAddr::new(*own, GATEWAY_PORT)];
-            let clients = if door.balanced { service.balancer_clients.clone() } else { Vec::new() };
+            let clients = if exposed.balanced { service.balancer_clients.clone() } else { Vec::new() };
             let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients };
-            all.insert(Frontend::new(door.address, port.protocol, door.port), verdict);
+            all.insert(Frontend::new(exposed.address, port.protocol, exposed.port), verdict);
         }
     }
     all
 }
 
-fn doors(service: &Service, port: &ServicePort, family: Family) -> Vec<Door> {
+fn exposed_ports(service: &Service, port: &ServicePort, family: Family) -> Vec<ExposedPort> {
     let policy = |local: bool| if local { Policy::Local } else { Policy::Cluster };
     let (internal, external) = (policy(service.internal_local), policy(service.external_local));
-    let door = |address: IpAddr, outside: bool, balanced: bool| {
+    let exposed = |address: IpAddr, outside: bool, balanced: bool| {
         let policy = if outside { external } else { internal };
-        Door { address, port: port.port, policy, outside, balanced }
+        ExposedPort { address, port: port.port, policy, outside, balanced }
     };
-    let own = service.cluster_ips.iter().map(|ip| door(*ip, false, false));
-    let given = service.external_ips.iter().map(|ip| door(*ip, true, false));
-    let balancers = service.balancer_ips.iter().map(|ip| door(*ip, true, true));
-    let nodes = (port.node_port != 0).then(|| Door { port: port.node_port, ..door(family.unspecified(), true, false) });
+    let own = service.cluster_ips.iter().map(|ip| exposed(*ip, false, false));
+    let given = service.external_ips.iter().map(|ip| exposed(*ip, true, false));
+    let balancers = service.balancer_ips.iter().map(|ip| exposed(*ip, true, true));
+    let nodes = (port.node_port != 0)
+        .then(|| ExposedPort { port: port.node_port, ..exposed(family.unspecified(), true, false) });
     let all = own.chain(given).chain(balancers).chain(nodes);
-    all.filter(|door| Family::of(&door.address) == family).collect()
+    all.filter(|exposed| Family::of(&exposed.address) == family).collect()
 }
 
 fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> Vec<Candidate<'a>> {
@@ -166,16 +167,16 @@ fn candidates<'a>(slices: &[&'a Slice], port: &ServicePort, family: Family) -> V
     candidates
 }
 
-fn verdict(service: &Service, candidates: &[Candidate<'_>], door: &Door, around: &Topology) -> Verdict {
-    match choose(candidates, door.policy, around) {
+fn verdict(service: &Service, candidates: &[Candidate<'_>], exposed: &ExposedPort, topology: &Topology) -> Verdict {
+    match choose(candidates, exposed.policy, topology) {
         Choice::Endpoints(endpoints) => Verdict::Serve {
             endpoints,
             affinity_seconds: service.affinity_seconds,
-            masquerade: door.outside && door.policy == Policy::Cluster,
-            clients: if door.balanced { service.balancer_clients.clone() } else { Vec::new() },
+            masquerade: exposed.outside && exposed.policy == Policy::Cluster,
+            clients: if exposed.balanced { service.balancer_clients.clone() } else { Vec::new() },
         },
-        Choice::Nowhere => Verdict::Refuse,
-        Choice::NotHere => Verdict::Drop,
+        Choice::NoEndpoints => Verdict::Refuse,
+        Choice::NoLocalEndpoints => Verdict::Drop,
     }
 }
 
@@ -218,9 +219,9 @@ mod tests {
 
     /// `expect` lists frontends as `address/protocol/port verdict`.
     fn check(service: &Service, slices: &[Slice], expect: &[&str]) {
-        let around = Topology { node: "here".into(), ..Topology::default() };
+        let topology = Topology { node: "here".into(), ..Topology::default() };
         let slices: Vec<_> = slices.iter().collect();
-        let told = verdicts(service, &slices, &around).into_iter().map(|(frontend, verdict)| {
+        let rendered = verdicts(service, &slices, &topology).into_iter().map(|(frontend, verdict)| {
             let what = match verdict {
                 Verdict::Serve { endpoints, masquerade, .. } => format!("{endpoints:?} {masquerade}"),
                 other => format!("{other:?}"),
@@ -228,7 +229,7 @@ mod tests {
             let inside = if frontend.inside { " inside" } else { "" };
             format!("{}/{}/{}{inside} {what}", frontend.address, frontend.protocol.number(), frontend.port)
         });
-        assert_eq!(told.collect::<Vec<_>>(), expect);
+        assert_eq!(rendered.collect::<Vec<_>>(), expect);
     }
 
     #[test]

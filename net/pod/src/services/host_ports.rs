@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use super::frontend::{Family, Frontend, Verdict};
-use super::objects::{Protocol, Unreadable};
+use super::objects::{ObjectParseError, Protocol};
 
 /// The host ports of one pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +38,8 @@ impl HostPorts {
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
-        serde_json::from_slice(json).map(Some).map_err(|source| Unreadable { kind: "host port list", source })
+    pub fn read(json: &[u8]) -> Result<Option<Self>, ObjectParseError> {
+        serde_json::from_slice(json).map(Some).map_err(|source| ObjectParseError { kind: "host port list", source })
     }
 
     /// Encodes the ports as JSON for the data plane.
@@ -49,18 +49,18 @@ impl HostPorts {
 
     /// Returns whether any port is on a loopback address.
     pub fn is_local(&self) -> bool {
-        self.fronts().keys().any(|frontend| frontend.address.is_loopback())
+        self.frontends().keys().any(|frontend| frontend.address.is_loopback())
     }
 
     /// Returns the frontends and their verdicts.
-    pub(super) fn fronts(&self) -> BTreeMap<Frontend, Verdict> {
+    pub(super) fn frontends(&self) -> BTreeMap<Frontend, Verdict> {
         let mut all = BTreeMap::new();
         for (port, pod) in self.ports.iter().flat_map(|port| self.addresses.iter().map(move |pod| (port, pod))) {
             let family = Family::of(pod);
             let any = [family.unspecified(), Ipv4Addr::LOCALHOST.into()];
-            let asked = port.address.filter(|address| !address.is_unspecified());
-            let asked = asked.map_or_else(|| any.to_vec(), |address| vec![address]);
-            for address in asked.into_iter().filter(|address| Family::of(address) == family) {
+            let host_ips = port.address.filter(|address| !address.is_unspecified());
+            let host_ips = host_ips.map_or_else(|| any.to_vec(), |address| vec![address]);
+            for address in host_ips.into_iter().filter(|address| Family::of(address) == family) {
                 let verdict = Verdict::Serve {
                     endpoints: vec![SocketAddr::new(*pod, port.target)],
                     affinity_seconds: None,

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::program::Element;
+use super::frontend_state::Element;
 
 /// Name prefix of the maps that the packet path fills dynamically.
-const PACKETS_OWN: &str = "affinity";
+const DYNAMIC_MAP_PREFIX: &str = "affinity";
 
 /// The listing cannot be parsed.
 #[derive(Debug, thiserror::Error)]
@@ -17,7 +17,7 @@ pub struct UnreadableListing(#[source] serde_json::Error);
 
 /// Chains and elements in the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Present {
+pub(crate) struct KernelTable {
     /// Chain names.
     pub(crate) chains: BTreeSet<String>,
     /// Set names.
@@ -50,21 +50,21 @@ struct Filled {
     elem: Vec<Value>,
 }
 
-impl Present {
+impl KernelTable {
     /// Parses nft's output.
     pub(super) fn read(json: &[u8]) -> Result<Self, UnreadableListing> {
         let listing: Listing = serde_json::from_slice(json).map_err(UnreadableListing)?;
         let mut present = Self::default();
         for entry in listing.nftables {
             present.chains.extend(entry.chain.map(|chain| chain.name));
-            if let Some(map) = entry.map.filter(|map| !map.name.starts_with(PACKETS_OWN)) {
+            if let Some(map) = entry.map.filter(|map| !map.name.starts_with(DYNAMIC_MAP_PREFIX)) {
                 let pairs = map.elem.iter().filter_map(Value::as_array);
-                let element = |pair: &Vec<Value>| Some((words(pair.first()?), words(pair.get(1)?)));
+                let element = |pair: &Vec<Value>| Some((render(pair.first()?), render(pair.get(1)?)));
                 present.extend(&map.name, pairs.filter_map(element));
             }
             if let Some(set) = entry.set {
                 present.sets.insert(set.name.clone());
-                present.extend(&set.name, set.elem.iter().map(|key| (words(key), String::new())));
+                present.extend(&set.name, set.elem.iter().map(|key| (render(key), String::new())));
             }
         }
         Ok(present)
@@ -77,13 +77,13 @@ impl Present {
 
 /// Renders an expression in the syntax that mesh writes. An unknown expression becomes text that matches no desired
 /// element.
-fn words(expression: &Value) -> String {
+fn render(expression: &Value) -> String {
     match expression {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),
         Value::Object(fields) => match fields.iter().next() {
             Some((name, Value::Array(parts))) if name == "concat" => {
-                parts.iter().map(words).collect::<Vec<_>>().join(" . ")
+                parts.iter().map(render).collect::<Vec<_>>().join(" . ")
             }
             Some((name, target)) if name == "goto" || name == "jump" => {
                 format!("{name} {}", target.get("target").and_then(Value::as_str).unwrap_or_default())
@@ -107,7 +107,7 @@ mod tests {
             {"map": {"name": "refused4", "elem": [[{"concat": ["10.43.0.6", 6, 80]}, {"drop": null}]]}},
             {"map": {"name": "affinity4", "elem": [[{"concat": ["1.2.3.4"]}, 5]]}}, {"map": {"name": "ids4"}},
             {"set": {"name": "addresses4", "elem": ["10.43.0.5"]}}, {"chain": {"name": "serve4_3"}}]}"#;
-        let present = Present::read(json).unwrap();
+        let present = KernelTable::read(json).unwrap();
         let texts = present.elements.iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data));
         assert_eq!(
             texts.collect::<Vec<_>>(),
@@ -119,6 +119,6 @@ mod tests {
             ]
         );
         assert_eq!(present.chains, BTreeSet::from(["serve4_3".to_owned()]));
-        assert!(Present::read(b"{}").is_err());
+        assert!(KernelTable::read(b"{}").is_err());
     }
 }

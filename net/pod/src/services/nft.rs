@@ -17,21 +17,21 @@ use super::batch::Batch;
 use super::chain::header;
 use super::frontend::Family;
 use super::generation::generation;
-use super::listing::{Present, UnreadableListing};
-use super::skeleton::{TABLE, listened, version_chain};
+use super::listing::{KernelTable, UnreadableListing};
+use super::skeleton::{TABLE, listener_match, version_chain};
 use super::table::Table;
 
 /// Timeout for one run. 100,000 elements take two seconds.
-const RUN_LIMIT: Duration = Duration::from_secs(30);
+const RUN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Maximum listing size in bytes, about 500,000 elements.
 const LISTING_LIMIT: u64 = 64 << 20;
 
 /// Maximum stderr output read, in bytes. nft echoes the line that it rejected.
-const COMPLAINT_LIMIT: u64 = 64 << 10;
+const STDERR_LIMIT: u64 = 64 << 10;
 
 /// Maximum length of the reported error message.
-const TOLD_LIMIT: usize = 300;
+const MESSAGE_LIMIT: usize = 300;
 
 /// An error from running nft.
 #[derive(Debug, thiserror::Error)]
@@ -46,13 +46,13 @@ pub enum NftError {
     },
     /// Reading or writing failed.
     #[error("cannot communicate with nft")]
-    Talk(#[source] io::Error),
+    Io(#[source] io::Error),
     /// nft exited with an error.
     #[error("nft failed: {0}")]
-    Refused(String),
+    Failed(String),
     /// nft timed out.
-    #[error("nft did not finish within {RUN_LIMIT:?}")]
-    Late,
+    #[error("nft did not finish within {RUN_TIMEOUT:?}")]
+    Timeout,
     /// nft's output cannot be parsed.
     #[error(transparent)]
     Listing(#[from] UnreadableListing),
@@ -62,9 +62,9 @@ pub enum NftError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Installed {
     /// It existed, and this many elements were changed.
-    Compared(usize),
+    Updated(usize),
     /// It was created, because it was missing or from another version.
-    Made,
+    Created,
 }
 
 /// Runs the `nft` binary.
@@ -88,7 +88,7 @@ impl Nft {
     /// The kernel is unchanged after an [`NftError`].
     pub async fn install(&self, table: &Table) -> Result<Installed, NftError> {
         let (chains, elements) = table.everything();
-        let version = version_chain(table.facts());
+        let version = version_chain(table.node_network());
         if let Some(present) = self.listed(TABLE).await?.filter(|present| present.chains.contains(&version)) {
             let batch = Batch {
                 delete: present.elements.difference(&elements).cloned().collect(),
@@ -97,11 +97,11 @@ impl Nft {
                 withdrawn: Vec::new(),
             };
             self.apply(&batch).await?;
-            return Ok(Installed::Compared(batch.len()));
+            return Ok(Installed::Updated(batch.len()));
         }
         let batch = Batch { chains, add: elements, ..Batch::default() };
-        self.run(&batch.rebuild_text(table.facts())).await?;
-        Ok(Installed::Made)
+        self.run(&batch.rebuild_text(table.node_network())).await?;
+        Ok(Installed::Created)
     }
 
     /// Applies one batch.
@@ -119,26 +119,26 @@ impl Nft {
     ///
     /// # Errors
     /// See [`NftError`].
-    pub async fn is_there(&mut self, table: &Table) -> Result<bool, NftError> {
-        self.has_chain(TABLE, &version_chain(table.facts())).await
+    pub async fn exists(&mut self, table: &Table) -> Result<bool, NftError> {
+        self.has_chain(TABLE, &version_chain(table.node_network())).await
     }
 
     /// Returns whether `table` exists and has `chain`. Runs nft only if the ruleset changed since the last check.
     pub(crate) async fn has_chain(&mut self, table: &str, chain: &str) -> Result<bool, NftError> {
-        let place = format!("{table} {chain}");
-        let now = generation().map(|generation| (place.clone(), generation));
+        let chain_path = format!("{table} {chain}");
+        let now = generation().map(|generation| (chain_path.clone(), generation));
         if now.is_some() && now == self.found {
             return Ok(true);
         }
-        let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(place.split(' ')).collect();
-        let is_there = present(self.start(&arguments, "").await)?.is_some();
-        self.found = now.filter(|_| is_there);
-        Ok(is_there)
+        let arguments: Vec<&str> = ["list", "chain"].into_iter().chain(chain_path.split(' ')).collect();
+        let exists = present(self.start(&arguments, "").await)?.is_some();
+        self.found = now.filter(|_| exists);
+        Ok(exists)
     }
 
     /// Returns whether the kernel can match on listening sockets. This needs a module that some kernels lack.
-    pub async fn knows_listeners(&self) -> bool {
-        let rule = format!("type filter hook prerouting priority 0;\n{} accept", listened());
+    pub async fn supports_socket_match(&self) -> bool {
+        let rule = format!("type filter hook prerouting priority 0;\n{} accept", listener_match());
         let probe = format!("table inet mesh_probe {{\nchain probe {{\n{rule}\n}}\n}}\n");
         // With `-c` the kernel checks the rule without applying it.
         self.start(&["-c", "-f", "-"], &probe).await.is_ok()
@@ -151,16 +151,16 @@ impl Nft {
     /// # Errors
     /// See [`NftError`].
     pub async fn admit_through_docker(&self, table: &Table) -> Result<(), NftError> {
-        for range in &table.facts().all_pods {
+        for range in &table.node_network().all_pods {
             let family = header(Family::of(&range.addr()));
-            let place = [family, "filter", "DOCKER-USER"];
-            let listing = self.start(&[&["-n", "list", "chain"], &place[..]].concat(), "").await;
+            let chain_path = [family, "filter", "DOCKER-USER"];
+            let listing = self.start(&[&["-n", "list", "chain"], &chain_path[..]].concat(), "").await;
             let Some(listing) = present(listing)? else { continue };
             for side in ["saddr", "daddr"] {
                 let rule = format!("{family} {side} {}", range.trunc());
                 if !String::from_utf8_lossy(&listing).contains(&rule) {
                     // Use a counter and no set, so that iptables can also display the rule.
-                    self.run(&format!("insert rule {} {rule} counter accept\n", place.join(" "))).await?;
+                    self.run(&format!("insert rule {} {rule} counter accept\n", chain_path.join(" "))).await?;
                 }
             }
         }
@@ -174,12 +174,12 @@ impl Nft {
     pub async fn leave_docker(&self, all_pods: &[IpNet]) -> Result<(), NftError> {
         for range in all_pods {
             let family = header(Family::of(&range.addr()));
-            let place = [family, "filter", "DOCKER-USER"];
-            let listing = self.start(&[&["-n", "-a", "list", "chain"], &place[..]].concat(), "").await;
+            let chain_path = [family, "filter", "DOCKER-USER"];
+            let listing = self.start(&[&["-n", "-a", "list", "chain"], &chain_path[..]].concat(), "").await;
             let Some(listing) = present(listing)? else { continue };
             for rule in String::from_utf8_lossy(&listing).lines().filter(|rule| is_admission(rule, family, range)) {
                 if let Some((_, handle)) = rule.rsplit_once("# handle ") {
-                    self.run(&format!("delete rule {} handle {handle}\n", place.join(" "))).await?;
+                    self.run(&format!("delete rule {} handle {handle}\n", chain_path.join(" "))).await?;
                 }
             }
         }
@@ -195,10 +195,10 @@ impl Nft {
     }
 
     /// Returns a table's contents, or `None` if it does not exist.
-    pub(crate) async fn listed(&self, table: &str) -> Result<Option<Present>, NftError> {
+    pub(crate) async fn listed(&self, table: &str) -> Result<Option<KernelTable>, NftError> {
         let arguments: Vec<&str> = ["-j", "-nn", "list", "table"].into_iter().chain(table.split(' ')).collect();
         let listing = present(self.start(&arguments, "").await)?;
-        Ok(listing.map(|listing| Present::read(&listing)).transpose()?)
+        Ok(listing.map(|listing| KernelTable::read(&listing)).transpose()?)
     }
 
     /// Runs one transaction.
@@ -219,14 +219,13 @@ impl Nft {
             }
             Ok(())
         };
-        let talk = async {
-            let (_, verdict, complaint) =
-                tokio::try_join!(write, take(stdout, LISTING_LIMIT), take(stderr, COMPLAINT_LIMIT))?;
-            Ok((child.wait().await?, verdict, complaint))
+        let communicate = async {
+            let (_, output, errors) = tokio::try_join!(write, take(stdout, LISTING_LIMIT), take(stderr, STDERR_LIMIT))?;
+            Ok((child.wait().await?, output, errors))
         };
-        let ended = timeout(RUN_LIMIT, talk).await.map_err(|_| NftError::Late)?;
-        let (status, verdict, complaint) = ended.map_err(NftError::Talk)?;
-        if status.success() { Ok(verdict) } else { Err(NftError::Refused(told(&complaint))) }
+        let ended = timeout(RUN_TIMEOUT, communicate).await.map_err(|_| NftError::Timeout)?;
+        let (status, output, errors) = ended.map_err(NftError::Io)?;
+        if status.success() { Ok(output) } else { Err(NftError::Failed(first_error_line(&errors))) }
     }
 }
 
@@ -241,7 +240,7 @@ fn is_admission(rule: &str, family: &str, pods: &IpNet) -> bool {
 fn present<T>(listing: Result<T, NftError>) -> Result<Option<T>, NftError> {
     match listing {
         Ok(listing) => Ok(Some(listing)),
-        Err(NftError::Refused(words)) if words.contains("No such file or directory") => Ok(None),
+        Err(NftError::Failed(message)) if message.contains("No such file or directory") => Ok(None),
         Err(error) => Err(error),
     }
 }
@@ -258,8 +257,8 @@ async fn take(from: Option<impl AsyncRead + Unpin>, limit: u64) -> io::Result<Ve
 }
 
 /// Returns the first line of stderr, which describes the error.
-fn told(complaint: &[u8]) -> String {
-    let text = String::from_utf8_lossy(complaint);
+fn first_error_line(errors: &[u8]) -> String {
+    let text = String::from_utf8_lossy(errors);
     let line = text.lines().find(|line| !line.trim().is_empty()).unwrap_or("no error output");
-    line.chars().take(TOLD_LIMIT).collect()
+    line.chars().take(MESSAGE_LIMIT).collect()
 }

@@ -7,7 +7,8 @@
 
 mod raw;
 
-use std::{fmt, net::IpAddr};
+use std::fmt;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 use raw::{RawEndpoint, RawService, RawSlice};
@@ -65,7 +66,7 @@ impl fmt::Display for ObjectKey {
 /// An object's JSON cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot parse {kind}")]
-pub struct Unreadable {
+pub struct ObjectParseError {
     pub(crate) kind: &'static str,
     pub(crate) source: serde_json::Error,
 }
@@ -156,11 +157,12 @@ impl Service {
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
-        let raw: RawService = serde_json::from_slice(json).map_err(|source| Unreadable { kind: "Service", source })?;
+    pub fn read(json: &[u8]) -> Result<Option<Self>, ObjectParseError> {
+        let raw: RawService =
+            serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "Service", source })?;
         let spec = raw.spec;
         let has_address = !spec.cluster_ip.is_empty() && spec.cluster_ip != NO_ADDRESS;
-        if !has_address || spec.r#type == "ExternalName" || raw.metadata.is_anothers() {
+        if !has_address || spec.r#type == "ExternalName" || raw.metadata.is_ignored() {
             return Ok(None);
         }
         let own = if spec.cluster_ips.is_empty() { vec![spec.cluster_ip] } else { spec.cluster_ips };
@@ -197,16 +199,16 @@ impl Slice {
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Option<Self>, Unreadable> {
+    pub fn read(json: &[u8]) -> Result<Option<Self>, ObjectParseError> {
         let raw = RawSlice::read(json)?;
-        Ok(Some(raw).filter(|raw| !raw.metadata.is_anothers()).and_then(Self::of))
+        Ok(Some(raw).filter(|raw| !raw.metadata.is_ignored()).and_then(Self::of))
     }
 
     /// Like [`Slice::read`], but includes headless Services, for callers that connect to endpoints directly.
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read_any(json: &[u8]) -> Result<Option<Self>, Unreadable> {
+    pub fn read_any(json: &[u8]) -> Result<Option<Self>, ObjectParseError> {
         RawSlice::read(json).map(Self::of)
     }
 

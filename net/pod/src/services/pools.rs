@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::frontend::Family;
-use super::objects::Unreadable;
+use super::objects::ObjectParseError;
 
 /// Sorted, non-overlapping, inclusive address ranges.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,22 +17,22 @@ impl Pools {
     /// Sorts the ranges and merges those that overlap.
     pub fn new(mut ranges: Vec<(IpAddr, IpAddr)>) -> Self {
         ranges.sort();
-        let mut apart: Vec<(IpAddr, IpAddr)> = Vec::new();
+        let mut merged: Vec<(IpAddr, IpAddr)> = Vec::new();
         for (first, last) in ranges {
-            match apart.last_mut().filter(|before| first <= before.1) {
+            match merged.last_mut().filter(|before| first <= before.1) {
                 Some(before) => before.1 = last.max(before.1),
-                None => apart.push((first, last)),
+                None => merged.push((first, last)),
             }
         }
-        Self { ranges: apart }
+        Self { ranges: merged }
     }
 
     /// Parses the output of [`Pools::write`].
     ///
     /// # Errors
     /// Fails if the JSON is malformed.
-    pub fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "list of pools", source })
+    pub fn read(json: &[u8]) -> Result<Self, ObjectParseError> {
+        serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "list of pools", source })
     }
 
     /// Encodes the pools as JSON for the data plane.
@@ -54,9 +54,9 @@ impl Pools {
     /// Renders this family's ranges as an nft set, or returns `None` if there are none.
     pub(super) fn set(&self, family: Family) -> Option<String> {
         let ours = self.ranges.iter().filter(|(first, _)| Family::of(first) == family);
-        let words = ours.map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") });
-        let words: Vec<String> = words.collect();
-        (!words.is_empty()).then(|| format!("{{ {} }}", words.join(", ")))
+        let items = ours.map(|(first, last)| if first == last { first.to_string() } else { format!("{first}-{last}") });
+        let items: Vec<String> = items.collect();
+        (!items.is_empty()).then(|| format!("{{ {} }}", items.join(", ")))
     }
 }
 

@@ -15,13 +15,13 @@ pub struct Proxy {
     pub table: Table,
     nft: Nft,
     /// Whether the kernel is known to match the last batch.
-    known: bool,
+    in_sync: bool,
 }
 
 impl Proxy {
     /// Creates a proxy. The kernel is not changed until the first [`Proxy::sync`].
     pub fn new(table: Table, nft: Nft) -> Self {
-        Self { table, nft, known: false }
+        Self { table, nft, in_sync: false }
     }
 
     /// Applies pending changes and returns the number of changed elements.
@@ -31,31 +31,31 @@ impl Proxy {
     pub async fn sync(&mut self) -> Result<usize, NftError> {
         let started = Instant::now();
         let batch = self.table.batch();
-        if self.known && batch.is_empty() {
+        if self.in_sync && batch.is_empty() {
             return Ok(0);
         }
-        let changed = if self.known {
-            self.known = false;
+        let changed = if self.in_sync {
+            self.in_sync = false;
             self.nft.apply(&batch).await?;
             batch.len()
         } else {
             let changed = match self.nft.install(&self.table).await? {
-                Installed::Made => {
+                Installed::Created => {
                     info!(services = self.table.services(), "created the Services table");
                     self.table.everything().1.len()
                 }
-                Installed::Compared(changed) => changed,
+                Installed::Updated(changed) => changed,
             };
             if let Err(error) = self.nft.admit_through_docker(&self.table).await {
                 warn!(%error, "cannot allow pod traffic in Docker's firewall rules");
             }
             changed
         };
-        self.known = true;
+        self.in_sync = true;
         if !batch.withdrawn().is_empty() {
             let withdrawn = batch.withdrawn().to_vec();
-            let forgotten = tokio::task::spawn_blocking(move || Conntrack::open()?.forget(&withdrawn)).await;
-            match forgotten.map_err(std::io::Error::other).flatten() {
+            let deleted = tokio::task::spawn_blocking(move || Conntrack::open()?.delete_stale(&withdrawn)).await;
+            match deleted.map_err(std::io::Error::other).flatten() {
                 Ok(0) => {}
                 Ok(flows) => debug!(flows, "deleted the conntrack entries of removed UDP endpoints"),
                 Err(error) => warn!(%error, "cannot delete the conntrack entries of removed UDP endpoints"),
@@ -70,10 +70,10 @@ impl Proxy {
     ///
     /// # Errors
     /// See [`NftError`].
-    pub async fn look(&mut self) -> Result<(), NftError> {
-        if self.known && !self.nft.is_there(&self.table).await? {
+    pub async fn verify(&mut self) -> Result<(), NftError> {
+        if self.in_sync && !self.nft.exists(&self.table).await? {
             warn!("the Services table was removed from the kernel; restoring it");
-            self.known = false;
+            self.in_sync = false;
         }
         Ok(())
     }
@@ -83,7 +83,7 @@ impl Proxy {
     /// # Errors
     /// See [`NftError`].
     pub async fn remove(&mut self) -> Result<(), NftError> {
-        self.known = false;
+        self.in_sync = false;
         self.nft.remove().await
     }
 }

@@ -8,11 +8,11 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use net_cluster::key::sha256;
 
-use super::chain::{MASQUERADE_MARK, Serve, digit, front_of, header};
+use super::chain::{MASQUERADE_MARK, Serve, digit, frontend_key, header};
 use super::frontend::Family;
 use super::pools::Pools;
-use net_cluster::key::sha256;
 
 /// The table, in the node's own network namespace.
 pub(super) const TABLE: &str = "inet mesh";
@@ -29,7 +29,7 @@ pub const PROXY_MARK: u32 = 0x4d48_0000;
 
 /// The node's network configuration, from which the static parts of the nftables tables are built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Facts {
+pub struct NodeNetwork {
     /// This node's pod CIDRs, one per IP family.
     pub own_pods: Vec<IpNet>,
     /// The cluster's pod CIDRs.
@@ -43,17 +43,17 @@ pub struct Facts {
     /// The load balancer address pools.
     pub pools: Pools,
     /// Whether the kernel can match on listening sockets ([`super::Nft::supports_socket_match`]).
-    pub knows_listeners: bool,
+    pub supports_socket_match: bool,
 }
 
-impl Facts {
+impl NodeNetwork {
     pub(super) fn is_own_pod(&self, ip: &IpAddr) -> bool {
         self.own_pods.iter().any(|range| range.contains(ip))
     }
 }
 
 /// Returns a chain name that hashes the static part, to detect a table from another version or configuration.
-pub(super) fn version_chain(facts: &Facts) -> String {
+pub(super) fn version_chain(node_network: &NodeNetwork) -> String {
     let chain = |(family, affinity_seconds)| Serve {
         family,
         node_port: true,
@@ -65,12 +65,12 @@ pub(super) fn version_chain(facts: &Facts) -> String {
     let kinds = Family::ALL.iter().flat_map(|family| [(*family, None), (*family, Some(1))]);
     let chains: Vec<_> = kinds.flat_map(|kind| chain(kind).rules()).collect();
     let chains = chains.join("\n");
-    let digest = sha256(&[text(facts).as_bytes(), chains.as_bytes()]);
+    let digest = sha256(&[text(node_network).as_bytes(), chains.as_bytes()]);
     digest.iter().take(8).fold("version_".to_owned(), |name, byte| name + &format!("{byte:02x}"))
 }
 
 /// Renders the static part for an empty table.
-pub(super) fn text(facts: &Facts) -> String {
+pub(super) fn text(node_network: &NodeNetwork) -> String {
     let mut out = String::new();
     for family in Family::ALL {
         sets(&mut out, family);
@@ -93,7 +93,7 @@ pub(super) fn text(facts: &Facts) -> String {
     chain(&mut out, "spared", "", both(&|family| lookups(family, "spared")));
     chain(&mut out, "inside", "", both(&|family| lookups(family, "inside")));
     let from_here = |to: &str| {
-        let pods = Family::ALL.iter().filter_map(|one| Some((header(*one), ranges(&facts.own_pods, *one)?)));
+        let pods = Family::ALL.iter().filter_map(|one| Some((header(*one), ranges(&node_network.own_pods, *one)?)));
         let pods = pods.map(|(ip, own)| format!("{ip} saddr {own} jump {to}"));
         pods.chain([format!("fib saddr type local jump {to}")]).collect::<Vec<_>>()
     };
@@ -112,19 +112,24 @@ pub(super) fn text(facts: &Facts) -> String {
         let at = |kind: &str, priority: i32| format!("type {kind} hook {hook} priority {priority}; policy accept;");
         // A pod link has `route_localnet` set if the pod has a loopback host port. Drop other traffic to loopback
         // addresses.
-        let strangers = (hook == "prerouting").then_some("iifname != lo ip daddr 127.0.0.0/8 drop");
+        let martians = (hook == "prerouting").then_some("iifname != lo ip daddr 127.0.0.0/8 drop");
         // Skip the socket match on output, where it would find the sender's socket instead of the listener.
         let owned: Vec<String> =
-            if hook == "prerouting" { both(&|family| listeners(facts, family)) } else { Vec::new() };
+            if hook == "prerouting" { both(&|family| listeners(node_network, family)) } else { Vec::new() };
         let rules = |own: Vec<String>, last: &str| [owned.clone(), own, vec![last.to_owned()]].concat();
-        let refused = strangers.into_iter().map(str::to_owned).collect::<Vec<_>>();
+        let refused = martians.into_iter().map(str::to_owned).collect::<Vec<_>>();
         chain(&mut out, &format!("{word}_refused"), &at("filter", -110), rules(refused, "ct state new jump refused"));
-        let echoes = both(&|family| echoes(facts, family));
+        let echoes = both(&|family| echoes(node_network, family));
         chain(&mut out, &format!("{word}_services"), &at("nat", -100), rules(echoes, "jump services"));
-        chain(&mut out, &format!("{word}_unserved"), &at("filter", -90), both(&|family| left_over(facts, family)));
+        chain(
+            &mut out,
+            &format!("{word}_unserved"),
+            &at("filter", -90),
+            both(&|family| unserved_rules(node_network, family)),
+        );
     }
     let hook = "type nat hook postrouting priority 100; policy accept;";
-    chain(&mut out, "leaving", hook, both(&|family| sources(facts, family)));
+    chain(&mut out, "leaving", hook, both(&|family| snat_rules(node_network, family)));
     out
 }
 
@@ -167,56 +172,57 @@ fn lookups(family: Family, map: &str) -> Vec<String> {
     };
     let map = format!("vmap @{map}{}", digit(family));
     vec![
-        format!("{} {map}", front_of(family, false)),
-        format!("fib daddr type local {loopback} {} {map}", front_of(family, true)),
+        format!("{} {map}", frontend_key(family, false)),
+        format!("fib daddr type local {loopback} {} {map}", frontend_key(family, true)),
     ]
 }
 
-fn left_over(facts: &Facts, family: Family) -> Vec<String> {
-    let ranges = ranges(&facts.services, family);
+fn unserved_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
+    let ranges = ranges(&node_network.services, family);
     let services = ranges.map(|range| format!("ct state new {} daddr {range} jump unserved", header(family)));
-    let balancers = in_pools(facts, family).map(|those| format!("ct state new {those} goto refuse"));
+    let balancers = in_pools(node_network, family).map(|those| format!("ct state new {those} goto refuse"));
     services.into_iter().chain(balancers).collect()
 }
 
 /// Matches packets for a load balancer address that is in use.
-fn in_pools(facts: &Facts, family: Family) -> Option<String> {
+fn in_pools(node_network: &NodeNetwork, family: Family) -> Option<String> {
     let (ip, digit) = (header(family), digit(family));
-    Some(format!("{ip} daddr {} {ip} daddr @addresses{digit}", facts.pools.set(family)?))
+    Some(format!("{ip} daddr {} {ip} daddr @addresses{digit}", node_network.pools.set(family)?))
 }
 
 /// Makes this machine answer pings to load balancer addresses.
-fn echoes(facts: &Facts, family: Family) -> Vec<String> {
+fn echoes(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let kind = match family {
         Family::V4 => "icmp type echo-request",
         Family::V6 => "icmpv6 type echo-request",
     };
-    in_pools(facts, family).map(|those| format!("{kind} {those} redirect")).into_iter().collect()
+    in_pools(node_network, family).map(|those| format!("{kind} {those} redirect")).into_iter().collect()
 }
 
 /// If a load balancer uses the node's own address, a port with a local listener stays with that listener, so that
 /// administrators cannot lock themselves out. The ingress proxy is the exception. See [`PROXY_MARK`].
-fn listeners(facts: &Facts, family: Family) -> Vec<String> {
-    let front = front_of(family, false);
-    let rule = format!("{front} @balanced{} fib daddr type local {} accept", digit(family), listened());
-    if facts.knows_listeners { vec![rule] } else { Vec::new() }
+fn listeners(node_network: &NodeNetwork, family: Family) -> Vec<String> {
+    let front = frontend_key(family, false);
+    let rule = format!("{front} @balanced{} fib daddr type local {} accept", digit(family), listener_match());
+    if node_network.supports_socket_match { vec![rule] } else { Vec::new() }
 }
 
 /// Matches packets for a port on which a process other than the ingress proxy listens.
-pub(super) fn listened() -> String {
+pub(super) fn listener_match() -> String {
     format!("socket transparent {{ 0, 1 }} socket mark != {PROXY_MARK}")
 }
 
 /// Returns the SNAT rules, in order: NodePort traffic to pods and to other destinations, hairpin traffic, non-pod
 /// traffic to pods, and pod traffic that leaves the cluster.
-fn sources(facts: &Facts, family: Family) -> Vec<String> {
+fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     let (ip, digit) = (header(family), digit(family));
-    let overlay = facts.overlay.iter().find(|one| Family::of(one) == family);
-    let own = ranges(&facts.own_pods, family);
-    let (Some(overlay), Some(own), Some(all)) = (overlay, own, ranges(&facts.all_pods, family)) else {
+    let overlay = node_network.overlay.iter().find(|one| Family::of(one) == family);
+    let own = ranges(&node_network.own_pods, family);
+    let (Some(overlay), Some(own), Some(all)) = (overlay, own, ranges(&node_network.all_pods, family)) else {
         return Vec::new();
     };
-    let services = ranges(&facts.services, family).map(|range| format!("{ip} daddr != {range} ")).unwrap_or_default();
+    let services =
+        ranges(&node_network.services, family).map(|range| format!("{ip} daddr != {range} ")).unwrap_or_default();
     let translate = format!("snat {ip} to {overlay}");
     let family_of = match family {
         Family::V4 => "meta nfproto ipv4",

@@ -10,11 +10,11 @@ use super::batch::{Batch, Withdrawn};
 use super::chain::Chain;
 use super::choose::Topology;
 use super::frontend::{Frontend, Verdict, to_proxy, verdicts};
+use super::frontend_state::{Element, FrontendState, SharedElement};
 use super::host_ports::HostPorts;
 use super::objects::{Endpoint, ObjectKey, Protocol, Service, Slice};
-use super::program::{Element, Program, Shared};
-use super::skeleton::Facts;
-use crate::announce::Wanted;
+use super::skeleton::NodeNetwork;
+use crate::announce::ServiceAddress;
 
 /// The standard DNS port.
 const DNS_PORT: u16 = 53;
@@ -31,8 +31,8 @@ enum Owner {
 /// The desired frontends for Services, host ports and cluster DNS.
 #[derive(Debug)]
 pub struct Table {
-    facts: Facts,
-    around: Topology,
+    node_network: NodeNetwork,
+    topology: Topology,
     services: BTreeMap<ObjectKey, Service>,
     slices: BTreeMap<ObjectKey, Slice>,
     slices_of: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
@@ -40,26 +40,26 @@ pub struct Table {
     /// The DNS server's port, if it is not the standard one.
     dns_port: Option<u16>,
     changed: BTreeSet<Owner>,
-    wanted: BTreeMap<Owner, BTreeMap<Frontend, Verdict>>,
+    desired: BTreeMap<Owner, BTreeMap<Frontend, Verdict>>,
     claims: BTreeMap<Frontend, BTreeSet<Owner>>,
-    installed: BTreeMap<Frontend, Program>,
-    shared: BTreeMap<Shared, usize>,
+    installed: BTreeMap<Frontend, FrontendState>,
+    shared: BTreeMap<SharedElement, usize>,
     chains: BTreeSet<Chain>,
 }
 
 impl Table {
     /// Creates a table without Services.
-    pub fn new(facts: Facts, around: Topology) -> Self {
+    pub fn new(node_network: NodeNetwork, topology: Topology) -> Self {
         Self {
-            facts,
-            around,
+            node_network,
+            topology,
             services: BTreeMap::new(),
             slices: BTreeMap::new(),
             slices_of: BTreeMap::new(),
             pods: BTreeMap::new(),
             dns_port: None,
             changed: BTreeSet::new(),
-            wanted: BTreeMap::new(),
+            desired: BTreeMap::new(),
             claims: BTreeMap::new(),
             installed: BTreeMap::new(),
             shared: BTreeMap::new(),
@@ -110,7 +110,7 @@ impl Table {
     }
 
     fn endpoints_here(&self, key: &ObjectKey) -> usize {
-        let here = self.ready(key).filter(|one| one.node.as_ref() == Some(&self.around.node));
+        let here = self.ready(key).filter(|one| one.node.as_ref() == Some(&self.topology.node));
         here.map(|one| one.address).collect::<BTreeSet<_>>().len()
     }
 
@@ -121,18 +121,18 @@ impl Table {
 
     /// Returns the pool addresses that Services use, and the nodes that may announce each. With
     /// `externalTrafficPolicy: Local`, those are the nodes with endpoints.
-    pub fn announced(&self) -> Vec<Wanted> {
+    pub fn announced(&self) -> Vec<ServiceAddress> {
         let mut all: BTreeMap<IpAddr, Option<BTreeSet<String>>> = BTreeMap::new();
         for (key, service) in self.services.iter().filter(|(_, service)| !service.balancer_ips.is_empty()) {
             let nodes = || self.ready(key).filter_map(|one| one.node.clone()).collect::<BTreeSet<_>>();
             let nodes = service.external_local.then(nodes);
-            for ip in service.balancer_ips.iter().filter(|ip| self.facts.pools.contains(**ip)) {
+            for ip in service.balancer_ips.iter().filter(|ip| self.node_network.pools.contains(**ip)) {
                 let known = all.entry(*ip).or_default();
                 // `Local` Services that share an address have the same endpoints.
                 *known = known.take().or_else(|| nodes.clone());
             }
         }
-        all.into_iter().map(|(address, nodes)| Wanted { address, nodes }).collect()
+        all.into_iter().map(|(address, nodes)| ServiceAddress { address, nodes }).collect()
     }
 
     /// The load balancer addresses that lead to a node's own ingress proxy.
@@ -168,8 +168,8 @@ impl Table {
 
     /// Sets the names of the unreachable nodes. This recomputes every Service, but few of them change.
     pub fn set_dead(&mut self, dead: BTreeSet<String>) {
-        if self.around.dead != dead {
-            self.around.dead = dead;
+        if self.topology.dead != dead {
+            self.topology.dead = dead;
             self.changed.extend(self.services.keys().cloned().map(Owner::Service));
         }
     }
@@ -193,8 +193,8 @@ impl Table {
     }
 
     /// Returns the configuration that the static part is built from.
-    pub fn facts(&self) -> &Facts {
-        &self.facts
+    pub fn node_network(&self) -> &NodeNetwork {
+        &self.node_network
     }
 
     /// Returns all changes since the last call.
@@ -213,28 +213,28 @@ impl Table {
     /// Returns all chains and elements that the kernel should have.
     pub(super) fn everything(&self) -> (BTreeSet<Chain>, BTreeSet<Element>) {
         let programs = self.installed.iter().flat_map(|(frontend, program)| program.elements(frontend));
-        let shared = self.shared.keys().map(Shared::element);
+        let shared = self.shared.keys().map(SharedElement::element);
         (self.chains.clone(), programs.chain(shared).collect())
     }
 
     /// Recomputes an owner's frontends and returns those that may have changed.
     fn claim(&mut self, owner: Owner) -> BTreeSet<Frontend> {
         let mut now = match &owner {
-            Owner::Node => self.own_fronts(),
-            Owner::Service(key) => self.fronts_of(key),
-            Owner::Pod(key) => self.pods.get(key).map(HostPorts::fronts).unwrap_or_default(),
+            Owner::Node => self.dns_frontends(),
+            Owner::Service(key) => self.service_frontends(key),
+            Owner::Pod(key) => self.pods.get(key).map(HostPorts::frontends).unwrap_or_default(),
         };
         if owner != Owner::Node {
-            now.retain(|frontend, _| !self.facts.own_services.contains(&frontend.address));
+            now.retain(|frontend, _| !self.node_network.own_services.contains(&frontend.address));
         }
-        let before = self.wanted.remove(&owner).unwrap_or_default();
-        let concerned = before
+        let before = self.desired.remove(&owner).unwrap_or_default();
+        let affected = before
             .iter()
             .filter(|(frontend, verdict)| now.get(frontend) != Some(verdict))
             .map(|(frontend, _)| *frontend);
-        let mut concerned: BTreeSet<Frontend> = concerned.collect();
-        concerned.extend(now.keys().filter(|frontend| !before.contains_key(frontend)));
-        for frontend in &concerned {
+        let mut affected: BTreeSet<Frontend> = affected.collect();
+        affected.extend(now.keys().filter(|frontend| !before.contains_key(frontend)));
+        for frontend in &affected {
             let claims = self.claims.entry(*frontend).or_default();
             if now.contains_key(frontend) {
                 claims.insert(owner.clone());
@@ -246,28 +246,28 @@ impl Table {
             }
         }
         if !now.is_empty() {
-            self.wanted.insert(owner, now);
+            self.desired.insert(owner, now);
         }
-        concerned
+        affected
     }
 
-    fn fronts_of(&self, key: &ObjectKey) -> BTreeMap<Frontend, Verdict> {
+    fn service_frontends(&self, key: &ObjectKey) -> BTreeMap<Frontend, Verdict> {
         let slices: Vec<&Slice> =
             self.slices_of.get(key).into_iter().flatten().filter_map(|key| self.slices.get(key)).collect();
         match self.services.get(key) {
-            Some(service) if service.is_gateway => to_proxy(service, &self.facts.overlay),
-            Some(service) => verdicts(service, &slices, &self.around),
+            Some(service) if service.is_gateway => to_proxy(service, &self.node_network.overlay),
+            Some(service) => verdicts(service, &slices, &self.topology),
             None => BTreeMap::new(),
         }
     }
 
-    fn own_fronts(&self) -> BTreeMap<Frontend, Verdict> {
+    fn dns_frontends(&self) -> BTreeMap<Frontend, Verdict> {
         let front = |ip: &IpAddr, protocol, port| {
             let endpoints = vec![SocketAddr::new(*ip, port)];
             let verdict = Verdict::Serve { endpoints, affinity_seconds: None, masquerade: false, clients: Vec::new() };
             (Frontend::new(*ip, protocol, DNS_PORT), verdict)
         };
-        let addresses = self.facts.own_services.iter().filter_map(|ip| Some((ip, self.dns_port?)));
+        let addresses = self.node_network.own_services.iter().filter_map(|ip| Some((ip, self.dns_port?)));
         addresses
             .flat_map(|(ip, port)| [Protocol::Udp, Protocol::Tcp].map(|protocol| front(ip, protocol, port)))
             .collect()
@@ -275,7 +275,7 @@ impl Table {
 
     fn install(&mut self, frontend: Frontend, batch: &mut Batch) {
         let owner = self.claims.get(&frontend).and_then(BTreeSet::first);
-        let verdict = owner.and_then(|owner| self.wanted.get(owner)?.get(&frontend));
+        let verdict = owner.and_then(|owner| self.desired.get(owner)?.get(&frontend));
         let before = self.installed.remove(&frontend);
         let balanced = match owner {
             Some(Owner::Service(key)) => {
@@ -283,8 +283,9 @@ impl Table {
             }
             _ => false,
         };
-        let after = verdict.map(|verdict| Program::next(before.as_ref(), verdict, balanced));
-        let elements = |program: &Option<Program>| program.iter().flat_map(|one| one.elements(&frontend)).collect();
+        let after = verdict.map(|verdict| FrontendState::next(before.as_ref(), verdict, balanced));
+        let elements =
+            |program: &Option<FrontendState>| program.iter().flat_map(|one| one.elements(&frontend)).collect();
         batch.replace(elements(&before), elements(&after));
         self.share(&frontend, before.as_ref(), after.as_ref(), batch);
         for chain in after.iter().flat_map(|program| program.chains(&frontend)) {
@@ -299,10 +300,16 @@ impl Table {
     }
 
     /// Updates the reference counts of shared elements.
-    fn share(&mut self, frontend: &Frontend, before: Option<&Program>, after: Option<&Program>, batch: &mut Batch) {
-        let facts = &self.facts;
-        let of = |program: Option<&Program>| {
-            let all = program.map(|program| program.shared(frontend, |ip| facts.is_own_pod(ip)));
+    fn share(
+        &mut self,
+        frontend: &Frontend,
+        before: Option<&FrontendState>,
+        after: Option<&FrontendState>,
+        batch: &mut Batch,
+    ) {
+        let node_network = &self.node_network;
+        let of = |program: Option<&FrontendState>| {
+            let all = program.map(|program| program.shared(frontend, |ip| node_network.is_own_pod(ip)));
             all.unwrap_or_default()
         };
         for new in of(after) {
@@ -325,7 +332,7 @@ impl Table {
 
 /// Returns a UDP frontend that needs conntrack cleanup. Either it lost an endpoint, or it is new and earlier packets
 /// may have gone elsewhere.
-fn withdrawn(frontend: Frontend, before: Option<&Program>, after: Option<&Program>) -> Option<Withdrawn> {
+fn withdrawn(frontend: Frontend, before: Option<&FrontendState>, after: Option<&FrontendState>) -> Option<Withdrawn> {
     let keep: BTreeSet<_> = after.iter().flat_map(|program| program.endpoints()).collect();
     let lost = before.is_none_or(|program| program.endpoints().any(|endpoint| !keep.contains(&endpoint)));
     (frontend.protocol == Protocol::Udp && lost && !frontend.inside).then_some(Withdrawn { frontend, keep })

@@ -1,6 +1,6 @@
 //! Tests the table's transactions. `kernel.rs` tests their effect in the kernel.
 
-mod doors;
+mod external;
 mod kernel;
 pub(crate) mod lab;
 
@@ -10,20 +10,20 @@ use serde_json::{Value, json};
 
 use super::*;
 
-pub(crate) fn facts() -> Facts {
+pub(crate) fn node_network() -> NodeNetwork {
     let ranges = |texts: [&str; 2]| texts.map(|text| text.parse().unwrap()).to_vec();
-    Facts {
+    NodeNetwork {
         own_pods: ranges(["10.42.0.0/24", "fd42:1::/64"]),
         all_pods: ranges(["10.42.0.0/16", "fd42::/16"]),
         services: ranges(["10.43.0.0/16", "fd43::/112"]),
         overlay: vec!["10.42.0.1".parse().unwrap(), "fd42:1::1".parse().unwrap()],
         own_services: vec!["10.43.0.10".parse().unwrap()],
         pools: Pools::new(vec![("198.51.100.200".parse().unwrap(), "198.51.100.250".parse().unwrap())]),
-        knows_listeners: true,
+        supports_socket_match: true,
     }
 }
 
-pub(crate) fn around() -> Topology {
+pub(crate) fn topology() -> Topology {
     Topology { node: "n1".into(), ..Topology::default() }
 }
 
@@ -59,7 +59,7 @@ fn pods(hosts: &[u8]) -> Vec<(String, &'static str)> {
 }
 
 fn table() -> Table {
-    let mut table = Table::new(facts(), around());
+    let mut table = Table::new(node_network(), topology());
     table.set_service(key("web"), service("10.43.0.5", &json!({})));
     table.set_slice(key("web-1"), slice("web", "TCP", 8080, &pods(&[2, 3, 4])));
     table
@@ -170,7 +170,7 @@ fn endpoints_on_a_dead_node_are_withdrawn_and_come_back() {
 
 #[test]
 fn udp_frontend_reports_remaining_endpoints() {
-    let mut table = Table::new(facts(), around());
+    let mut table = Table::new(node_network(), topology());
     table.set_service(key("dns"), service("10.43.0.6", &json!({ "ports": [{ "port": 53, "protocol": "UDP" }] })));
     table.set_slice(key("dns-1"), slice("dns", "UDP", 53, &pods(&[2, 3])));
     table.batch();

@@ -1,18 +1,14 @@
 //! Simulates machines as linked network namespaces, for tests that require root.
 
-use std::{
-    io::{self, Read, Write},
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket},
-    path::Path,
-    time::Duration,
-};
+use std::io::{self, Read, Write};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
+use std::time::Duration;
 
 use ipnet::IpNet;
 
-use crate::{
-    netlink::{LOOPBACK, Netlink, Route, Target, Veth},
-    netns::{self, Namespace},
-};
+use crate::netlink::{LOOPBACK, Netlink, Route, Target, Veth};
+use crate::netns::{self, Namespace};
 
 /// A local packet takes less than a millisecond, so after this long it is considered lost.
 pub(crate) const PACKET_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -27,7 +23,7 @@ impl Machine {
     /// Creates a machine that has only `lo`. Call it on the test's own thread.
     pub(crate) fn new() -> Self {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to create network namespaces");
-        let namespace = netns::apart(|| {
+        let namespace = netns::run_on_new_thread(|| {
             nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
             Netlink::open()?.set_up(LOOPBACK, None)?;
             Namespace::current()
@@ -47,7 +43,7 @@ impl Machine {
 
     /// Runs a fallible `job` in the namespace.
     pub(crate) fn attempt<T: Send>(&self, job: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        netns::apart(|| {
+        netns::run_on_new_thread(|| {
             self.0.enter()?;
             job()
         })
@@ -56,8 +52,8 @@ impl Machine {
     /// Connects two machines with a veth pair and assigns these addresses.
     pub(crate) fn connect(&self, other: &Self, mtu: u32, here: &[&str], there: &[&str]) {
         let ends = Veth {
-            here: ("up0", [2, 0, 0, 0, 0, 1]),
-            there: ("up0", [2, 0, 0, 0, 0, 2]),
+            local: ("up0", [2, 0, 0, 0, 0, 1]),
+            peer: ("up0", [2, 0, 0, 0, 0, 2]),
             namespace: other.0.as_fd(),
             mtu,
         };

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use cluster::{Dice, Direction, Sandbox, eventually};
+use cluster::{Direction, Sandbox, SeededRng, eventually};
 
 /// How long the nodes may take to elect a leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(60);
@@ -17,7 +17,7 @@ pub(crate) struct Fault {
     pub(crate) name: &'static str,
     /// Whether the time to the next write is recorded as a failover time.
     pub(crate) is_failover: bool,
-    pub(crate) run: fn(&Sandbox, &mut Dice, &mut NextWrite<'_>) -> Result<()>,
+    pub(crate) run: fn(&Sandbox, &mut SeededRng, &mut NextWrite<'_>) -> Result<()>,
 }
 
 /// The only fault that loses the quorum, until it first waits for a write.
@@ -29,96 +29,94 @@ pub(crate) const FAULTS: &[Fault] = &[
     Fault {
         name: "leader powered off",
         is_failover: false,
-        run: |sandbox, dice, next| power(sandbox, &leader(sandbox)?, dice, next),
+        run: |sandbox, rng, next| power(sandbox, &leader(sandbox)?, rng, next),
     },
     Fault {
         name: "node powered off",
         is_failover: false,
-        run: |sandbox, dice, next| power(sandbox, &any(sandbox, dice), dice, next),
+        run: |sandbox, rng, next| power(sandbox, &any(sandbox, rng), rng, next),
     },
     Fault {
         name: "leader paused",
         is_failover: false,
-        run: |sandbox, dice, next| pause(sandbox, &leader(sandbox)?, dice, next),
+        run: |sandbox, rng, next| pause(sandbox, &leader(sandbox)?, rng, next),
     },
     Fault {
         name: "node paused",
         is_failover: false,
-        run: |sandbox, dice, next| pause(sandbox, &any(sandbox, dice), dice, next),
+        run: |sandbox, rng, next| pause(sandbox, &any(sandbox, rng), rng, next),
     },
     Fault {
         name: "leader partitioned",
         is_failover: false,
-        run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::Both, dice, next),
+        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::Both, rng, next),
     },
     Fault {
         name: "leader cannot receive",
         is_failover: false,
-        run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::In, dice, next),
+        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::In, rng, next),
     },
     Fault {
         name: "leader cannot send",
         is_failover: false,
-        run: |sandbox, dice, next| cut(sandbox, &leader(sandbox)?, Direction::Out, dice, next),
+        run: |sandbox, rng, next| cut(sandbox, &leader(sandbox)?, Direction::Out, rng, next),
     },
     Fault {
         name: "node partitioned",
         is_failover: false,
-        run: |sandbox, dice, next| cut(sandbox, &any(sandbox, dice), Direction::Both, dice, next),
+        run: |sandbox, rng, next| cut(sandbox, &any(sandbox, rng), Direction::Both, rng, next),
     },
     Fault { name: "link between two nodes cut", is_failover: false, run: partial },
     Fault { name: "packet loss", is_failover: false, run: loss },
     Fault {
         name: "containerd killed",
         is_failover: false,
-        run: |sandbox, dice, next| part(sandbox, "containerd", dice, next),
+        run: |sandbox, rng, next| part(sandbox, "containerd", rng, next),
     },
     Fault {
         name: "data plane killed",
         is_failover: false,
-        run: |sandbox, dice, next| part(sandbox, "dataplane", dice, next),
+        run: |sandbox, rng, next| part(sandbox, "dataplane", rng, next),
     },
     Fault { name: "clock skew", is_failover: false, run: clock_off },
     Fault {
         name: "leader 300 ms away",
         is_failover: false,
-        run: |sandbox, dice, next| chaos(sandbox, &[format!("delay {} --by 150ms", leader(sandbox)?)], dice, next),
+        run: |sandbox, rng, next| chaos(sandbox, &[format!("delay {} --by 150ms", leader(sandbox)?)], rng, next),
     },
     Fault {
         name: "all nodes 300 ms apart",
         is_failover: false,
-        run: |sandbox, dice, next| {
+        run: |sandbox, rng, next| {
             let commands: Vec<_> =
                 sandbox.names().iter().map(|node| format!("delay {node} --by 150ms --one-way out")).collect();
-            chaos(sandbox, &commands, dice, next)
+            chaos(sandbox, &commands, rng, next)
         },
     },
     Fault {
         name: "leader on a 1 Mbit/s link",
         is_failover: false,
-        run: |sandbox, dice, next| {
-            chaos(sandbox, &[format!("bandwidth {} --rate 1mbit", leader(sandbox)?)], dice, next)
-        },
+        run: |sandbox, rng, next| chaos(sandbox, &[format!("bandwidth {} --rate 1mbit", leader(sandbox)?)], rng, next),
     },
     Fault {
         name: "leader changes address",
         is_failover: false,
-        run: |sandbox, dice, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], dice, next),
+        run: |sandbox, rng, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], rng, next),
     },
     Fault {
         name: "two nodes change addresses",
         is_failover: false,
-        run: |sandbox, dice, next| {
-            let first = any(sandbox, dice);
-            let second = dice.one(&others(sandbox, &first)).clone();
-            chaos(sandbox, &[first, second].map(|node| format!("readdress {node}")), dice, next)
+        run: |sandbox, rng, next| {
+            let first = any(sandbox, rng);
+            let second = rng.pick(&others(sandbox, &first)).clone();
+            chaos(sandbox, &[first, second].map(|node| format!("readdress {node}")), rng, next)
         },
     },
     Fault { name: ALL_OFF, is_failover: false, run: all_off },
 ];
 
-fn any(sandbox: &Sandbox, dice: &mut Dice) -> String {
-    dice.one(&sandbox.names()).clone()
+fn any(sandbox: &Sandbox, rng: &mut SeededRng) -> String {
+    rng.pick(&sandbox.names()).clone()
 }
 
 fn leader(sandbox: &Sandbox) -> Result<String> {
@@ -132,12 +130,12 @@ fn others(sandbox: &Sandbox, node: &str) -> Vec<String> {
 }
 
 /// Lets a fault last from 5 to 20 s.
-fn hold(dice: &mut Dice) {
+fn hold(rng: &mut SeededRng) {
     // awaited: the duration of the fault
-    std::thread::sleep(Duration::from_secs(5 + dice.below(16)));
+    std::thread::sleep(Duration::from_secs(5 + rng.below(16)));
 }
 
-fn kill_leader(sandbox: &Sandbox, _: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn kill_leader(sandbox: &Sandbox, _: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let node = leader(sandbox)?;
     let since = Instant::now();
     sandbox.control_kill(&node)?;
@@ -145,87 +143,93 @@ fn kill_leader(sandbox: &Sandbox, _: &mut Dice, next: &mut NextWrite<'_>) -> Res
     sandbox.dev(&format!("start {node}")).map(drop)
 }
 
-fn power(sandbox: &Sandbox, node: &str, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn power(sandbox: &Sandbox, node: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     sandbox.dev(&format!("kill {node}"))?;
     next(Instant::now())?;
-    hold(dice);
+    hold(rng);
     sandbox.dev(&format!("start {node}"))?;
     next(Instant::now())
 }
 
-fn pause(sandbox: &Sandbox, node: &str, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn pause(sandbox: &Sandbox, node: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     sandbox.pause(node)?;
     let served = next(Instant::now());
-    hold(dice);
+    hold(rng);
     sandbox.resume(node)?;
     served.and_then(|()| next(Instant::now()))
 }
 
-fn cut(sandbox: &Sandbox, node: &str, direction: Direction, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn cut(
+    sandbox: &Sandbox,
+    node: &str,
+    direction: Direction,
+    rng: &mut SeededRng,
+    next: &mut NextWrite<'_>,
+) -> Result<()> {
     sandbox.cut(node, &others(sandbox, node), direction)?;
     let served = next(Instant::now());
-    hold(dice);
-    sandbox.mend()?;
+    hold(rng);
+    sandbox.heal()?;
     served.and_then(|()| next(Instant::now()))
 }
 
 /// Cuts the link between two nodes. All other nodes can reach both.
-fn partial(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn partial(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let node = leader(sandbox)?;
-    let other = dice.one(&others(sandbox, &node)).clone();
+    let other = rng.pick(&others(sandbox, &node)).clone();
     sandbox.cut(&node, &[other], Direction::Both)?;
     let served = next(Instant::now());
-    hold(dice);
-    sandbox.mend()?;
+    hold(rng);
+    sandbox.heal()?;
     served.and_then(|()| next(Instant::now()))
 }
 
-fn loss(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn loss(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let names = sandbox.names();
     names.iter().try_for_each(|node| sandbox.lose(node, 5))?;
-    hold(dice);
+    hold(rng);
     let served = next(Instant::now());
-    sandbox.mend()?;
+    sandbox.heal()?;
     served
 }
 
-fn part(sandbox: &Sandbox, part: &str, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = any(sandbox, dice);
+fn part(sandbox: &Sandbox, part: &str, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
+    let node = any(sandbox, rng);
     sandbox.dev(&format!("kill {node} --only {part}"))?;
     next(Instant::now())?;
-    hold(dice);
+    hold(rng);
     sandbox.dev(&format!("start {node}")).map(drop)
 }
 
 /// Sets a random node's clock ten minutes ahead or behind.
-fn clock_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
-    let node = any(sandbox, dice);
-    sandbox.chaos(&format!("clock {node} --by {}", dice.one(&["10m", "-10m"])))?;
-    hold(dice);
+fn clock_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
+    let node = any(sandbox, rng);
+    sandbox.chaos(&format!("clock {node} --by {}", rng.pick(&["10m", "-10m"])))?;
+    hold(rng);
     let served = next(Instant::now());
     sandbox.chaos("heal")?;
     served
 }
 
 /// Runs these commands of `mesh chaos`, requires a write while the faults last, and another one after healing them.
-fn chaos(sandbox: &Sandbox, commands: &[String], dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn chaos(sandbox: &Sandbox, commands: &[String], rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let served = commands.iter().try_for_each(|command| sandbox.chaos(command).map(drop)).and_then(|()| {
-        hold(dice);
+        hold(rng);
         next(Instant::now())
     });
     sandbox.chaos("heal")?;
     served.and_then(|()| next(Instant::now()))
 }
 
-fn all_off(sandbox: &Sandbox, dice: &mut Dice, next: &mut NextWrite<'_>) -> Result<()> {
+fn all_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     for node in sandbox.names() {
         sandbox.dev(&format!("kill {node}"))?;
     }
     // Start in a random order.
     let mut names = sandbox.names();
-    for place in (1..names.len()).rev() {
-        let other = dice.below(u64::try_from(place + 1)?);
-        names.swap(place, usize::try_from(other)?);
+    for index in (1..names.len()).rev() {
+        let other = rng.below(u64::try_from(index + 1)?);
+        names.swap(index, usize::try_from(other)?);
     }
     // Start concurrently, because no node is ready until a majority runs.
     std::thread::scope(|scope| {

@@ -27,10 +27,10 @@ pub(crate) fn withdrawals(sandbox: &Sandbox, machines: usize) -> Result<Vec<Dura
     let mut all = Vec::new();
     // Skip the first node, which serves the callers' logs.
     for (round, victim) in (1..=machines).zip(nodes[1..].iter().cycle()) {
-        let gone = dies(sandbox, &kubectl, &callers, victim)?;
+        let gone = power_off(sandbox, &kubectl, &callers, victim)?;
         println!("{round:>4} {victim} powered off: {gone:.2?}");
         all.extend(gone);
-        returns(sandbox, &kubectl, &callers, victim)?;
+        power_on(sandbox, &kubectl, &callers, victim)?;
     }
     kubectl.prints("delete pods --selector=app --force --grace-period=0", "", &[])?;
     kubectl.prints("delete service server", "", &[])?;
@@ -51,7 +51,7 @@ fn serve(kubectl: &Kubectl, node: &str) -> Result<()> {
     kubectl.prints(&format!("wait --for=condition=Ready pod/server-{node} --timeout=90s"), "", &["met"]).map(drop)
 }
 
-fn dies(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -> Result<Vec<Duration>> {
+fn power_off(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -> Result<Vec<Duration>> {
     let others: Vec<String> = sandbox.names().into_iter().filter(|node| node != victim).collect();
     let died = uptime()?;
     sandbox.dev(&format!("kill {victim}"))?;
@@ -61,12 +61,12 @@ fn dies(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -
 
 /// Powers a machine on and replaces its pods. A power loss counts as a container restart, which would add backoff to
 /// the next one.
-fn returns(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -> Result<()> {
+fn power_on(sandbox: &Sandbox, kubectl: &Kubectl, callers: &Callers, victim: &str) -> Result<()> {
     sandbox.dev(&format!("start {victim}"))?;
     eventually("the node is Ready again", BACK, || {
         kubectl.prints(&format!("get node {victim}"), "", &[" Ready"]).map(drop)
     })?;
     kubectl.prints(&format!("delete pod server-{victim} --force --grace-period=0"), "", &[])?;
     serve(kubectl, victim)?;
-    callers.put_back(kubectl, victim)
+    callers.recreate(kubectl, victim)
 }

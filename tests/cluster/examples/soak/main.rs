@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use cluster::{Api, Dice, Load, Sandbox, Workload, eventually, percentile};
+use cluster::{Api, Load, Sandbox, SeededRng, Workload, eventually, percentile};
 use faults::{ALL_OFF, FAULTS, Fault};
 
 /// The interval between faults.
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// How long the cluster may take to recover from a fault on a busy machine.
-const WHOLE_LIMIT: Duration = Duration::from_secs(120);
+const RECOVERY_LIMIT: Duration = Duration::from_secs(120);
 
 /// The longest time without an acknowledged write while a quorum is connected.
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
@@ -35,7 +35,7 @@ struct Options {
 
 /// The run's results, apart from the consistency check.
 #[derive(Default)]
-struct Account {
+struct Results {
     faults: Vec<&'static str>,
     failovers: Vec<Duration>,
     withdrawals: Vec<Duration>,
@@ -55,9 +55,9 @@ fn main() -> ExitCode {
 
 fn options() -> Result<Options> {
     let mut options = Options { nodes: 5, hours: 1.0, seed: 1, kills: 32, machines: 20 };
-    let mut words = std::env::args().skip(1);
-    while let Some(name) = words.next() {
-        let value = words.next().with_context(|| format!("{name}: missing value"))?;
+    let mut args = std::env::args().skip(1);
+    while let Some(name) = args.next() {
+        let value = args.next().with_context(|| format!("{name}: missing value"))?;
         let wrong = || format!("{name} {value:?}: expected a number");
         match name.as_str() {
             "--nodes" => options.nodes = value.parse().with_context(wrong)?,
@@ -75,74 +75,81 @@ fn options() -> Result<Options> {
 fn soak(options: &Options) -> Result<()> {
     let sandbox = Sandbox::start("soak", options.nodes)?;
     let load = Load { pause: Duration::from_millis(40), seed: options.seed, ..Load::default() };
-    let workload = sandbox.work(load)?;
-    let mut account = Account::default();
+    let workload = sandbox.start_workload(load)?;
+    let mut results = Results::default();
     let mut api = workload.api(0);
-    whole(&mut api, options.nodes)?;
+    wait_until_ready(&mut api, options.nodes)?;
     let started = Instant::now();
     for _ in 0..options.kills {
-        one(&sandbox, &workload, &mut api, &mut Dice::new(0), &FAULTS[0], &mut account);
+        one(&sandbox, &workload, &mut api, &mut SeededRng::new(0), &FAULTS[0], &mut results);
     }
-    account.withdrawals = machines::withdrawals(&sandbox, options.machines)?;
-    whole(&mut api, options.nodes)?;
-    let mut dice = Dice::new(options.seed);
+    results.withdrawals = machines::withdrawals(&sandbox, options.machines)?;
+    wait_until_ready(&mut api, options.nodes)?;
+    let mut rng = SeededRng::new(options.seed);
     let until = Instant::now() + Duration::from_secs_f64(options.hours * 3600.0);
     while Instant::now() < until {
         let next = Instant::now() + PERIOD;
-        let fault = *dice.one(FAULTS);
-        one(&sandbox, &workload, &mut api, &mut dice, &fault, &mut account);
+        let fault = *rng.pick(FAULTS);
+        one(&sandbox, &workload, &mut api, &mut rng, &fault, &mut results);
         // awaited: the next minute
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
     }
-    println!("{} faults in {:.0?}; checking the history", account.faults.len(), started.elapsed());
-    let stalls = workload.stalls(WRITE_LIMIT, &account.without_quorum);
-    account
+    println!("{} faults in {:.0?}; checking the history", results.faults.len(), started.elapsed());
+    let stalls = workload.stalls(WRITE_LIMIT, &results.without_quorum);
+    results
         .failed
         .extend(stalls.iter().map(|stall| format!("no write was acknowledged during {stall:.0?} of the run")));
     let report = workload.report()?;
-    tell(&account);
+    print_summary(&results);
     println!("{report}");
-    account.failed.extend(report.wrong);
-    ensure!(account.failed.is_empty(), "{} violations:\n- {}", account.failed.len(), account.failed.join("\n- "));
+    results.failed.extend(report.violations);
+    ensure!(results.failed.is_empty(), "{} violations:\n- {}", results.failed.len(), results.failed.join("\n- "));
     Ok(())
 }
 
 /// Injects one fault and waits for the cluster to recover.
-fn one(sandbox: &Sandbox, workload: &Workload, api: &mut Api, dice: &mut Dice, fault: &Fault, account: &mut Account) {
+fn one(
+    sandbox: &Sandbox,
+    workload: &Workload,
+    api: &mut Api,
+    rng: &mut SeededRng,
+    fault: &Fault,
+    results: &mut Results,
+) {
     let began = Instant::now();
-    let broken = (fault.run)(sandbox, dice, &mut |since| {
+    let broken = (fault.run)(sandbox, rng, &mut |since| {
         if fault.name == ALL_OFF {
-            account.without_quorum.push(began..since);
+            results.without_quorum.push(began..since);
         }
         let gap = workload.next_write(since, WRITE_LIMIT)?;
         if fault.is_failover {
-            account.failovers.push(gap);
+            results.failovers.push(gap);
         }
         Ok(())
     });
-    let healed = broken.and_then(|()| whole(api, sandbox.names().len()));
-    account.faults.push(fault.name);
+    let healed = broken.and_then(|()| wait_until_ready(api, sandbox.names().len()));
+    results.faults.push(fault.name);
     let outcome = match &healed {
         Ok(()) => "recovered".to_owned(),
         Err(error) => format!("FAILED: {error:#}"),
     };
     let last =
-        account.failovers.last().filter(|_| fault.is_failover).map(|gap| format!(", next write after {gap:.2?}"));
+        results.failovers.last().filter(|_| fault.is_failover).map(|gap| format!(", next write after {gap:.2?}"));
     println!(
         "{:>4} {} {:.1?}: {outcome}{}",
-        account.faults.len(),
+        results.faults.len(),
         fault.name,
         began.elapsed(),
         last.unwrap_or_default()
     );
-    account.failed.extend(healed.err().map(|error| format!("after {}: {error:#}", fault.name)));
+    results.failed.extend(healed.err().map(|error| format!("after {}: {error:#}", fault.name)));
 }
 
 /// Waits until every node is Ready.
-fn whole(api: &mut Api, nodes: usize) -> Result<()> {
-    eventually("every node is ready", WHOLE_LIMIT, || {
-        let answer = api.ask("GET", "/api/v1/nodes", "application/json", "")?;
-        let list = answer.json();
+fn wait_until_ready(api: &mut Api, nodes: usize) -> Result<()> {
+    eventually("every node is ready", RECOVERY_LIMIT, || {
+        let response = api.request("GET", "/api/v1/nodes", "application/json", "")?;
+        let list = response.json();
         let items = list["items"].as_array().with_context(|| format!("no list: {list}"))?;
         let ready = items.iter().filter(|node| is_ready(node)).count();
         ensure!(ready == nodes, "{ready} of {nodes} nodes are ready");
@@ -155,16 +162,16 @@ fn is_ready(node: &serde_json::Value) -> bool {
     conditions.iter().any(|one| one["type"] == "Ready" && one["status"] == "True")
 }
 
-fn tell(account: &Account) {
+fn print_summary(results: &Results) {
     for fault in FAULTS {
-        let count = account.faults.iter().filter(|name| **name == fault.name).count();
+        let count = results.faults.iter().filter(|name| **name == fault.name).count();
         println!("  {count:>4} x {}", fault.name);
     }
-    spread("from leader kill to next write", &account.failovers);
-    spread("from power loss to last failed call", &account.withdrawals);
+    print_percentiles("from leader kill to next write", &results.failovers);
+    print_percentiles("from power loss to last failed call", &results.withdrawals);
 }
 
-fn spread(what: &str, times: &[Duration]) {
+fn print_percentiles(what: &str, times: &[Duration]) {
     let [middle, most, nearly, all] = [50, 90, 99, 100].map(|share| percentile(times, share));
     println!("{what}, {} times: p50 {middle:.2?}, p90 {most:.2?}, p99 {nearly:.2?}, longest {all:.2?}", times.len());
 }

@@ -25,19 +25,19 @@ const SERVICE: &str = "registry.test";
 const ISSUER: &str = "tokens.test";
 
 /// The token lifetime in seconds.
-const LIFE: u64 = 300;
+const LIFETIME: u64 = 300;
 
 /// The timeout for reading a request.
-const PATIENCE: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum number of request lines read.
 const LINES: usize = 64;
 
 /// A running token server. It is stopped on drop.
 #[derive(Debug)]
-pub(super) struct Tokens {
+pub(super) struct TokenServer {
     listener: Arc<TcpListener>,
-    asked: Arc<Mutex<Vec<String>>>,
+    scopes: Arc<Mutex<Vec<String>>>,
     thread: Option<JoinHandle<()>>,
     certificate: String,
 }
@@ -47,11 +47,11 @@ struct Signer {
     key: EcdsaKeyPair,
     chain: Vec<String>,
     /// The expected `Authorization` header.
-    who: String,
-    asked: Arc<Mutex<Vec<String>>>,
+    authorization: String,
+    scopes: Arc<Mutex<Vec<String>>>,
 }
 
-impl Tokens {
+impl TokenServer {
     /// Starts a server in a network namespace that accepts this user and password.
     ///
     /// # Errors
@@ -59,26 +59,26 @@ impl Tokens {
     pub(super) fn start(namespace: &str, user: &str, password: &str) -> Result<Self> {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = CertificateParams::new(Vec::new())?.self_signed(&key)?;
-        let asked = Arc::new(Mutex::new(Vec::new()));
+        let scopes = Arc::new(Mutex::new(Vec::new()));
         let signer = Signer {
             key: EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key.serialize_der(), &SystemRandom::new())
                 .map_err(|error| anyhow!("{error}"))?,
             chain: vec![STANDARD.encode(certificate.der())],
-            who: format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))),
-            asked: asked.clone(),
+            authorization: format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))),
+            scopes: scopes.clone(),
         };
         let listener = Arc::new(listen(namespace)?);
         let accepting = listener.clone();
         let thread = std::thread::spawn(move || {
             for stream in accepting.incoming() {
                 match stream {
-                    Ok(stream) => signer.answer(stream).unwrap_or_else(|error| println!("token server: {error:#}")),
+                    Ok(stream) => signer.handle(stream).unwrap_or_else(|error| println!("token server: {error:#}")),
                     // The listener was shut down.
                     Err(_) => return,
                 }
             }
         });
-        Ok(Self { listener, asked, thread: Some(thread), certificate: certificate.pem() })
+        Ok(Self { listener, scopes, thread: Some(thread), certificate: certificate.pem() })
     }
 
     /// Returns the registry's `auth` configuration. `bundle` is the file that holds [`Self::certificate`].
@@ -94,12 +94,12 @@ impl Tokens {
     }
 
     /// Returns the scopes that tokens were issued for.
-    pub(super) fn given(&self) -> Vec<String> {
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub(super) fn issued(&self) -> Vec<String> {
+        self.scopes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl Drop for Tokens {
+impl Drop for TokenServer {
     fn drop(&mut self) {
         // It may have stopped already.
         let _ = nix::sys::socket::shutdown(self.listener.as_raw_fd(), nix::sys::socket::Shutdown::Both);
@@ -108,8 +108,8 @@ impl Drop for Tokens {
 }
 
 impl Signer {
-    fn answer(&self, mut stream: TcpStream) -> Result<()> {
-        stream.set_read_timeout(Some(PATIENCE))?;
+    fn handle(&self, mut stream: TcpStream) -> Result<()> {
+        stream.set_read_timeout(Some(READ_TIMEOUT))?;
         let head: Vec<String> = BufReader::new(&stream)
             .lines()
             .take(LINES)
@@ -117,8 +117,9 @@ impl Signer {
             .take_while(|line| !line.is_empty())
             .collect();
         let known = head.iter().filter_map(|line| line.split_once(": "));
-        let known =
-            known.into_iter().any(|(name, value)| name.eq_ignore_ascii_case("authorization") && value == self.who);
+        let known = known
+            .into_iter()
+            .any(|(name, value)| name.eq_ignore_ascii_case("authorization") && value == self.authorization);
         let (status, body) = match known {
             true => ("200 OK", self.token(head.first().context("an empty request")?)?),
             false => ("401 Unauthorized", String::new()),
@@ -142,13 +143,13 @@ impl Signer {
         };
         let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
         let claims = json!({
-            "iss": ISSUER, "sub": "test", "aud": SERVICE, "jti": "1", "iat": now, "nbf": now - LIFE, "exp": now + LIFE,
+            "iss": ISSUER, "sub": "test", "aud": SERVICE, "jti": "1", "iat": now, "nbf": now - LIFETIME, "exp": now + LIFETIME,
             "access": [{ "type": kind, "name": name, "actions": actions.split(',').collect::<Vec<_>>() }],
         });
         let header = json!({ "typ": "JWT", "alg": "ES256", "x5c": self.chain });
         let token = self.signed(&format!("{}.{}", part(header.to_string()), part(claims.to_string())))?;
-        self.asked.lock().unwrap_or_else(PoisonError::into_inner).push(scope.clone());
-        Ok(json!({ "token": token, "expires_in": LIFE }).to_string())
+        self.scopes.lock().unwrap_or_else(PoisonError::into_inner).push(scope.clone());
+        Ok(json!({ "token": token, "expires_in": LIFETIME }).to_string())
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::access::Access;
-use crate::connection::{Answer, Connection};
+use crate::connection::{Connection, HttpResponse};
 
 /// The timeout after which a request's outcome is unknown.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
@@ -35,32 +35,32 @@ impl Api {
     ///
     /// # Errors
     /// Fails if there is no response. The next request then goes to the next node.
-    pub fn ask(&mut self, method: &str, path: &str, media: &str, body: &str) -> Result<Answer> {
+    pub fn request(&mut self, method: &str, path: &str, media: &str, body: &str) -> Result<HttpResponse> {
         let server = self.nodes[self.at];
-        let asked = self.connected(server, REQUEST_LIMIT);
-        let asked = asked.and_then(|connection| connection.ask(method, path, media, body.as_bytes()));
-        if asked.is_err() {
-            self.move_on();
+        let result = self.connected(server, REQUEST_LIMIT);
+        let result = result.and_then(|connection| connection.request(method, path, media, body.as_bytes()));
+        if result.is_err() {
+            self.next_node();
         }
-        asked.with_context(|| format!("{method} {path} at {server}"))
+        result.with_context(|| format!("{method} {path} at {server}"))
     }
 
     /// Starts a stream. `idle_limit` is the maximum time between two lines.
     ///
     /// # Errors
     /// See [`Api::request`].
-    pub fn follow(&mut self, path: &str, silence: Duration) -> Result<(Answer, Connection)> {
+    pub fn follow(&mut self, path: &str, idle_limit: Duration) -> Result<(HttpResponse, Connection)> {
         let server = self.nodes[self.at];
-        let followed = Connection::open(&self.access, server, silence)
+        let followed = Connection::open(&self.access, server, idle_limit)
             .and_then(|mut connection| Ok((connection.follow(path)?, connection)));
         if followed.is_err() {
-            self.move_on();
+            self.next_node();
         }
         followed.with_context(|| format!("GET {path} at {server}"))
     }
 
     /// Switches to the next node.
-    pub fn move_on(&mut self) {
+    pub fn next_node(&mut self) {
         self.connection = None;
         self.at = (self.at + 1) % self.nodes.len();
         // awaited: a node's recovery, which nothing signals

@@ -23,13 +23,13 @@ pub enum Action {
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum Outcome {
     /// Acknowledged at this time, with the object's revision if the response has one.
-    Answered(u64, Option<u64>),
+    Acknowledged(u64, Option<u64>),
     /// Rejected with this status code. The request had no effect and never will.
     Denied(u16),
     /// Unknown. The request may have taken effect, may do so later, or never.
-    Open,
+    Unknown,
 }
 
 /// One request of one client.
@@ -44,7 +44,7 @@ pub struct Operation {
     /// When the request was sent.
     pub called: u64,
     /// The request's outcome.
-    pub ending: Ending,
+    pub outcome: Outcome,
 }
 
 impl Operation {
@@ -54,10 +54,10 @@ impl Operation {
     }
 
     /// Returns when the operation was acknowledged.
-    pub fn answered(&self) -> Option<u64> {
-        match self.ending {
-            Ending::Answered(at, _) => Some(at),
-            Ending::Denied(_) | Ending::Open => None,
+    pub fn acknowledged_at(&self) -> Option<u64> {
+        match self.outcome {
+            Outcome::Acknowledged(at, _) => Some(at),
+            Outcome::Denied(_) | Outcome::Unknown => None,
         }
     }
 }
@@ -85,20 +85,20 @@ impl History {
     pub(super) fn call(&self, key: &str, action: Action, token: Token) -> usize {
         let mut operations = self.lock();
         let called = self.moment(Instant::now());
-        operations.push(Operation { key: key.into(), action, token, called, ending: Ending::Open });
+        operations.push(Operation { key: key.into(), action, token, called, outcome: Outcome::Unknown });
         operations.len() - 1
     }
 
     /// Records that a request was acknowledged now.
-    pub(super) fn answered(&self, place: usize, token: Token, revision: Option<u64>) {
+    pub(super) fn acknowledge(&self, index: usize, token: Token, revision: Option<u64>) {
         let mut operations = self.lock();
-        operations[place].token = token;
-        operations[place].ending = Ending::Answered(self.moment(Instant::now()), revision);
+        operations[index].token = token;
+        operations[index].outcome = Outcome::Acknowledged(self.moment(Instant::now()), revision);
     }
 
     /// Records that a request was definitely rejected.
-    pub(super) fn denied(&self, place: usize, code: u16) {
-        self.lock()[place].ending = Ending::Denied(code);
+    pub(super) fn denied(&self, index: usize, code: u16) {
+        self.lock()[index].outcome = Outcome::Denied(code);
     }
 
     /// Locks and returns the operations so far.

@@ -3,24 +3,24 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::history::{Ending, Operation};
-use super::judge::{Record, judge};
+use super::checker::{Record, find_violations};
+use super::history::{Operation, Outcome};
 
 /// The results of a checked run.
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The violations found.
-    pub wrong: Vec<String>,
+    pub violations: Vec<String>,
     /// The number of acknowledged writes.
     pub written: usize,
     /// The number of successful reads.
     pub read: usize,
     /// The number of rejected requests, excluding conflicts.
-    pub refused: usize,
+    pub rejected: usize,
     /// The number of requests with an unknown outcome.
-    pub open: usize,
+    pub unknown: usize,
     /// The most events that one watcher received.
-    pub told: usize,
+    pub events: usize,
     /// The number of watch streams opened.
     pub streams: usize,
     /// The number of nodes compared at the end.
@@ -38,15 +38,15 @@ impl Report {
     pub(super) fn new(record: Record) -> Self {
         let operations = &record.operations;
         let count = |which: &dyn Fn(&Operation) -> bool| operations.iter().filter(|one| which(one)).count();
-        let denied = |one: &Operation| matches!(one.ending, Ending::Denied(code) if code != 409);
+        let denied = |one: &Operation| matches!(one.outcome, Outcome::Denied(code) if code != 409);
         Self {
-            wrong: judge(&record),
-            written: count(&|one| one.writes() && one.answered().is_some()),
-            read: count(&|one| !one.writes() && one.answered().is_some()),
-            refused: count(&denied),
-            open: count(&|one| one.ending == Ending::Open),
-            told: record.watchers.iter().map(|told| told.events.len()).max().unwrap_or(0),
-            streams: record.watchers.iter().map(|told| told.streams).sum(),
+            violations: find_violations(&record),
+            written: count(&|one| one.writes() && one.acknowledged_at().is_some()),
+            read: count(&|one| !one.writes() && one.acknowledged_at().is_some()),
+            rejected: count(&denied),
+            unknown: count(&|one| one.outcome == Outcome::Unknown),
+            events: record.watchers.iter().map(|log| log.events.len()).max().unwrap_or(0),
+            streams: record.watchers.iter().map(|log| log.streams).sum(),
             nodes: record.finals.len(),
             gaps: gaps(operations),
             lasted: Duration::from_nanos(operations.last().map_or(0, |last| last.called)),
@@ -63,7 +63,7 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { written, read, refused, open, told, streams, nodes, .. } = self;
+        let Self { written, read, rejected: refused, unknown: open, events: told, streams, nodes, .. } = self;
         write!(
             f,
             "{written} writes and {read} reads in {:.0?}, {refused} rejected, {open} unknown; {told} events \
@@ -72,13 +72,14 @@ impl fmt::Display for Report {
             self.lasted,
             self.gaps.first().copied().unwrap_or_default(),
             100.0 * self.availability(),
-            self.wrong.len()
+            self.violations.len()
         )
     }
 }
 
 fn gaps(operations: &[Operation]) -> Vec<Duration> {
-    let mut moments: Vec<u64> = operations.iter().filter(|one| one.writes()).filter_map(Operation::answered).collect();
+    let mut moments: Vec<u64> =
+        operations.iter().filter(|one| one.writes()).filter_map(Operation::acknowledged_at).collect();
     moments.sort_unstable();
     let mut gaps: Vec<_> = moments.windows(2).map(|pair| Duration::from_nanos(pair[1] - pair[0])).collect();
     gaps.sort_unstable_by(|one, other| other.cmp(one));
@@ -90,6 +91,6 @@ fn gaps(operations: &[Operation]) -> Vec<Duration> {
 pub fn percentile(times: &[Duration], percent: usize) -> Duration {
     let mut sorted = times.to_vec();
     sorted.sort_unstable();
-    let place = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
-    sorted.get(place).copied().unwrap_or_default()
+    let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
+    sorted.get(index).copied().unwrap_or_default()
 }

@@ -12,7 +12,7 @@ impl Workload {
         let offset = |at: Instant| Duration::from_nanos(self.history.moment(at));
         let excused: Vec<_> = without_quorum.iter().map(|period| offset(period.start)..offset(period.end)).collect();
         let operations = self.history.lock();
-        let writes = operations.iter().filter(|one| one.writes()).filter_map(Operation::answered);
+        let writes = operations.iter().filter(|one| one.writes()).filter_map(Operation::acknowledged_at);
         find(writes.map(Duration::from_nanos).collect(), offset(Instant::now()), &excused, limit)
     }
 }

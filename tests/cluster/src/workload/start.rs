@@ -12,7 +12,7 @@ impl Cluster {
     ///
     /// # Errors
     /// See [`Workload::start`].
-    pub fn work(&self, load: Load) -> Result<Workload> {
+    pub fn start_workload(&self, load: Load) -> Result<Workload> {
         let nodes: Vec<SocketAddr> = self.nodes.iter().map(|node| node.ports.api).collect();
         let first = self.nodes.first().context("a cluster has nodes")?;
         Workload::start(&std::fs::read_to_string(self.kubeconfig(first))?, &nodes, load)
@@ -24,15 +24,15 @@ impl Sandbox {
     ///
     /// # Errors
     /// See [`Workload::start`].
-    pub fn work(&self, load: Load) -> Result<Workload> {
-        self.work_at(&self.names(), load)
+    pub fn start_workload(&self, load: Load) -> Result<Workload> {
+        self.start_workload_on(&self.names(), load)
     }
 
     /// Starts a workload on these nodes.
     ///
     /// # Errors
     /// See [`Workload::start`].
-    pub fn work_at(&self, nodes: &[String], load: Load) -> Result<Workload> {
+    pub fn start_workload_on(&self, nodes: &[String], load: Load) -> Result<Workload> {
         let servers = nodes.iter().map(|node| Ok(self.access(node)?.server)).collect::<Result<Vec<_>>>()?;
         let path = self.root().join(format!("{}.kubeconfig", nodes.first().context("a sandbox has nodes")?));
         Workload::start(&std::fs::read_to_string(path)?, &servers, load)

@@ -14,7 +14,7 @@ use super::history::Token;
 use super::writer::token;
 
 /// The idle timeout of a stream. A paused node keeps its connections open.
-const SILENCE: Duration = Duration::from_secs(4);
+const IDLE_LIMIT: Duration = Duration::from_secs(4);
 
 /// The name prefixes of the workload's objects. The namespace also has others.
 const OURS: [&str; 3] = ["register-", "own-", "mark-"];
@@ -32,11 +32,11 @@ pub struct Event {
 
 /// What one watcher received.
 #[derive(Clone, Debug, Default)]
-pub struct Told {
+pub struct WatchLog {
     /// The events in the order received, over all streams.
     pub events: Vec<Event>,
     /// Watch violations: late or repeated events, or a compacted revision.
-    pub wrong: Vec<String>,
+    pub violations: Vec<String>,
     /// The number of streams opened.
     pub streams: usize,
 }
@@ -45,7 +45,7 @@ pub struct Told {
 #[derive(Debug)]
 pub(super) struct Watcher {
     api: Api,
-    told: Told,
+    log: WatchLog,
     /// The revision up to which all events were received.
     at: u64,
     /// The final revision of the run, or 0 until it is known.
@@ -55,29 +55,29 @@ pub(super) struct Watcher {
 impl Watcher {
     /// Lists once. The namespace must not contain workload objects yet.
     pub(super) fn new(mut api: Api, end: Arc<AtomicU64>) -> Result<Self> {
-        let answer = api.ask("GET", COLLECTION, "application/json", "")?;
-        let list = answer.json();
-        ensure!(answer.code == 200, "listing: {list}");
+        let response = api.request("GET", COLLECTION, "application/json", "")?;
+        let list = response.json();
+        ensure!(response.code == 200, "listing: {list}");
         let at = list["metadata"]["resourceVersion"].as_str().context("the list has a revision")?.parse()?;
         let items = list["items"].as_array().context("the list has items")?;
         let ours = items.iter().filter(|one| is_ours(one["metadata"]["name"].as_str().unwrap_or_default())).count();
         ensure!(ours == 0, "{ours} workload objects already exist");
-        Ok(Self { api, told: Told::default(), at, end })
+        Ok(Self { api, log: WatchLog::default(), at, end })
     }
 
     /// Watches up to the final revision, for at most `limit` after that revision is known.
-    pub(super) fn run(mut self, limit: Duration) -> Told {
+    pub(super) fn run(mut self, limit: Duration) -> WatchLog {
         let mut deadline = None;
         while !self.is_done() {
             // A stream may end for any reason, as long as the next one resumes where it stopped.
             let _ = self.stream();
             if self.end.load(Ordering::Acquire) > 0 && Instant::now() > *deadline.get_or_insert(Instant::now() + limit)
             {
-                self.told.wrong.push(format!("stuck at revision {} for {limit:?} after the end", self.at));
+                self.log.violations.push(format!("stuck at revision {} for {limit:?} after the end", self.at));
                 break;
             }
         }
-        self.told
+        self.log
     }
 
     fn is_done(&self) -> bool {
@@ -86,47 +86,47 @@ impl Watcher {
     }
 
     fn stream(&mut self) -> Result<()> {
-        self.told.streams += 1;
+        self.log.streams += 1;
         let path = format!("{COLLECTION}?watch=1&allowWatchBookmarks=true&resourceVersion={}", self.at);
-        let (answer, mut connection) = self.api.follow(&path, SILENCE)?;
-        if answer.code != 200 {
-            self.refused(answer.code);
+        let (response, mut connection) = self.api.follow(&path, IDLE_LIMIT)?;
+        if response.code != 200 {
+            self.on_error(response.code);
         }
-        let mut told = answer.code == 200;
-        while told && !self.is_done() {
-            told = match connection.line() {
-                Ok(Some(line)) => self.tell(&line).is_ok(),
+        let mut is_open = response.code == 200;
+        while is_open && !self.is_done() {
+            is_open = match connection.line() {
+                Ok(Some(line)) => self.on_event(&line).is_ok(),
                 Ok(None) | Err(_) => false,
             };
         }
-        self.api.move_on();
+        self.api.next_node();
         Ok(())
     }
 
-    fn tell(&mut self, line: &[u8]) -> Result<()> {
+    fn on_event(&mut self, line: &[u8]) -> Result<()> {
         let event: Value = serde_json::from_slice(line)?;
         let (kind, object) = (event["type"].as_str().unwrap_or_default(), &event["object"]);
         if kind == "ERROR" {
-            self.refused(object["code"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(0));
+            self.on_error(object["code"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(0));
             bail!("the stream ended: {object}");
         }
         let revision = object["metadata"]["resourceVersion"].as_str().context("a revision")?.parse()?;
         let key = object["metadata"]["name"].as_str().unwrap_or_default();
         let in_order = if kind == "BOOKMARK" { revision >= self.at } else { revision > self.at };
         if !in_order {
-            self.told.wrong.push(format!("{kind} {key} at revision {revision} arrived after revision {}", self.at));
+            self.log.violations.push(format!("{kind} {key} at revision {revision} arrived after revision {}", self.at));
         }
         self.at = self.at.max(revision);
         if kind != "BOOKMARK" && is_ours(key) {
             let token = if kind == "DELETED" { 0 } else { token(object) };
-            self.told.events.push(Event { revision, key: key.into(), token });
+            self.log.events.push(Event { revision, key: key.into(), token });
         }
         Ok(())
     }
 
-    fn refused(&mut self, code: u16) {
+    fn on_error(&mut self, code: u16) {
         if code == 410 {
-            self.told.wrong.push(format!("revision {} was compacted: changes were missed", self.at));
+            self.log.violations.push(format!("revision {} was compacted: changes were missed", self.at));
         }
     }
 }

@@ -9,13 +9,13 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::api::Api;
-use super::dice::Dice;
 use super::history::{Action, History, Token};
+use super::rng::SeededRng;
 use super::{COLLECTION, REGISTERS};
-use crate::connection::Answer;
+use crate::connection::HttpResponse;
 
 /// The number of its own objects that a writer keeps. It deletes older ones.
-const KEPT: usize = 12;
+const MAX_OWN: usize = 12;
 
 const JSON: &str = "application/json";
 const MERGE: &str = "application/merge-patch+json";
@@ -25,7 +25,7 @@ const MERGE: &str = "application/merge-patch+json";
 pub(super) struct Writer {
     pub(super) api: Api,
     pub(super) history: Arc<History>,
-    pub(super) dice: Dice,
+    pub(super) rng: SeededRng,
     /// The writer's unique number.
     number: u64,
     written: u64,
@@ -34,24 +34,24 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn new(api: Api, history: Arc<History>, number: u64, seed: u64) -> Self {
-        let dice = Dice::new(seed ^ (number << 32));
-        Self { api, history, dice, number, written: 0, own: VecDeque::new() }
+        let rng = SeededRng::new(seed ^ (number << 32));
+        Self { api, history, rng, number, written: 0, own: VecDeque::new() }
     }
 
     /// Performs one random operation, which takes one or two requests.
     pub(super) fn turn(&mut self) {
-        let register = register(self.dice.below(REGISTERS));
-        match self.dice.below(10) {
+        let register = register(self.rng.below(REGISTERS));
+        match self.rng.below(10) {
             0..=3 => self.patch(&register),
             4..=7 => self.update(&register),
-            _ if self.own.len() < KEPT => self.create_own(),
+            _ if self.own.len() < MAX_OWN => self.create_own(),
             _ => self.delete_own(),
         }
     }
 
     /// Reads one register.
     pub(super) fn read_one(&mut self) {
-        let register = register(self.dice.below(REGISTERS));
+        let register = register(self.rng.below(REGISTERS));
         self.read(&register);
     }
 
@@ -79,7 +79,7 @@ impl Writer {
     fn create_own(&mut self) {
         let key = format!("own-{}-{}", self.number, self.written);
         if self.create(&key).is_some() {
-            self.api.move_on();
+            self.api.next_node();
             self.read(&key);
         }
         self.own.push_back(key);
@@ -91,44 +91,44 @@ impl Writer {
     }
 
     fn write(&mut self, key: &str, action: Action, token: Token, how: (&str, &str, &str), body: &str) -> Option<u64> {
-        let place = self.history.call(key, action, token);
+        let index = self.history.call(key, action, token);
         let (method, path, media) = how;
-        let answer = self.api.ask(method, path, media, body).ok()?;
-        if !self.settle(place, &answer) {
+        let response = self.api.request(method, path, media, body).ok()?;
+        if !self.settle(index, &response) {
             return None;
         }
         // A delete returns a Status, which has no revision.
-        let revision = (action != Action::Delete).then(|| revision(&answer)).flatten();
-        self.history.answered(place, token, revision);
+        let revision = (action != Action::Delete).then(|| revision(&response)).flatten();
+        self.history.acknowledge(index, token, revision);
         revision
     }
 
     /// Reads an object and returns its revision.
     fn read(&mut self, key: &str) -> Option<u64> {
-        let place = self.history.call(key, Action::Read, 0);
-        let answer = self.api.ask("GET", &path(key), JSON, "").ok()?;
-        if answer.code == 404 {
-            self.history.answered(place, 0, None);
+        let index = self.history.call(key, Action::Read, 0);
+        let response = self.api.request("GET", &path(key), JSON, "").ok()?;
+        if response.code == 404 {
+            self.history.acknowledge(index, 0, None);
             return None;
         }
-        if !self.settle(place, &answer) {
+        if !self.settle(index, &response) {
             return None;
         }
-        let found = revision(&answer);
-        self.history.answered(place, token(&answer.json()), found);
+        let found = revision(&response);
+        self.history.acknowledge(index, token(&response.json()), found);
         found
     }
 
     /// Returns whether the request succeeded, and records a definite rejection.
-    fn settle(&mut self, place: usize, answer: &Answer) -> bool {
-        match answer.code {
+    fn settle(&mut self, index: usize, response: &HttpResponse) -> bool {
+        match response.code {
             200..=299 => return true,
             // 503 and 507 mean that the write was not accepted. After 504 the outcome is unknown.
-            400..=499 | 503 | 507 => self.history.denied(place, answer.code),
+            400..=499 | 503 | 507 => self.history.denied(index, response.code),
             _ => {}
         }
-        if answer.code >= 500 {
-            self.api.move_on();
+        if response.code >= 500 {
+            self.api.next_node();
         }
         false
     }
@@ -149,8 +149,8 @@ pub(super) fn token(object: &serde_json::Value) -> Token {
     object["data"]["token"].as_str().and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn revision(answer: &Answer) -> Option<u64> {
-    answer.json()["metadata"]["resourceVersion"].as_str()?.parse().ok()
+fn revision(response: &HttpResponse) -> Option<u64> {
+    response.json()["metadata"]["resourceVersion"].as_str()?.parse().ok()
 }
 
 fn path(key: &str) -> String {

@@ -17,10 +17,10 @@ const SLACK: i64 = 60;
 const HOLD: Duration = Duration::from_secs(4);
 
 /// How long a change may take to be reported on a busy machine.
-const SEEN: Duration = Duration::from_secs(60);
+const REPORT_LIMIT: Duration = Duration::from_secs(60);
 
 /// An object that is created to see which clock sets its timestamp.
-const MADE: &str = r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "timed-"}}"#;
+const PROBE: &str = r#"{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"generateName": "timed-"}}"#;
 
 /// The metrics that increase on an election or when a node becomes unreachable.
 const COUNTED: [&str; 4] = [
@@ -32,22 +32,22 @@ const COUNTED: [&str; 4] = [
 
 /// The state that must not change: the leader and term, and the readiness of nodes and pods.
 #[derive(Debug, PartialEq)]
-struct Peace {
-    agreement: Vec<(Value, Value)>,
+struct StableState {
+    consensus: Vec<(Value, Value)>,
     counted: Vec<String>,
     nodes: Vec<(Value, Value, Value)>,
     pods: Vec<(Value, Value, Value)>,
 }
 
-impl Peace {
+impl StableState {
     fn of(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<Self> {
         let list = |what: &str| -> Result<Vec<Value>> {
             let list: Value = serde_json::from_str(&kubectl.prints(&format!("get {what} -o json"), "", &[])?)?;
             Ok(list["items"].as_array().context("a list")?.clone())
         };
         let take = |node: &String| -> Result<(Value, Value)> {
-            let said: Value = serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?;
-            Ok((said["leader"].clone(), said["term"].clone()))
+            let status: Value = serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?;
+            Ok((status["leader"].clone(), status["term"].clone()))
         };
         let metrics = kubectl.prints("get --raw /metrics", "", &COUNTED)?;
         let counted = metrics.lines().filter(|line| COUNTED.iter().any(|name| line.starts_with(name)));
@@ -57,7 +57,7 @@ impl Peace {
             (one["metadata"]["uid"].clone(), restarts, ready(one))
         };
         Ok(Self {
-            agreement: sandbox.names().iter().map(take).collect::<Result<_>>()?,
+            consensus: sandbox.names().iter().map(take).collect::<Result<_>>()?,
             counted: counted.map(str::to_owned).collect(),
             nodes: list("nodes")?.iter().map(node).collect(),
             pods: list("pods")?.iter().map(pod).collect(),
@@ -82,44 +82,45 @@ pub(crate) fn off(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload) -> 
 /// Temporarily sets the leader's clock `ahead` minutes ahead, and a follower's as far behind.
 fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) -> Result<()> {
     sandbox.chaos("heal")?;
-    let before = Peace::of(sandbox, kubectl)?;
+    let before = StableState::of(sandbox, kubectl)?;
     let (leader, names) = (sandbox.leader("node-1")?, sandbox.names());
     let follower = names.iter().find(|name| **name != leader).context("a follower")?;
     let since = Instant::now();
     sandbox.chaos(&format!("clock {leader} --by {ahead}m"))?;
     sandbox.chaos(&format!("clock {follower} --by {}m", -ahead))?;
-    told(sandbox, &leader, follower, -2 * ahead * 60)?;
+    wait_for_skew_report(sandbox, &leader, follower, -2 * ahead * 60)?;
     written(sandbox, &leader, ahead * 60)?;
     written(sandbox, follower, -ahead * 60)?;
     // awaited: the duration of the fault
     std::thread::sleep(HOLD);
-    let gap = workload.next_write(since, SEEN)?;
+    let gap = workload.next_write(since, REPORT_LIMIT)?;
     println!("    {leader} {ahead:+} min, {follower} {:+} min; next write after {gap:.2?}", -ahead);
     sandbox.chaos("heal")?;
-    eventually("clocks agree again", SEEN, || {
+    eventually("clocks agree again", REPORT_LIMIT, || {
         let line = clock_line(sandbox, &leader)?;
         ensure!(line["state"] != "fail", "{line}");
         Ok(())
     })?;
-    let after = Peace::of(sandbox, kubectl)?;
+    let after = StableState::of(sandbox, kubectl)?;
     ensure!(after == before, "the cluster state changed:\n{before:#?}\n{after:#?}");
     Ok(())
 }
 
 /// Returns the clock check from `mesh check`.
 fn clock_line(sandbox: &Sandbox, node: &str) -> Result<Value> {
-    let ended = sandbox.on(node, "check -o json").limit(SEEN).run()?;
-    let lines: Vec<Value> = serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON output: {ended}"))?;
+    let ended = sandbox.on(node, "check -o json").limit(REPORT_LIMIT).run()?;
+    let lines: Vec<Value> =
+        serde_json::from_str(&ended.stdout).with_context(|| format!("invalid JSON output: {ended}"))?;
     lines.into_iter().find(|line| line["name"] == "clock").context("no clock check")
 }
 
 /// Waits until a node's clock check fails and reports the other node's offset, in seconds.
-fn told(sandbox: &Sandbox, node: &str, other: &str, ahead: i64) -> Result<()> {
-    eventually(&format!("{node} reports the clock offset of {other}"), SEEN, || {
+fn wait_for_skew_report(sandbox: &Sandbox, node: &str, other: &str, ahead: i64) -> Result<()> {
+    eventually(&format!("{node} reports the clock offset of {other}"), REPORT_LIMIT, || {
         let line = clock_line(sandbox, node)?;
-        let figure = line["figure"].as_str().unwrap_or_default();
+        let detail = line["figure"].as_str().unwrap_or_default();
         let millis =
-            figure.strip_prefix(&format!("{other} is ")).and_then(|rest| rest.split_once(" ms")?.0.parse().ok());
+            detail.strip_prefix(&format!("{other} is ")).and_then(|rest| rest.split_once(" ms")?.0.parse().ok());
         let millis: i64 = millis.with_context(|| line.to_string())?;
         ensure!(line["state"] == "fail" && (millis / 1000 - ahead).abs() < SLACK, "{ahead} s: {line}");
         Ok(())
@@ -130,7 +131,7 @@ fn told(sandbox: &Sandbox, node: &str, other: &str, ahead: i64) -> Result<()> {
 fn written(sandbox: &Sandbox, node: &str, ahead: i64) -> Result<()> {
     let kubectl = sandbox.newest(node);
     let make = "create -f - -o jsonpath={.metadata.creationTimestamp}";
-    let made: jiff::Timestamp = kubectl.prints(make, MADE, &[])?.trim().parse()?;
+    let made: jiff::Timestamp = kubectl.prints(make, PROBE, &[])?.trim().parse()?;
     let off = made.as_second() - jiff::Timestamp::now().as_second();
     ensure!((off - ahead).abs() < SLACK, "{node} wrote {made}, {off} s from the host's time");
     Ok(())

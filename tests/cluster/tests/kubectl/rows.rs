@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::Result;
-use cluster::{Kubectl, Row, row, since, with};
+use cluster::{Kubectl, KubectlCase, row, since, with};
 
 const APPLIED: &str =
     "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: applied\n  labels: {app: web}\ndata:\n  a: '1'\n  b: '2'\n";
@@ -17,7 +17,7 @@ const REPLACED: &str = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: made
 const TWO: &str = "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: ConfigMap, metadata: {name: l1, labels: {in: list}}, data: {z: '9'}}\n- {apiVersion: v1, kind: Secret, metadata: {name: l2, labels: {in: list}}, stringData: {p: plain}}\n";
 
 /// The topics in order. Later ones depend on earlier ones.
-pub(crate) const TOPICS: &[(&str, &[Row])] = &[
+pub(crate) const TOPICS: &[(&str, &[KubectlCase])] = &[
     ("create and get", CREATES),
     ("apply", APPLIES),
     ("output formats", OUTPUTS),
@@ -28,7 +28,7 @@ pub(crate) const TOPICS: &[(&str, &[Row])] = &[
     ("authorization", AUTH),
 ];
 
-const CREATES: &[Row] = &[
+const CREATES: &[KubectlCase] = &[
     row("create namespace NS", &["namespace/NS created"]),
     row("wait --for=jsonpath={.status.phase}=Active namespace/NS --timeout=20s", &["condition met"]),
     row("create configmap made -n NS --from-literal=k=v --from-literal=empty=", &["configmap/made created"]),
@@ -68,7 +68,7 @@ const CREATES: &[Row] = &[
     row("events -n NS", &["Warning", "Tested", "it happened"]),
 ];
 
-const APPLIES: &[Row] = &[
+const APPLIES: &[KubectlCase] = &[
     with("apply -n NS -f -", APPLIED, &["configmap/applied created"]),
     with("apply -n NS -f -", APPLIED, &["configmap/applied unchanged"]),
     with("diff -n NS -f -", APPLIED, &[]),
@@ -86,7 +86,7 @@ const APPLIES: &[Row] = &[
     ),
 ];
 
-const OUTPUTS: &[Row] = &[
+const OUTPUTS: &[KubectlCase] = &[
     row(
         "get configmap made -n NS -o yaml",
         &["apiVersion: v1", "kind: ConfigMap", "k: v", "empty: \"\"", "uid:", "!managedFields"],
@@ -109,7 +109,7 @@ const OUTPUTS: &[Row] = &[
     row("get configmap -A --chunk-size=1 -o name", &["configmap/made", "configmap/extension-apiserver-authentication"]),
 ];
 
-const CHANGES: &[Row] = &[
+const CHANGES: &[KubectlCase] = &[
     row("label configmap made -n NS tier=back", &["configmap/made labeled"]),
     row("label configmap made -n NS tier=front --overwrite", &["labeled"]),
     row("label configmap made -n NS tier=front", &["not labeled"]),
@@ -147,7 +147,7 @@ const CHANGES: &[Row] = &[
     row("get rolebinding more -n NS -o jsonpath={.subjects[*].name}", &["people", "joe"]),
 ];
 
-const SELECTORS: &[Row] = &[
+const SELECTORS: &[KubectlCase] = &[
     row("get configmaps,secrets -n NS -l in=list -o name", &["configmap/l1", "secret/l2", "!made"]),
     row("get configmaps -n NS -l app!=web -o name", &["configmap/made", "!applied"]),
     row("get configmaps -n NS -l 'app in (web,db)' -o name", &["configmap/applied", "!made"]),
@@ -161,7 +161,7 @@ const SELECTORS: &[Row] = &[
     row("get configmaps -n NS --sort-by=.metadata.creationTimestamp -o name", &["made"]),
 ];
 
-const DESCRIBES: &[Row] = &[
+const DESCRIBES: &[KubectlCase] = &[
     row("describe configmap made -n NS", &["Name:", "made", "Namespace:", "NS", "only:", "this"]),
     row("describe configmap applied -n NS", &["Labels:       app=web", "Events:"]),
     row("describe secret hidden -n NS", &["password:  6 bytes", "!s3cret"]),
@@ -173,7 +173,7 @@ const DESCRIBES: &[Row] = &[
     row("describe lease lease -n NS", &["Holder Identity:", "you"]),
 ];
 
-const DISCOVERY: &[Row] = &[
+const DISCOVERY: &[KubectlCase] = &[
     row("version", &["Server Version"]),
     row(
         "api-versions",
@@ -198,7 +198,7 @@ const DISCOVERY: &[Row] = &[
     row("get --raw /openapi/v3", &["api/v1"]),
 ];
 
-const AUTH: &[Row] = &[
+const AUTH: &[KubectlCase] = &[
     row("auth can-i create configmaps -n NS", &["yes"]),
     row("auth can-i get configmaps -n NS --as=system:serviceaccount:NS:robot", &["yes"]),
     row("auth can-i --list -n NS --as=system:serviceaccount:NS:robot", &["configmaps", "[get list]"]),
@@ -214,7 +214,7 @@ const AUTH: &[Row] = &[
 ];
 
 /// These run last.
-pub(crate) const DELETES: &[Row] = &[
+pub(crate) const DELETES: &[KubectlCase] = &[
     row("delete configmap made -n NS", &["configmap \"made\" deleted"]),
     row("delete configmap made -n NS --ignore-not-found", &["!deleted"]),
     row("delete secrets,configmaps -n NS -l in=list", &["configmap \"l1\" deleted", "secret \"l2\" deleted"]),

@@ -3,16 +3,16 @@
 use std::fs;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Row, Sandbox, becomes, row};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, row};
 
 /// A ServiceAccount that may read node metrics, like metrics-server.
-const SCRAPER: &[Row] = &[
+const SCRAPER: &[KubectlCase] = &[
     row("create serviceaccount scraper -n NS", &["created"]),
     row("create clusterrole scraper --verb=get --resource=nodes/metrics,nodes/stats", &["created"]),
     row("create clusterrolebinding scraper --clusterrole=scraper --serviceaccount=NS:scraper", &["created"]),
 ];
 
-pub(crate) fn asked(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+pub(crate) fn kubelet_api(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     SCRAPER.iter().try_for_each(|row| row.run(kubectl, "a"))?;
     let node = kubectl.prints("get -n a pod whole -o jsonpath={.spec.nodeName}", "", &["node-"])?;
     let through = format!("get --raw /api/v1/nodes/{node}/proxy");
@@ -36,12 +36,12 @@ pub(crate) fn asked(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         "",
         &["container_cpu_usage_seconds_total{cpu=\"total\","],
     )?;
-    kubectl.refuses(&format!("get --raw /pods {own}"), "", &["Forbidden"])?;
+    kubectl.fails_with(&format!("get --raw /pods {own}"), "", &["Forbidden"])?;
     // An administrator authenticates with a certificate.
     kubectl.prints(&format!("get --raw /pods {port}"), "", &["\"name\":\"whole\""])?;
     kubectl.prints(&format!("get --raw /logs/containers/ {port}"), "", &["whole_a_main-"])?;
-    let stranger = format!("get --raw /metrics {port} --user=nobody --token=none");
-    kubectl.refuses(&stranger, "", &["provide credentials"]).map(drop)
+    let unauthenticated = format!("get --raw /metrics {port} --user=nobody --token=none");
+    kubectl.fails_with(&unauthenticated, "", &["provide credentials"]).map(drop)
 }
 
 const FILE: &str = "
@@ -53,11 +53,11 @@ spec:
 ";
 
 /// Checks that a static pod runs as long as its file exists, even if its mirror pod is deleted.
-pub(crate) fn files(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+pub(crate) fn static_pods(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     const ID: &str = "get -n a pod own-node-1 -o jsonpath={.status.containerStatuses[0].containerID}";
-    let folder = sandbox.home("node-1").join("static-pods");
-    fs::create_dir_all(&folder)?;
-    fs::write(folder.join("own.yaml"), FILE)?;
+    let dir = sandbox.home("node-1").join("static-pods");
+    fs::create_dir_all(&dir)?;
+    fs::write(dir.join("own.yaml"), FILE)?;
     becomes("get -n NS pod own-node-1", &["1/1", "Running"]).run(kubectl, "a")?;
     row("logs -n NS own-node-1", &["by myself"]).run(kubectl, "a")?;
     let before = kubectl.prints(ID, "", &["containerd://"])?;
@@ -65,6 +65,6 @@ pub(crate) fn files(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     becomes("get -n NS pod own-node-1", &["1/1", "Running"]).run(kubectl, "a")?;
     let after = kubectl.prints(ID, "", &["containerd://"])?;
     ensure!(before == after, "the container changed from {before} to {after}");
-    fs::remove_file(folder.join("own.yaml"))?;
+    fs::remove_file(dir.join("own.yaml"))?;
     becomes("get -n NS pods", &["!own-node-1"]).run(kubectl, "a")
 }

@@ -1,7 +1,7 @@
 //! Tests how a node protects itself: cluster-wide kubelet settings, sysctls, disk limits and subPaths. Also tests
 //! extended resources that clients add to a node.
 
-use cluster::{Row, becomes, row, with};
+use cluster::{KubectlCase, becomes, row, with};
 
 const PODS: &str = include_str!("guarded.yaml");
 
@@ -18,7 +18,7 @@ data:
 "#;
 
 /// Applied before any pod exists.
-pub(crate) const SETTINGS: &[Row] = &[
+pub(crate) const SETTINGS: &[KubectlCase] = &[
     with("apply -f -", CONFIG, &["configmap/kubelet-config created"]),
     becomes("get events", &["InvalidKubeletConfig", "the sysctls \"vm.*\" are not known to be namespaced"]),
     row(
@@ -28,7 +28,7 @@ pub(crate) const SETTINGS: &[Row] = &[
 ];
 
 /// What pods are allowed and denied.
-pub(crate) const GUARDED: &[Row] = &[
+pub(crate) const GUARDED: &[KubectlCase] = &[
     with("apply -n NS -f -", PODS, &["pod/tuned created"]),
     row("wait -n NS --for=condition=Ready pod/tuned --timeout=90s", &["condition met"]),
     row(

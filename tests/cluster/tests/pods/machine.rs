@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Row, Sandbox, becomes, refuses, row, with};
+use cluster::{KubectlCase, Sandbox, becomes, fails, row, with};
 
 const PODS: &str = include_str!("machine.yaml");
 
@@ -25,15 +25,15 @@ spec:
 const QUOTA: &str =
     "exec -n NS ported -- sh -c 'cat /sys/fs/cgroup/cpu.max || cat /sys/fs/cgroup/cpu/cpu.cfs_quota_us'";
 
-pub(crate) const TAKEN: &[Row] = &[
+pub(crate) const TAKEN: &[KubectlCase] = &[
     with("apply -n NS -f -", PODS, &["pod/ported created"]),
     row("wait -n NS --for=condition=Ready pod/ported pod/beside pod/patient --timeout=90s", &["condition met"]),
     becomes("exec -n NS beside -- timeout 3 wget -q -O - http://127.0.0.1:8088/", &["hello"]),
     row("exec -n NS beside -- sh -c 'timeout 3 wget -q -O - http://$(hostname -i):8088/'", &["hello"]),
     // An image volume is read-only and not executable.
     row("exec -n NS beside -- ls /tools/bin/busybox /part/busybox", &["/tools/bin/busybox\n", "/part/busybox"]),
-    refuses("exec -n NS beside -- touch /tools/new", "", &["Read-only file system"]),
-    refuses("exec -n NS beside -- /tools/bin/busybox true", "", &["ermission denied"]),
+    fails("exec -n NS beside -- touch /tools/new", "", &["Read-only file system"]),
+    fails("exec -n NS beside -- /tools/bin/busybox true", "", &["ermission denied"]),
     // All devices are in use.
     with("apply -n NS -f -", URGENT, &["pod/hurried created"]),
     row("wait -n NS --for=condition=Ready pod/hurried --timeout=90s", &["condition met"]),
@@ -76,7 +76,7 @@ spec:
 "#;
 
 /// Eviction when the node's free memory is below its threshold.
-pub(crate) const PRESSED: &[Row] = &[
+pub(crate) const PRESSED: &[KubectlCase] = &[
     with("apply -n NS -f -", GREEDY, &["pod/greedy created"]),
     row("wait -n NS --for=condition=Ready pod/greedy --timeout=90s", &["condition met"]),
     row(
@@ -94,7 +94,7 @@ pub(crate) const PRESSED: &[Row] = &[
 /// Checks that container logs are where log collectors expect them.
 pub(crate) fn collected(sandbox: &Sandbox) -> Result<()> {
     let logs = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("var-log/containers"));
-    let mut names = logs.filter_map(|folder| fs::read_dir(folder).ok()).flatten().flatten().map(|one| one.path());
+    let mut names = logs.filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten().map(|one| one.path());
     let log = names.find(|path| path.to_string_lossy().contains("/whole_a_main-")).context("a log")?;
     let text = fs::read_to_string(&log)?;
     ensure!(text.contains("started in"), "{}: {text}", log.display());

@@ -2,14 +2,14 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/user-namespaces/>.
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, Row, becomes, row, with};
+use cluster::{Kubectl, KubectlCase, becomes, row, with};
 
 const PODS: &str = include_str!("users.yaml");
 
 /// Prints a pod's UID map. Each pod has its own range of host IDs.
 const IDS: &str = "-- cat /proc/self/uid_map";
 
-const OWN: &[Row] = &[
+const OWN: &[KubectlCase] = &[
     with("apply -n NS -f -", PODS, &["pod/apart created"]),
     row("wait -n NS --for=condition=Ready pod/apart pod/together --timeout=90s", &["condition met"]),
     row("logs -n NS apart -c root", &["said"]),

@@ -2,7 +2,7 @@
 //! require of a policy implementation.
 
 /// A test case with one set of policies.
-pub(crate) struct Rows {
+pub(crate) struct PolicyCase {
     /// The description.
     pub(crate) name: &'static str,
     /// The policy specs. `IP(xa)` is replaced with that pod's address.
@@ -19,11 +19,11 @@ pub(crate) const NAMES: &str = r#"{ podSelector: {}, policyTypes: [Egress], egre
 const ALL: &str = "xb xc ya yb yc za zb zc";
 const OUTSIDE: &str = "ya yb yc za zb zc";
 
-const fn row(name: &'static str, policies: &'static [&'static str], expect: [&'static str; 4]) -> Rows {
-    Rows { name, policies, expect }
+const fn row(name: &'static str, policies: &'static [&'static str], expect: [&'static str; 4]) -> PolicyCase {
+    PolicyCase { name, policies, expect }
 }
 
-pub(crate) const ROWS: &[Rows] = &[
+pub(crate) const ROWS: &[PolicyCase] = &[
     row("without policies all pods reach each other", &[], [ALL; 4]),
     row("default deny ingress", &["{ podSelector: {} }"], ["", "", OUTSIDE, OUTSIDE]),
     row("default deny all", &["{ podSelector: {}, policyTypes: [Ingress, Egress] }"], [""; 4]),

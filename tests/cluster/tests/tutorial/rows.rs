@@ -1,6 +1,6 @@
 //! The guides' commands by topic. Later topics depend on earlier ones. `NS` is replaced with the run's namespace.
 
-use cluster::{Row, becomes, refuses, row, with};
+use cluster::{KubectlCase, becomes, fails, row, with};
 
 const CONTROLLER: &str = "apiVersion: v1\nkind: ReplicationController\nmetadata: {name: old}\nspec:\n  replicas: 1\n  template:\n    metadata: {labels: {app: old}}\n    spec:\n      terminationGracePeriodSeconds: 0\n      containers: [{name: c, image: 'mesh.test/busybox:1', command: [sleep, '1000000']}]\n";
 const PAIR: &str = "apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: ConfigMap, metadata: {name: p1, labels: {set: pruned}}, data: {a: '1'}}\n- {apiVersion: v1, kind: ConfigMap, metadata: {name: p2, labels: {set: pruned}}, data: {a: '1'}}\n";
@@ -17,7 +17,7 @@ const CLAIM: &str = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {nam
 const BAD_CLAIM: &str =
     "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: bad}\nspec: {accessModes: [ReadWriteTwice]}\n";
 
-pub(crate) const TOPICS: &[(&str, &[Row])] = &[
+pub(crate) const TOPICS: &[(&str, &[KubectlCase])] = &[
     ("a deployment behind Services of every type", SERVICES),
     ("Ingresses of another controller", INGRESSES),
     ("classes, volumes and claims", STORAGE),
@@ -30,7 +30,7 @@ pub(crate) const TOPICS: &[(&str, &[Row])] = &[
     ("delete in every way", DELETES),
 ];
 
-const SERVICES: &[Row] = &[
+const SERVICES: &[KubectlCase] = &[
     row("version -o json", &["\"gitVersion\": \"v1.36"]),
     row("cluster-info", &["control plane", "https://"]),
     row("create namespace NS", &["created"]),
@@ -55,7 +55,7 @@ const SERVICES: &[Row] = &[
     becomes("exec -n NS client -- nslookup web.NS.svc.cluster.local", &["10.43."]),
 ];
 
-const INGRESSES: &[Row] = &[
+const INGRESSES: &[KubectlCase] = &[
     with("apply -f -", CLASS, &["ingressclass.networking.k8s.io/class-NS created"]),
     row("get ingressclass class-NS", &["example.com/none", "<none>"]),
     row(
@@ -66,7 +66,7 @@ const INGRESSES: &[Row] = &[
     row("describe -n NS ingress site", &["cert terminates b.example.com", "web:80", "/api"]),
     row("create ingress plain -n NS --default-backend=web:80", &["ingress.networking.k8s.io/plain created"]),
     row("get -n NS ing plain", &["class-", "*"]),
-    refuses(
+    fails(
         "create ingress bad -n NS --rule=192.0.2.1/=web:80",
         "",
         &["spec.rules[0].host: Invalid value: \"192.0.2.1\": must be a ", "not an IP address"],
@@ -75,12 +75,12 @@ const INGRESSES: &[Row] = &[
     row("delete ingressclass class-NS", &["deleted"]),
 ];
 
-const STORAGE: &[Row] = &[
+const STORAGE: &[KubectlCase] = &[
     with("apply -f -", STORAGE_CLASS, &["storageclass.storage.k8s.io/slow-NS created"]),
     with("apply -f -", STORAGE_CLASS, &["storageclass.storage.k8s.io/slow-NS unchanged"]),
     row("get sc slow-NS", &["VOLUMEBINDINGMODE", "example.com/none", "Retain", "WaitForFirstConsumer", "true"]),
     row("describe storageclass slow-NS", &["IsDefaultClass:", "AllowVolumeExpansion:  True", "example.com/none"]),
-    refuses(
+    fails(
         "patch sc slow-NS -p '{\"provisioner\":\"example.com/other\"}'",
         "",
         &["provisioner: Forbidden: updates to provisioner are forbidden."],
@@ -94,7 +94,7 @@ const STORAGE: &[Row] = &[
         &["RECLAIM POLICY", "VOLUMEATTRIBUTESCLASS", "1Gi", "RWO,ROX", "Retain", "kept-", "<unset>", "Filesystem"],
     ),
     row("describe pv disk-NS", &["kubernetes.io/pv-protection", "HostPath (bare host directory volume)"]),
-    refuses(
+    fails(
         "patch pv disk-NS -p '{\"spec\":{\"hostPath\":{\"path\":\"/other\"}}}'",
         "",
         &["spec.persistentvolumesource is immutable after creation"],
@@ -102,12 +102,12 @@ const STORAGE: &[Row] = &[
     with("apply -n NS --server-side -f -", CLAIM, &["persistentvolumeclaim/data serverside-applied"]),
     row("get -n NS pvc -o wide", &["VOLUMEMODE", "Pending", "slow-", "Filesystem"]),
     row("describe -n NS pvc data", &["kubernetes.io/pvc-protection", "StorageClass:", "Used By:"]),
-    refuses(
+    fails(
         "patch -n NS pvc data -p '{\"spec\":{\"resources\":{\"requests\":{\"storage\":\"2Gi\"}}}}'",
         "",
         &["spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims"],
     ),
-    refuses(
+    fails(
         "create -n NS -f -",
         BAD_CLAIM,
         &[
@@ -123,7 +123,7 @@ const STORAGE: &[Row] = &[
     row("delete pv/disk-NS sc/slow-NS --timeout=60s", &["persistentvolume", "storageclass", "deleted"]),
 ];
 
-const PODS: &[Row] = &[
+const PODS: &[KubectlCase] = &[
     with(
         "run once -n NS --image=mesh.test/busybox:1 --restart=Never --rm -i -- sh -c 'read name; echo hello $name'",
         "there\n",
@@ -142,7 +142,7 @@ const PODS: &[Row] = &[
     row("logs -n NS talk --tail=1", &["two", "!one"]),
     row("logs -n NS talk --since=1h --timestamps", &["T", "one"]),
     row("exec -n NS talk -- sh -c 'exit 0'", &[]),
-    refuses("exec -n NS talk -- sh -c 'exit 3'", "", &["exit code 3"]),
+    fails("exec -n NS talk -- sh -c 'exit 3'", "", &["exit code 3"]),
     row("debug -n NS talk --image=mesh.test/busybox:1 -c looks --profile=general --attach=false -- sleep 1", &[]),
     becomes("get -n NS pod talk -o jsonpath={.status.ephemeralContainerStatuses[*].state}", &["terminated"]),
     row("describe -n NS pod talk", &["Ephemeral Containers:", "looks:", "Started"]),
@@ -173,7 +173,7 @@ const PODS: &[Row] = &[
     row("auth can-i create pods -n NS", &["yes"]),
 ];
 
-const CHANGES: &[Row] = &[
+const CHANGES: &[KubectlCase] = &[
     row("scale -n NS deployment/web --replicas=4", &["scaled"]),
     becomes("get -n NS deployment web", &["4/4"]),
     row("scale -n NS deployment/web --current-replicas=4 --replicas=2", &["scaled"]),
@@ -205,7 +205,7 @@ const CHANGES: &[Row] = &[
     becomes("get -n NS deployment web", &["2/2"]),
 ];
 
-const APPLIES: &[Row] = &[
+const APPLIES: &[KubectlCase] = &[
     with("apply -n NS -f -", PAIR, &["p1 created", "p2 created"]),
     with("apply -n NS -f -", PAIR, &["p1 unchanged", "p2 unchanged"]),
     with("apply -n NS --dry-run=server -f -", HALF, &["p1 configured (server dry run)"]),
@@ -218,19 +218,19 @@ const APPLIES: &[Row] = &[
         &["p1 configured", "p2 pruned"],
     ),
     with("apply -n NS --server-side --field-manager=ours -f -", OURS, &["serverside-applied"]),
-    refuses("apply -n NS --server-side --field-manager=theirs -f -", THEIRS, &["conflict with \"ours\": .data.a"]),
+    fails("apply -n NS --server-side --field-manager=theirs -f -", THEIRS, &["conflict with \"ours\": .data.a"]),
     with("apply -n NS --server-side --field-manager=theirs --force-conflicts -f -", THEIRS, &["serverside-applied"]),
     with("create -n NS -f -", NAKED, &["pod/naked created"]),
     with("replace -n NS --force -f -", NAKED, &["deleted", "replaced"]),
     row("wait -n NS --for=condition=Ready pod/naked --timeout=90s", &["condition met"]),
 ];
 
-const LIMITS: &[Row] = &[
+const LIMITS: &[KubectlCase] = &[
     row("create namespace NS-q", &["created"]),
     row("create quota two -n NS-q --hard=count/configmaps=2,pods=1", &["resourcequota/two created"]),
     becomes("describe -n NS-q quota two", &["count/configmaps  1     2", "pods              0     1"]),
     row("create configmap one -n NS-q", &["created"]),
-    refuses(
+    fails(
         "create configmap more -n NS-q",
         "",
         &["is forbidden: exceeded quota: two, requested: count/configmaps=1, used: count/configmaps=2"],
@@ -242,7 +242,7 @@ const LIMITS: &[Row] = &[
     row("delete namespace NS-q --timeout=60s", &["deleted"]),
 ];
 
-const CONTROLLERS: &[Row] = &[
+const CONTROLLERS: &[KubectlCase] = &[
     with("create -n NS -f -", CONTROLLER, &["replicationcontroller/old created"]),
     row("scale -n NS rc/old --replicas=2", &["scaled"]),
     becomes("get -n NS rc old", &["2         2         2"]),
@@ -253,7 +253,7 @@ const CONTROLLERS: &[Row] = &[
     row("delete -n NS pods -l app=old", &["deleted"]),
 ];
 
-const NODES: &[Row] = &[
+const NODES: &[KubectlCase] = &[
     row("cordon node-2", &["cordoned"]),
     row("get nodes", &["Ready,SchedulingDisabled"]),
     row(
@@ -267,7 +267,7 @@ const NODES: &[Row] = &[
     row("rollout status -n NS deployment/web --timeout=120s", &["successfully rolled out"]),
 ];
 
-const DELETES: &[Row] = &[
+const DELETES: &[KubectlCase] = &[
     row("delete -n NS configmap -l set=pruned", &["p1\" deleted"]),
     row("delete -n NS pods --all --grace-period=0 --force --wait=false", &["force deleted"]),
     row("delete -n NS service np lb far none old", &["deleted"]),

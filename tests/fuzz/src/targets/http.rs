@@ -1,10 +1,10 @@
 //! The request line and headers, which are parsed before authentication.
 
 use api::selector::Labels;
-use apiserver::{
-    http::{accept, query::Query},
-    request::{continue_token::Place, route},
-};
+use apiserver::http::accept;
+use apiserver::http::query::Query;
+use apiserver::request::continue_token::ContinueToken;
+use apiserver::request::route;
 
 use super::{text, texts};
 use crate::Target;
@@ -57,9 +57,9 @@ pub(super) const SELECTORS: Target = Target {
     name: "label selector",
     run: |bytes| {
         if let Ok(selector) = Labels::parse(&text(bytes)) {
-            let told = selector.to_string();
-            let again = Labels::parse(&told).map(|again| again.to_string());
-            assert_eq!(again.as_deref(), Ok(told.as_str()), "the selector round-trips");
+            let formatted = selector.to_string();
+            let again = Labels::parse(&formatted).map(|again| again.to_string());
+            assert_eq!(again.as_deref(), Ok(formatted.as_str()), "the selector round-trips");
         }
     },
     seeds: || texts(&["app=web,tier!=db", "env in (a, b,c),!gone,there", "example.com/x notin (),n>1,m<2"]),
@@ -69,7 +69,7 @@ pub(super) const SELECTORS: Target = Target {
 pub(super) const CONTINUE: Target = Target {
     name: "continue token",
     run: |bytes| {
-        if let Ok(page) = Place::parse(&text(bytes), "core/pods/") {
+        if let Ok(page) = ContinueToken::parse(&text(bytes), "core/pods/") {
             let _ = page.token();
         }
     },

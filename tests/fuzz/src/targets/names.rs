@@ -16,8 +16,8 @@ pub(super) const PACKET: Target = Target {
     run: |bytes| {
         static ZONE: OnceLock<Zone> = OnceLock::new();
         let zone = ZONE.get_or_init(|| Zone::new("cluster.local"));
-        if let Some(answer) = dns::server::fuzz::answer(zone, bytes) {
-            assert!((12..=UDP_MAX).contains(&answer.len()), "a response of {} bytes", answer.len());
+        if let Some(response) = dns::server::fuzz::answer(zone, bytes) {
+            assert!((12..=UDP_MAX).contains(&response.len()), "a response of {} bytes", response.len());
         }
     },
     seeds: || {
@@ -35,8 +35,8 @@ pub(super) const PACKET: Target = Target {
 pub(super) const IMAGE: Target = Target {
     name: "image reference",
     run: |bytes| {
-        let Some(whole) = runtime::fuzz::reference(&text(bytes)) else { return };
-        assert_eq!(runtime::fuzz::reference(&whole).as_ref(), Some(&whole));
+        let Some(whole) = container_runtime::fuzz::reference(&text(bytes)) else { return };
+        assert_eq!(container_runtime::fuzz::reference(&whole).as_ref(), Some(&whole));
     },
     seeds: || {
         let digest = format!("a.example/b@sha256:{}", "0f".repeat(32));

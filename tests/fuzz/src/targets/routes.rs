@@ -1,14 +1,14 @@
 //! Ingress fields that tenants control, and the route data that data planes receive.
 
-use routing::{Asked, Source, Table};
+use ingress_routes::{RouteRequest, Source, Table};
 use serde_json::json;
 
 use super::{text, texts};
 use crate::Target;
 
-fn find(source: &Source, path: &str) -> Option<routing::Found> {
+fn find(source: &Source, path: &str) -> Option<ingress_routes::RouteMatch> {
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
-    Table::new([("web", source)]).find(&Asked {
+    Table::new([("web", source)]).find(&RouteRequest {
         port: 80,
         host: "a.test",
         path,
@@ -28,7 +28,7 @@ pub(super) const REGEX: Target = Target {
             "metadata": { "annotations": { "nginx.ingress.kubernetes.io/use-regex": "true" } },
             "spec": { "rules": [{ "http": { "paths": [{ "path": expression }] } }] },
         });
-        let source = routing::ingress::read(&ingress).source;
+        let source = ingress_routes::ingress::read(&ingress).source;
         let is_served = find(&source, path).is_some();
         let later = Source { needs: u32::MAX, ..source };
         assert!(!is_served || find(&later, path).is_some(), "a blocked rule covers what it would have served");

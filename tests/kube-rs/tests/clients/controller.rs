@@ -31,17 +31,17 @@ fn selector() -> watcher::Config {
 
 async fn reconcile(object: Arc<ConfigMap>, client: Arc<Client>) -> Result<Action, Failure> {
     let api: Api<ConfigMap> = Api::default_namespaced((*client).clone());
-    finalizer(&api, FINALIZER, object, |wanted| async {
-        match wanted {
-            Wanted::Apply(object) => keep(&object, &client).await,
-            Wanted::Cleanup(object) => leave(&object, &client).await,
+    finalizer(&api, FINALIZER, object, |event| async {
+        match event {
+            Wanted::Apply(object) => apply_secret(&object, &client).await,
+            Wanted::Cleanup(object) => clean_up(&object, &client).await,
         }
     })
     .await
 }
 
 /// Applies a Secret with the ConfigMap's data.
-async fn keep(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
+async fn apply_secret(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
     let secret = json!({
         "apiVersion": "v1", "kind": "Secret",
         "metadata": { "name": object.name_any(), "ownerReferences": [object.controller_owner_ref(&())] },
@@ -54,7 +54,7 @@ async fn keep(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error
 }
 
 /// Creates a marker ConfigMap to show that the cleanup ran.
-async fn leave(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
+async fn clean_up(object: &ConfigMap, client: &Client) -> Result<Action, kube::Error> {
     let api: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let note = ConfigMap {
         metadata: ObjectMeta { name: Some(format!("{}-cleaned", object.name_any())), ..ObjectMeta::default() },
@@ -67,7 +67,7 @@ async fn leave(object: &ConfigMap, client: &Client) -> Result<Action, kube::Erro
     Ok(Action::await_change())
 }
 
-fn says(word: &'static str) -> impl Fn(Option<&Secret>) -> bool {
+fn has_word(word: &'static str) -> impl Fn(Option<&Secret>) -> bool {
     move |secret| {
         let data = secret.and_then(|secret| secret.data.as_ref());
         data.and_then(|data| data.get("word")).is_some_and(|bytes| bytes.0 == word.as_bytes())
@@ -94,15 +94,17 @@ pub(crate) async fn reconciles(client: &Client) -> Result<()> {
         ..ConfigMap::default()
     };
     maps.create(&PostParams::default(), &object).await?;
-    await_condition(secrets.clone(), "owner", says("first")).await?;
+    await_condition(secrets.clone(), "owner", has_word("first")).await?;
     let patch = Patch::Merge(json!({ "data": { "word": "second" } }));
     maps.patch("owner", &PatchParams::default(), &patch).await?;
-    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret does not exist")?;
+    let secret =
+        await_condition(secrets.clone(), "owner", has_word("second")).await?.context("the Secret does not exist")?;
     // The controller recreates a Secret that another client deletes.
     secrets.delete("owner", &DeleteParams::default()).await?;
     let uid = secret.uid().context("no uid")?;
     await_condition(secrets.clone(), "owner", conditions::is_deleted(&uid)).await?;
-    let secret = await_condition(secrets.clone(), "owner", says("second")).await?.context("the Secret does not exist")?;
+    let secret =
+        await_condition(secrets.clone(), "owner", has_word("second")).await?.context("the Secret does not exist")?;
     let owner = maps.get("owner").await?;
     ensure!(owner.finalizers() == [FINALIZER], "{:?}", owner.finalizers());
     maps.delete("owner", &DeleteParams::default()).await?;
@@ -131,8 +133,8 @@ pub(crate) async fn events(client: &Client) -> Result<()> {
     for _ in 0..3 {
         recorder.publish(&event, &about.object_ref(&())).await?;
     }
-    let told: Api<Told> = Api::default_namespaced(client.clone());
-    let list = told.list(&ListParams::default().fields("regarding.name=observed")).await?;
+    let events_api: Api<Told> = Api::default_namespaced(client.clone());
+    let list = events_api.list(&ListParams::default().fields("regarding.name=observed")).await?;
     let counts: Vec<_> = list.iter().map(|event| event.series.as_ref().map(|series| series.count)).collect();
     ensure!(counts == [Some(3)], "{counts:?}");
     Ok(())

@@ -70,8 +70,8 @@ async fn leads(client: &Client, who: &str) -> Result<bool> {
 
 async fn reconcile(object: Arc<DynamicObject>, client: Arc<Client>) -> Result<Action, Failure> {
     let api: Api<DynamicObject> = Api::default_namespaced_with((*client).clone(), &kind());
-    finalizer(&api, FINALIZER, object, |wanted| async {
-        match wanted {
+    finalizer(&api, FINALIZER, object, |event| async {
+        match event {
             Wanted::Apply(object) => fill(&object, &client).await,
             Wanted::Cleanup(_) => Ok(Action::await_change()),
         }
@@ -82,16 +82,16 @@ async fn reconcile(object: Arc<DynamicObject>, client: Arc<Client>) -> Result<Ac
 /// Creates a ConfigMap for each book and reports their number in the status.
 async fn fill(object: &DynamicObject, client: &Client) -> Result<Action, kube::Error> {
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
-    let wanted = object.data["spec"]["books"].as_u64().unwrap_or_default();
+    let books = object.data["spec"]["books"].as_u64().unwrap_or_default();
     let apply = PatchParams::apply("operator").force();
-    for book in 0..wanted {
+    for book in 0..books {
         let name = format!("{}-{book}", object.name_any());
         let owners = [object.controller_owner_ref(&kind())];
         let map = json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name, "ownerReferences": owners, "labels": { "shelf": "one" } } });
         maps.patch(&name, &apply, &Patch::Apply(map)).await?;
     }
     let api: Api<DynamicObject> = Api::default_namespaced_with(client.clone(), &kind());
-    let status = Patch::Merge(json!({ "status": { "books": wanted } }));
+    let status = Patch::Merge(json!({ "status": { "books": books } }));
     api.patch_status(&object.name_any(), &PatchParams::default(), &status).await?;
     Ok(Action::await_change())
 }
@@ -104,7 +104,10 @@ pub(crate) async fn works(client: &Client) -> Result<()> {
     let definitions: Api<CustomResourceDefinition> = Api::all(client.clone());
     let made = definitions.create(&PostParams::default(), &definition()?).await?;
     await_condition(definitions.clone(), &made.name_any(), conditions::is_crd_established()).await?;
-    ensure!(leads(client, "first").await? && !leads(client, "second").await?, "exactly the first candidate should lead");
+    ensure!(
+        leads(client, "first").await? && !leads(client, "second").await?,
+        "exactly the first candidate should lead"
+    );
 
     let shelves: Api<DynamicObject> = Api::default_namespaced_with(client.clone(), &kind());
     let controller = Controller::new_with(shelves.clone(), watcher::Config::default(), kind());
@@ -124,7 +127,11 @@ pub(crate) async fn works(client: &Client) -> Result<()> {
     let user = PatchParams::apply("user").force();
     shelves.patch("one", &user, &Patch::Apply(shelf(3))).await?;
     await_condition(shelves.clone(), "one", holds(3)).await?;
-    let refused = shelves.patch("one", &user, &Patch::Apply(shelf(4))).await.err().context("the validation rule was not enforced")?;
+    let refused = shelves
+        .patch("one", &user, &Patch::Apply(shelf(4)))
+        .await
+        .err()
+        .context("the validation rule was not enforced")?;
     ensure!(refused.to_string().contains("a shelf holds 3 books"), "{refused}");
 
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());

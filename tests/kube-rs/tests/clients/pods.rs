@@ -2,8 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use cluster::BUSYBOX;
-use futures::AsyncBufReadExt;
-use futures::TryStreamExt;
+use futures::{AsyncBufReadExt, TryStreamExt};
 use k8s_openapi::api::apps::v1::Deployment;
 use k8s_openapi::api::core::v1::Pod;
 use kube::api::{Api, AttachParams, DeleteParams, EvictParams, LogParams, Patch, PatchParams, PostParams};
@@ -64,9 +63,9 @@ async fn forward(api: &Api<Pod>) -> Result<()> {
     let mut forwarded = api.portforward("streams", &[8080]).await?;
     let mut stream = forwarded.take_stream(8080).context("no stream")?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    ensure!(answer.starts_with("HTTP/1.") && answer.ends_with("\r\n\r\nyes\n"), "{answer:?}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    ensure!(response.starts_with("HTTP/1.") && response.ends_with("\r\n\r\nyes\n"), "{response:?}");
     // The pod has closed the connection, so a graceful close is not possible.
     forwarded.abort();
     Ok(())

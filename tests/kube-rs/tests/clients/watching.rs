@@ -41,7 +41,7 @@ async fn objects(api: &Api<ConfigMap>, label: &str) -> Result<Vec<String>> {
 }
 
 /// Describes a watch event.
-fn told<K: ResourceExt>(event: &Event<K>) -> String {
+fn describe<K: ResourceExt>(event: &Event<K>) -> String {
     match event {
         Event::Init => "init".to_owned(),
         Event::InitApply(object) => format!("there is {}", object.name_any()),
@@ -51,13 +51,13 @@ fn told<K: ResourceExt>(event: &Event<K>) -> String {
     }
 }
 
-async fn hears<K: ResourceExt>(
+async fn expect_events<K: ResourceExt>(
     stream: &mut (impl Stream<Item = Result<Event<K>, watcher::Error>> + Unpin),
     expected: &[String],
 ) -> Result<()> {
     for expected in expected {
         let event = stream.try_next().await?.context("the watch ended")?;
-        ensure!(told(&event) == *expected, "{} instead of {expected}", told(&event));
+        ensure!(describe(&event) == *expected, "{} instead of {expected}", describe(&event));
     }
     Ok(())
 }
@@ -75,7 +75,7 @@ pub(crate) async fn watched(client: &Client) -> Result<()> {
     ] {
         let names = objects(&api, label).await?;
         let mut stream = pin!(watcher::watcher(api.clone(), config.labels(&format!("of={label}"))));
-        hears(&mut stream, &all(&names)).await?;
+        expect_events(&mut stream, &all(&names)).await?;
         let first = &names[0];
         let patch = Patch::Merge(json!({ "data": { "key": "other" } }));
         api.patch(first, &PatchParams::default(), &patch).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn watched(client: &Client) -> Result<()> {
             format!("deleted {}", names[1]),
             format!("applied {label}-new"),
         ];
-        hears(&mut stream, &expected).await.with_context(|| label.to_owned())?;
+        expect_events(&mut stream, &expected).await.with_context(|| label.to_owned())?;
     }
     Ok(())
 }
@@ -99,11 +99,11 @@ pub(crate) async fn metadata(client: &Client) -> Result<()> {
     let names = objects(&api, "metadata").await?;
     let only: Api<PartialObjectMeta<ConfigMap>> = Api::default_namespaced(client.clone());
     let mut stream = pin!(watcher::watcher(only, watcher::Config::default().labels("of=metadata")));
-    hears(&mut stream, &all(&names)).await?;
+    expect_events(&mut stream, &all(&names)).await?;
     let patch = Patch::Merge(json!({ "metadata": { "annotations": { "note": "seen" } } }));
     let patched = api.patch_metadata(&names[0], &PatchParams::default(), &patch).await?;
     ensure!(patched.annotations().get("note").is_some_and(|note| note == "seen"), "{patched:?}");
-    hears(&mut stream, &[format!("applied {}", names[0])]).await
+    expect_events(&mut stream, &[format!("applied {}", names[0])]).await
 }
 
 pub(crate) async fn reflected(client: &Client) -> Result<()> {
@@ -127,7 +127,7 @@ pub(crate) async fn reflected(client: &Client) -> Result<()> {
     Ok(())
 }
 
-pub(crate) async fn refusals(client: &Client) -> Result<()> {
+pub(crate) async fn api_errors(client: &Client) -> Result<()> {
     let api: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let missing = api.get("no-such-map").await;
     let object = api.create(&PostParams::default(), &map("refused", "refused")).await?;

@@ -6,6 +6,6 @@ use std::fmt::Debug;
 ///
 /// # Errors
 /// Fails if they changed.
-pub(crate) fn judge<T: PartialEq + Debug>(before: &T, now: &T) -> Result<(), String> {
+pub(crate) fn check<T: PartialEq + Debug>(before: &T, now: &T) -> Result<(), String> {
     if before == now { Ok(()) } else { Err(format!("the survivor's term and lead were {before:?} and are {now:?}")) }
 }

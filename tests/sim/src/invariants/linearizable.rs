@@ -1,13 +1,14 @@
 //! Reads and writes are linearizable: see [`crate::linearizable`].
 
-use crate::{Report, recovery::Before};
+use crate::Report;
+use crate::recovery::PreRecovery;
 
 /// Checks a run.
 ///
 /// # Errors
 /// Names the register whose history is not linearizable.
-pub fn judge(report: &Report) -> Result<(), String> {
-    let beginning = report.before.iter().flat_map(Before::as_operations);
+pub fn check(report: &Report) -> Result<(), String> {
+    let beginning = report.before.iter().flat_map(PreRecovery::as_operations);
     let operations: Vec<_> = beginning.chain(report.operations.iter().copied()).collect();
     let earlier = report.before.as_ref().map_or(Ok(()), |before| crate::linearizable::check(&before.operations));
     earlier

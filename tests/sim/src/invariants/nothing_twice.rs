@@ -8,7 +8,7 @@ use crate::{Report, client};
 ///
 /// # Errors
 /// Names what was applied twice.
-pub fn judge(report: &Report) -> Result<(), String> {
+pub fn check(report: &Report) -> Result<(), String> {
     let (Some(changes), Some(last)) = (report.watchers.first(), report.finals.first()) else { return Ok(()) };
     let mut counts: BTreeMap<&str, i64> = BTreeMap::new();
     let mut values = BTreeSet::new();
@@ -21,10 +21,10 @@ pub fn judge(report: &Report) -> Result<(), String> {
     for register in 0..client::KEYS {
         let key = client::key(register);
         let began = report.before.as_ref().map_or(0, |before| before.register(register).1);
-        let told = began + counts.get(&*key).copied().unwrap_or(0);
+        let watched = began + counts.get(&*key).copied().unwrap_or(0);
         let counted = last.counter(&client::counter(register));
-        if told != counted {
-            return Err(format!("{key}: {told} changes were watched, {counted} counted"));
+        if watched != counted {
+            return Err(format!("{key}: {watched} changes were watched, {counted} counted"));
         }
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 ///
 /// # Errors
 /// Fails if another node led that term.
-pub(crate) fn judge(leaders: &mut BTreeMap<u64, u64>, term: u64, id: u64) -> Result<(), String> {
+pub(crate) fn check(leaders: &mut BTreeMap<u64, u64>, term: u64, id: u64) -> Result<(), String> {
     let first = *leaders.entry(term).or_insert(id);
     if first == id { Ok(()) } else { Err(format!("term {term} is led by {first} and by {id}")) }
 }

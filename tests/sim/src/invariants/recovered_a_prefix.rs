@@ -6,6 +6,6 @@ use crate::{Report, recovery};
 ///
 /// # Errors
 /// Fails if the recovered state is not a prefix of the old history.
-pub fn judge(report: &Report) -> Result<(), String> {
+pub fn check(report: &Report) -> Result<(), String> {
     report.before.as_ref().map_or(Ok(()), recovery::began_with_a_prefix)
 }

@@ -2,13 +2,14 @@
 
 use store::View;
 
-use crate::{Report, client, history::Value};
+use crate::history::Value;
+use crate::{Report, client};
 
 /// Checks a run.
 ///
 /// # Errors
 /// Names the nodes that differ.
-pub fn judge(report: &Report) -> Result<(), String> {
+pub fn check(report: &Report) -> Result<(), String> {
     let held = |view: &View| -> Vec<(Value, i64)> {
         let registers = 0..client::KEYS;
         registers.map(|key| (client::value(view, key), view.counter(&client::counter(key)))).collect()
@@ -16,7 +17,7 @@ pub fn judge(report: &Report) -> Result<(), String> {
     let mut all = report.finals.iter().map(held);
     let first = all.next();
     match all.position(|other| Some(&other) != first.as_ref()) {
-        Some(place) => Err(format!("nodes 1 and {} hold different states", place + 2)),
+        Some(index) => Err(format!("nodes 1 and {} hold different states", index + 2)),
         None => Ok(()),
     }
 }

@@ -1,6 +1,7 @@
 //! Raft never stops on a node whose disk keeps its promises, and no process panics.
 
-use std::{fmt::Display, time::Duration};
+use std::fmt::Display;
+use std::time::Duration;
 
 /// Formats the message for a node on which Raft stopped.
 pub(crate) fn ended(id: u64, why: &str) -> String {

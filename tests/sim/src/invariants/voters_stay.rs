@@ -6,7 +6,7 @@ use consensus::Status;
 ///
 /// # Errors
 /// Fails if there are too few voters.
-pub(crate) fn judge(status: &Status, wanted: u64) -> Result<(), String> {
+pub(crate) fn check(status: &Status, expected: u64) -> Result<(), String> {
     let voters = status.voters.len() as u64;
-    if voters < wanted { Err(format!("{voters} of {wanted} nodes vote")) } else { Ok(()) }
+    if voters < expected { Err(format!("{voters} of {expected} nodes vote")) } else { Ok(()) }
 }

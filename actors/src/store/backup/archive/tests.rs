@@ -47,7 +47,7 @@ fn detects_every_bit_flip_and_truncation() {
             assert!(unpack(&changed).is_err(), "bit {bit} of byte {place}");
         }
         let cut = unpack(&whole[..place]).unwrap_err();
-        assert!(matches!(cut, ArchiveError::CutOff(at) if at == place as u64), "cut at {place}: {cut}");
+        assert!(matches!(cut, ArchiveError::Truncated(at) if at == place as u64), "cut at {place}: {cut}");
     }
 }
 
@@ -63,8 +63,8 @@ fn errors_suggest_a_fix() {
         (&whole[..whole.len() - 1], "truncated after"),
     ];
     for (bytes, part) in rows {
-        let said = unpack(bytes).unwrap_err().to_string();
-        assert!(said.contains(part), "{said}");
+        let message = unpack(bytes).unwrap_err().to_string();
+        assert!(message.contains(part), "{message}");
     }
     let refused = read(whole.as_slice(), |_| Err("no such chunk".into())).unwrap_err().to_string();
     assert!(refused.contains("corrupted before byte") && refused.contains("no such chunk"), "{refused}");

@@ -3,7 +3,7 @@
 //! As upstream, an error in a field that is identical in all versions is reported once, under its legacy top-level
 //! path.
 
-use rules::Steps;
+use api_cel::Steps;
 use serde_json::Value;
 
 use super::super::{structural, values};
@@ -57,15 +57,19 @@ fn scale(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, below, needed) in
         [("specReplicasPath", ".spec", true), ("statusReplicasPath", ".status", true), ("labelSelectorPath", "", false)]
     {
-        let (said, path) = (text(scale, &format!("/{field}")), path.child(field));
-        if said.is_empty() && needed {
+        let (json_path, path) = (text(scale, &format!("/{field}")), path.child(field));
+        if json_path.is_empty() && needed {
             errors.required(&path, "");
-        } else if !said.is_empty() && !said.starts_with('.') {
-            errors.invalid(&path, said, "must be a simple json path starting with .");
-        } else if !said.starts_with(&format!("{below}.")) && needed {
-            errors.invalid(&path, said, format!("should be a json path under {below}"));
-        } else if !needed && !said.is_empty() && !said.starts_with(".spec.") && !said.starts_with(".status.") {
-            errors.invalid(&path, said, "should be a json path under either .spec or .status");
+        } else if !json_path.is_empty() && !json_path.starts_with('.') {
+            errors.invalid(&path, json_path, "must be a simple json path starting with .");
+        } else if !json_path.starts_with(&format!("{below}.")) && needed {
+            errors.invalid(&path, json_path, format!("should be a json path under {below}"));
+        } else if !needed
+            && !json_path.is_empty()
+            && !json_path.starts_with(".spec.")
+            && !json_path.starts_with(".status.")
+        {
+            errors.invalid(&path, json_path, "should be a json path under either .spec or .status");
         }
     }
 }
@@ -101,22 +105,22 @@ fn selectable(version: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     let mut seen = std::collections::BTreeSet::new();
     for (index, field) in all.iter().enumerate() {
-        let (said, own) = (text(field, "/jsonPath"), parent.index(index));
+        let (json_path, own) = (text(field, "/jsonPath"), parent.index(index));
         let path = own.child("jsonPath");
-        if said.is_empty() {
+        if json_path.is_empty() {
             errors.required(&path, "");
             continue;
         }
-        let steps = said.trim_start_matches('.').split('.');
+        let steps = json_path.trim_start_matches('.').split('.');
         let found =
             steps.fold(version.pointer("/schema/openAPIV3Schema"), |schema, step| schema?.get("properties")?.get(step));
         match found {
-            None => errors.invalid(&path, said, "is an invalid path: does not refer to a valid field"),
+            None => errors.invalid(&path, json_path, "is an invalid path: does not refer to a valid field"),
             Some(schema) if !KINDS.contains(&text(schema, "/type")) => {
                 let why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are allowed.";
-                errors.invalid(&path, said, why);
+                errors.invalid(&path, json_path, why);
             }
-            Some(_) if !seen.insert(said) => errors.duplicate(&path, said),
+            Some(_) if !seen.insert(json_path) => errors.duplicate(&path, json_path),
             Some(_) => {}
         }
     }

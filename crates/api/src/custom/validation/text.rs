@@ -1,10 +1,10 @@
 //! Static checks of a CRD's CEL rules: syntax, types and estimated cost. The estimates and limits are upstream's.
 
-use rules::types::{REQUEST_BYTES, least};
-use rules::{Found, Rule, Type};
+use api_cel::types::{REQUEST_BYTES, min_size};
+use api_cel::{CheckResult, Rule, Type};
 use serde_json::Value;
 
-use crate::expression::{self, Wanted};
+use crate::expression::{self, ExpectedType};
 use crate::field::{Errors, Path};
 use crate::kinds::read::{is_true, items, text};
 
@@ -13,17 +13,17 @@ const COST_MAX: u64 = 10_000_000;
 const TOTAL_MAX: u64 = 100_000_000;
 
 /// What a schema inherits from the schemas that enclose it.
-struct Place<'a> {
+struct Nesting<'a> {
     /// How many times the value can occur. `None` means that only the request size limits it.
-    many: Option<u64>,
+    cardinality: Option<u64>,
     /// The outermost path below which a value cannot be correlated with its old value.
-    lost: Option<&'a Path<'a>>,
+    uncorrelatable: Option<&'a Path<'a>>,
 }
 
 /// Checks all rules in the schema of one version.
 pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
     let mut total = 0;
-    level(schema, true, at, &Place { many: Some(1), lost: None }, &mut total, errors);
+    level(schema, true, at, &Nesting { cardinality: Some(1), uncorrelatable: None }, &mut total, errors);
     if total > TOTAL_MAX {
         errors.forbidden(
             at,
@@ -32,39 +32,42 @@ pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Error
     }
 }
 
-fn level(schema: &Value, is_root: bool, at: &Path<'_>, place: &Place<'_>, total: &mut u64, errors: &mut Errors) {
+fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut u64, errors: &mut Errors) {
     let all = items(schema, "/x-kubernetes-validations");
     if !all.is_empty() {
         let parent = at.child("x-kubernetes-validations");
         let this = if is_root { Type::of_resource(schema) } else { Type::of(schema) };
-        let many = place.many.unwrap_or_else(|| REQUEST_BYTES / (least(schema) + 1));
+        let many = nesting.cardinality.unwrap_or_else(|| REQUEST_BYTES / (min_size(schema) + 1));
         for (index, one) in all.iter().enumerate() {
-            told(one, schema, &parent.index(index), errors);
-            *total = total.saturating_add(rule(one, &this, &parent.index(index), (place, many), errors));
+            check_messages(one, schema, &parent.index(index), errors);
+            *total = total.saturating_add(rule(one, &this, &parent.index(index), (nesting, many), errors));
         }
     }
     for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
-        level(one, false, &at.child("properties").key(name), place, total, errors);
+        level(one, false, &at.child("properties").key(name), nesting, total, errors);
     }
-    let many = |size: &str| Some(place.many?.saturating_mul(schema.get(size)?.as_u64()?));
+    let many = |size: &str| Some(nesting.cardinality?.saturating_mul(schema.get(size)?.as_u64()?));
     if let Some(items) = schema.get("items").filter(|items| items.is_object()) {
         let path = at.child("items");
         let is_correlatable = text(schema, "/x-kubernetes-list-type") == "map";
-        let place = Place { many: many("maxItems"), lost: place.lost.or((!is_correlatable).then_some(&path)) };
-        level(items, false, &path, &place, total, errors);
+        let nesting = Nesting {
+            cardinality: many("maxItems"),
+            uncorrelatable: nesting.uncorrelatable.or((!is_correlatable).then_some(&path)),
+        };
+        level(items, false, &path, &nesting, total, errors);
     }
     if let Some(values) = schema.get("additionalProperties").filter(|values| values.is_object()) {
         let path = at.child("additionalProperties");
-        let place = Place { many: many("maxProperties"), lost: place.lost };
-        level(values, false, &path, &place, total, errors);
+        let nesting = Nesting { cardinality: many("maxProperties"), uncorrelatable: nesting.uncorrelatable };
+        level(values, false, &path, &nesting, total, errors);
     }
 }
 
 /// Checks a rule's `message`, `reason` and `fieldPath`.
-fn told(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
     const REASONS: &[&str] = &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
-    let said = |field: &str| one.get(field).and_then(Value::as_str);
-    match said("message") {
+    let string_field = |field: &str| one.get(field).and_then(Value::as_str);
+    match string_field("message") {
         Some(message) if message.trim().is_empty() && !message.is_empty() => {
             errors.invalid(&path.child("message"), message, "message must be non-empty if specified");
         }
@@ -73,16 +76,16 @@ fn told(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
         _ => {}
     }
-    if let Some(reason) = said("reason").filter(|reason| !REASONS.contains(reason)) {
+    if let Some(reason) = string_field("reason").filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.child("reason"), reason, REASONS);
     }
-    if let Some(place) = said("fieldPath").filter(|place| !place.is_empty() && !leads(place, schema)) {
+    if let Some(place) = string_field("fieldPath").filter(|place| !place.is_empty() && !is_valid_path(place, schema)) {
         errors.invalid(&path.child("fieldPath"), place, "must be a valid path");
     }
 }
 
 /// Returns whether a path such as `.a['b'].c` refers to a field in the schema.
-fn leads(path: &str, schema: &Value) -> bool {
+fn is_valid_path(path: &str, schema: &Value) -> bool {
     let step = match (path.strip_prefix("['"), path.strip_prefix('.')) {
         (Some(quoted), _) => quoted.split_once("']"),
         (None, Some(plain)) => Some(plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len()))),
@@ -90,11 +93,17 @@ fn leads(path: &str, schema: &Value) -> bool {
     };
     let Some((name, rest)) = step else { return false };
     let found = schema.get("properties").and_then(|all| all.get(name)).or_else(|| schema.get("additionalProperties"));
-    found.is_some_and(|below| rest.is_empty() || leads(rest, below))
+    found.is_some_and(|below| rest.is_empty() || is_valid_path(rest, below))
 }
 
 /// Checks one rule that applies to at most `many` values. Returns its estimated cost for all of them.
-fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place<'_>, u64), errors: &mut Errors) -> u64 {
+fn rule(
+    one: &Value,
+    this: &Type<'_>,
+    path: &Path<'_>,
+    (nesting, many): (&Nesting<'_>, u64),
+    errors: &mut Errors,
+) -> u64 {
     let old = match is_true(one, "/optionalOldSelf") {
         true => Type::Optional(this.clone().into()),
         false => this.clone(),
@@ -115,17 +124,17 @@ fn rule(one: &Value, this: &Type<'_>, path: &Path<'_>, (place, many): (&Place<'_
             }
             cost = cost.saturating_add(estimate);
         };
-        match expression::check(written, &scope, Wanted::Any) {
-            Ok(Found { is: Type::Any | Type::Bool, cost }) if field == "rule" => {
+        match expression::check(written, &scope, ExpectedType::Any) {
+            Ok(CheckResult { ty: Type::Any | Type::Bool, cost }) if field == "rule" => {
                 count(cost.saturating_mul(many), errors)
             }
             // Upstream counts a message once.
-            Ok(Found { is: Type::Any | Type::Text(_), cost }) if field != "rule" => count(cost, errors),
+            Ok(CheckResult { ty: Type::Any | Type::Text(_), cost }) if field != "rule" => count(cost, errors),
             Ok(_) if field == "rule" => errors.invalid(&path, written, "cel expression must evaluate to a bool"),
             Ok(_) => errors.invalid(&path, written, "messageExpression must evaluate to a string"),
             Err(why) => errors.invalid(&path, written, why),
         }
-        if let Some(lost) = place.lost.filter(|_| written.contains("oldSelf") && !errors.is_full())
+        if let Some(lost) = nesting.uncorrelatable.filter(|_| written.contains("oldSelf") && !errors.is_full())
             && Rule::read(written).is_ok_and(|rule| rule.names("oldSelf"))
         {
             let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {lost}");
@@ -152,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    fn told(list: &str, rule: &str) -> Vec<String> {
+    fn check_messages(list: &str, rule: &str) -> Vec<String> {
         let one = json!({ "type": "object", "required": ["name"], "properties": { "name": { "type": "string" }, "size": { "type": "integer" } },
             "x-kubernetes-validations": [{ "rule": rule }] });
         let all = json!({ "type": "array", "items": one, "x-kubernetes-list-type": list });
@@ -164,7 +173,7 @@ mod tests {
 
     #[test]
     fn checks_rules_against_their_schema() {
-        assert!(told("map", "self.size >= oldSelf.size").is_empty());
+        assert!(check_messages("map", "self.size >= oldSelf.size").is_empty());
         for (list, rule, why) in [
             (
                 "atomic",
@@ -179,8 +188,11 @@ mod tests {
                 "estimated rule cost exceeds budget by factor of more than 100x",
             ),
         ] {
-            let told = told(list, rule);
-            assert!(told.first().is_some_and(|told| told.contains(why)), "{rule}: {told:?}");
+            let check_messages = check_messages(list, rule);
+            assert!(
+                check_messages.first().is_some_and(|check_messages| check_messages.contains(why)),
+                "{rule}: {check_messages:?}"
+            );
         }
     }
 

@@ -3,7 +3,7 @@
 use super::*;
 use crate::field::Errors;
 
-fn told(kind: &Kind, spec: Value) -> Vec<String> {
+fn error_fields(kind: &Kind, spec: Value) -> Vec<String> {
     let mut object = json!({ "metadata": { "name": "p.example.com" }, "spec": spec });
     (kind.hooks.default)(&mut object);
     let mut errors = Errors::new();
@@ -21,7 +21,7 @@ fn constraints(operations: &[&str]) -> Value {
 fn validates_policy_expressions() {
     let policy = |rule: &str| {
         let rule = json!({ "expression": rule });
-        told(
+        error_fields(
             &VALIDATING_ADMISSION_POLICY,
             json!({ "matchConstraints": constraints(&["CREATE"]), "validations": [rule] }),
         )
@@ -29,7 +29,7 @@ fn validates_policy_expressions() {
     assert!(policy("object.spec.replicas <= 5").is_empty());
     assert_eq!(policy("object."), ["spec.validations[0].expression"]);
     assert_eq!(
-        told(&VALIDATING_ADMISSION_POLICY, json!({})),
+        error_fields(&VALIDATING_ADMISSION_POLICY, json!({})),
         ["spec.matchConstraints", "spec.validations", "spec.auditAnnotations"]
     );
 }
@@ -38,7 +38,10 @@ fn validates_policy_expressions() {
 fn mutations_match_only_create_and_update() {
     let policy = |operations: &[&str]| {
         let change = json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": "[]" } });
-        told(&MUTATING_ADMISSION_POLICY, json!({ "matchConstraints": constraints(operations), "mutations": [change] }))
+        error_fields(
+            &MUTATING_ADMISSION_POLICY,
+            json!({ "matchConstraints": constraints(operations), "mutations": [change] }),
+        )
     };
     assert!(policy(&["CREATE", "UPDATE"]).is_empty());
     assert_eq!(policy(&["DELETE"]), ["spec.matchConstraints.resourceRules.operations"]);
@@ -47,7 +50,7 @@ fn mutations_match_only_create_and_update() {
 #[test]
 fn binding_requires_validation_actions() {
     let binding = |actions: &[&str]| {
-        told(&VALIDATING_ADMISSION_POLICY_BINDING, json!({ "policyName": "a", "validationActions": actions }))
+        error_fields(&VALIDATING_ADMISSION_POLICY_BINDING, json!({ "policyName": "a", "validationActions": actions }))
     };
     assert!(binding(&["Deny", "Audit"]).is_empty());
     assert_eq!(binding(&["Deny", "Warn"]), ["spec.validationActions"]);
@@ -63,10 +66,10 @@ fn status_reports_type_check_warnings() {
         "validations": [{ "expression": "variables.most <= 5" }, { "expression": "object.replicas > 1", "messageExpression": "object.spec.template.kind" }],
     } });
     prepare_create(&mut policy, &Ctx { now: jiff::Timestamp::UNIX_EPOCH });
-    let told = items(&policy, "/status/typeChecking/expressionWarnings");
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert_eq!(told[0]["fieldRef"], "spec.validations[1].expression");
+    let error_fields = items(&policy, "/status/typeChecking/expressionWarnings");
+    assert_eq!(error_fields.len(), 2, "{error_fields:?}");
+    assert_eq!(error_fields[0]["fieldRef"], "spec.validations[1].expression");
     let why =
         "apps/v1, Kind=Deployment: ERROR: <input>:1:7: undefined field 'replicas'\n | object.replicas > 1\n | ......^";
-    assert_eq!(told[0]["warning"], why);
+    assert_eq!(error_fields[0]["warning"], why);
 }

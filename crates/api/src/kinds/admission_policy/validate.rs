@@ -2,21 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use rules::{
-    Type,
-    types::{Fields, Object},
-};
+use api_cel::Type;
+use api_cel::types::{Fields, Object};
 use serde_json::Value;
 
-use super::super::{
-    read::{items, text},
-    webhook_configuration::parts,
-};
-use crate::{
-    expression::{self, Wanted},
-    field::{Errors, Path},
-    meta, names, selector,
-};
+use super::super::read::{items, text};
+use super::super::webhook_configuration::parts;
+use crate::expression::{self, ExpectedType};
+use crate::field::{Errors, Path};
+use crate::{meta, names, selector};
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -29,20 +23,20 @@ const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge", "Una
 pub(super) fn validating(policy: &Value, errors: &mut Errors) {
     common(policy, errors);
     let scope = Scope::of(policy);
-    let (rules, notes) = (items(policy, "/spec/validations"), items(policy, "/spec/auditAnnotations"));
-    if rules.is_empty() && notes.is_empty() {
+    let (rules, annotations) = (items(policy, "/spec/validations"), items(policy, "/spec/auditAnnotations"));
+    if rules.is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
         ["validations", "auditAnnotations"].iter().for_each(|field| errors.required(&SPEC.child(field), why));
     }
     let path = SPEC.child("validations");
     rules.iter().enumerate().for_each(|(index, one)| validation(one, &scope, &path.index(index), errors));
     let path = SPEC.child("auditAnnotations");
-    if notes.len() > ANNOTATIONS_MAX {
+    if annotations.len() > ANNOTATIONS_MAX {
         let why = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
-        errors.invalid(&path, notes.to_vec(), why);
+        errors.invalid(&path, annotations.to_vec(), why);
     }
     let mut seen = BTreeSet::new();
-    for (index, note) in notes.iter().enumerate() {
+    for (index, note) in annotations.iter().enumerate() {
         let (path, key) = (path.index(index), text(note, "/key"));
         let whole = format!("{}/{key}", meta::name(policy));
         names::qualified_name(&whole)
@@ -51,14 +45,20 @@ pub(super) fn validating(policy: &Value, errors: &mut Errors) {
         if !seen.insert(key) {
             errors.duplicate(&path.child("key"), key);
         }
-        scope.check((note, "valueExpression"), Wanted::TextOrNull, "valueExpression is not specified", &path, errors);
+        scope.check(
+            (note, "valueExpression"),
+            ExpectedType::TextOrNull,
+            "valueExpression is not specified",
+            &path,
+            errors,
+        );
     }
 }
 
 fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
-    scope.check((one, "expression"), Wanted::Bool, "expression is not specified", path, errors);
+    scope.check((one, "expression"), ExpectedType::Bool, "expression is not specified", path, errors);
     if one.get("messageExpression").is_some() {
-        scope.check((one, "messageExpression"), Wanted::Text, "must be non-empty if specified", path, errors);
+        scope.check((one, "messageExpression"), ExpectedType::Text, "must be non-empty if specified", path, errors);
     }
     if let Some(message) = one.get("message").and_then(Value::as_str) {
         let at = path.child("message");
@@ -76,7 +76,7 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
 /// Validates a MutatingAdmissionPolicy.
 pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
     common(policy, errors);
-    changes_only(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
+    check_mutating_operations(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
     let (scope, path, all) = (Scope::of(policy), SPEC.child("mutations"), items(policy, "/spec/mutations"));
     if all.is_empty() {
         errors.required(&path, "mutations must contain at least one item");
@@ -100,7 +100,7 @@ fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
         };
     };
     match one.get(*own) {
-        Some(how) => scope.check((how, "expression"), Wanted::Any, "", &path.child(own), errors),
+        Some(how) => scope.check((how, "expression"), ExpectedType::Any, "", &path.child(own), errors),
         None => errors.required(&path.child(own), format!("must be specified when patchType is {sort}")),
     }
     for (_, other) in SORTS.iter().filter(|(known, other)| *known != sort && one.get(*other).is_some()) {
@@ -110,12 +110,13 @@ fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Checks that mutation rules match only CREATE and UPDATE.
-fn changes_only(of: &Value, pointer: &str, parent: &str, errors: &mut Errors) {
+fn check_mutating_operations(of: &Value, pointer: &str, parent: &str, errors: &mut Errors) {
     const ALLOWED: &[&str] = &["*", "CREATE", "UPDATE"];
-    let said = items(of, pointer).iter().flat_map(|rule| items(rule, "/operations")).filter_map(Value::as_str);
+    let operations = items(of, pointer).iter().flat_map(|rule| items(rule, "/operations")).filter_map(Value::as_str);
     let (parent, allowed) = (SPEC.child(parent), ["CREATE", "UPDATE"]);
     let rules = parent.child("resourceRules");
-    said.filter(|operation| !ALLOWED.contains(operation))
+    operations
+        .filter(|operation| !ALLOWED.contains(operation))
         .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, &allowed));
 }
 
@@ -154,7 +155,7 @@ fn common(policy: &Value, errors: &mut Errors) {
         } else if !is_identifier(name) {
             errors.invalid(&path.child("name"), name, "must be a valid CEL identifier");
         }
-        scope.check((one, "expression"), Wanted::Any, "expression is not specified", &path, errors);
+        scope.check((one, "expression"), ExpectedType::Any, "expression is not specified", &path, errors);
         scope.variables.push(name.to_owned());
     }
 }
@@ -163,7 +164,7 @@ fn is_identifier(name: &str) -> bool {
     let starts = name.starts_with(|letter: char| letter == '_' || letter.is_ascii_alphabetic());
     starts
         && name.chars().all(|letter| letter == '_' || letter.is_ascii_alphanumeric())
-        && !rules::names::is_reserved(name)
+        && !api_cel::names::is_reserved(name)
 }
 
 /// The names visible to a policy's expressions. A variable is visible to the variables after it.
@@ -191,21 +192,28 @@ impl Scope {
 
     /// Returns all top-level names except `variables`.
     fn known<'a>(&self) -> Vec<(&'static str, Type<'a>)> {
-        let mut known = expression::of_admission();
+        let mut known = expression::admission_variables();
         known.extend(self.has_parameters.then_some(("params", Type::Any)));
         known
     }
 
     /// Checks a required expression.
-    fn check(&self, (of, field): (&Value, &str), wanted: Wanted, missing: &str, path: &Path<'_>, errors: &mut Errors) {
-        let written = of.get(field).and_then(Value::as_str).unwrap_or_default();
-        if written.trim().is_empty() {
+    fn check(
+        &self,
+        (of, field): (&Value, &str),
+        expected: ExpectedType,
+        missing: &str,
+        path: &Path<'_>,
+        errors: &mut Errors,
+    ) {
+        let source = of.get(field).and_then(Value::as_str).unwrap_or_default();
+        if source.trim().is_empty() {
             return errors.required(&path.child(field), missing);
         }
         let mut known = self.known();
         known.push(("variables", Type::Object(Object::Other(self))));
-        if let Err(why) = expression::check(written, &known, wanted) {
-            errors.invalid(&path.child(field), written, why);
+        if let Err(why) = expression::check(source, &known, expected) {
+            errors.invalid(&path.child(field), source, why);
         }
     }
 }
@@ -228,7 +236,7 @@ fn resources(constraints: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 /// Validates a binding. A binding of a validating policy must have `validationActions`.
-pub(super) fn binding(binding: &Value, refuses: bool, errors: &mut Errors) {
+pub(super) fn binding(binding: &Value, is_validating: bool, errors: &mut Errors) {
     let path = SPEC.child("policyName");
     match text(binding, "/spec/policyName") {
         "" => errors.required(&path, ""),
@@ -240,9 +248,9 @@ pub(super) fn binding(binding: &Value, refuses: bool, errors: &mut Errors) {
     if let Some(matched) = binding.pointer("/spec/matchResources").filter(|matched| matched.is_object()) {
         resources(matched, &SPEC.child("matchResources"), errors);
     }
-    match refuses {
+    match is_validating {
         true => actions(items(binding, "/spec/validationActions"), errors),
-        false => changes_only(binding, "/spec/matchResources/resourceRules", "matchResources", errors),
+        false => check_mutating_operations(binding, "/spec/matchResources/resourceRules", "matchResources", errors),
     }
 }
 

@@ -1,14 +1,13 @@
 //! Parses the PEM-encoded PKCS #10 request (RFC 2986) in `spec.request`.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use x509_parser::{
-    certification_request::X509CertificationRequest,
-    extensions::{GeneralName, ParsedExtension},
-    oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME},
-    pem::parse_x509_pem,
-    prelude::FromDer,
-};
+use x509_parser::certification_request::X509CertificationRequest;
+use x509_parser::extensions::{GeneralName, ParsedExtension};
+use x509_parser::oid_registry::{OID_X509_COMMON_NAME, OID_X509_ORGANIZATION_NAME};
+use x509_parser::pem::parse_x509_pem;
+use x509_parser::prelude::FromDer;
 
 use super::super::read::text;
 
@@ -49,13 +48,13 @@ pub fn read(object: &Value) -> Result<Request, String> {
     let (_, read) = X509CertificationRequest::from_der(&block.contents).map_err(|error| error.to_string())?;
     read.verify_signature().map_err(|_| "the request's signature does not match its public key".to_owned())?;
     let subject = &read.certification_request_info.subject;
-    let words = |oid| {
+    let attributes = |oid| {
         let all = subject.iter_attributes().filter(move |one| *one.attr_type() == oid);
         all.filter_map(|one| one.as_str().ok().map(str::to_owned)).collect::<Vec<_>>()
     };
     let mut request = Request {
-        name: words(OID_X509_COMMON_NAME).pop().unwrap_or_default(),
-        organizations: words(OID_X509_ORGANIZATION_NAME),
+        name: attributes(OID_X509_COMMON_NAME).pop().unwrap_or_default(),
+        organizations: attributes(OID_X509_ORGANIZATION_NAME),
         ..Request::default()
     };
     for extension in read.requested_extensions().into_iter().flatten() {

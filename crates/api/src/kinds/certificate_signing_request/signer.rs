@@ -5,11 +5,9 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{DECIDED, Request, is, read};
-use crate::{
-    kinds::read::{items, text},
-    meta,
-};
+use super::{DECIDED, Request, has_condition, read};
+use crate::kinds::read::{items, text};
+use crate::meta;
 
 /// How long a pending request is retained, in seconds.
 const UNDECIDED_SECONDS: i64 = 24 * 3600;
@@ -31,9 +29,11 @@ pub enum Purpose {
 
 /// Returns what to sign for an approved request, or why it cannot be signed. Returns `None` if there is nothing to do.
 #[must_use]
-pub fn due(one: &Value) -> Option<Result<(Purpose, Request), String>> {
-    let waits =
-        is(one, "Approved") && !is(one, "Denied") && !is(one, "Failed") && text(one, "/status/certificate").is_empty();
+pub fn to_sign(one: &Value) -> Option<Result<(Purpose, Request), String>> {
+    let is_pending = has_condition(one, "Approved")
+        && !has_condition(one, "Denied")
+        && !has_condition(one, "Failed")
+        && text(one, "/status/certificate").is_empty();
     let check = match text(one, "/spec/signerName") {
         "kubernetes.io/kube-apiserver-client" => client,
         KUBELETS => kubelet,
@@ -44,29 +44,30 @@ pub fn due(one: &Value) -> Option<Result<(Purpose, Request), String>> {
         let request = read(one)?;
         Ok((check(&request, &usages(one))?, request))
     };
-    waits.then(checked)
+    is_pending.then(checked)
 }
 
 /// Returns the permission needed to auto-approve a pending kubelet request: `selfnodeclient` for a renewal,
 /// `nodeclient` for a first certificate.
 #[must_use]
-pub fn right_of_kubelet(one: &Value) -> Option<&'static str> {
-    let waits = text(one, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| is(one, decided));
-    let request = waits.then(|| read(one).ok())??;
+pub fn auto_approval_permission(one: &Value) -> Option<&'static str> {
+    let is_pending =
+        text(one, "/spec/signerName") == KUBELETS && !DECIDED.iter().any(|decided| has_condition(one, decided));
+    let request = is_pending.then(|| read(one).ok())??;
     kubelet(&request, &usages(one)).ok()?;
     Some(if text(one, "/spec/username") == request.name { "selfnodeclient" } else { "nodeclient" })
 }
 
 /// Returns whether the request is old enough to be garbage-collected.
 #[must_use]
-pub fn is_old(one: &Value, now: Timestamp) -> bool {
+pub fn is_expired(one: &Value, now: Timestamp) -> bool {
     let decided =
         items(one, "/status/conditions").iter().filter_map(|one| meta::parse_time(text(one, "/lastUpdateTime")));
-    let (since, kept) = match decided.max() {
+    let (since, retention) = match decided.max() {
         Some(decided) => (Some(decided), DECIDED_SECONDS),
         None => (meta::parse_time(meta::creation_timestamp(one)), UNDECIDED_SECONDS),
     };
-    since.is_some_and(|since| now.duration_since(since).as_secs() > kept)
+    since.is_some_and(|since| now.duration_since(since).as_secs() > retention)
 }
 
 fn usages(one: &Value) -> Vec<&str> {
@@ -74,7 +75,7 @@ fn usages(one: &Value) -> Vec<&str> {
 }
 
 /// Checks that all required usages are present, and no others except digital signature and key encipherment.
-fn uses(usages: &[&str], needed: &[&str]) -> Result<(), &'static str> {
+fn check_usages(usages: &[&str], needed: &[&str]) -> Result<(), &'static str> {
     let allowed = ["digital signature", "key encipherment"];
     let is_fine = |usage: &&str| needed.contains(usage) || allowed.contains(usage);
     match needed.iter().all(|one| usages.contains(one)) && usages.iter().all(is_fine) {
@@ -84,11 +85,11 @@ fn uses(usages: &[&str], needed: &[&str]) -> Result<(), &'static str> {
 }
 
 fn client(_: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
-    uses(usages, &["client auth"]).map(|()| Purpose::Client)
+    check_usages(usages, &["client auth"]).map(|()| Purpose::Client)
 }
 
 /// Checks that the subject is a node identity.
-fn of_node(request: &Request) -> Result<(), &'static str> {
+fn check_node_subject(request: &Request) -> Result<(), &'static str> {
     if request.organizations != ["system:nodes"] {
         return Err("subject organization is not system:nodes");
     }
@@ -99,22 +100,22 @@ fn of_node(request: &Request) -> Result<(), &'static str> {
 }
 
 fn kubelet(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
-    of_node(request)?;
+    check_node_subject(request)?;
     if !request.hosts.is_empty() || !request.addresses.is_empty() || request.others > 0 {
         return Err("DNS, IP, email and URI subjectAltNames are not allowed");
     }
-    uses(usages, &["client auth", "digital signature"]).map(|()| Purpose::Client)
+    check_usages(usages, &["client auth", "digital signature"]).map(|()| Purpose::Client)
 }
 
 fn server(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
-    of_node(request)?;
+    check_node_subject(request)?;
     if request.others > 0 {
         return Err("email and URI subjectAltNames are not allowed");
     }
     if request.hosts.is_empty() && request.addresses.is_empty() {
         return Err("at least one DNS or IP subjectAltName is required");
     }
-    uses(usages, &["server auth", "digital signature"]).map(|()| Purpose::Server)
+    check_usages(usages, &["server auth", "digital signature"]).map(|()| Purpose::Server)
 }
 
 #[cfg(test)]
@@ -124,7 +125,7 @@ mod tests {
     use super::*;
 
     fn request(name: &str, groups: &[&str], hosts: &[&str]) -> Request {
-        let all = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
+        let all = |values: &[&str]| values.iter().map(|word| (*word).to_owned()).collect();
         Request { name: name.to_owned(), organizations: all(groups), hosts: all(hosts), ..Request::default() }
     }
 
@@ -146,7 +147,7 @@ mod tests {
     fn old_requests_expire() {
         let now: Timestamp = "2026-01-03T00:00:00Z".parse().expect("a time");
         let made = |conditions: Value| json!({ "metadata": { "creationTimestamp": "2026-01-02T12:00:00Z" }, "status": { "conditions": conditions } });
-        assert!(!is_old(&made(json!([])), now));
-        assert!(is_old(&made(json!([{ "type": "Denied", "lastUpdateTime": "2026-01-02T22:00:00Z" }])), now));
+        assert!(!is_expired(&made(json!([])), now));
+        assert!(is_expired(&made(json!([{ "type": "Denied", "lastUpdateTime": "2026-01-02T22:00:00Z" }])), now));
     }
 }

@@ -14,7 +14,7 @@ fn object() -> Value {
     })
 }
 
-fn told(check: impl FnOnce(&mut Errors)) -> Vec<String> {
+fn error_fields(check: impl FnOnce(&mut Errors)) -> Vec<String> {
     let mut errors = Errors::new();
     check(&mut errors);
     errors.0.iter().map(|error| error.field.clone()).collect()
@@ -25,11 +25,11 @@ fn parses_subject() {
     let request = read(&object()).expect("a request");
     assert_eq!((request.name.as_str(), request.organizations.as_slice()), ("jane", &["devs".to_owned()][..]));
     assert_eq!(request.hosts, ["a.example.com"]);
-    assert!(told(|errors| validate::whole(&object(), errors)).is_empty());
+    assert!(error_fields(|errors| validate::whole(&object(), errors)).is_empty());
     let mut other = object();
     other["spec"] = json!({ "request": "bm9uZQ==", "signerName": "x", "usages": [], "expirationSeconds": 1 });
     assert_eq!(
-        told(|errors| validate::whole(&other, errors)),
+        error_fields(|errors| validate::whole(&other, errors)),
         ["spec.request", "spec.usages", "spec.signerName", "spec.expirationSeconds"]
     );
 }
@@ -40,7 +40,7 @@ fn decision_requires_approval_subresource_and_is_final() {
     let mut approved = object();
     approved["status"] = json!({ "conditions": [{ "type": "Approved", "status": "True" }] });
     assert_eq!(state(&approved), "Approved");
-    assert!(told(|errors| validate::part(APPROVAL, &approved, &old, errors)).is_empty());
-    assert_eq!(told(|errors| validate::part("status", &approved, &old, errors)), ["status.conditions"]);
-    assert_eq!(told(|errors| validate::part(APPROVAL, &old, &approved, errors)), ["status.conditions"]);
+    assert!(error_fields(|errors| validate::part(APPROVAL, &approved, &old, errors)).is_empty());
+    assert_eq!(error_fields(|errors| validate::part("status", &approved, &old, errors)), ["status.conditions"]);
+    assert_eq!(error_fields(|errors| validate::part(APPROVAL, &old, &approved, errors)), ["status.conditions"]);
 }

@@ -2,18 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 use x509_parser::pem::Pem;
 
-use super::{
-    super::read::{items, text},
-    APPROVAL, DECIDED, read,
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use super::super::read::{items, text};
+use super::{APPROVAL, DECIDED, read};
+use crate::field::{Errors, Path};
+use crate::names;
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -94,14 +91,14 @@ fn signer(name: &str, errors: &mut Errors) {
         let label = whole.split('.').find(|label| !check(label).is_empty())?.to_owned();
         Some(check(&label).into_iter().map(|why| format!("validating label {label:?}: {why}")).collect::<Vec<_>>())
     };
-    let told = |whole: &str, why: Option<Vec<String>>, errors: &mut Errors| {
+    let report = |whole: &str, why: Option<Vec<String>>, errors: &mut Errors| {
         why.into_iter().flatten().for_each(|why| errors.invalid(&path, whole, why));
     };
-    told(domain, wrong(domain, names::dns1123_label), errors);
+    report(domain, wrong(domain, names::dns1123_label), errors);
     if !domain.contains('.') {
         errors.invalid(&path, domain, "should be a domain with at least two segments separated by dots");
     }
-    told(own, wrong(own, names::dns1123_subdomain), errors);
+    report(own, wrong(own, names::dns1123_subdomain), errors);
 }
 
 fn conditions(all: &[Value], errors: &mut Errors) {

@@ -9,7 +9,7 @@ fn object(change: &Value) -> Value {
     let mut spec = json!({ "schedule": "@hourly", "jobTemplate": { "spec": { "template": { "spec": pods } } } });
     crate::patch::merge(&mut spec, change.to_string().as_bytes()).expect("a valid patch");
     let mut object = json!({ "metadata": { "name": "a" }, "spec": spec });
-    crate::default::apply(&mut object, crate::facts::ty(TYPE).expect("built in"));
+    crate::default::apply(&mut object, crate::type_info::ty(TYPE).expect("built in"));
     default(&mut object);
     object
 }
@@ -82,30 +82,30 @@ fn validates_schedule_time_zone_and_template() {
 
 #[test]
 fn name_leaves_room_for_job_suffix() {
-    let told = |letters: usize| {
+    let messages = |letters: usize| {
         let mut object = object(&json!({}));
         meta::set_name(&mut object, "a".repeat(letters));
         let mut errors = Errors::new();
         validate(&object, &mut errors);
         errors.to_string()
     };
-    assert!(told(53).ends_with("must be no more than 52 characters"));
-    assert_eq!(told(52), "[]");
+    assert!(messages(53).ends_with("must be no more than 52 characters"));
+    assert_eq!(messages(52), "[]");
 }
 
 #[test]
 fn update_tolerates_legacy_values() {
     let old = object(&json!({ "schedule": "TZ=UTC @daily" }));
-    let told = |change: Value| {
+    let messages = |change: Value| {
         let mut new = old.clone();
         crate::patch::merge(&mut new, json!({ "spec": change }).to_string().as_bytes()).expect("a valid patch");
         let mut errors = Errors::new();
         validate_update(&new, &old, &mut errors);
         errors.to_string()
     };
-    assert_eq!(told(json!({ "suspend": true })), "[]");
+    assert_eq!(messages(json!({ "suspend": true })), "[]");
     let both = "cannot use both timeZone field and TZ or CRON_TZ in schedule";
-    assert!(told(json!({ "timeZone": "UTC" })).ends_with(both));
+    assert!(messages(json!({ "timeZone": "UTC" })).ends_with(both));
 }
 
 #[test]

@@ -10,10 +10,10 @@ fn applies_defaults() {
     let made = created(KIND, &json!({}));
     let rolling = json!({ "type": "RollingUpdate", "rollingUpdate": { "maxSurge": 0, "maxUnavailable": 1 } });
     assert_eq!((&made["spec"]["updateStrategy"], &made["spec"]["revisionHistoryLimit"]), (&rolling, &json!(10)));
-    let nobody = json!({
+    let empty_status = json!({
         "currentNumberScheduled": 0, "desiredNumberScheduled": 0, "numberMisscheduled": 0, "numberReady": 0,
     });
-    assert_eq!((&made["status"], meta::generation(&made)), (&nobody, 1));
+    assert_eq!((&made["status"], meta::generation(&made)), (&empty_status, 1));
     assert_eq!(meta::annotation(&made, TEMPLATE_GENERATION), Some("1"));
     let deleted = created(KIND, &json!({ "updateStrategy": { "type": "OnDelete" } }));
     assert_eq!(deleted["spec"]["updateStrategy"], json!({ "type": "OnDelete" }));

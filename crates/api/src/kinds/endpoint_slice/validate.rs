@@ -2,15 +2,10 @@
 
 use serde_json::Value;
 
-use crate::{
-    address,
-    field::{Errors, Path},
-    kinds::{
-        port,
-        read::{items, text},
-    },
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::port;
+use crate::kinds::read::{items, text};
+use crate::{address, names};
 
 const ADDRESS_TYPES: &[&str] = &["FQDN", "IPv4", "IPv6"];
 

@@ -3,14 +3,12 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use crate::kinds::{
-    Column,
-    columns::{NAME, UNKNOWN, age},
-    read::text,
-};
+use crate::kinds::Column;
+use crate::kinds::columns::{NAME, UNKNOWN, age};
+use crate::kinds::read::text;
 
 /// JSON pointers to the fields whose names differ between the versions.
-struct Names {
+struct FieldPointers {
     first: &'static str,
     last: &'static str,
     count: &'static str,
@@ -20,7 +18,7 @@ struct Names {
     reporter: &'static str,
 }
 
-const CORE: Names = Names {
+const CORE: FieldPointers = FieldPointers {
     first: "/firstTimestamp",
     last: "/lastTimestamp",
     count: "/count",
@@ -30,7 +28,7 @@ const CORE: Names = Names {
     reporter: "/reportingComponent",
 };
 
-const EVENTS: Names = Names {
+const EVENTS: FieldPointers = FieldPointers {
     first: "/deprecatedFirstTimestamp",
     last: "/deprecatedLastTimestamp",
     count: "/deprecatedCount",
@@ -43,15 +41,25 @@ const EVENTS: Names = Names {
 macro_rules! columns {
     ($names:expr) => {
         &[
-            Column::text("Last Seen", "Time since the event last occurred.", 0, |event, now| $names.last_seen(event, now).into()),
+            Column::text("Last Seen", "Time since the event last occurred.", 0, |event, now| {
+                $names.last_seen(event, now).into()
+            }),
             Column::text("Type", "Normal or Warning.", 0, |event, _| text(event, "/type").into()),
             Column::text("Reason", "A short, machine-readable reason.", 0, |event, _| text(event, "/reason").into()),
             Column::text("Object", "The object that the event is about.", 0, |event, _| $names.target(event).into()),
-            Column::text("Subobject", "The part of the object that the event is about.", 1, |event, _| $names.sub_object(event).into()),
+            Column::text("Subobject", "The part of the object that the event is about.", 1, |event, _| {
+                $names.sub_object(event).into()
+            }),
             Column::text("Source", "The component that reported the event.", 1, |event, _| $names.source(event).into()),
-            Column::text("Message", "A description of the event.", 0, |event, _| text(event, $names.message).trim().into()),
-            Column::text("First Seen", "Time since the event first occurred.", 1, |event, now| $names.first_seen(event, now).into()),
-            Column::text("Count", "The number of times the event has occurred.", 1, |event, _| $names.count(event).into()),
+            Column::text("Message", "A description of the event.", 0, |event, _| {
+                text(event, $names.message).trim().into()
+            }),
+            Column::text("First Seen", "Time since the event first occurred.", 1, |event, now| {
+                $names.first_seen(event, now).into()
+            }),
+            Column::text("Count", "The number of times the event has occurred.", 1, |event, _| {
+                $names.count(event).into()
+            }),
             Column { priority: 1, ..NAME },
         ]
     };
@@ -63,7 +71,7 @@ pub(super) const CORE_COLUMNS: &[Column] = columns!(CORE);
 /// Columns of events.k8s.io/v1 Events.
 pub(super) const COLUMNS: &[Column] = columns!(EVENTS);
 
-impl Names {
+impl FieldPointers {
     fn first_seen(&self, event: &Value, now: Timestamp) -> String {
         match age(text(event, self.first), now) {
             unknown if unknown == UNKNOWN => age(text(event, "/eventTime"), now),

@@ -2,14 +2,12 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    kinds::read::text,
-    meta, names,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::read::text;
+use crate::{meta, names};
 
 /// Maximum length of `reason`, `action` and `reportingInstance`.
-const WORD_MAX: usize = 128;
+const FIELD_MAX: usize = 128;
 
 /// Maximum length of the message of an Event with an `eventTime`.
 const NOTE_MAX: usize = 1024;
@@ -17,8 +15,8 @@ const NOTE_MAX: usize = 1024;
 const OBJECT: Path<'static> = Path::new("involvedObject");
 
 pub(super) fn core(event: &Value, errors: &mut Errors) {
-    let about = text(event, "/involvedObject/namespace");
-    common(event, about, "reportingComponent", "message", errors);
+    let object_namespace = text(event, "/involvedObject/namespace");
+    common(event, object_namespace, "reportingComponent", "message", errors);
 }
 
 pub(super) fn events(event: &Value, errors: &mut Errors) {
@@ -32,16 +30,16 @@ pub(super) fn events(event: &Value, errors: &mut Errors) {
     common(event, text(event, "/regarding/namespace"), "reportingController", "note", errors);
 }
 
-fn common(event: &Value, about: &str, reporter: &str, note: &str, errors: &mut Errors) {
+fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, errors: &mut Errors) {
     let namespace = meta::namespace(event);
-    let agrees = match (text(event, "/eventTime").is_empty(), about) {
+    let agrees = match (text(event, "/eventTime").is_empty(), object_namespace) {
         (true, "") => matches!(namespace, "" | "default"),
-        (true, about) => about == namespace,
+        (true, object_namespace) => object_namespace == namespace,
         (false, "") => matches!(namespace, "default" | "kube-system"),
         (false, _) => true,
     };
     if !agrees {
-        errors.invalid(&OBJECT.child("namespace"), about, "does not match event.namespace");
+        errors.invalid(&OBJECT.child("namespace"), object_namespace, "does not match event.namespace");
     }
     if !text(event, "/eventTime").is_empty() {
         new_style(event, reporter, note, errors);
@@ -64,8 +62,8 @@ fn new_style(event: &Value, reporter: &str, note: &str, errors: &mut Errors) {
     for name in ["reportingInstance", "action", "reason"] {
         match field(name).len() {
             0 => errors.required(&Path::new(name), ""),
-            1..=WORD_MAX => {}
-            _ => errors.invalid(&Path::new(name), "", format!("can have at most {WORD_MAX} characters")),
+            1..=FIELD_MAX => {}
+            _ => errors.invalid(&Path::new(name), "", format!("can have at most {FIELD_MAX} characters")),
         }
     }
     if field(note).len() > NOTE_MAX {

@@ -11,7 +11,7 @@ pub const EXEMPT: &str = "exempt";
 pub const CATCH_ALL: &str = "catch-all";
 
 /// The subjects that a rule matches.
-enum Who {
+enum SubjectMatch {
     Groups(&'static [&'static str]),
     Users(&'static [&'static str]),
     /// ServiceAccounts of `kube-system`.
@@ -19,72 +19,82 @@ enum Who {
 }
 
 /// The requests that a rule matches.
-enum What {
+enum RequestMatch {
     /// All requests.
     All,
     /// GET requests for these non-resource URLs.
     Paths(&'static [&'static str]),
     /// Verbs, API group, resources, and whether cluster-scoped requests match.
-    Some(&'static [&'static str], &'static str, &'static [&'static str], bool),
+    Resources(&'static [&'static str], &'static str, &'static [&'static str], bool),
 }
 
 /// A FlowSchema: name, priority level, precedence, distinguisher method, subjects and rules.
-struct Schema(&'static str, &'static str, i64, &'static str, &'static [Who], &'static [What]);
+struct Schema(&'static str, &'static str, i64, &'static str, &'static [SubjectMatch], &'static [RequestMatch]);
 
-const EVERYBODY: Who = Who::Groups(&["system:unauthenticated", "system:authenticated"]);
+const ALL_USERS: SubjectMatch = SubjectMatch::Groups(&["system:unauthenticated", "system:authenticated"]);
 
 const ELECTION: &[&str] = &["get", "create", "update"];
 
 const SCHEMAS: &[Schema] = &[
-    Schema(EXEMPT, EXEMPT, 1, "", &[Who::Groups(&["system:masters"])], &[What::All]),
-    Schema("probes", EXEMPT, 2, "", &[EVERYBODY], &[What::Paths(&["/healthz", "/readyz", "/livez"])]),
+    Schema(EXEMPT, EXEMPT, 1, "", &[SubjectMatch::Groups(&["system:masters"])], &[RequestMatch::All]),
+    Schema("probes", EXEMPT, 2, "", &[ALL_USERS], &[RequestMatch::Paths(&["/healthz", "/readyz", "/livez"])]),
     Schema(
         "system-leader-election",
         "leader-election",
         100,
         "ByUser",
-        &[Who::Users(&["system:kube-controller-manager", "system:kube-scheduler"]), Who::System(&["*"])],
-        &[What::Some(ELECTION, "coordination.k8s.io", &["leases"], false)],
+        &[
+            SubjectMatch::Users(&["system:kube-controller-manager", "system:kube-scheduler"]),
+            SubjectMatch::System(&["*"]),
+        ],
+        &[RequestMatch::Resources(ELECTION, "coordination.k8s.io", &["leases"], false)],
     ),
     Schema(
         "system-node-high",
         "node-high",
         400,
         "ByUser",
-        &[Who::Groups(&["system:nodes"])],
+        &[SubjectMatch::Groups(&["system:nodes"])],
         &[
-            What::Some(&["*"], "", &["nodes", "nodes/status"], true),
-            What::Some(&["*"], "coordination.k8s.io", &["leases"], false),
+            RequestMatch::Resources(&["*"], "", &["nodes", "nodes/status"], true),
+            RequestMatch::Resources(&["*"], "coordination.k8s.io", &["leases"], false),
         ],
     ),
-    Schema("system-nodes", "system", 500, "ByUser", &[Who::Groups(&["system:nodes"])], &[What::All]),
+    Schema("system-nodes", "system", 500, "ByUser", &[SubjectMatch::Groups(&["system:nodes"])], &[RequestMatch::All]),
     Schema(
         "kube-controller-manager",
         "workload-high",
         800,
         "ByNamespace",
-        &[Who::Users(&["system:kube-controller-manager"])],
-        &[What::All],
+        &[SubjectMatch::Users(&["system:kube-controller-manager"])],
+        &[RequestMatch::All],
     ),
     Schema(
         "kube-scheduler",
         "workload-high",
         800,
         "ByNamespace",
-        &[Who::Users(&["system:kube-scheduler"])],
-        &[What::All],
+        &[SubjectMatch::Users(&["system:kube-scheduler"])],
+        &[RequestMatch::All],
     ),
-    Schema("kube-system-service-accounts", "workload-high", 900, "ByNamespace", &[Who::System(&["*"])], &[What::All]),
+    Schema(
+        "kube-system-service-accounts",
+        "workload-high",
+        900,
+        "ByNamespace",
+        &[SubjectMatch::System(&["*"])],
+        &[RequestMatch::All],
+    ),
     Schema(
         "service-accounts",
         "workload-low",
         9000,
         "ByUser",
-        &[Who::Groups(&["system:serviceaccounts"])],
-        &[What::All],
+        &[SubjectMatch::Groups(&["system:serviceaccounts"])],
+        &[RequestMatch::All],
     ),
-    Schema("global-default", "global-default", 9900, "ByUser", &[EVERYBODY], &[What::All]),
-    Schema(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", &[EVERYBODY], &[What::All]),
+    Schema("global-default", "global-default", 9900, "ByUser", &[ALL_USERS], &[RequestMatch::All]),
+    Schema(CATCH_ALL, CATCH_ALL, 10_000, "ByUser", &[ALL_USERS], &[RequestMatch::All]),
 ];
 
 /// Limited priority levels: name, shares, lendable percent, queues and hand size. With 0 queues, excess requests are
@@ -147,10 +157,10 @@ fn object(name: &str, spec: Value) -> Value {
 
 impl Schema {
     fn object(&self) -> Value {
-        let Self(name, level, precedence, flows, who, what) = self;
-        let subjects: Vec<Value> = who.iter().flat_map(Who::subjects).collect();
+        let Self(name, level, precedence, flows, matched_subjects, requests) = self;
+        let subjects: Vec<Value> = matched_subjects.iter().flat_map(SubjectMatch::subjects).collect();
         let mut rule = json!({ "subjects": subjects });
-        for one in *what {
+        for one in *requests {
             one.add(&mut rule);
         }
         let mut spec = json!({
@@ -163,7 +173,7 @@ impl Schema {
     }
 }
 
-impl Who {
+impl SubjectMatch {
     fn subjects(&self) -> Vec<Value> {
         match self {
             Self::Groups(names) => {
@@ -180,15 +190,15 @@ impl Who {
     }
 }
 
-impl What {
+impl RequestMatch {
     fn add(&self, rule: &mut Value) {
         let mut put = |field: &str, one: Value| match rule.get_mut(field).and_then(Value::as_array_mut) {
             Some(all) => all.push(one),
             None => rule[field] = json!([one]),
         };
-        let resources = |verbs: &[&str], group: &str, resources: &[&str], beyond: bool| {
+        let resources = |verbs: &[&str], group: &str, resources: &[&str], cluster_scope: bool| {
             let mut one = json!({ "verbs": verbs, "apiGroups": [group], "resources": resources, "namespaces": ["*"] });
-            if beyond {
+            if cluster_scope {
                 one["clusterScope"] = true.into();
             }
             one
@@ -199,7 +209,9 @@ impl What {
                 put("nonResourceRules", json!({ "verbs": ["*"], "nonResourceURLs": ["*"] }));
             }
             Self::Paths(paths) => put("nonResourceRules", json!({ "verbs": ["get"], "nonResourceURLs": paths })),
-            Self::Some(verbs, group, names, beyond) => put("resourceRules", resources(verbs, group, names, *beyond)),
+            Self::Resources(verbs, group, names, cluster_scope) => {
+                put("resourceRules", resources(verbs, group, names, *cluster_scope))
+            }
         }
     }
 }

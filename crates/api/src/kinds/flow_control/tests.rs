@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn told(kind: &Kind, mut object: Value) -> Vec<String> {
+fn error_fields(kind: &Kind, mut object: Value) -> Vec<String> {
     (kind.hooks.default)(&mut object);
     let mut errors = Errors::new();
     (kind.hooks.validate)(&object, &mut errors);
@@ -12,11 +12,11 @@ fn told(kind: &Kind, mut object: Value) -> Vec<String> {
 #[test]
 fn default_objects_are_valid() {
     for schema in defaults::schemas() {
-        assert!(told(&FLOW_SCHEMA, schema.clone()).is_empty(), "{schema}");
+        assert!(error_fields(&FLOW_SCHEMA, schema.clone()).is_empty(), "{schema}");
         assert!(defaults::level(level(&schema)).is_some(), "{schema}");
     }
     for level in defaults::levels() {
-        assert!(told(&PRIORITY_LEVEL_CONFIGURATION, level.clone()).is_empty(), "{level}");
+        assert!(error_fields(&PRIORITY_LEVEL_CONFIGURATION, level.clone()).is_empty(), "{level}");
     }
 }
 
@@ -24,8 +24,8 @@ fn default_objects_are_valid() {
 fn catch_all_is_immutable() {
     let mut schema = defaults::schema(defaults::CATCH_ALL).expect("there");
     schema["spec"]["matchingPrecedence"] = 9999.into();
-    assert_eq!(told(&FLOW_SCHEMA, schema), ["spec"]);
+    assert_eq!(error_fields(&FLOW_SCHEMA, schema), ["spec"]);
     let mut level = defaults::level("system").expect("there");
     level["spec"]["limited"]["limitResponse"]["queuing"]["handSize"] = 65.into();
-    assert_eq!(told(&PRIORITY_LEVEL_CONFIGURATION, level), ["spec.limited.limitResponse.queuing.handSize"]);
+    assert_eq!(error_fields(&PRIORITY_LEVEL_CONFIGURATION, level), ["spec.limited.limitResponse.queuing.handSize"]);
 }

@@ -2,17 +2,11 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        read::{is_true, items, text},
-        workload::count,
-    },
-    defaults::EXEMPT,
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-};
+use super::super::read::{is_true, items, text};
+use super::super::workload::count;
+use super::defaults::EXEMPT;
+use crate::field::{Errors, Path};
+use crate::{meta, names};
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -103,10 +97,10 @@ fn subject(subject: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 fn verbs(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     listed(rule, "verbs", "verbs must contain at least one value", "verbs", path, errors);
-    let said = items(rule, "/verbs");
+    let listed_verbs = items(rule, "/verbs");
     let unknown = |verb: &Value| verb.as_str().is_none_or(|verb| verb != "*" && !VERBS.contains(&verb));
-    if said.iter().any(unknown) {
-        errors.not_supported(&path.child("verbs"), said.to_vec(), VERBS);
+    if listed_verbs.iter().any(unknown) {
+        errors.not_supported(&path.child("verbs"), listed_verbs.to_vec(), VERBS);
     }
 }
 

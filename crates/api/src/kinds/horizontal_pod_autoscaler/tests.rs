@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn made(spec: Value) -> Value {
+fn defaulted(spec: Value) -> Value {
     let mut one = json!({ "apiVersion": "autoscaling/v2", "metadata": { "name": "a" }, "spec": spec });
     default(&mut one);
     one
@@ -14,7 +14,7 @@ fn target(name: &str) -> Value {
 
 #[test]
 fn defaults_to_cpu_utilization() {
-    let one = made(json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "behavior": { "scaleDown": {} } }));
+    let one = defaulted(json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "behavior": { "scaleDown": {} } }));
     assert_eq!(one["spec"]["minReplicas"], 1);
     assert_eq!(targets(&one), "cpu: <unknown>/80%");
     assert_eq!(one["spec"]["behavior"]["scaleUp"]["policies"][0]["value"], 4);
@@ -25,9 +25,9 @@ fn defaults_to_cpu_utilization() {
 fn rejects_invalid_specs() {
     let check = |spec: Value, expect: &[&str]| {
         let mut errors = Errors::new();
-        validate::whole(&made(spec), &mut errors);
-        let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-        assert_eq!(told, expect);
+        validate::autoscaler(&defaulted(spec), &mut errors);
+        let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+        assert_eq!(messages, expect);
     };
     check(json!({ "maxReplicas": 1, "scaleTargetRef": target("web") }), &[]);
     check(
@@ -49,8 +49,8 @@ fn rejects_invalid_specs() {
 fn v1_conversion_is_lossless() {
     let pods = json!({ "type": "Pods", "pods": { "metric": { "name": "rps" }, "target": { "type": "AverageValue", "averageValue": "5" } } });
     let spec =
-        json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [usage(50), pods], "behavior": {} });
-    let stored = made(spec);
+        json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [cpu_metric(50), pods], "behavior": {} });
+    let stored = defaulted(spec);
     let mut seen = stored.clone();
     HORIZONTAL_POD_AUTOSCALER_V1.from_storage(&mut seen);
     assert_eq!(seen["spec"]["targetCPUUtilizationPercentage"], 50);

@@ -5,13 +5,9 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    super::{
-        columns::UNKNOWN,
-        read::{items, plain, text},
-    },
-    object, usage,
-};
+use super::super::columns::UNKNOWN;
+use super::super::read::{items, plain, text};
+use super::{cpu_metric, object};
 use crate::meta;
 
 /// Fields that v1 lacks, and the annotations that carry them.
@@ -23,7 +19,7 @@ const CARRIED: &[(&str, &str, &str)] = &[
 ];
 
 /// Returns whether a metric is CPU utilization, which v1 has a field for.
-fn is_usage(metric: &Value) -> bool {
+fn is_cpu_utilization(metric: &Value) -> bool {
     text(metric, "/resource/name") == "cpu"
         && (metric.pointer("/resource/target/averageUtilization").is_some()
             || metric.pointer("/resource/current/averageUtilization").is_some())
@@ -47,7 +43,7 @@ pub(super) fn to_storage(one: &mut Value) {
     }
     let percent = object(one, "spec").and_then(|spec| spec.remove("targetCPUUtilizationPercentage"));
     if let Some(percent) = percent.as_ref().and_then(Value::as_i64) {
-        let metrics = std::iter::once(usage(percent)).chain(items(one, "/spec/metrics").iter().cloned());
+        let metrics = std::iter::once(cpu_metric(percent)).chain(items(one, "/spec/metrics").iter().cloned());
         one["spec"]["metrics"] = metrics.collect::<Vec<_>>().into();
     }
     let percent = one.get_mut("status").and_then(Value::as_object_mut);
@@ -69,7 +65,7 @@ pub(super) fn from_storage(one: &mut Value) {
         let Some(all) = one.get_mut(part).and_then(|part| part.get_mut(list)).and_then(Value::as_array_mut) else {
             continue;
         };
-        let Some(at) = all.iter().position(is_usage) else { continue };
+        let Some(at) = all.iter().position(is_cpu_utilization) else { continue };
         let own = all.remove(at);
         one[part][field] = own.pointer(percent).cloned().unwrap_or_default();
     }
@@ -86,7 +82,7 @@ pub(super) fn from_storage(one: &mut Value) {
 }
 
 /// Runs a v2 hook on a v1 object by converting it there and back.
-pub(super) fn through(one: &mut Value, act: impl FnOnce(&mut Value)) {
+pub(super) fn as_v2(one: &mut Value, act: impl FnOnce(&mut Value)) {
     to_storage(one);
     act(one);
     from_storage(one);

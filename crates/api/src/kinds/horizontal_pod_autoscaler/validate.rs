@@ -2,18 +2,12 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        pod::validate::resources::container_name,
-        read::{items, text},
-    },
-    SOURCES,
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-    quantity::Quantity,
-};
+use super::super::pod::validate::resources::container_name;
+use super::super::read::{items, text};
+use super::SOURCES;
+use crate::field::{Errors, Path};
+use crate::names;
+use crate::quantity::Quantity;
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -24,20 +18,20 @@ const PERIOD_MAX: i64 = 1800;
 const WINDOW_MAX: i64 = 3600;
 
 /// Validates an autoscaler.
-pub(super) fn whole(one: &Value, errors: &mut Errors) {
+pub(super) fn autoscaler(one: &Value, errors: &mut Errors) {
     let number = |field: &str| one["spec"].get(field).and_then(Value::as_i64);
-    let (least, most) = (number("minReplicas"), number("maxReplicas").unwrap_or_default());
-    if let Some(least) = least.filter(|least| *least < 1) {
-        errors.invalid(&SPEC.child("minReplicas"), least, "must be greater than or equal to 1");
+    let (min, max) = (number("minReplicas"), number("maxReplicas").unwrap_or_default());
+    if let Some(min) = min.filter(|min| *min < 1) {
+        errors.invalid(&SPEC.child("minReplicas"), min, "must be greater than or equal to 1");
     }
     let path = SPEC.child("maxReplicas");
-    match most {
+    match max {
         0 => errors.invalid(&path, 0, "must be greater than 0"),
-        ..0 => errors.invalid(&path, most, "must be greater than or equal to 1"),
+        ..0 => errors.invalid(&path, max, "must be greater than or equal to 1"),
         _ => {}
     }
-    if least.is_some_and(|least| most < least) {
-        errors.invalid(&path, most, "must be greater than or equal to `minReplicas`");
+    if min.is_some_and(|min| max < min) {
+        errors.invalid(&path, max, "must be greater than or equal to `minReplicas`");
     }
     let target = &one["spec"]["scaleTargetRef"];
     let path = SPEC.child("scaleTargetRef");
@@ -51,9 +45,9 @@ pub(super) fn whole(one: &Value, errors: &mut Errors) {
     for (index, one) in items(one, "/spec/metrics").iter().enumerate() {
         metric(one, &path.index(index), errors);
     }
-    let scales_away =
+    let can_scale_to_zero =
         items(one, "/spec/metrics").iter().any(|one| ["Object", "External"].contains(&text(one, "/type")));
-    if least == Some(0) && !scales_away {
+    if min == Some(0) && !can_scale_to_zero {
         let why = "must specify at least one Object or External metric to support scaling to zero replicas";
         errors.forbidden(&path, why);
     }
@@ -116,9 +110,9 @@ fn source(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
         "resource" | "containerResource" => resource(field, source, path, errors),
         _ => name(&source["metric"], "name", "must specify a metric name", &path.child("metric"), errors),
     }
-    let (at, wanted) = (path.child("target"), &source["target"]);
-    target(wanted, &at, errors);
-    let has = |name: &str| wanted.get(name).is_some();
+    let (at, metric_target) = (path.child("target"), &source["target"]);
+    target(metric_target, &at, errors);
+    let has = |name: &str| metric_target.get(name).is_some();
     let both = |first: &str, second: &str| has(first) && has(second);
     match field {
         "pods" if !has("averageValue") => {
@@ -164,8 +158,8 @@ fn resource(field: &str, source: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn target(wanted: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let sort = text(wanted, "/type");
+fn target(metric_target: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let sort = text(metric_target, "/type");
     if sort.is_empty() {
         errors.required(&path.child("type"), "must specify a metric target type");
     }
@@ -173,12 +167,12 @@ fn target(wanted: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(&path.child("type"), sort, "must be either Utilization, Value, or AverageValue");
     }
     for field in ["value", "averageValue"] {
-        let amount = wanted.get(field).and_then(|amount| Quantity::from_json(amount).ok());
+        let amount = metric_target.get(field).and_then(|amount| Quantity::from_json(amount).ok());
         if let Some(amount) = amount.filter(|amount| amount.nanos() <= 0) {
             errors.invalid(&path.child(field), amount.to_string(), "must be positive");
         }
     }
-    let percent = wanted.get("averageUtilization").and_then(Value::as_i64);
+    let percent = metric_target.get("averageUtilization").and_then(Value::as_i64);
     if let Some(percent) = percent.filter(|percent| *percent < 1) {
         errors.invalid(&path.child("averageUtilization"), percent, "must be greater than 0");
     }

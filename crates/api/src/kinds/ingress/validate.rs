@@ -4,26 +4,20 @@ use std::net::IpAddr;
 
 use serde_json::Value;
 
-use crate::{
-    address,
-    field::{Errors, Path},
-    kinds::{
-        ingress_class::check_reference,
-        port,
-        read::{items, text},
-    },
-    meta, names,
-};
-
 use super::CLASS_ANNOTATION;
+use crate::field::{Errors, Path};
+use crate::kinds::ingress_class::check_reference;
+use crate::kinds::port;
+use crate::kinds::read::{items, text};
+use crate::{address, meta, names};
 
 const SPEC: Path<'static> = Path::new("spec");
 const PATH_TYPES: &[&str] = &["Exact", "ImplementationSpecific", "Prefix"];
 const ABSOLUTE: &str = "must be an absolute path";
 
 /// Sequences forbidden in `Exact` and `Prefix` paths, because they make the path ambiguous.
-const NOT_WITHIN: &[&str] = &["//", "/./", "/../", "%2f", "%2F"];
-const NOT_AT_THE_END: &[&str] = &["/..", "/."];
+const FORBIDDEN_SEQUENCES: &[&str] = &["//", "/./", "/../", "%2f", "%2F"];
+const FORBIDDEN_SUFFIXES: &[&str] = &["/..", "/."];
 
 /// Validates an Ingress.
 pub(super) fn ingress(ingress: &Value, errors: &mut Errors) {
@@ -79,23 +73,23 @@ fn check_rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn check_path(one: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let (wanted, at, kind) = (text(one, "/path"), path.child("path"), path.child("pathType"));
+    let (url_path, at, kind) = (text(one, "/path"), path.child("path"), path.child("pathType"));
     match one.get("pathType").and_then(Value::as_str) {
         None => errors.required(&kind, "pathType must be specified"),
         Some("Exact" | "Prefix") => {
-            if !wanted.starts_with('/') {
-                errors.invalid(&at, wanted, ABSOLUTE);
+            if !url_path.starts_with('/') {
+                errors.invalid(&at, url_path, ABSOLUTE);
             }
-            for part in NOT_WITHIN.iter().filter(|part| wanted.contains(**part)) {
-                errors.invalid(&at, wanted, format!("must not contain '{part}'"));
+            for part in FORBIDDEN_SEQUENCES.iter().filter(|part| url_path.contains(**part)) {
+                errors.invalid(&at, url_path, format!("must not contain '{part}'"));
             }
-            for end in NOT_AT_THE_END.iter().filter(|end| wanted.ends_with(**end)) {
-                errors.invalid(&at, wanted, format!("cannot end with '{end}'"));
+            for end in FORBIDDEN_SUFFIXES.iter().filter(|end| url_path.ends_with(**end)) {
+                errors.invalid(&at, url_path, format!("cannot end with '{end}'"));
             }
         }
         Some("ImplementationSpecific") => {
-            if !wanted.is_empty() && !wanted.starts_with('/') {
-                errors.invalid(&at, wanted, ABSOLUTE);
+            if !url_path.is_empty() && !url_path.starts_with('/') {
+                errors.invalid(&at, url_path, ABSOLUTE);
             }
         }
         Some(other) => errors.not_supported(&kind, other, PATH_TYPES),

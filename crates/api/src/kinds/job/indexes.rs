@@ -50,13 +50,13 @@ impl Indexes {
 
     /// Returns the union of two sets.
     #[must_use]
-    pub fn and(&self, others: &Self) -> Self {
+    pub fn union(&self, others: &Self) -> Self {
         self.ranges().chain(others.ranges()).collect()
     }
 
     /// Returns the number of indexes that are in both sets.
     #[must_use]
-    pub fn common(&self, others: &Self) -> i64 {
+    pub fn common_count(&self, others: &Self) -> i64 {
         let overlap = |one: (i64, i64)| others.ranges().map(move |other| one.1.min(other.1) - one.0.max(other.0) + 1);
         self.ranges().flat_map(overlap).filter(|count| *count > 0).sum()
     }
@@ -180,8 +180,8 @@ mod tests {
         let some = Indexes::read("1,3-5", 9);
         assert_eq!([0, 1, 2, 3, 5, 6].map(|one| some.has(one)), [false, true, false, true, true, false]);
         assert_eq!(some.with([0, 2]).to_string(), "0-5");
-        assert_eq!(some.and(&Indexes::read("6,8", 9)).to_string(), "1,3-6,8");
-        assert_eq!(some.common(&Indexes::read("0-3,5", 9)), 3);
+        assert_eq!(some.union(&Indexes::read("6,8", 9)).to_string(), "1,3-6,8");
+        assert_eq!(some.common_count(&Indexes::read("0-3,5", 9)), 3);
         assert_eq!(some.missing(9).collect::<Vec<_>>(), [0, 2, 6, 7, 8]);
         assert_eq!(some.missing(3).collect::<Vec<_>>(), [0, 2]);
         assert_eq!(Indexes::default().missing(2).collect::<Vec<_>>(), [0, 1]);

@@ -7,11 +7,9 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::super::{
-    pod::validate::qualified,
-    read::{items, text},
-    workload::NOT_NEGATIVE,
-};
+use super::super::pod::validate::qualified;
+use super::super::read::{items, text};
+use super::super::workload::NOT_NEGATIVE;
 use super::indexes;
 use crate::field::{Errors, Kind, Path};
 
@@ -68,11 +66,11 @@ fn failure_rule(spec: &Value, rule: &Value, path: &Path<'_>, errors: &mut Errors
 }
 
 /// Checks that a required value is one of `allowed`.
-fn one_of(word: &str, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
+fn one_of(value: &str, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
     let quoted = || allowed.iter().map(|one| format!("{one:?}")).collect::<Vec<_>>().join(" ");
-    match word {
+    match value {
         "" => errors.required(path, format!("valid values: [{}]", quoted())),
-        word if !allowed.contains(&word) => errors.not_supported(path, word, allowed),
+        value if !allowed.contains(&value) => errors.not_supported(path, value, allowed),
         _ => {}
     }
 }
@@ -88,20 +86,20 @@ fn conditions(patterns: &[Value], path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn exit_codes(spec: &Value, wanted: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let operator = text(wanted, "/operator");
+fn exit_codes(spec: &Value, requirement: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let operator = text(requirement, "/operator");
     one_of(operator, OPERATORS, &path.child("operator"), errors);
     let containers = ["/template/spec/containers", "/template/spec/initContainers"];
     let mut names = containers.iter().flat_map(|list| items(spec, list)).map(|one| text(one, "/name"));
-    if let Some(name) = wanted.get("containerName").and_then(Value::as_str)
+    if let Some(name) = requirement.get("containerName").and_then(Value::as_str)
         && !names.any(|known| known == name)
     {
         let why = "must be one of the container or initContainer names in the pod template";
         errors.invalid(&path.child("containerName"), name, why);
     }
-    let (values, path) = (items(wanted, "/values"), path.child("values"));
+    let (values, path) = (items(requirement, "/values"), path.child("values"));
     if values.is_empty() {
-        errors.invalid(&path, wanted.get("values").cloned().unwrap_or_default(), "at least one value is required");
+        errors.invalid(&path, requirement.get("values").cloned().unwrap_or_default(), "at least one value is required");
     } else if values.len() > CODES {
         errors.too_many(&path, values.len(), CODES);
     }

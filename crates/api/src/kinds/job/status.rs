@@ -7,21 +7,17 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::super::{
-    read::{is_true, items, text},
-    workload::{STATUS, count, not_negative},
-};
-use super::{indexes, is, is_finished, is_indexed};
-use crate::{
-    field::{Errors, Kind},
-    meta,
-};
+use super::super::read::{is_true, items, text};
+use super::super::workload::{STATUS, count, not_negative};
+use super::{has_condition, indexes, is_finished, is_indexed};
+use crate::field::{Errors, Kind};
+use crate::meta;
 
 const COUNTS: &[&str] = &["active", "succeeded", "failed", "ready", "terminating"];
 
 /// A status update. Most checks run only on fields that change, so that a later spec change does not block status
 /// updates.
-struct Change<'a> {
+struct StatusUpdate<'a> {
     new: &'a Value,
     old: &'a Value,
 }
@@ -30,13 +26,13 @@ struct Change<'a> {
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     COUNTS.iter().for_each(|count| not_negative(new, &STATUS, count, errors));
     uncounted(new, errors);
-    let change = Change { new, old };
-    change.ends(errors);
+    let change = StatusUpdate { new, old };
+    change.terminal_conditions(errors);
     change.times(errors);
     change.finished(errors);
     change.indexes(errors);
     change.criteria(errors);
-    change.keeps(errors);
+    change.irreversible(errors);
 }
 
 /// Checks that the UIDs in `uncountedTerminatedPods` are non-empty and unique.
@@ -59,7 +55,7 @@ fn wrong_conditions(why: &str, errors: &mut Errors) {
     errors.push(Kind::Invalid, &STATUS.child("conditions"), None, why);
 }
 
-impl Change<'_> {
+impl StatusUpdate<'_> {
     fn value(&self, field: &str) -> Value {
         self.new.pointer(&format!("/status/{field}")).cloned().unwrap_or_default()
     }
@@ -69,24 +65,24 @@ impl Change<'_> {
     }
 
     /// Returns whether a condition became true or stopped being true.
-    fn turns(&self, condition: &str) -> bool {
-        is(self.new, condition) != is(self.old, condition)
+    fn flips(&self, condition: &str) -> bool {
+        has_condition(self.new, condition) != has_condition(self.old, condition)
     }
 
-    fn ends(&self, errors: &mut Errors) {
-        let (complete, other) = (is(self.new, "Complete"), |condition| is(self.new, condition));
-        if (self.turns("Complete") || self.turns("Failed")) && complete && other("Failed") {
+    fn terminal_conditions(&self, errors: &mut Errors) {
+        let (complete, other) = (has_condition(self.new, "Complete"), |condition| has_condition(self.new, condition));
+        if (self.flips("Complete") || self.flips("Failed")) && complete && other("Failed") {
             wrong_conditions("cannot set Complete=True and Failed=true conditions", errors);
         }
-        if (self.turns("Complete") || self.turns("FailureTarget")) && complete && other("FailureTarget") {
+        if (self.flips("Complete") || self.flips("FailureTarget")) && complete && other("FailureTarget") {
             wrong_conditions("cannot set Complete=True and FailureTarget=true conditions", errors);
         }
     }
 
     fn times(&self, errors: &mut Errors) {
-        let (complete, at) = (is(self.new, "Complete"), STATUS.child("completionTime"));
+        let (complete, at) = (has_condition(self.new, "Complete"), STATUS.child("completionTime"));
         let end = self.value("completionTime");
-        if self.turns("Complete") || self.changes("completionTime") {
+        if self.flips("Complete") || self.changes("completionTime") {
             if !end.is_null() && !complete {
                 let why = "cannot set completionTime when there is no Complete=True condition";
                 errors.invalid(&at, end.clone(), why);
@@ -153,7 +149,7 @@ impl Change<'_> {
     }
 
     fn criteria(&self, errors: &mut Errors) {
-        let (met, is) = (is(self.new, "SuccessCriteriaMet"), |condition| is(self.new, condition));
+        let (met, is) = (has_condition(self.new, "SuccessCriteriaMet"), |condition| has_condition(self.new, condition));
         if met && is("Failed") {
             wrong_conditions("cannot set SuccessCriteriaMet=True and Failed=true conditions", errors);
         }
@@ -168,8 +164,8 @@ impl Change<'_> {
     }
 
     /// Checks that terminal conditions, counters and timestamps are not reverted.
-    fn keeps(&self, errors: &mut Errors) {
-        let lost = |condition| is(self.old, condition) && !is(self.new, condition);
+    fn irreversible(&self, errors: &mut Errors) {
+        let lost = |condition| has_condition(self.old, condition) && !has_condition(self.new, condition);
         for condition in ["Failed", "Complete", "FailureTarget"].into_iter().filter(|one| lost(one)) {
             wrong_conditions(&format!("cannot disable the terminal {condition}=True condition"), errors);
         }
@@ -193,7 +189,10 @@ impl Change<'_> {
         if lost("SuccessCriteriaMet") {
             wrong_conditions("cannot disable the SuccessCriteriaMet=True condition", errors);
         }
-        if is(self.old, "Complete") && self.turns("SuccessCriteriaMet") && is(self.new, "SuccessCriteriaMet") {
+        if has_condition(self.old, "Complete")
+            && self.flips("SuccessCriteriaMet")
+            && has_condition(self.new, "SuccessCriteriaMet")
+        {
             let why = "cannot set SuccessCriteriaMet=True for Job already has Complete=true conditions";
             wrong_conditions(why, errors);
         }

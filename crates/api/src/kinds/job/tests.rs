@@ -22,7 +22,7 @@ fn merge(into: &mut Value, change: &Value) {
 
 fn created(change: &Value) -> Value {
     let mut job = object(change);
-    crate::default::apply(&mut job, crate::facts::ty(TYPE).expect("built in"));
+    crate::default::apply(&mut job, crate::type_info::ty(TYPE).expect("built in"));
     default(&mut job);
     let once = job.clone();
     default(&mut job);
@@ -31,14 +31,14 @@ fn created(change: &Value) -> Value {
     job
 }
 
-fn told(errors: &Errors) -> Vec<String> {
+fn error_messages(errors: &Errors) -> Vec<String> {
     errors.0.iter().map(ToString::to_string).collect()
 }
 
 fn check(change: Value, expect: &[&str]) {
     let mut errors = Errors::new();
     validate::job(&created(&change), &mut errors);
-    assert_eq!(told(&errors), expect, "{change}");
+    assert_eq!(error_messages(&errors), expect, "{change}");
 }
 
 fn indexed(change: &Value) -> Value {
@@ -159,7 +159,7 @@ fn validates_counts_and_modes() {
     let mut errors = Errors::new();
     validate::job(&long, &mut errors);
     let why = format!("will not able to create pod with invalid DNS label: {}-4", "a".repeat(62));
-    assert!(told(&errors).last().unwrap().ends_with(&why), "{errors}");
+    assert!(error_messages(&errors).last().unwrap().ends_with(&why), "{errors}");
 }
 
 #[test]
@@ -250,7 +250,8 @@ fn updated(spec: Value, old: Value, change: Value, expect: &[&str]) {
     workload::prepare_update(&mut new, &before);
     let mut errors = Errors::new();
     update::check(&new, &before, &mut errors);
-    let short: Vec<String> = told(&errors).iter().map(|one| one.split(": ").next().unwrap().to_owned()).collect();
+    let short: Vec<String> =
+        error_messages(&errors).iter().map(|one| one.split(": ").next().unwrap().to_owned()).collect();
     assert_eq!(short, expect, "{change}");
 }
 

@@ -4,22 +4,18 @@
 
 use serde_json::{Map, Value};
 
-use super::super::{
-    pod::template,
-    read::{is_true, text},
-    workload::{NOT_NEGATIVE, SPEC, count},
-};
+use super::super::pod::template;
+use super::super::read::{is_true, text};
+use super::super::workload::{NOT_NEGATIVE, SPEC, count};
 use super::{CONTROLLER_UID, JOB_NAME, LEGACY, is_indexed, policy};
-use crate::{
-    field::{Errors, Path},
-    meta, names, selector,
-};
+use crate::field::{Errors, Path};
+use crate::{meta, names, selector};
 
 /// Maximum `parallelism` and `maxFailedIndexes` of an Indexed Job, whose status must list the indexes.
-const MOST: i64 = 100_000;
+const INDEXED_MAX: i64 = 100_000;
 
 /// The same limit if `completions` exceeds [`INDEXED_MAX`] and `backoffLimitPerIndex` is set.
-const MOST_OF_MANY: i64 = 10_000;
+const LARGE_INDEXED_MAX: i64 = 10_000;
 
 /// Maximum length of `managedBy`.
 const MANAGER_BYTES: usize = 63;
@@ -58,21 +54,21 @@ pub(super) fn whole_spec(job: &Value, errors: &mut Errors) {
     let body = job.get("spec").unwrap_or(&none);
     spec(body, &SPEC, errors);
     let at = SPEC.child("selector");
-    let Some(wanted) = body.get("selector").filter(|wanted| wanted.is_object()) else {
+    let Some(pod_selector) = body.get("selector").filter(|pod_selector| pod_selector.is_object()) else {
         errors.required(&at, "");
-        return agree(body, &selector::Labels::nothing(), errors);
+        return selector_matches(body, &selector::Labels::nothing(), errors);
     };
-    selector::validate(wanted, &at, errors);
-    if let Ok(wanted) = selector::Labels::from_object(wanted) {
-        agree(body, &wanted, errors);
+    selector::validate(pod_selector, &at, errors);
+    if let Ok(pod_selector) = selector::Labels::from_object(pod_selector) {
+        selector_matches(body, &pod_selector, errors);
     }
 }
 
 /// Checks that the selector matches the template's labels.
-fn agree(spec: &Value, wanted: &selector::Labels, errors: &mut Errors) {
+fn selector_matches(spec: &Value, pod_selector: &selector::Labels, errors: &mut Errors) {
     let template = spec.get("template").unwrap_or(&Value::Null);
     let labels: Vec<(&str, &str)> = meta::labels(template).collect();
-    if !wanted.matches(&labels) {
+    if !pod_selector.matches(&labels) {
         let own = template.pointer("/metadata/labels").cloned().unwrap_or_default();
         let path = SPEC.child("template");
         let path = path.child("metadata");
@@ -82,7 +78,9 @@ fn agree(spec: &Value, wanted: &selector::Labels, errors: &mut Errors) {
 
 /// Checks that the generated selector and labels have their expected values.
 fn generated(job: &Value, errors: &mut Errors) {
-    let Some(wanted) = job.pointer("/spec/selector").filter(|wanted| wanted.is_object()) else { return };
+    let Some(pod_selector) = job.pointer("/spec/selector").filter(|pod_selector| pod_selector.is_object()) else {
+        return;
+    };
     if is_true(job, "/spec/manualSelector") {
         return;
     }
@@ -106,8 +104,8 @@ fn generated(job: &Value, errors: &mut Errors) {
     }
     let mut made = made;
     made.sort_unstable();
-    if selector::Labels::from_object(wanted).is_ok_and(|wanted| !wanted.matches(&made)) {
-        errors.invalid(&SPEC.child("selector"), wanted.clone(), "`selector` not auto-generated");
+    if selector::Labels::from_object(pod_selector).is_ok_and(|pod_selector| !pod_selector.matches(&made)) {
+        errors.invalid(&SPEC.child("selector"), pod_selector.clone(), "`selector` not auto-generated");
     }
 }
 
@@ -181,27 +179,27 @@ fn indexed(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if completions.is_none() {
         errors.required(&path.child("completions"), "when completion mode is Indexed");
     }
-    if let Some(parallel) = parallel.filter(|parallel| *parallel > MOST) {
-        let why = format!("must be less than or equal to {MOST} when completion mode is Indexed");
+    if let Some(parallel) = parallel.filter(|parallel| *parallel > INDEXED_MAX) {
+        let why = format!("must be less than or equal to {INDEXED_MAX} when completion mode is Indexed");
         errors.invalid(&parallel_at, parallel, why);
     }
     if let (Some(failing), Some(_)) = (failing, completions.filter(|all| failing.is_some_and(|some| some > *all))) {
         errors.invalid(&failing_at, failing, "must be less than or equal to completions");
     }
-    if let Some(failing) = failing.filter(|failing| *failing > MOST) {
-        errors.invalid(&failing_at, failing, format!("must be less than or equal to {MOST}"));
+    if let Some(failing) = failing.filter(|failing| *failing > INDEXED_MAX) {
+        errors.invalid(&failing_at, failing, format!("must be less than or equal to {INDEXED_MAX}"));
     }
-    if completions.is_none_or(|all| all <= MOST) || number("backoffLimitPerIndex").is_none() {
+    if completions.is_none_or(|all| all <= INDEXED_MAX) || number("backoffLimitPerIndex").is_none() {
         return;
     }
     if failing.is_none() {
-        errors.required(&failing_at, format!("must be specified when completions is above {MOST}"));
+        errors.required(&failing_at, format!("must be specified when completions is above {INDEXED_MAX}"));
     }
     let why = format!(
-        "must be less than or equal to {MOST_OF_MANY} when completions are above {MOST} and used with backoff limit per index"
+        "must be less than or equal to {LARGE_INDEXED_MAX} when completions are above {INDEXED_MAX} and used with backoff limit per index"
     );
     for (number, at) in [(parallel, parallel_at), (failing, failing_at)] {
-        if let Some(number) = number.filter(|number| *number > MOST_OF_MANY) {
+        if let Some(number) = number.filter(|number| *number > LARGE_INDEXED_MAX) {
             errors.invalid(&at, number, why.as_str());
         }
     }

@@ -2,22 +2,15 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/node-v1/>.
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    net::IpAddr,
-};
+use std::collections::{BTreeSet, HashSet};
+use std::net::IpAddr;
 
 use serde_json::Value;
 
-use crate::{
-    address,
-    field::{Errors, Kind as Wrong, Path},
-    kinds::{
-        pod::validate::resources,
-        read::{entries, items, text},
-    },
-    names,
-};
+use crate::field::{Errors, Kind as Wrong, Path};
+use crate::kinds::pod::validate::resources;
+use crate::kinds::read::{entries, items, text};
+use crate::{address, names};
 
 const METADATA: Path<'static> = Path::new("metadata");
 const SPEC: Path<'static> = Path::new("spec");
@@ -51,7 +44,7 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
             errors.duplicate(&path.index(index), address.clone());
         }
     }
-    set_ranges(new, old, errors);
+    pod_cidr_update(new, old, errors);
     let provider = |node| text(node, "/spec/providerID");
     if !provider(old).is_empty() && provider(new) != provider(old) {
         let why = "node updates may not change providerID except from \"\" to valid";
@@ -64,7 +57,7 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
 
 /// Pod CIDRs are immutable once set, and each changed CIDR gives one error. Unlike upstream, a CIDR of the other IP
 /// family may be appended, so that a running cluster can become dual-stack.
-fn set_ranges(new: &Value, old: &Value, errors: &mut Errors) {
+fn pod_cidr_update(new: &Value, old: &Value, errors: &mut Errors) {
     let (new, old) = (items(new, "/spec/podCIDRs"), items(old, "/spec/podCIDRs"));
     let differing = match old {
         [] => 0,
@@ -142,9 +135,9 @@ fn feature(name: &str) -> Option<String> {
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_alphabetic()) && part.bytes().all(|byte| byte.is_ascii_alphanumeric())
     };
-    let sound = name.starts_with(|c: char| c.is_ascii_uppercase()) && name.split('/').all(part);
+    let is_valid = name.starts_with(|c: char| c.is_ascii_uppercase()) && name.split('/').all(part);
     let why = "must start with an UpperCamelCase segment, with subsequent segments separated by '/' (e.g., MyFeature or MyFeature/mySubFeature), and contain only alphanumeric characters and slashes";
-    (!sound).then(|| format!("{what} {why}"))
+    (!is_valid).then(|| format!("{what} {why}"))
 }
 
 /// Checks that there is at most one pod CIDR per IP family.
@@ -171,22 +164,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::kinds::{Ctx, node::NODE};
+    use crate::kinds::Ctx;
+    use crate::kinds::node::NODE;
 
-    fn told(errors: &Errors) -> Vec<String> {
+    fn error_messages(errors: &Errors) -> Vec<String> {
         errors.0.iter().map(ToString::to_string).collect()
     }
 
     fn check(object: Value, expect: &[&str]) {
         let mut errors = Errors::new();
         node(&object, &mut errors);
-        assert_eq!(told(&errors), expect, "{object}");
+        assert_eq!(error_messages(&errors), expect, "{object}");
     }
 
     fn change(old: Value, new: Value, expect: &[&str]) {
         let mut errors = Errors::new();
         update(&new, &old, &mut errors);
-        assert_eq!(told(&errors), expect, "{new}");
+        assert_eq!(error_messages(&errors), expect, "{new}");
     }
 
     #[test]

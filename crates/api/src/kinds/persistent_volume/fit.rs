@@ -5,11 +5,9 @@
 use serde_json::Value;
 
 use super::super::read::{items, text};
-use crate::{
-    meta,
-    quantity::{Format, Quantity},
-    selector::Labels,
-};
+use crate::meta;
+use crate::quantity::{Format, Quantity};
+use crate::selector::Labels;
 
 /// The legacy storage class annotation. It takes precedence over the field.
 pub const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
@@ -24,11 +22,11 @@ pub fn class(object: &Value) -> Option<&str> {
 /// Returns whether the volume's `claimRef` refers to this claim.
 #[must_use]
 pub fn is_for(volume: &Value, claim: &Value) -> bool {
-    let said = |field: &str| text(volume, &format!("/spec/claimRef/{field}"));
-    said("namespace") == meta::namespace(claim)
-        && said("name") == meta::name(claim)
-        && (said("uid").is_empty() || said("uid") == meta::uid(claim))
-        && !said("name").is_empty()
+    let claim_ref = |field: &str| text(volume, &format!("/spec/claimRef/{field}"));
+    claim_ref("namespace") == meta::namespace(claim)
+        && claim_ref("name") == meta::name(claim)
+        && (claim_ref("uid").is_empty() || claim_ref("uid") == meta::uid(claim))
+        && !claim_ref("name").is_empty()
 }
 
 /// Picks the volume for a claim: one reserved for it, otherwise the suitable one with the fewest access modes and then
@@ -40,17 +38,17 @@ pub fn best<'a, V: AsRef<Value>>(
     claim: &Value,
     volumes: impl IntoIterator<Item = &'a V>,
 ) -> Result<Option<&'a V>, String> {
-    let wish = Wish::of(claim)?;
+    let requirements = Requirements::of(claim)?;
     let mut free = Vec::new();
     for volume in volumes {
         let one = volume.as_ref();
-        if !wish.could_hold(one) {
+        if !requirements.is_compatible(one) {
             continue;
         }
         match one.pointer("/spec/claimRef").is_some_and(Value::is_object) {
             true if is_for(one, claim) => return Ok(Some(volume)),
             true => {}
-            false => free.extend(wish.would_take(one).then_some(volume)),
+            false => free.extend(requirements.is_eligible(one).then_some(volume)),
         }
     }
     let rank = |one: &Value| (items(one, "/spec/accessModes").len(), size(one, "/spec/capacity/storage"));
@@ -58,13 +56,13 @@ pub fn best<'a, V: AsRef<Value>>(
 }
 
 /// The requirements of a claim.
-struct Wish<'a> {
+struct Requirements<'a> {
     claim: &'a Value,
     size: Quantity,
     labels: Option<Labels>,
 }
 
-impl<'a> Wish<'a> {
+impl<'a> Requirements<'a> {
     fn of(claim: &'a Value) -> Result<Self, String> {
         let selector = claim.pointer("/spec/selector").filter(|selector| selector.is_object());
         let labels = selector.map(Labels::from_object).transpose().map_err(|error| error.to_string())?;
@@ -72,7 +70,7 @@ impl<'a> Wish<'a> {
     }
 
     /// Checks the requirements that apply to every volume, even a pre-bound one.
-    fn could_hold(&self, volume: &Value) -> bool {
+    fn is_compatible(&self, volume: &Value) -> bool {
         let attributes = |object| text(object, "/spec/volumeAttributesClassName");
         size(volume, "/spec/capacity/storage") >= self.size
             && mode(volume) == mode(self.claim)
@@ -81,7 +79,7 @@ impl<'a> Wish<'a> {
     }
 
     /// Checks the further requirements for a volume that is not pre-bound.
-    fn would_take(&self, volume: &Value) -> bool {
+    fn is_eligible(&self, volume: &Value) -> bool {
         let offered = items(volume, "/spec/accessModes");
         text(volume, "/status/phase") == "Available"
             && class(volume).unwrap_or_default() == class(self.claim).unwrap_or_default()
@@ -167,9 +165,9 @@ mod tests {
             (json!({}), spec(json!({ "claimRef": { "namespace": "n", "name": "other" } })), false),
             (json!({}), spec(json!({ "claimRef": { "namespace": "n", "name": "k", "uid": "before" } })), false),
         ];
-        for (asked, offered, expect) in cases {
+        for (requested, offered, expect) in cases {
             let volumes = [volume("v", &offered)];
-            assert_eq!(taken(&claim(&asked), &volumes).is_some(), expect, "{asked} of {offered}");
+            assert_eq!(taken(&claim(&requested), &volumes).is_some(), expect, "{requested} of {offered}");
         }
     }
 

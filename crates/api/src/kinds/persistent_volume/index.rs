@@ -2,14 +2,10 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        Index, OWNER_INDEX,
-        read::{owner_uids, text},
-        volume_attributes_class::{BY_ATTRIBUTES, named_by},
-    },
-    fit,
-};
+use super::super::read::{owner_uids, text};
+use super::super::volume_attributes_class::{BY_ATTRIBUTES, referenced_classes};
+use super::super::{Index, OWNER_INDEX};
+use super::fit;
 
 /// The index by `claimRef`, as `<namespace>/<name>`.
 pub const CLAIM: &str = "claim";
@@ -23,8 +19,8 @@ pub(super) const ALL: &[Index] = &[
         name: CLAIM,
         values: |volume| claim(volume).into_iter().map(|(of, name)| format!("{of}/{name}")).collect(),
     },
-    Index { name: FREE, values: |volume| free_of(volume).into_iter().map(str::to_owned).collect() },
-    Index { name: BY_ATTRIBUTES, values: named_by },
+    Index { name: FREE, values: |volume| unclaimed_class(volume).into_iter().map(str::to_owned).collect() },
+    Index { name: BY_ATTRIBUTES, values: referenced_classes },
 ];
 
 /// Returns the namespace and name in a volume's `claimRef`.
@@ -36,6 +32,6 @@ pub fn claim(volume: &Value) -> Option<(&str, &str)> {
 
 /// Returns the storage class of an unclaimed volume, empty if it has none. Returns `None` for a claimed volume.
 #[must_use]
-pub fn free_of(volume: &Value) -> Option<&str> {
+pub fn unclaimed_class(volume: &Value) -> Option<&str> {
     claim(volume).is_none().then(|| fit::class(volume).unwrap_or_default())
 }

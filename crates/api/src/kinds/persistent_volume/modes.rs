@@ -5,10 +5,8 @@
 use serde_json::Value;
 
 use super::super::read::items;
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Access modes and their abbreviations, in display order.
 const SHORT: &[(&str, &str)] =
@@ -18,7 +16,7 @@ const SHORT: &[(&str, &str)] =
 const MODES: &[&str] = &["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// The access mode that cannot be combined with others.
-const ALONE: &str = "ReadWriteOncePod";
+const EXCLUSIVE_MODE: &str = "ReadWriteOncePod";
 
 /// The valid values of `volumeMode`.
 const VOLUME_MODES: &[&str] = &["Block", "Filesystem"];
@@ -31,7 +29,7 @@ pub(in crate::kinds) const UNSET: &str = "<unset>";
 
 /// Formats access modes as `RWO,ROX`.
 #[must_use]
-pub(in crate::kinds) fn shown(object: &Value, pointer: &str) -> String {
+pub(in crate::kinds) fn abbreviations(object: &Value, pointer: &str) -> String {
     let modes = items(object, pointer);
     let has = |mode: &str| modes.iter().any(|one| one == mode);
     SHORT.iter().filter(|(mode, _)| has(mode)).map(|(_, short)| *short).collect::<Vec<_>>().join(",")
@@ -43,7 +41,7 @@ pub(in crate::kinds) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors
     let modes = items(spec, "/accessModes").iter().filter_map(Value::as_str);
     modes.clone().filter(|mode| !MODES.contains(mode)).for_each(|mode| errors.not_supported(&path, mode, MODES));
     let mut known = modes.filter(|mode| MODES.contains(mode));
-    if known.clone().any(|mode| mode == ALONE) && known.any(|mode| mode != ALONE) {
+    if known.clone().any(|mode| mode == EXCLUSIVE_MODE) && known.any(|mode| mode != EXCLUSIVE_MODE) {
         errors.forbidden(&path, "may not use ReadWriteOncePod with other access modes");
     }
 }

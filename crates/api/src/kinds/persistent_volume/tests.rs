@@ -10,13 +10,13 @@ mod sources;
 const KIND: &Kind = &PERSISTENT_VOLUME;
 
 /// Builds a valid volume, patches its spec, and runs the create hooks.
-fn made(change: &Value) -> Value {
+fn created(change: &Value) -> Value {
     let spec = json!({
         "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": "/data" },
     });
     let mut volume = json!({ "metadata": { "name": "v" }, "spec": spec });
     crate::patch::merge(&mut volume, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
-    crate::default::apply(&mut volume, crate::facts::ty(TYPE).expect("built in"));
+    crate::default::apply(&mut volume, crate::type_info::ty(TYPE).expect("built in"));
     (KIND.hooks.default)(&mut volume);
     let once = volume.clone();
     (KIND.hooks.default)(&mut volume);
@@ -25,31 +25,31 @@ fn made(change: &Value) -> Value {
     volume
 }
 
-fn told(run: impl FnOnce(&mut Errors)) -> Vec<String> {
+fn error_messages(run: impl FnOnce(&mut Errors)) -> Vec<String> {
     let mut errors = Errors::new();
     run(&mut errors);
     errors.0.iter().map(ToString::to_string).collect()
 }
 
 fn check(change: Value, expect: &[&str]) {
-    assert_eq!(told(|errors| (KIND.hooks.validate)(&made(&change), errors)), expect, "{change}");
+    assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&created(&change), errors)), expect, "{change}");
 }
 
 fn check_update(old: Value, new: Value, expect: &[&str]) {
-    let (old, new) = (made(&old), made(&new));
-    assert_eq!(told(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{new}");
+    let (old, new) = (created(&old), created(&new));
+    assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{new}");
 }
 
 #[test]
 fn applies_defaults() {
-    let volume = made(&json!({}));
+    let volume = created(&json!({}));
     let spec = json!({
         "capacity": { "storage": "1Gi" }, "accessModes": ["ReadWriteOnce"], "hostPath": { "path": "/data", "type": "" },
         "persistentVolumeReclaimPolicy": "Retain", "volumeMode": "Filesystem",
     });
     let status = json!({ "phase": "Pending", "lastPhaseTransitionTime": "1970-01-01T00:00:00Z" });
     assert_eq!((&volume["spec"], &volume["status"]), (&spec, &status));
-    let iscsi = made(&json!({ "hostPath": null, "iscsi": {} }));
+    let iscsi = created(&json!({ "hostPath": null, "iscsi": {} }));
     assert_eq!(iscsi["spec"]["iscsi"], json!({ "iscsiInterface": "default" }));
 }
 
@@ -137,9 +137,9 @@ fn local_volumes_require_node_affinity() {
 #[test]
 fn mount_options_annotation_depends_on_source() {
     let check = |change: Value, expect: &[&str]| {
-        let mut volume = made(&change);
+        let mut volume = created(&change);
         volume["metadata"]["annotations"] = json!({ warnings::MOUNT_OPTIONS: "ro" });
-        assert_eq!(told(|errors| (KIND.hooks.validate)(&volume, errors)), expect, "{change}");
+        assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&volume, errors)), expect, "{change}");
     };
     check(json!({ "hostPath": null, "nfs": { "server": "a", "path": "/b" } }), &[]);
     check(
@@ -195,7 +195,7 @@ fn stamps_phase_transitions() {
     let at = |second: i64| Ctx { now: Timestamp::from_second(second).expect("a time") };
     let time = |second: i64| Value::from(meta::time(at(second).now));
     let check = |status: Value, expect: Value| {
-        let old = made(&json!({}));
+        let old = created(&json!({}));
         let mut new = old.clone();
         crate::patch::merge(&mut new, json!({ "status": status }).to_string().as_bytes()).expect("a patch");
         (KIND.hooks.stamp)(&mut new, &old, &at(60));
@@ -209,7 +209,7 @@ fn stamps_phase_transitions() {
 
 #[test]
 fn table_and_warnings_match_upstream() {
-    let mut volume = made(&json!({
+    let mut volume = created(&json!({
         "accessModes": ["ReadWriteMany", "ReadWriteOnce", "ReadWriteOnce"], "storageClassName": "s",
         "claimRef": { "namespace": "n", "name": "c" },
     }));

@@ -4,27 +4,17 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    super::{
-        pod::{
-            update::difference,
-            validate::{
-                remote::{self, Check},
-                scheduling::node_selector,
-                volume,
-            },
-            warnings::RENAMED,
-        },
-        read::{entries, items, text},
-    },
-    modes,
-    warnings::MOUNT_OPTIONS,
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-    quantity::Quantity,
-};
+use super::super::pod::update::difference;
+use super::super::pod::validate::remote::{self, Check};
+use super::super::pod::validate::scheduling::node_selector;
+use super::super::pod::validate::volume;
+use super::super::pod::warnings::RENAMED;
+use super::super::read::{entries, items, text};
+use super::modes;
+use super::warnings::MOUNT_OPTIONS;
+use crate::field::{Errors, Path};
+use crate::meta;
+use crate::quantity::Quantity;
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -136,14 +126,14 @@ fn given<'a>(object: &'a Value, field: &str) -> Option<&'a Value> {
 /// Checks that there is exactly one source, and validates it and the fields that it requires.
 fn source(spec: &Value, name: &str, errors: &mut Errors) {
     let mut sources =
-        SOURCES.iter().filter_map(|(field, told, check)| Some((*field, *told, check, given(spec, field)?)));
+        SOURCES.iter().filter_map(|(field, path_name, check)| Some((*field, *path_name, check, given(spec, field)?)));
     match sources.next() {
-        Some((_, told, check, source)) => check(source, &SPEC.child(told), errors),
+        Some((_, path_name, check, source)) => check(source, &SPEC.child(path_name), errors),
         None => errors.required(&SPEC, "must specify a volume type"),
     }
     for (field, ..) in sources {
-        let told = if field == "cephfs" { "cephFS" } else { field };
-        errors.forbidden(&SPEC.child(told), "may not specify more than 1 volume type");
+        let path_name = if field == "cephfs" { "cephFS" } else { field };
+        errors.forbidden(&SPEC.child(path_name), "may not specify more than 1 volume type");
     }
     let long = given(spec, "iscsi").and_then(|source| Some((source, remote::portal_too_long(source, name)?)));
     if let Some((source, why)) = long {
@@ -181,15 +171,15 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
         fixed.get_mut("csi").and_then(Value::as_object_mut).map(|csi| csi.remove("controllerExpandSecretRef"));
     }
     if fixed != before {
-        let told = difference(&before, &fixed);
-        let why = format!("spec.persistentvolumesource is immutable after creation\n{told}");
+        let diff = difference(&before, &fixed);
+        let why = format!("spec.persistentvolumesource is immutable after creation\n{diff}");
         errors.forbidden(&SPEC.child("persistentvolumesource"), why);
     }
     let mode = |object: &Value| object.pointer("/spec/volumeMode").cloned().unwrap_or_default();
     if mode(new) != mode(old) {
         errors.invalid(&Path::new("volumeMode"), mode(new), "field is immutable");
     }
-    affinity_stays(new, old, errors);
+    affinity_update(new, old, errors);
     let class = |object: &Value| object.pointer("/spec/volumeAttributesClassName").is_some_and(Value::is_string);
     if class(old) && !class(new) {
         let why = "update from non-nil value to nil is forbidden";
@@ -205,7 +195,7 @@ fn sources(object: &Value) -> Value {
 }
 
 /// Node affinity is immutable once set, except for replacing beta labels with their GA names.
-fn affinity_stays(new: &Value, old: &Value, errors: &mut Errors) {
+fn affinity_update(new: &Value, old: &Value, errors: &mut Errors) {
     let affinity = |object: &Value| object.pointer("/spec/nodeAffinity").cloned().unwrap_or_default();
     let (mut before, after) = (affinity(old), affinity(new));
     if before.is_null() {

@@ -2,14 +2,11 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        pod::warnings::RENAMED,
-        read::{items, text},
-    },
-    fit::CLASS_ANNOTATION,
-};
-use crate::{field::Path, meta};
+use super::super::pod::warnings::RENAMED;
+use super::super::read::{items, text};
+use super::fit::CLASS_ANNOTATION;
+use crate::field::Path;
+use crate::meta;
 
 /// The legacy mount options annotation.
 pub(super) const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
@@ -19,7 +16,7 @@ const ANNOTATIONS: &[(&str, &str, &str)] =
     &[(CLASS_ANNOTATION, "v1.8", "storageClassName"), (MOUNT_OPTIONS, "v1.31", "mountOptions")];
 
 /// Removed sources: field, name in messages, version of deprecation, and version of removal.
-const GONE: &[(&str, &str, &str, &str)] = &[
+const REMOVED_SOURCES: &[(&str, &str, &str, &str)] = &[
     ("cephfs", "cephfs", "v1.28", "v1.31"),
     ("photonPersistentDisk", "photonPersistentDisk", "v1.11", "v1.16"),
     ("rbd", "rbd", "v1.28", "v1.31"),
@@ -30,10 +27,10 @@ const GONE: &[(&str, &str, &str, &str)] = &[
 
 /// Returns the warnings for a volume.
 pub(super) fn of(volume: &Value) -> Vec<String> {
-    let (mut told, spec) = (annotations(volume, ANNOTATIONS), Path::new("spec"));
+    let (mut messages, spec) = (annotations(volume, ANNOTATIONS), Path::new("spec"));
     if text(volume, "/spec/persistentVolumeReclaimPolicy") == "Recycle" {
         let path = spec.child("persistentVolumeReclaimPolicy");
-        told.push(format!("{path}: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."));
+        messages.push(format!("{path}: The Recycle reclaim policy is deprecated. Instead, the recommended approach is to use dynamic provisioning."));
     }
     let affinity = spec.child("nodeAffinity");
     let required = affinity.child("required");
@@ -44,14 +41,15 @@ pub(super) fn of(volume: &Value) -> Vec<String> {
         for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
             for (label, since, now) in RENAMED.iter().filter(|(label, ..)| text(one, "/key") == *label) {
                 let path = list.index(index);
-                told.push(format!("{}: {label} is deprecated since {since}; use {now:?} instead", path.child("key")));
+                messages
+                    .push(format!("{}: {label} is deprecated since {since}; use {now:?} instead", path.child("key")));
             }
         }
     }
-    for (_, name, since, gone) in GONE.iter().filter(|(field, ..)| volume["spec"].get(*field).is_some()) {
-        told.push(format!("{}: deprecated in {since}, non-functional in {gone}+", spec.child(name)));
+    for (_, name, since, removed) in REMOVED_SOURCES.iter().filter(|(field, ..)| volume["spec"].get(*field).is_some()) {
+        messages.push(format!("{}: deprecated in {since}, non-functional in {removed}+", spec.child(name)));
     }
-    told
+    messages
 }
 
 /// Warns about annotations that were replaced by fields. Each entry is an annotation, its version of deprecation, and

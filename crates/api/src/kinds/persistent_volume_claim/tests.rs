@@ -10,7 +10,7 @@ const KIND: &Kind = &PERSISTENT_VOLUME_CLAIM;
 const SIZE: &str = "spec.resources[storage]";
 
 /// Builds a valid claim, patches its spec, and runs the create hooks.
-fn made(change: &Value) -> Value {
+fn created(change: &Value) -> Value {
     let spec = json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "1Gi" } } });
     let mut claim = json!({ "metadata": { "name": "c", "namespace": "n" }, "spec": spec });
     crate::patch::merge(&mut claim, json!({ "spec": change }).to_string().as_bytes()).expect("a patch");
@@ -22,29 +22,29 @@ fn made(change: &Value) -> Value {
     claim
 }
 
-fn told(run: impl FnOnce(&mut Errors)) -> Vec<String> {
+fn error_messages(run: impl FnOnce(&mut Errors)) -> Vec<String> {
     let mut errors = Errors::new();
     run(&mut errors);
     errors.0.iter().map(ToString::to_string).collect()
 }
 
 fn check(change: Value, expect: &[&str]) {
-    assert_eq!(told(|errors| (KIND.hooks.validate)(&made(&change), errors)), expect, "{change}");
+    assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&created(&change), errors)), expect, "{change}");
 }
 
 /// Asserts the errors of a merge patch to a claim with this spec and status.
 fn check_update((spec, status): (Value, Value), patch: Value, expect: &[&str]) {
-    let mut old = made(&spec);
+    let mut old = created(&spec);
     crate::patch::merge(&mut old, json!({ "status": status }).to_string().as_bytes()).expect("a patch");
     let mut new = old.clone();
     crate::patch::merge(&mut new, patch.to_string().as_bytes()).expect("a patch");
     (KIND.hooks.prepare_update)(&mut new, &old);
-    assert_eq!(told(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{patch}");
+    assert_eq!(error_messages(|errors| (KIND.hooks.validate_update)(&new, &old, errors)), expect, "{patch}");
 }
 
 #[test]
 fn applies_defaults() {
-    let claim = made(&json!({}));
+    let claim = created(&json!({}));
     assert_eq!(
         (&claim["spec"]["volumeMode"], &claim["status"]),
         (&json!("Filesystem"), &json!({ "phase": "Pending" }))
@@ -54,7 +54,7 @@ fn applies_defaults() {
 #[test]
 fn mirrors_or_drops_data_sources() {
     let sources = |change: Value| {
-        let claim = made(&change);
+        let claim = created(&change);
         [claim["spec"]["dataSource"].clone(), claim["spec"]["dataSourceRef"].clone()]
     };
     let other = json!({ "kind": "PersistentVolumeClaim", "name": "a" });
@@ -116,10 +116,14 @@ fn validates_data_sources() {
 
 #[test]
 fn templates_reject_name_and_other_metadata() {
-    let spec = made(&json!({}))["spec"].clone();
+    let spec = created(&json!({}))["spec"].clone();
     let check = |metadata: Value, expect: &[&str]| {
         let template = json!({ "metadata": metadata, "spec": spec });
-        assert_eq!(told(|errors| validate_template(&template, &Path::new("t"), errors)), expect, "{metadata}");
+        assert_eq!(
+            error_messages(|errors| validate_template(&template, &Path::new("t"), errors)),
+            expect,
+            "{metadata}"
+        );
     };
     check(json!({ "labels": { "a": "b" }, "annotations": { "a": "b" }, "creationTimestamp": null }), &[]);
     check(
@@ -197,9 +201,9 @@ fn pending_claim_sets_volume_and_class_once() {
 #[test]
 fn validates_status_resources() {
     let check = |status: Value, expect: &[&str]| {
-        let mut claim = made(&json!({}));
+        let mut claim = created(&json!({}));
         claim["status"] = status;
-        assert_eq!(told(|errors| update::status("status", &claim, &Value::Null, errors)), expect);
+        assert_eq!(error_messages(|errors| update::status("status", &claim, &Value::Null, errors)), expect);
     };
     check(json!({ "capacity": { "storage": "1Gi" }, "allocatedResources": { "example.com/a": "1" } }), &[]);
     check(
@@ -214,7 +218,7 @@ fn validates_status_resources() {
 
 #[test]
 fn table_and_warnings_match_upstream() {
-    let mut claim = made(&json!({ "storageClassName": "s", "resources": { "requests": { "storage": "1500m" } } }));
+    let mut claim = created(&json!({ "storageClassName": "s", "resources": { "requests": { "storage": "1500m" } } }));
     let cells = |claim: &Value| -> Vec<Value> {
         KIND.columns.iter().map(|column| (column.cell)(claim, Timestamp::UNIX_EPOCH)).collect()
     };

@@ -5,16 +5,12 @@
 
 use serde_json::{Map, Value};
 
-use super::super::{
-    persistent_volume::fit::CLASS_ANNOTATION,
-    pod::update::difference,
-    read::{entries, text},
-};
-use crate::{
-    field::{Errors, Path},
-    meta, names,
-    quantity::{Format, Quantity},
-};
+use super::super::persistent_volume::fit::CLASS_ANNOTATION;
+use super::super::pod::update::difference;
+use super::super::read::{entries, text};
+use crate::field::{Errors, Path};
+use crate::quantity::{Format, Quantity};
+use crate::{meta, names};
 
 const SPEC: Path<'static> = Path::new("spec");
 const STATUS: Path<'static> = Path::new("status");
@@ -40,9 +36,9 @@ pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
     }
     let (after, before) = (Value::Object(after), Value::Object(before));
     if after != before {
-        let told = difference(&before, &after);
+        let diff = difference(&before, &after);
         let why = format!(
-            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n{told}"
+            "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims\n{diff}"
         );
         errors.forbidden(&SPEC, why);
     }
@@ -88,18 +84,18 @@ fn class(new: &Value, old: &Value, after: &mut Map<String, Value>, errors: &mut 
     let field =
         |claim| -> Option<String> { Some(Value::pointer(claim, "/spec/storageClassName")?.as_str()?.to_owned()) };
     let (was, is) = (meta::annotation(old, CLASS_ANNOTATION), meta::annotation(new, CLASS_ANNOTATION));
-    let (None, Some(given)) = (field(old), field(new)) else { return annotation_stays(was, is, errors) };
+    let (None, Some(given)) = (field(old), field(new)) else { return check_class_annotation(was, is, errors) };
     if was == Some(&given) && is.is_none_or(|is| is == given) {
         after.remove(FIELD);
         return;
     }
-    annotation_stays(was, is, errors);
+    check_class_annotation(was, is, errors);
     if was.is_none_or(|was| was == given) {
         after.remove(FIELD);
     }
 }
 
-fn annotation_stays(was: Option<&str>, is: Option<&str>, errors: &mut Errors) {
+fn check_class_annotation(was: Option<&str>, is: Option<&str>, errors: &mut Errors) {
     if is.unwrap_or_default() != was.unwrap_or_default() {
         let metadata = Path::new("metadata");
         let path = metadata.child("annotations");
@@ -139,8 +135,8 @@ fn size(new: &Value, old: &Value, errors: &mut Errors) {
         let read = claim.pointer(pointer).and_then(|amount| Quantity::from_json(amount).ok());
         read.map_or(0, |amount| amount.nanos())
     };
-    let asked = |claim| amount(claim, "/spec/resources/requests/storage");
-    if asked(new) < asked(old) && asked(new) <= amount(old, "/status/capacity/storage") {
+    let requested = |claim| amount(claim, "/spec/resources/requests/storage");
+    if requested(new) < requested(old) && requested(new) <= amount(old, "/status/capacity/storage") {
         let resources = SPEC.child("resources");
         let path = resources.child("requests");
         errors.forbidden(&path.child("storage"), "field can not be less than status.capacity");
@@ -160,7 +156,7 @@ fn attributes(new: &Value, old: &Value, errors: &mut Errors) {
 /// Validates an update of the status subresource.
 pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = STATUS.child("capacity");
-    entries(new, "/status/capacity").for_each(|(name, amount)| sound(amount, &path.key(name), errors));
+    entries(new, "/status/capacity").for_each(|(name, amount)| non_negative(amount, &path.key(name), errors));
     let path = STATUS.child("allocatedResourceStatus");
     for (name, resize) in entries(new, "/status/allocatedResourceStatuses") {
         resource(name, &path, errors);
@@ -171,12 +167,12 @@ pub(super) fn status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
     let path = STATUS.child("allocatedResources");
     for (name, amount) in entries(new, "/status/allocatedResources") {
         if resource(name, &path, errors) {
-            sound(amount, &path.key(name), errors);
+            non_negative(amount, &path.key(name), errors);
         }
     }
 }
 
-fn sound(amount: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn non_negative(amount: &Value, path: &Path<'_>, errors: &mut Errors) {
     let negative = Quantity::from_json(amount).ok().filter(|amount| amount.value() < 0);
     if let Some(amount) = negative {
         errors.invalid(path, amount.value(), "must be a valid resource quantity");

@@ -4,16 +4,11 @@
 
 use serde_json::{Value, json};
 
-use super::super::{
-    persistent_volume::modes,
-    read::{items, text},
-};
-use crate::{
-    field::{Errors, Path},
-    names, object_meta,
-    quantity::Quantity,
-    selector,
-};
+use super::super::persistent_volume::modes;
+use super::super::read::{items, text};
+use crate::field::{Errors, Path};
+use crate::quantity::Quantity;
+use crate::{names, object_meta, selector};
 
 /// Metadata fields forbidden in a claim template, with their spelling in upstream's errors.
 const NOT_IN_TEMPLATES: &[(&str, &str)] = &[
@@ -45,9 +40,9 @@ pub(in crate::kinds) fn template(template: &Value, path: &Path<'_>, errors: &mut
     let map = |name: &str| metadata.get(name).and_then(Value::as_object);
     object_meta::check_annotations(map("annotations"), &at.child("annotations"), errors);
     object_meta::check_labels(map("labels"), &at.child("labels"), errors);
-    let is_said = |value: &Value| ![json!(null), json!(""), json!(0), json!([])].contains(value);
-    for (_, told) in NOT_IN_TEMPLATES.iter().filter(|(field, _)| metadata.get(*field).is_some_and(is_said)) {
-        errors.forbidden(&at.child(told), "cannot be set");
+    let is_set = |value: &Value| ![json!(null), json!(""), json!(0), json!([])].contains(value);
+    for (_, path_name) in NOT_IN_TEMPLATES.iter().filter(|(field, _)| metadata.get(*field).is_some_and(is_set)) {
+        errors.forbidden(&at.child(path_name), "cannot be set");
     }
     spec(template.get("spec").unwrap_or(&empty), &path.child("spec"), errors);
 }
@@ -57,8 +52,8 @@ pub(in crate::kinds) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors)
     if items(spec, "/accessModes").is_empty() {
         errors.required(&path.child("accessModes"), "at least 1 access mode is required");
     }
-    if let Some(wanted) = spec.get("selector").filter(|wanted| wanted.is_object()) {
-        selector::validate(wanted, &path.child("selector"), errors);
+    if let Some(label_selector) = spec.get("selector").filter(|label_selector| label_selector.is_object()) {
+        selector::validate(label_selector, &path.child("selector"), errors);
     }
     modes::check(spec, path, errors);
     size(spec, &path.child("resources").key("storage"), errors);

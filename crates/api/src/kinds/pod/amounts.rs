@@ -15,21 +15,21 @@ use crate::quantity::Quantity;
 /// sidecars before it, whichever is larger.
 #[must_use]
 pub fn requests(spec: &Value) -> BTreeMap<&str, Quantity> {
-    together(spec, "/resources/requests")
+    aggregate(spec, "/resources/requests")
 }
 
 /// Like [`requests`], for limits. Containers without a limit add nothing.
 #[must_use]
 pub fn limits(spec: &Value) -> BTreeMap<&str, Quantity> {
-    together(spec, "/resources/limits")
+    aggregate(spec, "/resources/limits")
 }
 
 /// Returns the pod's effective requests. Pod-level requests override the container totals, and overhead is added.
 #[must_use]
-pub fn whole_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
+pub fn effective_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = requests(spec);
-    sum.extend(of_the_whole(spec, "/resources/requests"));
-    for (name, more) in named(spec, "/overhead") {
+    sum.extend(pod_level(spec, "/resources/requests"));
+    for (name, more) in quantities(spec, "/overhead") {
         let total = sum.get(name).map_or_else(|| more.clone(), |known| known.plus(&more));
         sum.insert(name, total);
     }
@@ -38,10 +38,10 @@ pub fn whole_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
 
 /// Returns the pod's effective limits. Overhead is added only to limits that are set.
 #[must_use]
-pub fn whole_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
+pub fn effective_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     let mut sum = limits(spec);
-    sum.extend(of_the_whole(spec, "/resources/limits"));
-    for (name, more) in named(spec, "/overhead") {
+    sum.extend(pod_level(spec, "/resources/limits"));
+    for (name, more) in quantities(spec, "/overhead") {
         if let Some(known) = sum.get_mut(name) {
             *known = known.plus(&more);
         }
@@ -51,20 +51,20 @@ pub fn whole_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
 
 /// Returns whether the pod has pod-level requests or limits.
 #[must_use]
-pub fn asks_as_a_whole(spec: &Value) -> bool {
-    ["/resources/requests", "/resources/limits"].iter().any(|which| of_the_whole(spec, which).next().is_some())
+pub fn has_pod_level_resources(spec: &Value) -> bool {
+    ["/resources/requests", "/resources/limits"].iter().any(|which| pod_level(spec, which).next().is_some())
 }
 
 /// Returns the pod-level amounts. Only CPU, memory and huge pages are supported at pod level.
-fn of_the_whole<'a>(spec: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
-    named(spec, which).filter(|(name, _)| ["cpu", "memory"].contains(name) || name.starts_with("hugepages-"))
+fn pod_level<'a>(spec: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
+    quantities(spec, which).filter(|(name, _)| ["cpu", "memory"].contains(name) || name.starts_with("hugepages-"))
 }
 
-fn named<'a>(object: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
+fn quantities<'a>(object: &'a Value, which: &str) -> impl Iterator<Item = (&'a str, Quantity)> {
     entries(object, which).filter_map(|(name, amount)| Some((name, Quantity::from_json(amount).ok()?)))
 }
 
-fn together<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
+fn aggregate<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
     let mut sum: BTreeMap<&str, Quantity> = BTreeMap::new();
     let mut sidecars = sum.clone();
     let mut peak = sum.clone();
@@ -78,7 +78,7 @@ fn together<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
         }
         // Only the resources that this container names can reach a new peak.
         let running = |(name, _)| sidecars.get(name).map(|amount: &Quantity| (name, amount.clone()));
-        let mut now: BTreeMap<&str, Quantity> = named(container, which).filter_map(running).collect();
+        let mut now: BTreeMap<&str, Quantity> = quantities(container, which).filter_map(running).collect();
         if text(container, "/restartPolicy") != "Always" {
             add(&mut now, container, which);
         }
@@ -89,7 +89,7 @@ fn together<'a>(spec: &'a Value, which: &str) -> BTreeMap<&'a str, Quantity> {
 }
 
 fn add<'a>(sum: &mut BTreeMap<&'a str, Quantity>, container: &'a Value, which: &str) {
-    for (name, amount) in named(container, which) {
+    for (name, amount) in quantities(container, which) {
         let total = sum.get(name).map_or_else(|| amount.clone(), |known| known.plus(&amount));
         sum.insert(name, total);
     }

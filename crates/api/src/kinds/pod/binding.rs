@@ -5,14 +5,11 @@
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::{
-    super::{CREATE, Hooks, Kind, NameRule, columns, read::text},
-    Condition, set_condition,
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::super::read::text;
+use super::super::{CREATE, Hooks, Kind, NameRule, columns};
+use super::{Condition, set_condition};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// Core v1 Binding. It is not stored.
 pub static BINDING: Kind = Kind {

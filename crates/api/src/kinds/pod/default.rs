@@ -4,13 +4,9 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{
-    super::{
-        persistent_volume_claim,
-        read::{child, is_true},
-    },
-    amounts,
-};
+use super::super::persistent_volume_claim;
+use super::super::read::{child, is_true};
+use super::amounts;
 
 type Object = Map<String, Value>;
 
@@ -210,8 +206,8 @@ fn pod_requests(pod: &mut Value) {
 /// With host networking, `hostPort` defaults to `containerPort`.
 fn host_ports(container: &mut Object) {
     each(container, &["ports"], |port| {
-        let open = port.get("hostPort").is_none_or(|known| known.as_i64() == Some(0) || known.is_null());
-        if let Some(number) = port.get("containerPort").filter(|_| open).cloned() {
+        let is_unset = port.get("hostPort").is_none_or(|known| known.as_i64() == Some(0) || known.is_null());
+        if let Some(number) = port.get("containerPort").filter(|_| is_unset).cloned() {
             port.insert("hostPort".to_owned(), number);
         }
     });
@@ -239,13 +235,13 @@ fn fill(object: &mut Object, defaults: &[Default]) {
 
 /// Sets a field that is absent, null, zero or empty. Go cannot distinguish these in a non-pointer field.
 fn put(object: &mut Object, name: &str, value: impl Fn() -> Value) {
-    let open = match object.get(name) {
+    let is_unset = match object.get(name) {
         None | Some(Value::Null) => true,
         Some(Value::String(text)) => text.is_empty(),
         Some(Value::Number(number)) => number.as_i64() == Some(0) && PROBE.iter().any(|(known, _)| *known == name),
         Some(_) => false,
     };
-    if open {
+    if is_unset {
         object.insert(name.to_owned(), value());
     }
 }

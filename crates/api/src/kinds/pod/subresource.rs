@@ -4,26 +4,22 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        CREATE, PROXY_VERBS, STATUS_VERBS, Subresource,
-        read::{carry_over, child, indexed, items, text},
-    },
-    TYPE,
-};
+use super::super::read::{carry_over, child, indexed, items, text};
+use super::super::{CREATE, PROXY_VERBS, STATUS_VERBS, Subresource};
+use super::TYPE;
 
 /// All pod subresources, sorted by name.
 pub(super) const ALL: &[Subresource] = &[
-    Subresource { name: "attach", kind: "PodAttachOptions", type_name: "", verbs: CONNECT, ..WHOLE },
+    Subresource { name: "attach", kind: "PodAttachOptions", type_name: "", verbs: CONNECT, ..BASE },
     Subresource {
         name: "binding",
         kind: "Binding",
         type_name: super::binding::TYPE,
         verbs: CREATE,
         prepare_update: |_, _| {},
-        ..WHOLE
+        ..BASE
     },
-    Subresource { name: "ephemeralcontainers", prepare_update: keep_ephemeral, ..WHOLE },
+    Subresource { name: "ephemeralcontainers", prepare_update: keep_ephemeral, ..BASE },
     Subresource {
         name: "eviction",
         group: "policy",
@@ -33,18 +29,18 @@ pub(super) const ALL: &[Subresource] = &[
         verbs: CREATE,
         prepare_update: |_, _| {},
     },
-    Subresource { name: "exec", kind: "PodExecOptions", type_name: "", verbs: CONNECT, ..WHOLE },
-    Subresource { name: "log", verbs: &["get"], ..WHOLE },
-    Subresource { name: "portforward", kind: "PodPortForwardOptions", type_name: "", verbs: CONNECT, ..WHOLE },
-    Subresource { name: "proxy", kind: "PodProxyOptions", type_name: "", verbs: PROXY_VERBS, ..WHOLE },
-    Subresource { name: "resize", prepare_update: keep_resources, ..WHOLE },
-    Subresource { name: "status", prepare_update: keep_status, ..WHOLE },
+    Subresource { name: "exec", kind: "PodExecOptions", type_name: "", verbs: CONNECT, ..BASE },
+    Subresource { name: "log", verbs: &["get"], ..BASE },
+    Subresource { name: "portforward", kind: "PodPortForwardOptions", type_name: "", verbs: CONNECT, ..BASE },
+    Subresource { name: "proxy", kind: "PodProxyOptions", type_name: "", verbs: PROXY_VERBS, ..BASE },
+    Subresource { name: "resize", prepare_update: keep_resources, ..BASE },
+    Subresource { name: "status", prepare_update: keep_status, ..BASE },
 ];
 
 /// Verbs of a streaming subresource.
 const CONNECT: &[&str] = &["create", "get"];
 
-const WHOLE: Subresource = Subresource {
+const BASE: Subresource = Subresource {
     name: "",
     group: "",
     version: "",
@@ -56,27 +52,29 @@ const WHOLE: Subresource = Subresource {
 
 /// Resets the status and all of the spec except `ephemeralContainers`.
 fn keep_ephemeral(new: &mut Value, old: &Value) {
-    let wanted = new.pointer("/spec/ephemeralContainers").cloned();
+    let requested = new.pointer("/spec/ephemeralContainers").cloned();
     carry_over(new, old, "spec");
     carry_over(new, old, "status");
-    set(new, "ephemeralContainers", wanted);
+    set(new, "ephemeralContainers", requested);
     super::count_generation(new, old);
 }
 
 /// Resets everything except resources and resize policies.
 fn keep_resources(new: &mut Value, old: &Value) {
-    let wanted = new.get("spec").cloned().unwrap_or_default();
+    let requested = new.get("spec").cloned().unwrap_or_default();
     carry_over(new, old, "metadata");
     carry_over(new, old, "spec");
     carry_over(new, old, "status");
     if let Some(spec) = new.get_mut("spec") {
-        carry_over(spec, &wanted, "resources");
+        carry_over(spec, &requested, "resources");
     }
     for list in ["containers", "initContainers"] {
-        let Some(kept) = new.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut) else { continue };
-        let asked = indexed(items(&wanted, &format!("/{list}")), "/name");
-        for container in kept {
-            let Some(named) = asked.get(text(container, "/name")).copied() else { continue };
+        let Some(containers) = new.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut) else {
+            continue;
+        };
+        let by_name = indexed(items(&requested, &format!("/{list}")), "/name");
+        for container in containers {
+            let Some(named) = by_name.get(text(container, "/name")).copied() else { continue };
             carry_over(container, named, "resources");
             carry_over(container, named, "resizePolicy");
         }
@@ -88,8 +86,8 @@ fn keep_resources(new: &mut Value, old: &Value) {
 fn keep_status(new: &mut Value, old: &Value) {
     carry_over(new, old, "spec");
     for field in ["deletionTimestamp", "ownerReferences"] {
-        let kept = old["metadata"].get(field).cloned();
-        crate::meta::set(new, field, kept);
+        let stored = old["metadata"].get(field).cloned();
+        crate::meta::set(new, field, stored);
     }
     if let (Some(status), Some(class)) = (child(new, "status"), old.pointer("/status/qosClass")) {
         status.entry("qosClass").or_insert_with(|| class.clone());

@@ -7,11 +7,9 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::super::{
-    Column,
-    columns::{AGE, NAME, NONE, age},
-    read::{indexed, is_true, items, text},
-};
+use super::super::Column;
+use super::super::columns::{AGE, NAME, NONE, age};
+use super::super::read::{indexed, is_true, items, text};
 use crate::{condition, meta};
 
 pub(super) const COLUMNS: &[Column] = &[
@@ -21,12 +19,9 @@ pub(super) const COLUMNS: &[Column] = &[
         format!("{}/{}", summary.ready, summary.total).into()
     }),
     Column::text("Status", "The aggregate status of the pod's containers.", 0, |pod, _| Summary::of(pod).reason.into()),
-    Column::text(
-        "Restarts",
-        "The number of container restarts, and the time since the last one.",
-        0,
-        |pod, now| Summary::of(pod).restarts(now).into(),
-    ),
+    Column::text("Restarts", "The number of container restarts, and the time since the last one.", 0, |pod, now| {
+        Summary::of(pod).restarts(now).into()
+    }),
     AGE,
     Column::text("IP", "The pod's primary IP address.", 1, |pod, _| or_none(text(pod, "/status/podIPs/0/ip"))),
     Column::text("Node", "The node that the pod is assigned to.", 1, |pod, _| or_none(text(pod, "/spec/nodeName"))),
@@ -99,18 +94,20 @@ impl Summary {
             if sidecar {
                 of_sidecars.add(status);
             }
-            let ended = status.pointer("/state/terminated");
-            if ended.is_some_and(|ended| exit_code(ended) == 0) {
+            let terminated = status.pointer("/state/terminated");
+            if terminated.is_some_and(|terminated| exit_code(terminated) == 0) {
                 continue;
             }
             if sidecar && is_true(status, "/started") {
                 self.ready += usize::from(is_true(status, "/ready"));
                 continue;
             }
-            let waits = text(status, "/state/waiting/reason");
-            self.reason = match ended {
-                Some(ended) => format!("Init:{}", end_reason(ended)),
-                None if !waits.is_empty() && waits != "PodInitializing" => format!("Init:{waits}"),
+            let waiting_reason = text(status, "/state/waiting/reason");
+            self.reason = match terminated {
+                Some(terminated) => format!("Init:{}", end_reason(terminated)),
+                None if !waiting_reason.is_empty() && waiting_reason != "PodInitializing" => {
+                    format!("Init:{waiting_reason}")
+                }
                 None => format!("Init:{index}/{}", init.len()),
             };
             break;
@@ -123,11 +120,11 @@ impl Summary {
         let mut running = false;
         for status in items(pod, "/status/containerStatuses").iter().rev() {
             restarts.add(status);
-            let waits = text(status, "/state/waiting/reason");
-            let ended = status.pointer("/state/terminated");
-            match ended {
-                _ if !waits.is_empty() => waits.clone_into(&mut self.reason),
-                Some(ended) => self.reason = end_reason(ended),
+            let waiting_reason = text(status, "/state/waiting/reason");
+            let terminated = status.pointer("/state/terminated");
+            match terminated {
+                _ if !waiting_reason.is_empty() => waiting_reason.clone_into(&mut self.reason),
+                Some(terminated) => self.reason = end_reason(terminated),
                 None if is_true(status, "/ready") && status.pointer("/state/running").is_some() => {
                     running = true;
                     self.ready += 1;
@@ -172,15 +169,15 @@ fn is_sidecar(container: &Value) -> bool {
     text(container, "/restartPolicy") == "Always"
 }
 
-fn exit_code(ended: &Value) -> i64 {
-    ended.get("exitCode").and_then(Value::as_i64).unwrap_or_default()
+fn exit_code(terminated: &Value) -> i64 {
+    terminated.get("exitCode").and_then(Value::as_i64).unwrap_or_default()
 }
 
-fn end_reason(ended: &Value) -> String {
-    let signal = ended.get("signal").and_then(Value::as_i64).unwrap_or_default();
-    match text(ended, "/reason") {
+fn end_reason(terminated: &Value) -> String {
+    let signal = terminated.get("signal").and_then(Value::as_i64).unwrap_or_default();
+    match text(terminated, "/reason") {
         "" if signal != 0 => format!("Signal:{signal}"),
-        "" => format!("ExitCode:{}", exit_code(ended)),
+        "" => format!("ExitCode:{}", exit_code(terminated)),
         reason => reason.to_owned(),
     }
 }

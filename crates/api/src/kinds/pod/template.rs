@@ -4,10 +4,8 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    object_meta,
-};
+use crate::field::{Errors, Path};
+use crate::object_meta;
 
 /// Applies defaults to a PodTemplateSpec whose schema defaults are already applied. Idempotent.
 pub fn default(template: &mut Value) {

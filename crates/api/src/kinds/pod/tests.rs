@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::*;
-use crate::facts;
+use crate::type_info;
 
 /// Applies all defaults to a pod.
-pub(super) fn made(mut pod: Value) -> Value {
-    crate::default::apply(&mut pod, facts::ty(TYPE).expect("built in"));
+pub(super) fn defaulted(mut pod: Value) -> Value {
+    crate::default::apply(&mut pod, type_info::ty(TYPE).expect("built in"));
     (POD.hooks.default)(&mut pod);
     pod
 }
@@ -20,7 +20,7 @@ fn container(extra: &Value) -> Value {
 
 #[test]
 fn defaults_match_upstream() {
-    let pod = made(json!({ "metadata": { "name": "p" }, "spec": { "containers": [container(&json!({}))] } }));
+    let pod = defaulted(json!({ "metadata": { "name": "p" }, "spec": { "containers": [container(&json!({}))] } }));
     let expect = json!({
         "containers": [{
             "name": "a", "image": "busybox", "imagePullPolicy": "Always", "resources": {},
@@ -30,16 +30,16 @@ fn defaults_match_upstream() {
         "schedulerName": "default-scheduler", "securityContext": {}, "terminationGracePeriodSeconds": 30,
     });
     assert_eq!(pod["spec"], expect);
-    assert_eq!(made(pod.clone()), pod);
+    assert_eq!(defaulted(pod.clone()), pod);
 }
 
 /// Asserts the defaulted value at `pointer` for a pod with these container and spec fields.
 fn check(in_container: Value, in_spec: Value, pointer: &str, expect: Value) {
     let mut spec = json!({ "containers": [container(&in_container)] });
     crate::patch::merge(&mut spec, in_spec.to_string().as_bytes()).expect("a patch");
-    let pod = made(json!({ "metadata": { "name": "p" }, "spec": spec }));
+    let pod = defaulted(json!({ "metadata": { "name": "p" }, "spec": spec }));
     assert_eq!(pod.pointer(pointer), Some(&expect), "{pointer} of {pod}");
-    assert_eq!(made(pod.clone()), pod, "twice");
+    assert_eq!(defaulted(pod.clone()), pod, "twice");
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn status_ips_are_consistent() {
 #[test]
 fn computes_qos_class() {
     let check = |containers: Value, expect: &str| {
-        let pod = made(json!({ "spec": { "containers": containers } }));
+        let pod = defaulted(json!({ "spec": { "containers": containers } }));
         assert_eq!(qos::class(&pod), expect, "{pod}");
     };
     check(json!([{}]), "BestEffort");

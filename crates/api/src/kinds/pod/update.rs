@@ -7,14 +7,10 @@ use std::collections::HashSet;
 
 use serde_json::{Value, json};
 
-use super::{
-    super::read::{indexed, items, text, texts},
-    validate,
-};
-use crate::{
-    field::{Errors, Path},
-    gotext, meta,
-};
+use super::super::read::{indexed, items, text, texts};
+use super::validate;
+use crate::field::{Errors, Path};
+use crate::{gotext, meta};
 
 mod resize;
 mod status;
@@ -113,8 +109,8 @@ fn tolerations(new: &Value, old: &Value, errors: &mut Errors) {
         plain
     };
     let now: HashSet<Value> = list.iter().map(without_time).collect();
-    let kept = |old: &Value| now.contains(&without_time(old));
-    if !items(old, "/spec/tolerations").iter().all(kept) {
+    let is_retained = |old: &Value| now.contains(&without_time(old));
+    if !items(old, "/spec/tolerations").iter().all(is_retained) {
         errors.forbidden(&path, "existing toleration can not be modified except its tolerationSeconds");
     }
 }
@@ -137,18 +133,18 @@ fn munged(new: &Value, old: &Value, errors: &mut Errors) -> Value {
         let before = items(old, &format!("/spec/{list}"));
         let now = munged.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
         for (container, before) in now.into_iter().flatten().zip(before) {
-            put_back(container, before, "image");
+            restore(container, before, "image");
         }
     }
     let none = Value::Null;
     let before = old.get("spec").unwrap_or(&none);
     let Some(spec) = munged.get_mut("spec") else { return munged };
     for field in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
-        put_back(spec, before, field);
+        restore(spec, before, field);
     }
     let grace = |spec: &Value| spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64);
     if grace(before).is_some_and(|seconds| seconds < 0) && grace(spec) == Some(1) {
-        put_back(spec, before, "terminationGracePeriodSeconds");
+        restore(spec, before, "terminationGracePeriodSeconds");
     }
     if !items(old, "/spec/schedulingGates").is_empty() {
         narrowed(spec, before, errors);
@@ -156,7 +152,7 @@ fn munged(new: &Value, old: &Value, errors: &mut Errors) -> Value {
     munged
 }
 
-fn put_back(new: &mut Value, old: &Value, field: &str) {
+fn restore(new: &mut Value, old: &Value, field: &str) {
     super::super::read::carry_over(new, old, field);
 }
 
@@ -165,16 +161,16 @@ fn narrowed(spec: &mut Value, before: &Value, errors: &mut Errors) {
     let empty = json!({});
     let selector = spec.get("nodeSelector").unwrap_or(&empty);
     let old = before.get("nodeSelector").unwrap_or(&empty);
-    let kept = old.as_object().is_none_or(|old| old.iter().all(|(key, value)| selector.get(key) == Some(value)));
-    if !kept {
+    let is_retained = old.as_object().is_none_or(|old| old.iter().all(|(key, value)| selector.get(key) == Some(value)));
+    if !is_retained {
         let why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
         errors.invalid(&SPEC.child("nodeSelector"), selector.clone(), why);
     }
-    put_back(spec, before, "nodeSelector");
+    restore(spec, before, "nodeSelector");
     node_affinity(spec, before, errors);
     let (own, other) = (spec.get("affinity").cloned(), before.get("affinity"));
     let mut affinity = own.unwrap_or_else(|| json!({}));
-    put_back(&mut affinity, other.unwrap_or(&empty), "nodeAffinity");
+    restore(&mut affinity, other.unwrap_or(&empty), "nodeAffinity");
     if other.is_none() && affinity == empty {
         spec.as_object_mut().map(|spec| spec.remove("affinity"));
     } else {
@@ -218,8 +214,8 @@ fn ephemeral(new: &Value, old: &Value, errors: &mut Errors) {
         match list.get(text(before, "/name")).copied() {
             None => errors.forbidden(&path, format!("existing ephemeral containers {name} may not be removed\n")),
             Some(now) if now != before => {
-                let told = difference(before, now);
-                errors.forbidden(&path, format!("existing ephemeral containers {name} may not be changed\n{told}"));
+                let diff = difference(before, now);
+                errors.forbidden(&path, format!("existing ephemeral containers {name} may not be changed\n{diff}"));
             }
             Some(_) => {}
         }
@@ -238,32 +234,37 @@ pub(in crate::kinds) fn difference(old: &Value, new: &Value) -> String {
 }
 
 /// Collects diff lines recursively. The parser bounds the depth.
-fn compare(old: &Value, new: &Value, place: &mut String, lines: &mut Vec<String>) {
+fn compare(old: &Value, new: &Value, field_path: &mut String, lines: &mut Vec<String>) {
     if lines.len() > 2 * DIFFERENCES_MAX {
         return;
     }
-    let length = place.len();
+    let length = field_path.len();
     match (old, new) {
         (Value::Object(left), Value::Object(right)) => {
             let added = right.keys().filter(|key| !left.contains_key(*key));
             for key in left.keys().chain(added) {
-                place.push_str(if length == 0 { "" } else { "." });
-                place.push_str(key);
-                compare(left.get(key).unwrap_or(&Value::Null), right.get(key).unwrap_or(&Value::Null), place, lines);
-                place.truncate(length);
+                field_path.push_str(if length == 0 { "" } else { "." });
+                field_path.push_str(key);
+                compare(
+                    left.get(key).unwrap_or(&Value::Null),
+                    right.get(key).unwrap_or(&Value::Null),
+                    field_path,
+                    lines,
+                );
+                field_path.truncate(length);
             }
         }
         (Value::Array(left), Value::Array(right)) if left.len() == right.len() => {
             for (index, (left, right)) in left.iter().zip(right).enumerate() {
-                place.push_str(&format!("[{index}]"));
-                compare(left, right, place, lines);
-                place.truncate(length);
+                field_path.push_str(&format!("[{index}]"));
+                compare(left, right, field_path, lines);
+                field_path.truncate(length);
             }
         }
         (left, right) if left == right => {}
         (left, right) => {
             let sides = [("-", left), ("+", right)].into_iter().filter(|(_, side)| !side.is_null());
-            lines.extend(sides.map(|(sign, side)| format!("{sign} {place}: {}", gotext::json(side))));
+            lines.extend(sides.map(|(sign, side)| format!("{sign} {field_path}: {}", gotext::json(side))));
         }
     }
 }

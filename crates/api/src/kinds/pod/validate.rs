@@ -8,26 +8,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::super::read::{entries, is_true, items, text};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 mod container;
 mod env;
 mod mount;
+pub(in crate::kinds) mod primitives;
 mod probe;
 pub(in crate::kinds) mod remote;
 pub(in crate::kinds) mod resources;
 pub(in crate::kinds) mod scheduling;
 mod security;
 pub(in crate::kinds) mod volume;
-pub(in crate::kinds) mod words;
 
-use container::has_spaces_around;
+use container::check_image_whitespace;
+pub(in crate::kinds) use primitives::qualified;
+pub(super) use primitives::{address, subdomain};
 use scheduling::tolerations;
-pub(in crate::kinds) use words::qualified;
-pub(super) use words::{address, subdomain};
 
 /// Pod-wide context for validating parts of a spec.
 struct Scope<'a> {
@@ -73,7 +71,7 @@ pub(super) fn pod(pod: &Value, errors: &mut Errors) {
     for list in ["containers", "initContainers"] {
         let path = path.child(list);
         for (index, one) in items(body, &format!("/{list}")).iter().enumerate() {
-            has_spaces_around(one, &path.index(index), errors);
+            check_image_whitespace(one, &path.index(index), errors);
         }
     }
 }
@@ -131,8 +129,8 @@ pub(super) fn spec(spec: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &
     container::all(&scope, path, errors);
     resources::of_pod(spec, &path.child("resources"), errors);
     host_ports(&scope, path, errors);
-    words::choice(text(spec, "/restartPolicy"), POLICIES, &path.child("restartPolicy"), errors);
-    words::choice(text(spec, "/dnsPolicy"), DNS_POLICIES, &path.child("dnsPolicy"), errors);
+    primitives::choice(text(spec, "/restartPolicy"), POLICIES, &path.child("restartPolicy"), errors);
+    primitives::choice(text(spec, "/dnsPolicy"), DNS_POLICIES, &path.child("dnsPolicy"), errors);
     let selector = spec.get("nodeSelector").and_then(Value::as_object);
     crate::object_meta::check_labels(selector, &path.child("nodeSelector"), errors);
     security::of_pod(spec, &path.child("securityContext"), errors);
@@ -160,19 +158,19 @@ fn names(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, dots) in NAMES {
         let value = spec.get(*field).and_then(Value::as_str);
         let Some(value) = value.filter(|value| !value.is_empty() || *field == "runtimeClassName") else { continue };
-        let check = if *dots { words::subdomain } else { words::label };
+        let check = if *dots { primitives::subdomain } else { primitives::label };
         check(value, &path.child(field), errors);
     }
 }
 
 fn rest(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(seconds) = spec.get("activeDeadlineSeconds").and_then(Value::as_i64) {
-        words::within(seconds, (1, i64::from(i32::MAX)), &path.child("activeDeadlineSeconds"), errors);
+        primitives::within(seconds, (1, i64::from(i32::MAX)), &path.child("activeDeadlineSeconds"), errors);
     }
     tolerations(items(spec, "/tolerations"), &path.child("tolerations"), errors);
     host_aliases(spec, &path.child("hostAliases"), errors);
     if let Some(policy) = spec.get("preemptionPolicy").and_then(Value::as_str) {
-        words::choice(policy, &["PreemptLowerPriority", "Never"], &path.child("preemptionPolicy"), errors);
+        primitives::choice(policy, &["PreemptLowerPriority", "Never"], &path.child("preemptionPolicy"), errors);
     }
     if spec.get("overhead").is_some() {
         let (overhead, path) = (entries(spec, "/overhead"), path.child("overhead"));
@@ -226,7 +224,7 @@ fn dns_config(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(&field, servers.to_vec(), format!("must not have more than {NAMESERVERS_MAX} nameservers"));
     }
     for (index, server) in servers.iter().enumerate() {
-        words::address(server.as_str().unwrap_or_default(), &field.index(index), errors);
+        primitives::address(server.as_str().unwrap_or_default(), &field.index(index), errors);
     }
     searches(list("searches"), &path.child("searches"), errors);
     for (index, option) in list("options").iter().enumerate() {
@@ -256,14 +254,14 @@ fn searches(searches: &[Value], path: &Path<'_>, errors: &mut Errors) {
 fn search(domain: &str, path: &Path<'_>, errors: &mut Errors) {
     const WHY: &str = r"a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character (e.g. 'example.com', regex used for validation is '_?[a-z0-9]([-_a-z0-9]*[a-z0-9])?(\._?[a-z0-9]([-_a-z0-9]*[a-z0-9])?)*')";
     let edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let sound = |label: &str| {
+    let is_valid = |label: &str| {
         let label = label.strip_prefix('_').unwrap_or(label);
         label.starts_with(edge) && label.ends_with(edge) && label.chars().all(|c| edge(c) || c == '-' || c == '_')
     };
     if domain.len() > crate::names::SUBDOMAIN_MAX {
         errors.invalid(path, domain, format!("must be no more than {} characters", crate::names::SUBDOMAIN_MAX));
     }
-    if !domain.split('.').all(sound) {
+    if !domain.split('.').all(is_valid) {
         errors.invalid(path, domain, WHY);
     }
 }
@@ -271,13 +269,13 @@ fn search(domain: &str, path: &Path<'_>, errors: &mut Errors) {
 fn gates(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("readinessGates");
     for (index, gate) in items(spec, "/readinessGates").iter().enumerate() {
-        words::qualified(text(gate, "/conditionType"), &list.index(index).child("conditionType"), errors);
+        primitives::qualified(text(gate, "/conditionType"), &list.index(index).child("conditionType"), errors);
     }
     let (list, gates) = (path.child("schedulingGates"), items(spec, "/schedulingGates"));
     let mut seen = BTreeSet::new();
     for (index, gate) in gates.iter().enumerate() {
         let name = text(gate, "/name");
-        words::qualified(name, &list.index(index), errors);
+        primitives::qualified(name, &list.index(index), errors);
         if !seen.insert(name) {
             errors.duplicate(&list.index(index), name);
         }
@@ -287,10 +285,10 @@ fn gates(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn host_aliases(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (index, alias) in items(spec, "/hostAliases").iter().enumerate() {
         let path = path.index(index);
-        words::address(text(alias, "/ip"), &path.child("ip"), errors);
+        primitives::address(text(alias, "/ip"), &path.child("ip"), errors);
         let list = path.child("hostnames");
         for (index, name) in items(alias, "/hostnames").iter().enumerate() {
-            words::subdomain(name.as_str().unwrap_or_default(), &list.index(index), errors);
+            primitives::subdomain(name.as_str().unwrap_or_default(), &list.index(index), errors);
         }
     }
 }

@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::super::read::{entries, items, text};
-use crate::{address, field::Path, meta, names, quantity::Quantity};
+use crate::field::Path;
+use crate::quantity::Quantity;
+use crate::{address, meta, names};
 
 mod containers;
 mod volumes;
@@ -27,7 +29,7 @@ pub(in crate::kinds) const RENAMED: &[(&str, &str, &str)] = &[
 ];
 
 /// Non-functional annotations and their warnings.
-const GONE: &[(&str, &str)] = &[
+const REMOVED_ANNOTATIONS: &[(&str, &str)] = &[
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         r#"non-functional in v1.16+; use the "priorityClassName" field instead"#,
@@ -40,7 +42,7 @@ const GONE: &[(&str, &str)] = &[
 const SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 
 /// The warning for seccomp annotations.
-const SECCOMP_GONE: &str = r#"non-functional in v1.27+; use the "seccompProfile" field instead"#;
+const SECCOMP_WARNING: &str = r#"non-functional in v1.27+; use the "seccompProfile" field instead"#;
 
 /// Resources measured in whole bytes.
 const BYTES: &[&str] = &["memory", "ephemeral-storage"];
@@ -48,98 +50,100 @@ const BYTES: &[&str] = &["memory", "ephemeral-storage"];
 /// Returns the warnings for a new pod.
 #[must_use]
 pub fn pod(pod: &Value) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut messages = Vec::new();
     let wrong = names::dns1123_label(meta::name(pod));
     if !meta::name(pod).is_empty() && !wrong.is_empty() {
         let wrong = wrong.join(" ");
-        told.push(format!("metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: [{wrong}]"));
+        messages.push(format!("metadata.name: this is used in the Pod's hostname, which can result in surprising behavior; a DNS label is recommended: [{wrong}]"));
     }
-    Place { metadata: "metadata".to_owned(), spec: "spec".to_owned(), template: false }.tell(pod, &mut told);
-    told
+    PodPaths { metadata: "metadata".to_owned(), spec: "spec".to_owned(), template: false }
+        .add_warnings(pod, &mut messages);
+    messages
 }
 
 /// Adds the warnings for a pod template at `path`.
-pub fn template(template: &Value, path: &Path<'_>, told: &mut Vec<String>) {
-    Place { metadata: format!("{path}.metadata"), spec: format!("{path}.spec"), template: true }.tell(template, told);
+pub fn template(template: &Value, path: &Path<'_>, messages: &mut Vec<String>) {
+    PodPaths { metadata: format!("{path}.metadata"), spec: format!("{path}.spec"), template: true }
+        .add_warnings(template, messages);
 }
 
 /// The field paths of a pod's or template's metadata and spec.
-struct Place {
+struct PodPaths {
     metadata: String,
     spec: String,
     template: bool,
 }
 
-impl Place {
-    fn tell(&self, pod: &Value, told: &mut Vec<String>) {
+impl PodPaths {
+    fn add_warnings(&self, pod: &Value, messages: &mut Vec<String>) {
         let nothing = Value::Null;
         let (path, spec) = (&self.spec, pod.get("spec").unwrap_or(&nothing));
         for (label, _) in entries(spec, "/nodeSelector") {
-            told.extend(renamed(label).map(|why| format!("{path}.nodeSelector[{label}]: {why}")));
+            messages.extend(renamed(label).map(|why| format!("{path}.nodeSelector[{label}]: {why}")));
         }
-        self.affinity_to_nodes(spec, told);
+        self.affinity_to_nodes(spec, messages);
         for (index, constraint) in items(spec, "/topologySpreadConstraints").iter().enumerate() {
             let (at, key) = (format!("{path}.topologySpreadConstraints[{index}]"), text(constraint, "/topologyKey"));
-            told.extend(renamed(key).map(|why| format!("{at}.topologyKey: {key} is {why}")));
-            no_selector(constraint, &at, told);
+            messages.extend(renamed(key).map(|why| format!("{at}.topologyKey: {key} is {why}")));
+            no_selector(constraint, &at, messages);
         }
-        for (name, why) in GONE.iter().filter(|(name, _)| meta::annotation(pod, name).is_some()) {
-            told.push(self.of_annotation(name, why));
+        for (name, why) in REMOVED_ANNOTATIONS.iter().filter(|(name, _)| meta::annotation(pod, name).is_some()) {
+            messages.push(self.of_annotation(name, why));
         }
-        volumes::tell(items(spec, "/volumes"), path, told);
-        twice(spec, path, ("hostAliases", "ip"), told);
-        twice(spec, path, ("imagePullSecrets", "name"), told);
+        volumes::add_warnings(items(spec, "/volumes"), path, messages);
+        duplicates(spec, path, ("hostAliases", "ip"), messages);
+        duplicates(spec, path, ("imagePullSecrets", "name"), messages);
         for (index, _) in
             items(spec, "/imagePullSecrets").iter().enumerate().filter(|(_, one)| text(one, "/name").is_empty())
         {
-            told.push(format!("{path}.imagePullSecrets[{index}].name: invalid empty name \"\""));
+            messages.push(format!("{path}.imagePullSecrets[{index}].name: invalid empty name \"\""));
         }
-        fractions(spec, "overhead", path, told);
+        fractions(spec, "overhead", path, messages);
         if spec.pointer("/securityContext/seccompProfile").is_none() && meta::annotation(pod, SECCOMP).is_some() {
-            told.push(self.of_annotation(SECCOMP, SECCOMP_GONE));
+            messages.push(self.of_annotation(SECCOMP, SECCOMP_WARNING));
         }
-        containers::tell(self, pod, spec, told);
+        containers::add_warnings(self, pod, spec, messages);
         if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|seconds| seconds < 0) {
             let why = "must be >= 0; negative values are invalid and will be treated as 1";
-            told.push(format!("{path}.terminationGracePeriodSeconds: {why}"));
+            messages.push(format!("{path}.terminationGracePeriodSeconds: {why}"));
         }
-        self.affinity_to_pods(spec, told);
+        self.affinity_to_pods(spec, messages);
         for (index, server) in items(spec, "/dnsConfig/nameservers").iter().enumerate() {
-            let odd = address::odd(server.as_str().unwrap_or_default());
-            told.extend(odd.map(|why| format!("{path}.dnsConfig.nameservers[{index}]: {why}")));
+            let odd = address::non_canonical_warning(server.as_str().unwrap_or_default());
+            messages.extend(odd.map(|why| format!("{path}.dnsConfig.nameservers[{index}]: {why}")));
         }
         for (index, alias) in items(spec, "/hostAliases").iter().enumerate() {
-            let odd = address::odd(text(alias, "/ip"));
-            told.extend(odd.map(|why| format!("{path}.hostAliases[{index}].ip: {why}")));
+            let odd = address::non_canonical_warning(text(alias, "/ip"));
+            messages.extend(odd.map(|why| format!("{path}.hostAliases[{index}].ip: {why}")));
         }
-        told.truncate(WARNINGS_MAX);
+        messages.truncate(WARNINGS_MAX);
     }
 
     fn of_annotation(&self, name: &str, why: &str) -> String {
         format!("{}.annotations[{name}]: {why}", self.metadata)
     }
 
-    fn affinity_to_nodes(&self, spec: &Value, told: &mut Vec<String>) {
+    fn affinity_to_nodes(&self, spec: &Value, messages: &mut Vec<String>) {
         const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
         const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
         let at = format!("{}.affinity.nodeAffinity", self.spec);
         let required = items(spec, &format!("/affinity/nodeAffinity/{REQUIRED}/nodeSelectorTerms"));
         for (index, term) in required.iter().enumerate() {
-            node_term(term, &format!("{at}.{REQUIRED}.nodeSelectorTerms[{index}]"), false, told);
+            node_term(term, &format!("{at}.{REQUIRED}.nodeSelectorTerms[{index}]"), false, messages);
         }
         for (index, term) in items(spec, &format!("/affinity/nodeAffinity/{PREFERRED}")).iter().enumerate() {
-            node_term(&term["preference"], &format!("{at}.{PREFERRED}[{index}].preference"), true, told);
+            node_term(&term["preference"], &format!("{at}.{PREFERRED}[{index}].preference"), true, messages);
         }
     }
 
-    fn affinity_to_pods(&self, spec: &Value, told: &mut Vec<String>) {
+    fn affinity_to_pods(&self, spec: &Value, messages: &mut Vec<String>) {
         for kind in ["podAffinity", "podAntiAffinity"] {
             let lists = [("required", "", ""), ("preferred", "/podAffinityTerm", ".podAffinityTerm")];
             for (when, below, named) in lists {
                 let list = format!("{when}DuringSchedulingIgnoredDuringExecution");
                 for (index, term) in items(spec, &format!("/affinity/{kind}/{list}")).iter().enumerate() {
                     let at = format!("{}.affinity.{kind}.{list}[{index}]{named}", self.spec);
-                    no_selector(term.pointer(below).unwrap_or(&Value::Null), &at, told);
+                    no_selector(term.pointer(below).unwrap_or(&Value::Null), &at, messages);
                 }
             }
         }
@@ -154,44 +158,44 @@ fn renamed(label: &str) -> Option<String> {
 
 /// Warns about a node selector term. With `values`, also warns about invalid label values, which validation accepts in
 /// preferred terms.
-fn node_term(term: &Value, at: &str, values: bool, told: &mut Vec<String>) {
+fn node_term(term: &Value, at: &str, values: bool, messages: &mut Vec<String>) {
     for (index, one) in items(term, "/matchExpressions").iter().enumerate() {
         let (at, key) = (format!("{at}.matchExpressions[{index}]"), text(one, "/key"));
-        told.extend(renamed(key).map(|why| format!("{at}.key: {key} is {why}")));
+        messages.extend(renamed(key).map(|why| format!("{at}.key: {key} is {why}")));
         for (index, value) in items(one, "/values").iter().enumerate().filter(|_| values) {
             let value = value.as_str().unwrap_or_default();
             let wrong = names::label_value(value).into_iter();
-            told.extend(wrong.map(|why| format!("{at}.values[{index}]: {value} is invalid, {why}")));
+            messages.extend(wrong.map(|why| format!("{at}.values[{index}]: {value} is invalid, {why}")));
         }
     }
 }
 
-fn no_selector(term: &Value, at: &str, told: &mut Vec<String>) {
+fn no_selector(term: &Value, at: &str, messages: &mut Vec<String>) {
     if term.get("labelSelector").is_none_or(Value::is_null) {
-        told.push(format!("{at}.labelSelector: a null labelSelector results in matching no pod"));
+        messages.push(format!("{at}.labelSelector: a null labelSelector results in matching no pod"));
     }
 }
 
-fn twice(spec: &Value, path: &str, (list, field): (&str, &str), told: &mut Vec<String>) {
+fn duplicates(spec: &Value, path: &str, (list, field): (&str, &str), messages: &mut Vec<String>) {
     let all = items(spec, &format!("/{list}"));
     let value = |one: &Value| one.get(field).and_then(Value::as_str).unwrap_or_default().to_owned();
     let mut seen = BTreeSet::new();
     for (index, one) in all.iter().enumerate() {
         let value_here = value(one);
         if !seen.insert(value_here.clone()) {
-            told.push(format!("{path}.{list}[{index}].{field}: duplicate {field} {value_here:?}"));
+            messages.push(format!("{path}.{list}[{index}].{field}: duplicate {field} {value_here:?}"));
         }
     }
 }
 
 /// Warns about fractional byte quantities.
-fn fractions(amounts: &Value, field: &str, path: &str, told: &mut Vec<String>) {
+fn fractions(amounts: &Value, field: &str, path: &str, messages: &mut Vec<String>) {
     for name in BYTES {
         let amount = amounts.get(field).and_then(|amounts| amounts.get(*name));
         let amount = amount.and_then(|amount| Quantity::from_json(amount).ok());
         if let Some(amount) = amount.filter(|amount| amount.milli_value() % 1000 != 0) {
             let amount = amount.to_string();
-            told.push(format!(
+            messages.push(format!(
                 "{path}.{field}[{name}]: fractional byte value {amount:?} is invalid, must be an integer"
             ));
         }

@@ -3,11 +3,9 @@
 use serde_json::Value;
 
 use super::GROUP;
-use crate::{
-    field::{Errors, Path},
-    kinds::read::{items, text},
-    names, selector,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::read::{items, text};
+use crate::{names, selector};
 
 pub(super) fn role(role: &Value, errors: &mut Errors) {
     rules(role, true, errors);

@@ -6,14 +6,12 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    kinds::{
-        device::{LIST_MAX, bounded, configs, distinct, fully_qualified, label, qualified, selectors, tolerations},
-        read::{entries, items, text},
-    },
-    names,
+use crate::field::{Errors, Path};
+use crate::kinds::device::{
+    LIST_MAX, bounded, configs, distinct, fully_qualified, label, qualified, selectors, tolerations,
 };
+use crate::kinds::read::{entries, items, text};
+use crate::names;
 
 const MODES: &[&str] = &["All", "ExactCount"];
 
@@ -34,7 +32,10 @@ pub(super) fn spec(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
     all.iter().enumerate().for_each(|(index, one)| constraint(one, &known, &path.index(index), errors));
     let (path, all) = (devices.child("config"), items(spec, "/devices/config"));
     configs(all, LIST_MAX, &path, errors);
-    all.iter().take(LIST_MAX).enumerate().for_each(|(index, one)| meant(one, &known, &path.index(index), errors));
+    all.iter()
+        .take(LIST_MAX)
+        .enumerate()
+        .for_each(|(index, one)| request_refs(one, &known, &path.index(index), errors));
 }
 
 /// Returns the names by which a claim's requests can be referenced.
@@ -49,7 +50,7 @@ pub(super) fn names_of(spec: &Value) -> Names {
 }
 
 /// Checks that the `requests` of a constraint or configuration are unique requests of the claim.
-pub(super) fn meant(of: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn request_refs(of: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     let path = path.child("requests");
     let all = bounded(items(of, "/requests"), LIST_MAX, &path, errors);
     for (index, name) in all.iter().filter_map(Value::as_str).enumerate() {
@@ -73,7 +74,7 @@ pub(super) fn reference(name: &str, known: &Names, path: &Path<'_>, errors: &mut
 fn constraint(one: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     const NONE: &str =
         r#"exactly one of "matchAttribute" or "distinctAttribute" is required, but multiple fields are set"#;
-    meant(one, known, path, errors);
+    request_refs(one, known, path, errors);
     let named = ["matchAttribute", "distinctAttribute"].into_iter().find_map(|field| Some((field, one.get(field)?)));
     match named {
         Some((field, name)) => fully_qualified(name.as_str().unwrap_or_default(), &path.child(field), errors),

@@ -6,16 +6,13 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::spec::{Names, meant, names_of, reference};
-use crate::{
-    field::{Errors, Path},
-    kinds::{
-        device::{LIST_MAX, binding, bounded, configs, distinct, label, pool, raw, tolerations},
-        pod::validate::{remote::driver, scheduling::node_selector},
-        read::{items, text},
-    },
-    meta,
-};
+use super::spec::{Names, names_of, reference, request_refs};
+use crate::field::{Errors, Path};
+use crate::kinds::device::{LIST_MAX, binding, bounded, configs, distinct, label, pool, raw, tolerations};
+use crate::kinds::pod::validate::remote::driver;
+use crate::kinds::pod::validate::scheduling::node_selector;
+use crate::kinds::read::{items, text};
+use crate::meta;
 
 /// Maximum number of entries in `reservedFor`.
 const USERS_MAX: usize = 256;
@@ -36,9 +33,9 @@ fn allocated(claim: &Value) -> BTreeSet<Id<'_>> {
 /// Removes the status entries of devices that are no longer allocated.
 pub(super) fn drop_devices(new: &mut Value, old: &Value) {
     let (before, now) = (allocated(old), allocated(new));
-    let gone: BTreeSet<Id<'_>> = before.difference(&now).copied().collect();
+    let deallocated: BTreeSet<Id<'_>> = before.difference(&now).copied().collect();
     let left: Vec<Value> =
-        items(new, "/status/devices").iter().filter(|one| !gone.contains(&id(one))).cloned().collect();
+        items(new, "/status/devices").iter().filter(|one| !deallocated.contains(&id(one))).cloned().collect();
     if left.len() == items(new, "/status/devices").len() {
         return;
     }
@@ -88,7 +85,7 @@ fn users(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut Errors) {
-    place(one, path, errors);
+    device_id(one, path, errors);
     if !known.contains(&id(one)) {
         let named = id(one)[..3].join("/");
         errors.invalid(path, named, "must be an allocated device in the claim");
@@ -99,7 +96,7 @@ fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut E
 }
 
 /// Validates the driver, pool and name of a device.
-fn place(of: &Value, path: &Path<'_>, errors: &mut Errors) {
+fn device_id(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     driver(text(of, "/driver"), &path.child("driver"), errors);
     pool(text(of, "/pool"), &path.child("pool"), errors);
     label(text(of, "/device"), &path.child("device"), errors);
@@ -112,7 +109,7 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
     for (index, one) in all.iter().enumerate() {
         let path = results.index(index);
         reference(text(one, "/request"), known, &path.child("request"), errors);
-        place(one, &path, errors);
+        device_id(one, &path, errors);
         binding(one, &path, errors);
         tolerations(items(one, "/tolerations"), &path.child("tolerations"), errors);
     }
@@ -126,7 +123,7 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
             source if SOURCES.contains(&source) => {}
             other => errors.not_supported(&path.child("source"), other, SOURCES),
         }
-        meant(one, known, &path, errors);
+        request_refs(one, known, &path, errors);
     }
     if let Some(selector) = allocation.get("nodeSelector") {
         node_selector(selector, &path.child("nodeSelector"), errors);

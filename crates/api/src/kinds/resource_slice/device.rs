@@ -7,14 +7,10 @@ use std::sync::LazyLock;
 use regex::Regex;
 use serde_json::{Value, json};
 
-use super::{places, policy};
-use crate::{
-    field::{Errors, Path},
-    kinds::{
-        device::{binding, bounded, distinct, label, qualified, taint},
-        read::{entries, items, text},
-    },
-};
+use super::{node_selection, policy};
+use crate::field::{Errors, Path};
+use crate::kinds::device::{binding, bounded, distinct, label, qualified, taint};
+use crate::kinds::read::{entries, items, text};
 
 /// Maximum combined number of attributes and capacities.
 const ATTRIBUTES_MAX: usize = 32;
@@ -40,7 +36,7 @@ static VERSION: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// Validates a device. `per_device` is the slice's `perDeviceNodeSelection`.
-pub(super) fn validate(device: &Value, each: bool, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn validate(device: &Value, per_device: bool, path: &Path<'_>, errors: &mut Errors) {
     label(text(device, "/name"), &path.child("name"), errors);
     let (attributes, capacity) = (path.child("attributes"), path.child("capacity"));
     let count = entries(device, "/attributes").count() + entries(device, "/capacity").count();
@@ -65,19 +61,19 @@ pub(super) fn validate(device: &Value, each: bool, path: &Path<'_>, errors: &mut
     sets.iter().enumerate().for_each(|(index, set)| counters(set, "counterSet", &list.index(index), errors));
     distinct(sets.iter().map(|set| text(set, "/counterSet")), &list, errors);
     binding(device, path, errors);
-    place(device, each, path, errors);
+    check_node_selection(device, per_device, path, errors);
 }
 
-fn place(device: &Value, each: bool, path: &Path<'_>, errors: &mut Errors) {
+fn check_node_selection(device: &Value, per_device: bool, path: &Path<'_>, errors: &mut Errors) {
     let why = "exactly one of `nodeName`, `nodeSelector`, or `allNodes` is required when `perDeviceNodeSelection` is set to true in the ResourceSlice spec";
-    if !each {
+    if !per_device {
         if ["nodeName", "nodeSelector", "allNodes"].iter().any(|field| device.get(*field).is_some()) {
             let why = "`nodeName`, `nodeSelector` and `allNodes` can only be set if `perDeviceNodeSelection` is set to true in the ResourceSlice spec";
             errors.invalid(path, Value::Null, why);
         }
         return;
     }
-    match places(device, &["allNodes"], path, errors).as_slice() {
+    match node_selection(device, &["allNodes"], path, errors).as_slice() {
         [] => errors.required(path, why),
         [_] => {}
         several => errors.invalid(path, format!("{{{}}}", several.join(", ")), why),

@@ -4,11 +4,10 @@
 
 use serde_json::Value;
 
-use crate::{
-    field::{Errors, Path},
-    kinds::{device::bounded, read::items},
-    quantity::Quantity,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::device::bounded;
+use crate::kinds::read::items;
+use crate::quantity::Quantity;
 
 /// Maximum number of `validValues`.
 const VALUES_MAX: usize = 10;
@@ -19,18 +18,22 @@ pub(super) fn validate(capacity: &Value, is_shared: bool, path: &Path<'_>, error
     if !is_shared {
         return errors.forbidden(&path, "allowMultipleAllocations must be true");
     }
-    let (all, usual) = (amount(capacity, "value"), amount(policy, "default"));
+    let (all, default_value) = (amount(capacity, "value"), amount(policy, "default"));
     let (values, range) = (items(policy, "/validValues"), policy.get("validRange"));
     let required = |field: &str| format!("required when {field} is defined");
-    match (values.is_empty(), range, usual) {
+    match (values.is_empty(), range, default_value) {
         (false, Some(_), _) => {
             let why = r#"exactly one policy can be specified, cannot specify "validValues" and "validRange" at the same time"#;
             errors.forbidden(&path, why);
         }
         (false, None, None) => errors.required(&path.child("default"), required("validValues")),
         (true, Some(_), None) => errors.required(&path.child("default"), required("validRange")),
-        (false, None, Some(usual)) => choice(values, &usual, all.as_ref(), &path.child("validValues"), errors),
-        (true, Some(range), Some(usual)) => between(range, &usual, all.as_ref(), &path.child("validRange"), errors),
+        (false, None, Some(default_value)) => {
+            choice(values, &default_value, all.as_ref(), &path.child("validValues"), errors)
+        }
+        (true, Some(range), Some(default_value)) => {
+            between(range, &default_value, all.as_ref(), &path.child("validRange"), errors)
+        }
         (true, None, _) => {}
     }
 }
@@ -39,7 +42,7 @@ fn amount(of: &Value, field: &str) -> Option<Quantity> {
     Quantity::from_json(of.get(field)?).ok()
 }
 
-fn choice(values: &[Value], usual: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
+fn choice(values: &[Value], default_value: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let known: Vec<Quantity> =
         bounded(values, VALUES_MAX, path, errors).iter().filter_map(|value| Quantity::from_json(value).ok()).collect();
     for (index, value) in known.iter().enumerate() {
@@ -54,12 +57,12 @@ fn choice(values: &[Value], usual: &Quantity, all: Option<&Quantity>, path: &Pat
             errors.duplicate(&path, value.to_string());
         }
     }
-    if !known.contains(usual) {
-        errors.invalid(path, usual.to_string(), "default value is not valid according to the requestPolicy");
+    if !known.contains(default_value) {
+        errors.invalid(path, default_value.to_string(), "default value is not valid according to the requestPolicy");
     }
 }
 
-fn between(range: &Value, usual: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
+fn between(range: &Value, default_value: &Quantity, all: Option<&Quantity>, path: &Path<'_>, errors: &mut Errors) {
     let [min, max, step] = ["min", "max", "step"].map(|field| amount(range, field));
     let Some(min) = min else { return errors.required(&path.child("min"), "required when validRange is defined") };
     let mut compare = |field: &str, is_wrong: bool, value: &Quantity, why: String| {
@@ -70,13 +73,13 @@ fn between(range: &Value, usual: &Quantity, all: Option<&Quantity>, path: &Path<
     if let Some(all) = all {
         compare("min", min > *all, &min, format!("min is larger than capacity value: {all}"));
     }
-    compare("default", *usual < min, usual, format!("default is less than min: {min}"));
+    compare("default", *default_value < min, default_value, format!("default is less than min: {min}"));
     if let Some(max) = &max {
         compare("max", min > *max, &min, format!("min is larger than max: {max}"));
         if let Some(all) = all {
             compare("max", max > all, max, format!("max is larger than capacity value: {all}"));
         }
-        compare("default", usual > max, usual, format!("default is more than max: {max}"));
+        compare("default", default_value > max, default_value, format!("default is more than max: {max}"));
     }
     let Some(step) = step else { return };
     if step.nanos() <= 0 {
@@ -86,7 +89,7 @@ fn between(range: &Value, usual: &Quantity, all: Option<&Quantity>, path: &Path<
         let added = min.plus(&step);
         compare("step", added > *all, &step, format!("one step {added} is larger than capacity value: {all}"));
     }
-    for value in [Some(usual), max.as_ref()].into_iter().flatten() {
+    for value in [Some(default_value), max.as_ref()].into_iter().flatten() {
         let is_between = (value.nanos() - min.nanos()) % step.nanos() != 0;
         compare("step", is_between, value, format!("value is not a multiple of a given step ({step}) from ({min})"));
     }

@@ -2,11 +2,9 @@
 
 use serde_json::Value;
 
-use crate::kinds::{
-    Column,
-    columns::{AGE, NAME, NONE, UNKNOWN, addresses, pairs},
-    read::{items, text},
-};
+use crate::kinds::Column;
+use crate::kinds::columns::{AGE, NAME, NONE, UNKNOWN, addresses, pairs};
+use crate::kinds::read::{items, text};
 
 /// The cell for a load balancer that has no address yet.
 const PENDING: &str = "<pending>";

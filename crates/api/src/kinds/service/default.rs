@@ -11,9 +11,9 @@ const AFFINITY_SECONDS: i64 = 10_800;
 /// Applies the defaults.
 pub(super) fn default(service: &mut Value) {
     let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
-    absent(spec, "sessionAffinity", "None");
+    set_default(spec, "sessionAffinity", "None");
     affinity(spec);
-    absent(spec, "type", "ClusterIP");
+    set_default(spec, "type", "ClusterIP");
     for port in spec.get_mut("ports").and_then(Value::as_array_mut).into_iter().flatten() {
         port_defaults(port);
     }
@@ -21,18 +21,18 @@ pub(super) fn default(service: &mut Value) {
     let of = service_type(service).to_owned();
     let Some(spec) = service.get_mut("spec").and_then(Value::as_object_mut) else { return };
     if external {
-        absent(spec, "externalTrafficPolicy", "Cluster");
+        set_default(spec, "externalTrafficPolicy", "Cluster");
     }
     if matches!(of.as_str(), "ClusterIP" | "NodePort" | "LoadBalancer") {
-        absent(spec, "internalTrafficPolicy", "Cluster");
+        set_default(spec, "internalTrafficPolicy", "Cluster");
     }
     if of == "LoadBalancer" {
-        absent(spec, "allocateLoadBalancerNodePorts", true);
+        set_default(spec, "allocateLoadBalancerNodePorts", true);
         ingress_modes(service);
     }
 }
 
-fn absent(fields: &mut Map<String, Value>, name: &str, value: impl Into<Value>) {
+fn set_default(fields: &mut Map<String, Value>, name: &str, value: impl Into<Value>) {
     if fields.get(name).is_none_or(|there| there.is_null() || there == "") {
         fields.insert(name.into(), value.into());
     }
@@ -59,7 +59,7 @@ fn affinity(spec: &mut Map<String, Value>) {
 fn port_defaults(port: &mut Value) {
     let number = port.get("port").cloned();
     let Some(port) = port.as_object_mut() else { return };
-    absent(port, "protocol", "TCP");
+    set_default(port, "protocol", "TCP");
     let target = port.get("targetPort");
     let unset = target.is_none_or(|target| target.is_null() || *target == 0 || target == "");
     if let Some(number) = number.filter(|_| unset) {
@@ -75,7 +75,7 @@ fn ingress_modes(service: &mut Value) {
     let ingress = service.pointer_mut("/status/loadBalancer/ingress").and_then(Value::as_array_mut);
     for point in ingress.into_iter().flatten().filter(|point| !text(point, "/ip").is_empty()) {
         if let Some(point) = point.as_object_mut() {
-            absent(point, "ipMode", "VIP");
+            set_default(point, "ipMode", "VIP");
         }
     }
 }

@@ -7,11 +7,9 @@ use std::collections::HashSet;
 use serde_json::{Value, json};
 
 use super::fields::{HEADLESS, cluster_ips, families, has_selector, is_headless, needs_cluster_ip, service_type};
-use crate::{
-    address,
-    field::{Errors, Path},
-    kinds::read::text,
-};
+use crate::address;
+use crate::field::{Errors, Path};
+use crate::kinds::read::text;
 
 const SPEC: Path<'static> = Path::new("spec");
 
@@ -75,22 +73,22 @@ fn check_single(service: &Value, errors: &mut Errors) {
 }
 
 fn check_addresses(service: &Value, errors: &mut Errors) {
-    let (path, all, mut sound) = (SPEC.child("clusterIPs"), cluster_ips(service), true);
+    let (path, all, mut valid) = (SPEC.child("clusterIPs"), cluster_ips(service), true);
     for (index, ip) in all.iter().enumerate() {
         if index == 0 && *ip == HEADLESS {
             if all.len() > 1 {
-                sound = false;
+                valid = false;
                 errors.invalid(&path, list(&all), "'None' must be the first and only value");
             }
         } else if let Err(why) = address::ip(ip) {
-            sound = false;
+            valid = false;
             errors.invalid(&path.index(index), *ip, why);
         }
     }
     if all.len() > MAX {
         errors.invalid(&path, list(&all), "may only hold up to 2 values");
     }
-    if !sound {
+    if !valid {
         return;
     }
     let single = all.iter().all(|ip| family_of(ip) == family_of(all[0]));
@@ -108,12 +106,12 @@ fn check_addresses(service: &Value, errors: &mut Errors) {
 }
 
 /// Fills in the family policy and IP families. `configured` lists the cluster's families, primary first.
-pub fn choose(new: &mut Value, old: Option<&Value>, ours: &[&'static str], errors: &mut Errors) {
+pub fn choose(new: &mut Value, old: Option<&Value>, configured: &[&'static str], errors: &mut Errors) {
     if !needs_cluster_ip(new) || old.is_some_and(|old| is_settled(new, old)) {
         return;
     }
     if policy(new).is_empty() {
-        let chosen = old.map(policy).filter(|policy| !policy.is_empty()).unwrap_or(match free(new) {
+        let chosen = old.map(policy).filter(|policy| !policy.is_empty()).unwrap_or(match is_unconstrained(new) {
             true => "RequireDualStack",
             false => "SingleStack",
         });
@@ -124,17 +122,17 @@ pub fn choose(new: &mut Value, old: Option<&Value>, ours: &[&'static str], error
         shrink(new, old, errors);
     }
     check_policy(new, errors);
-    infer(new, ours, errors);
-    if errors.is_empty() && !free(new) {
-        check_configured(new, ours, errors);
+    infer(new, configured, errors);
+    if errors.is_empty() && !is_unconstrained(new) {
+        check_configured(new, configured, errors);
     }
     if errors.is_empty() {
-        complete(new, ours);
+        complete(new, configured);
     }
 }
 
 /// Returns whether the Service is headless and has no selector, so that the cluster's ranges do not limit its families.
-fn free(service: &Value) -> bool {
+fn is_unconstrained(service: &Value) -> bool {
     text(service, "/spec/clusterIP") == HEADLESS && !has_selector(service)
 }
 
@@ -184,12 +182,12 @@ fn check_policy(service: &Value, errors: &mut Errors) {
 }
 
 /// Infers missing IP families from the requested cluster IPs.
-fn infer(service: &mut Value, ours: &[&'static str], errors: &mut Errors) {
+fn infer(service: &mut Value, configured: &[&'static str], errors: &mut Errors) {
     let mut found: Vec<String> = families(service).into_iter().map(str::to_owned).collect();
     let all: Vec<String> = cluster_ips(service).into_iter().map(str::to_owned).collect();
     for (index, ip) in all.iter().enumerate().skip(found.len()).filter(|(_, ip)| *ip != HEADLESS) {
         let family = family_of(ip);
-        if ours.contains(&family) {
+        if configured.contains(&family) {
             found.push(family.to_owned());
         } else {
             let why = format!("{family} is not configured on this cluster");
@@ -201,22 +199,22 @@ fn infer(service: &mut Value, ours: &[&'static str], errors: &mut Errors) {
     }
 }
 
-fn check_configured(service: &Value, ours: &[&'static str], errors: &mut Errors) {
-    if policy(service) == "RequireDualStack" && ours.len() < 2 {
+fn check_configured(service: &Value, configured: &[&'static str], errors: &mut Errors) {
+    if policy(service) == "RequireDualStack" && configured.len() < 2 {
         let why = "this cluster is not configured for dual-stack services";
         errors.invalid(&SPEC.child("ipFamilyPolicy"), policy(service), why);
     }
-    for (index, family) in families(service).iter().enumerate().filter(|(_, family)| !ours.contains(family)) {
+    for (index, family) in families(service).iter().enumerate().filter(|(_, family)| !configured.contains(family)) {
         errors.invalid(&SPEC.child("ipFamilies").index(index), *family, "not configured on this cluster");
     }
 }
 
-fn complete(service: &mut Value, ours: &[&'static str]) {
+fn complete(service: &mut Value, configured: &[&'static str]) {
     let mut found: Vec<&str> = families(service);
     if found.is_empty() {
-        found.extend(ours.first());
+        found.extend(configured.first());
     }
-    let both = free(service) || ours.len() == 2;
+    let both = is_unconstrained(service) || configured.len() == 2;
     if both && policy(service) != "SingleStack" && found.len() == 1 {
         found.extend(FAMILIES.iter().find(|family| **family != found[0]));
     }
@@ -231,14 +229,22 @@ pub fn check_change(new: &Value, old: &Value, errors: &mut Errors) {
         return;
     }
     if !(is_headless(new) && is_headless(old)) {
-        check_kept("clusterIPs", "primary clusterIP can not be unset", "clusterIP", cluster_ips, new, old, errors);
+        check_list_update(
+            "clusterIPs",
+            "primary clusterIP can not be unset",
+            "clusterIP",
+            cluster_ips,
+            new,
+            old,
+            errors,
+        );
     }
     if !is_headless(new) && !is_headless(old) {
-        check_kept("ipFamilies", "primary ipFamily can not be unset", "ipFamily", families, new, old, errors);
+        check_list_update("ipFamilies", "primary ipFamily can not be unset", "ipFamily", families, new, old, errors);
     }
 }
 
-fn check_kept(
+fn check_list_update(
     field: &str,
     unset: &str,
     what: &str,
@@ -255,8 +261,8 @@ fn check_kept(
     if is.is_empty() {
         return errors.invalid(&path.index(0), list(&is), unset);
     }
-    let kept = if is.len() == was.len() { was.len() } else { 1 };
-    for index in (0..kept).filter(|index| is[*index] != was[*index]) {
+    let retained = if is.len() == was.len() { was.len() } else { 1 };
+    for index in (0..retained).filter(|index| is[*index] != was[*index]) {
         errors.invalid(&path.index(index), list(&is), "may not change once set");
     }
     if is.len() < was.len() && policy(new) != "SingleStack" {

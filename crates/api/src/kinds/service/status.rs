@@ -5,12 +5,9 @@ use std::net::IpAddr;
 use serde_json::Value;
 
 use super::fields::service_type;
-use crate::{
-    address,
-    field::{Errors, Path},
-    kinds::read::{items, text},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::read::{items, text};
+use crate::{address, names};
 
 const MODES: &[&str] = &["Proxy", "VIP"];
 

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{SERVICE, families};
-use crate::{field::Errors, kinds::Ctx};
+use crate::field::Errors;
+use crate::kinds::Ctx;
 
 fn service(spec: Value) -> Value {
     json!({ "metadata": { "name": "a" }, "spec": spec })
@@ -143,14 +144,14 @@ fn cluster_ips_match_families() {
     );
 }
 
-fn choose(spec: Value, ours: &[&'static str], expect: Result<&[&str], &str>) {
+fn choose(spec: Value, configured: &[&'static str], expect: Result<&[&str], &str>) {
     let (mut object, _) = created(spec.clone());
     let mut errors = Errors::new();
-    families::choose(&mut object, None, ours, &mut errors);
-    let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+    families::choose(&mut object, None, configured, &mut errors);
+    let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
     match expect {
-        Ok(families) => assert_eq!((told, &object["spec"]["ipFamilies"]), (Vec::new(), &json!(families)), "{spec}"),
-        Err(why) => assert_eq!(told, [why], "{spec}"),
+        Ok(families) => assert_eq!((messages, &object["spec"]["ipFamilies"]), (Vec::new(), &json!(families)), "{spec}"),
+        Err(why) => assert_eq!(messages, [why], "{spec}"),
     }
 }
 
@@ -222,21 +223,21 @@ fn warns_about_ignored_fields() {
 
 #[test]
 fn load_balancer_status_requires_load_balancer_type() {
-    let told = |kind: &str, point: Value| {
+    let messages = |kind: &str, point: Value| {
         let mut object = defaulted(json!({ "type": kind, "ports": port(1) }));
         object["status"] = json!({ "loadBalancer": { "ingress": [point] } });
         (SERVICE.hooks.default)(&mut object);
         let mut errors = Errors::new();
-        (SERVICE.hooks.validate_part.expect("status validation"))("status", &object, &object, &mut errors);
+        (SERVICE.hooks.validate_subresource.expect("status validation"))("status", &object, &object, &mut errors);
         errors.0.iter().map(ToString::to_string).collect::<Vec<_>>()
     };
-    assert_eq!(told("LoadBalancer", json!({ "ip": "192.0.2.1" })), [""; 0]);
+    assert_eq!(messages("LoadBalancer", json!({ "ip": "192.0.2.1" })), [""; 0]);
     assert_eq!(
-        told("ClusterIP", json!({ "ip": "192.0.2.1" })),
+        messages("ClusterIP", json!({ "ip": "192.0.2.1" })),
         ["status.loadBalancer.ingress: Forbidden: may only be used when `spec.type` is 'LoadBalancer'"]
     );
     assert_eq!(
-        told("LoadBalancer", json!({ "hostname": "192.0.2.1" })),
+        messages("LoadBalancer", json!({ "hostname": "192.0.2.1" })),
         [
             r#"status.loadBalancer.ingress[0].hostname: Invalid value: "192.0.2.1": must be a DNS name, not an IP address"#
         ]

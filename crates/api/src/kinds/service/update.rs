@@ -11,7 +11,8 @@ use super::fields::{
     cluster_ips, families, health_check_port, is_external, needs_cluster_ip, needs_health_check, needs_node_ports,
     number, ports, service_type,
 };
-use crate::kinds::{Ctx, read::carry_over, read::text};
+use crate::kinds::Ctx;
+use crate::kinds::read::{carry_over, text};
 
 /// Resets the status and initializes `clusterIPs` from `clusterIP`.
 pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
@@ -27,9 +28,9 @@ pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
 /// Restores the status and omitted allocations, and drops fields that the new type does not use.
 pub(super) fn prepare_update(new: &mut Value, old: &Value) {
     carry_over(new, old, "status");
-    keep_given(new, old);
+    keep_allocated(new, old);
     align_addresses(new, old);
-    drop_unfit(new, old);
+    drop_unused(new, old);
 }
 
 fn set(service: &mut Value, field: &str, value: Option<Value>) {
@@ -53,7 +54,7 @@ fn keep(new: &mut Value, old: &Value, field: &str) {
 }
 
 /// Restores the allocated IPs and ports that the update omits.
-fn keep_given(new: &mut Value, old: &Value) {
+fn keep_allocated(new: &mut Value, old: &Value) {
     if needs_cluster_ip(old) && needs_cluster_ip(new) {
         if text(new, "/spec/clusterIP").is_empty() {
             keep(new, old, "clusterIP");
@@ -104,10 +105,10 @@ fn same(new: &Value, old: &Value, field: &str) -> bool {
 }
 
 /// Returns whether a Service's type uses a field.
-type Fits = fn(&Value) -> bool;
+type UsesField = fn(&Value) -> bool;
 
 /// Drops the fields that the new type does not use, unless the client also changed them.
-fn drop_unfit(new: &mut Value, old: &Value) {
+fn drop_unused(new: &mut Value, old: &Value) {
     if needs_cluster_ip(old) && !needs_cluster_ip(new) {
         if same(new, old, "clusterIP") && cluster_ips(new) == cluster_ips(old) {
             set(new, "clusterIP", None);
@@ -123,10 +124,10 @@ fn drop_unfit(new: &mut Value, old: &Value) {
     if needs_node_ports(old) && !needs_node_ports(new) && node_ports(new).is_subset(&node_ports(old)) {
         drop_node_ports(new);
     }
-    let drops: [(&str, Fits); 4] = [
+    let drops: [(&str, UsesField); 4] = [
         ("healthCheckNodePort", needs_health_check),
-        ("allocateLoadBalancerNodePorts", is_balanced),
-        ("loadBalancerClass", is_balanced),
+        ("allocateLoadBalancerNodePorts", is_load_balancer),
+        ("loadBalancerClass", is_load_balancer),
         ("externalTrafficPolicy", is_external),
     ];
     for (field, fits) in drops {
@@ -134,12 +135,12 @@ fn drop_unfit(new: &mut Value, old: &Value) {
             set(new, field, None);
         }
     }
-    if !is_balanced(new) && new.pointer("/status/loadBalancer").is_some() {
+    if !is_load_balancer(new) && new.pointer("/status/loadBalancer").is_some() {
         new["status"]["loadBalancer"] = json!({});
     }
 }
 
-fn is_balanced(service: &Value) -> bool {
+fn is_load_balancer(service: &Value) -> bool {
     service_type(service) == "LoadBalancer"
 }
 

@@ -6,21 +6,14 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::{
-    families,
-    fields::{
-        health_check_port, is_external, is_headless, needs_health_check, needs_node_ports, number, ports, service_type,
-    },
+use super::families;
+use super::fields::{
+    health_check_port, is_external, is_headless, needs_health_check, needs_node_ports, number, ports, service_type,
 };
-use crate::{
-    address,
-    field::{Errors, Path},
-    kinds::{
-        port,
-        read::{entries, items, text},
-    },
-    meta, names,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::port;
+use crate::kinds::read::{entries, items, text};
+use crate::{address, meta, names};
 
 const SPEC: Path<'static> = Path::new("spec");
 const TYPES: &[&str] = &["ClusterIP", "ExternalName", "LoadBalancer", "NodePort"];

@@ -3,11 +3,8 @@
 use serde_json::Value;
 
 use super::fields::{is_headless, service_type};
-use crate::{
-    address,
-    kinds::read::{items, text},
-    meta,
-};
+use crate::kinds::read::{items, text};
+use crate::{address, meta};
 
 /// Returns the warnings for a Service.
 pub(super) fn of(service: &Value) -> Vec<String> {
@@ -19,16 +16,18 @@ pub(super) fn of(service: &Value) -> Vec<String> {
     }
     let ips = ["clusterIPs", "externalIPs"].into_iter().flat_map(|list| {
         let one = move |(index, ip): (usize, &Value)| {
-            let why = address::odd(ip.as_str().unwrap_or_default())?;
+            let why = address::non_canonical_warning(ip.as_str().unwrap_or_default())?;
             Some(format!("spec.{list}[{index}]: {why}"))
         };
         items(service, &format!("/spec/{list}")).iter().enumerate().filter_map(one)
     });
     warnings.extend(ips);
-    warnings
-        .extend(address::odd(text(service, "/spec/loadBalancerIP")).map(|why| format!("spec.loadBalancerIP: {why}")));
+    warnings.extend(
+        address::non_canonical_warning(text(service, "/spec/loadBalancerIP"))
+            .map(|why| format!("spec.loadBalancerIP: {why}")),
+    );
     for (index, range) in items(service, "/spec/loadBalancerSourceRanges").iter().enumerate() {
-        let odd = address::odd_range(range.as_str().unwrap_or_default());
+        let odd = address::non_canonical_cidr_warning(range.as_str().unwrap_or_default());
         warnings.extend(odd.map(|why| format!("spec.loadBalancerSourceRanges[{index}]: {why}")));
     }
     if is_headless(service) {
@@ -37,8 +36,8 @@ pub(super) fn of(service: &Value) -> Vec<String> {
             ("externalIPs", !items(service, "/spec/externalIPs").is_empty()),
             ("SessionAffinity", text(service, "/spec/sessionAffinity") != "None"),
         ];
-        let tell = |(field, _): &(&str, bool)| format!("spec.{field} is ignored for headless services");
-        warnings.extend(ignored.iter().filter(|(_, said)| *said).map(tell));
+        let message = |(field, _): &(&str, bool)| format!("spec.{field} is ignored for headless services");
+        warnings.extend(ignored.iter().filter(|(_, is_set)| *is_set).map(message));
     }
     if service_type(service) != "ExternalName" && !text(service, "/spec/externalName").is_empty() {
         warnings.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".into());

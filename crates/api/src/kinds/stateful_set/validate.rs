@@ -2,21 +2,21 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/>.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::super::{
-    persistent_volume_claim,
-    read::{items, text},
-    workload::{self, PodWords, SPEC, not_negative, percent},
-};
-use crate::{field::Errors, meta, names};
+use super::super::persistent_volume_claim;
+use super::super::read::{items, text};
+use super::super::workload::{self, SPEC, SelectorMessages, not_negative, percent};
+use crate::field::Errors;
+use crate::{meta, names};
 
-const WORDS: PodWords = PodWords {
+const SELECTOR_MESSAGES: SelectorMessages = SelectorMessages {
     required: true,
     empty: "empty selector is invalid for statefulset",
-    unreadable: Some(""),
+    invalid: Some(""),
     kind: super::KIND,
 };
 
@@ -43,7 +43,7 @@ pub(super) fn whole(object: &Value, errors: &mut Errors) {
     not_negative(object, &SPEC, "minReadySeconds", errors);
     not_negative(object, &SPEC.child("ordinals"), "start", errors);
     validate_service_name(object, errors);
-    workload::validate_pods(&with_claims(object), &WORDS, errors);
+    workload::validate_pods(&with_claims(object), &SELECTOR_MESSAGES, errors);
 }
 
 fn validate_policy(object: &Value, errors: &mut Errors) {
@@ -80,15 +80,15 @@ fn validate_rolling(object: &Value, rolling: &Value, errors: &mut Errors) {
     if percent::plain(most) == 0 {
         errors.invalid(&at, most.clone(), "cannot be 0");
     }
-    percent::validate_at_most_all(most, &at, errors);
+    percent::validate_at_most_100(most, &at, errors);
 }
 
 fn validate_claims(object: &Value, errors: &mut Errors) {
     let at = SPEC.child("persistentVolumeClaimRetentionPolicy");
     for field in ["whenDeleted", "whenScaled"] {
-        let told = object.pointer(&format!("/{at}/{field}").replace('.', "/")).and_then(Value::as_str);
-        if let Some(word) = told.filter(|word| !RETENTION.contains(word)) {
-            errors.not_supported(&at.child(field), word, RETENTION);
+        let configured = object.pointer(&format!("/{at}/{field}").replace('.', "/")).and_then(Value::as_str);
+        if let Some(value) = configured.filter(|value| !RETENTION.contains(value)) {
+            errors.not_supported(&at.child(field), value, RETENTION);
         }
     }
     let at = SPEC.child("volumeClaimTemplates");

@@ -5,10 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::super::read::{entries, items, text};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 /// Maximum number of parameters.
 const PARAMETERS_MAX: usize = 512;
@@ -106,8 +104,8 @@ fn values<'a>(requirement: &'a Value, path: &Path<'_>, errors: &mut Errors) -> B
 /// Validates an update. The provisioner, parameters, reclaim policy and binding mode are immutable.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
     for field in ["parameters", "provisioner", "reclaimPolicy"] {
-        let said = |class: &Value| class.get(field).filter(|value| **value != json!({})).cloned();
-        if said(new) != said(old) {
+        let non_empty = |class: &Value| class.get(field).filter(|value| **value != json!({})).cloned();
+        if non_empty(new) != non_empty(old) {
             errors.forbidden(&Path::new(field), format!("updates to {field} are forbidden."));
         }
     }

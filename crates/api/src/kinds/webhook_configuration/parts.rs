@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use super::super::read::{items, text};
-use crate::{
-    field::{Errors, Path},
-    names,
-};
+use crate::field::{Errors, Path};
+use crate::names;
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 
@@ -20,7 +19,7 @@ pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     match (address.is_empty(), service) {
         (true, None) | (false, Some(_)) => errors.required(path, "exactly one of url or service is required"),
         (false, None) => url(address, &path.child("url"), errors),
-        (true, Some(said)) => self::service(said, &path.child("service"), errors),
+        (true, Some(given)) => self::service(given, &path.child("service"), errors),
     }
 }
 
@@ -51,8 +50,8 @@ fn url(address: &str, path: &Path<'_>, errors: &mut Errors) {
         errors.invalid(path, host, format!("host must be specified; {FORM}"));
     }
     let unwanted = [(user, "user information is"), (fragment, "fragments are"), (query, "query parameters are")];
-    for (said, what) in unwanted.iter().filter(|(said, _)| !said.is_empty()) {
-        errors.invalid(path, *said, format!("{what} not permitted in the URL"));
+    for (given, what) in unwanted.iter().filter(|(given, _)| !given.is_empty()) {
+        errors.invalid(path, *given, format!("{what} not permitted in the URL"));
     }
 }
 
@@ -67,21 +66,21 @@ fn service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
         let why = "port is not valid: must be between 1 and 65535, inclusive";
         errors.invalid(&path.child("port"), port, why);
     }
-    let (said, path) = (text(service, "/path"), path.child("path"));
-    if ["", "/"].contains(&said) {
+    let (given, path) = (text(service, "/path"), path.child("path"));
+    if ["", "/"].contains(&given) {
         return;
     }
-    if !said.starts_with('/') {
-        errors.invalid(&path, said, "must start with a '/'");
+    if !given.starts_with('/') {
+        errors.invalid(&path, given, "must start with a '/'");
     }
-    let steps = said.trim_start_matches(|letter| letter != '/');
+    let steps = given.trim_start_matches(|letter| letter != '/');
     let steps = steps.strip_prefix('/').unwrap_or_default();
     for (index, step) in steps.strip_suffix('/').unwrap_or(steps).split('/').enumerate() {
         match step {
-            "" => errors.invalid(&path, said, format!("segment[{index}] may not be empty")),
+            "" => errors.invalid(&path, given, format!("segment[{index}] may not be empty")),
             _ => names::dns1123_subdomain(step)
                 .into_iter()
-                .for_each(|why| errors.invalid(&path, said, format!("segment[{index}]: {why}"))),
+                .for_each(|why| errors.invalid(&path, given, format!("segment[{index}]: {why}"))),
         }
     }
 }
@@ -91,14 +90,14 @@ pub(crate) fn rule(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
     for (field, what) in
         [("operations", "operations"), ("apiGroups", "API groups"), ("apiVersions", "API versions"), ("resources", "")]
     {
-        let (said, path) = (items(rule, &format!("/{field}")), path.child(field));
-        if said.is_empty() {
+        let (given, path) = (items(rule, &format!("/{field}")), path.child(field));
+        if given.is_empty() {
             errors.required(&path, "");
         }
-        if said.len() > 1 && !what.is_empty() && said.iter().any(|one| one == "*") {
-            errors.invalid(&path, Value::from(said), format!("if '*' is present, must not specify other {what}"));
+        if given.len() > 1 && !what.is_empty() && given.iter().any(|one| one == "*") {
+            errors.invalid(&path, Value::from(given), format!("if '*' is present, must not specify other {what}"));
         }
-        for (index, one) in said.iter().filter_map(Value::as_str).enumerate() {
+        for (index, one) in given.iter().filter_map(Value::as_str).enumerate() {
             if field == "operations" && !OPERATIONS.contains(&one) {
                 errors.not_supported(&path.index(index), one, OPERATIONS);
             } else if one.is_empty() && field != "apiGroups" {

@@ -7,13 +7,13 @@ use serde_json::Value;
 use crate::field::{Errors, Path};
 
 /// The error message for a malformed percentage.
-const WANTED: &str = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', \
+const FORMAT_MESSAGE: &str = "a valid percent string must be a numeric string followed by an ending '%' (e.g. '1%',  or '93%', \
                       regex used for validation is '[0-9]+%')";
 
 /// Resolves a value against `total`, rounding a percentage up or down. An invalid value gives 0.
 #[must_use]
 pub fn of(value: &Value, total: i64, up: bool) -> i64 {
-    match (value, share(value)) {
+    match (value, percentage(value)) {
         (Value::Number(number), _) => number.as_i64().unwrap_or_default(),
         (_, Some(percent)) => {
             let hundredths = total.saturating_mul(percent);
@@ -24,20 +24,20 @@ pub fn of(value: &Value, total: i64, up: bool) -> i64 {
 }
 
 /// Parses a percentage. Returns `None` for other values.
-fn share(value: &Value) -> Option<i64> {
+fn percentage(value: &Value) -> Option<i64> {
     let digits = value.as_str()?.strip_suffix('%')?;
     digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.parse().ok()).flatten()
 }
 
 /// Returns the integer or the percentage's number, for comparisons in validation.
 pub(in crate::kinds) fn plain(value: &Value) -> i64 {
-    value.as_i64().or_else(|| share(value)).unwrap_or_default()
+    value.as_i64().or_else(|| percentage(value)).unwrap_or_default()
 }
 
 /// Checks that a value is a non-negative integer or a percentage.
 pub(in crate::kinds) fn validate(value: &Value, path: &Path<'_>, errors: &mut Errors) {
     match value {
-        Value::String(_) if share(value).is_none() => errors.invalid(path, value.clone(), WANTED),
+        Value::String(_) if percentage(value).is_none() => errors.invalid(path, value.clone(), FORMAT_MESSAGE),
         Value::Number(number) if number.as_i64().is_none_or(|number| number < 0) => {
             errors.invalid(path, value.clone(), super::NOT_NEGATIVE);
         }
@@ -46,8 +46,8 @@ pub(in crate::kinds) fn validate(value: &Value, path: &Path<'_>, errors: &mut Er
 }
 
 /// Checks that a percentage is at most 100%.
-pub(in crate::kinds) fn validate_at_most_all(value: &Value, path: &Path<'_>, errors: &mut Errors) {
-    if share(value).is_some_and(|percent| percent > 100) {
+pub(in crate::kinds) fn validate_at_most_100(value: &Value, path: &Path<'_>, errors: &mut Errors) {
+    if percentage(value).is_some_and(|percent| percent > 100) {
         errors.invalid(path, value.clone(), "must not be greater than 100%");
     }
 }

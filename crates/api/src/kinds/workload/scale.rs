@@ -5,11 +5,10 @@
 
 use serde_json::{Value, json};
 
-use crate::{
-    field::{Errors, Path},
-    kinds::{Kind, STATUS_VERBS, Subresource, read::text},
-    meta,
-};
+use crate::field::{Errors, Path};
+use crate::kinds::read::text;
+use crate::kinds::{Kind, STATUS_VERBS, Subresource};
+use crate::meta;
 
 /// The name of the subresource.
 pub const NAME: &str = "scale";
@@ -19,7 +18,7 @@ pub const TYPE: &str = "io.k8s.api.autoscaling.v1.Scale";
 
 /// JSON pointers to the scale fields of a custom resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places {
+pub struct ScalePaths {
     /// The desired number of replicas.
     pub spec: String,
     /// The current number of replicas.
@@ -29,7 +28,7 @@ pub struct Places {
 }
 
 /// Creates the `scale` subresource of a kind.
-pub(crate) const fn part(prepare_update: fn(&mut Value, &Value)) -> Subresource {
+pub(crate) const fn subresource(prepare_update: fn(&mut Value, &Value)) -> Subresource {
     Subresource {
         name: NAME,
         group: "autoscaling",
@@ -44,8 +43,8 @@ pub(crate) const fn part(prepare_update: fn(&mut Value, &Value)) -> Subresource 
 /// Builds the Scale of an object.
 #[must_use]
 pub fn of(kind: &Kind, object: &Value) -> Value {
-    let places = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
-    let (spec, status) = places.map_or(("/spec/replicas", "/status/replicas"), |own| (&own.spec, &own.status));
+    let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
+    let (spec, status) = paths.map_or(("/spec/replicas", "/status/replicas"), |own| (&own.spec, &own.status));
     let mut scale = json!({
         "kind": "Scale", "apiVersion": "autoscaling/v1", "metadata": {},
         "spec": {}, "status": { "replicas": super::count(object, status) },
@@ -53,11 +52,11 @@ pub fn of(kind: &Kind, object: &Value) -> Value {
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         meta::set_text(&mut scale, field, meta::text(object, field));
     }
-    let wanted = super::count(object, spec);
-    if wanted != 0 {
-        scale["spec"]["replicas"] = wanted.into();
+    let desired = super::count(object, spec);
+    if desired != 0 {
+        scale["spec"]["replicas"] = desired.into();
     }
-    let selector = match places {
+    let selector = match paths {
         Some(own) => own.selector.as_ref().map_or("", |at| text(object, at)).to_owned(),
         None => super::selector(object).to_string(),
     };
@@ -74,8 +73,8 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
             meta::set_text(object, field, meta::text(scale, field));
         }
     }
-    let places = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
-    let (parent, field) = places.and_then(|own| own.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
+    let paths = kind.hooks.custom.and_then(|custom| custom.scale.as_ref());
+    let (parent, field) = paths.and_then(|own| own.spec.rsplit_once('/')).unwrap_or(("/spec", "replicas"));
     let mut inside = Some(&mut *object);
     for name in parent.split('/').skip(1) {
         inside = inside

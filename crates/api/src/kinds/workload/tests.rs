@@ -4,13 +4,12 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::scale;
-use crate::{
-    field::Errors,
-    kinds::{
-        Ctx, Kind, deployment::DEPLOYMENT, replica_set::REPLICA_SET, replication_controller::REPLICATION_CONTROLLER,
-    },
-    meta,
-};
+use crate::field::Errors;
+use crate::kinds::deployment::DEPLOYMENT;
+use crate::kinds::replica_set::REPLICA_SET;
+use crate::kinds::replication_controller::REPLICATION_CONTROLLER;
+use crate::kinds::{Ctx, Kind};
+use crate::meta;
 
 const ROLLING: &str = "RollingUpdate";
 
@@ -35,7 +34,7 @@ pub(in crate::kinds) fn object(change: &Value) -> Value {
 /// Builds an object and runs the create hooks.
 pub(in crate::kinds) fn created(kind: &Kind, change: &Value) -> Value {
     let mut object = object(change);
-    crate::default::apply(&mut object, crate::facts::ty(kind.type_name).expect("built in"));
+    crate::default::apply(&mut object, crate::type_info::ty(kind.type_name).expect("built in"));
     (kind.hooks.default)(&mut object);
     let once = object.clone();
     (kind.hooks.default)(&mut object);
@@ -48,8 +47,8 @@ pub(in crate::kinds) fn created(kind: &Kind, change: &Value) -> Value {
 pub(in crate::kinds) fn check(kind: &Kind, change: Value, expect: &[&str]) {
     let mut errors = Errors::new();
     (kind.hooks.validate)(&created(kind, &change), &mut errors);
-    let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-    assert_eq!(told, expect, "{change}");
+    let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+    assert_eq!(messages, expect, "{change}");
 }
 
 #[test]
@@ -149,8 +148,8 @@ pub(in crate::kinds) fn check_update(
     (kind.hooks.prepare_update)(&mut new, &old);
     let mut errors = Errors::new();
     (kind.hooks.validate_update)(&new, &old, &mut errors);
-    let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-    assert_eq!((meta::generation(&new), told), (generation, expect.iter().map(|one| (*one).to_owned()).collect()));
+    let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+    assert_eq!((meta::generation(&new), messages), (generation, expect.iter().map(|one| (*one).to_owned()).collect()));
     new
 }
 
@@ -158,10 +157,10 @@ pub(in crate::kinds) fn check_update(
 pub(in crate::kinds) fn check_status(kind: &Kind, status: Value, expect: &[&str]) {
     let old = json!({ "status": { "collisionCount": 1 } });
     let mut errors = Errors::new();
-    let validate = kind.hooks.validate_part.expect("the kind validates subresources");
+    let validate = kind.hooks.validate_subresource.expect("the kind validates subresources");
     validate("status", &json!({ "status": status }), &old, &mut errors);
-    let told: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
-    assert_eq!(told, expect);
+    let messages: Vec<String> = errors.0.iter().map(ToString::to_string).collect();
+    assert_eq!(messages, expect);
 }
 
 /// Asserts the Table cells of an object with this spec and status.

@@ -1,22 +1,20 @@
 //! Admission for CertificateSigningRequests: CertificateSubjectRestriction, CertificateApproval and CertificateSigning.
 
-use api::{
-    kinds::{
-        certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, is, read},
-        read::text,
-    },
-    meta,
-};
+use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, has_condition, read};
+use api::kinds::read::text;
+use api::meta;
 use auth::Attributes;
 use serde_json::{Value, json};
 
-use crate::{request::Request, state::ServerState, status::ApiError};
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// The signer of client certificates that the API server trusts.
-const CLIENTS: &str = "kubernetes.io/kube-apiserver-client";
+const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Records the requesting user in the spec, overwriting any values that the client sent.
-pub(crate) fn identify(request: &Request, object: &mut Value) {
+pub(crate) fn set_requester(request: &Request, object: &mut Value) {
     if !std::ptr::eq(request.target.kind, &CERTIFICATE_SIGNING_REQUEST) || !object["spec"].is_object() {
         return;
     }
@@ -33,9 +31,10 @@ pub(crate) fn identify(request: &Request, object: &mut Value) {
 
 /// Rejects requests for a client certificate in the `system:masters` group.
 pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> {
-    let asked = read(object).unwrap_or_default();
-    if text(object, "/spec/signerName") == CLIENTS && asked.organizations.iter().any(|one| one == "system:masters") {
-        let why = format!("use of {CLIENTS} signer with system:masters group is not allowed");
+    let csr = read(object).unwrap_or_default();
+    if text(object, "/spec/signerName") == CLIENT_SIGNER && csr.organizations.iter().any(|one| one == "system:masters")
+    {
+        let why = format!("use of {CLIENT_SIGNER} signer with system:masters group is not allowed");
         return Err(ApiError::forbidden(request.target.kind, meta::name(object), why));
     }
     Ok(())
@@ -43,8 +42,8 @@ pub(crate) fn create(request: &Request, object: &Value) -> Result<(), ApiError> 
 
 /// Checks that the user has the `approve` or `sign` permission for the signer.
 pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: &Value) -> Result<(), ApiError> {
-    let signs =
-        text(old, "/status/certificate") != text(new, "/status/certificate") || is(new, "Failed") != is(old, "Failed");
+    let signs = text(old, "/status/certificate") != text(new, "/status/certificate")
+        || has_condition(new, "Failed") != has_condition(old, "Failed");
     let verb = match request.target.sub.map(|sub| sub.name) {
         Some(APPROVAL) => "approve",
         Some("status") if signs => "sign",
@@ -52,11 +51,11 @@ pub(crate) fn update(shared: &ServerState, request: &Request, old: &Value, new: 
     };
     let signer = text(old, "/spec/signerName");
     let domain = signer.split('/').next().unwrap_or_default();
-    let may = |name: &str| {
-        let asked = Attributes::resource(&request.user, verb, "certificates.k8s.io", "signers", "", name);
-        shared.rules.ask(&asked).is_allowed()
+    let is_allowed = |name: &str| {
+        let attributes = Attributes::resource(&request.user, verb, "certificates.k8s.io", "signers", "", name);
+        shared.authorizers.authorize(&attributes).is_allowed()
     };
-    if may(signer) || may(&format!("{domain}/*")) {
+    if is_allowed(signer) || is_allowed(&format!("{domain}/*")) {
         return Ok(());
     }
     let why = format!("user not permitted to {verb} requests with signerName {signer:?}");

@@ -4,18 +4,15 @@
 
 use std::cmp::Reverse;
 
-use api::{
-    kinds::{
-        ingress::CLASS_ANNOTATION,
-        ingress_class::{DEFAULT_ANNOTATION, INGRESS_CLASS},
-        read::text,
-    },
-    meta,
-};
+use api::kinds::ingress::CLASS_ANNOTATION;
+use api::kinds::ingress_class::{DEFAULT_ANNOTATION, INGRESS_CLASS};
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 use store::{Guard, View};
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 /// Sets the default class on an Ingress that has none. If there are several defaults, the newest wins.
 ///

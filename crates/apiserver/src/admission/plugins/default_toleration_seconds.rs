@@ -4,16 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use api::{
-    kinds::{
-        Kind,
-        persistent_volume::PERSISTENT_VOLUME,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::tolerations,
-        read::{is_true, items, text},
-    },
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::tolerations;
+use api::kinds::read::{is_true, items, text};
+use api::meta;
 use serde_json::Value;
 use store::View;
 

@@ -2,20 +2,17 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#admin-access>.
 
-use api::{
-    field::{Errors, Path},
-    kinds::{
-        Kind,
-        namespace::NAMESPACE,
-        read::items,
-        resource_claim::{RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE},
-    },
-    meta,
-};
+use api::field::{Errors, Path};
+use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::read::items;
+use api::kinds::resource_claim::{RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE};
+use api::meta;
 use serde_json::Value;
 use store::View;
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 /// The namespace label that allows admin access.
 const LABEL: &str = "resource.kubernetes.io/admin-access";
@@ -30,8 +27,8 @@ pub(super) fn admin_access(view: &View, kind: &Kind, object: &Value) -> Result<(
         kind if std::ptr::eq(kind, &RESOURCE_CLAIM_TEMPLATE) => "/spec/spec/devices/requests",
         _ => return Ok(()),
     };
-    let asks = |one: &Value| one.pointer("/exactly/adminAccess") == Some(&Value::Bool(true));
-    let Some(index) = items(object, requests).iter().position(asks) else { return Ok(()) };
+    let requests_admin_access = |one: &Value| one.pointer("/exactly/adminAccess") == Some(&Value::Bool(true));
+    let Some(index) = items(object, requests).iter().position(requests_admin_access) else { return Ok(()) };
     let namespace = view.get(&object::key(&NAMESPACE, "", meta::namespace(object)));
     if namespace.is_some_and(|record| meta::label(&object::decode(record), LABEL) == Some("true")) {
         return Ok(());

@@ -1,11 +1,13 @@
 //! LimitRanger: applies the defaults and limits of LimitRanges to pods. The check for PersistentVolumeClaims is in `storage`.
 
-use api::{kinds::limit_range::LIMIT_RANGE, limits, meta};
+use api::kinds::limit_range::LIMIT_RANGE;
+use api::{limits, meta};
 use serde_json::Value;
 use store::{Guard, View};
 
-use super::pod::{Guards, refused};
-use crate::{object, status::ApiError};
+use super::pod::{Guards, forbidden};
+use crate::object;
+use crate::status::ApiError;
 
 /// Applies the defaults of every LimitRange, then checks the pod against all of them.
 pub(super) fn limit_ranges(view: &View, pod: &mut Value) -> Guards {
@@ -30,5 +32,5 @@ fn ranges_of(view: &View, pod: &Value) -> (Vec<Value>, Vec<Guard>) {
 }
 
 fn check_ranges(ranges: &[Value], pod: &Value) -> Result<(), ApiError> {
-    ranges.iter().try_for_each(|range| limits::check(range, pod)).map_err(|why| refused(pod, &why))
+    ranges.iter().try_for_each(|range| limits::check(range, pod)).map_err(|why| forbidden(pod, &why))
 }

@@ -1,26 +1,23 @@
 //! NamespaceLifecycle: rejects new objects in a missing or terminating namespace, and protects the system namespaces from deletion.
 
-use api::{
-    kinds::{Kind, namespace::NAMESPACE},
-    meta,
-    status::{Cause, Details, Status},
-};
+use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
+use api::meta;
+use api::status::{Cause, Details, Status};
 use serde_json::Value;
 use store::{Guard, View};
 
-use crate::{
-    object,
-    status::{ApiError, resource},
-};
+use crate::object;
+use crate::status::{ApiError, resource};
 
 /// Namespaces that cannot be deleted.
-const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+const UNDELETABLE_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// Checks that the namespace of a new object exists and is not terminating.
 ///
 /// # Errors
 /// 404 if the namespace does not exist, 403 if it is terminating.
-pub fn namespace_open(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
+pub fn check_namespace_active(view: &View, kind: &Kind, namespace: &str, name: &str) -> Result<Vec<Guard>, ApiError> {
     if !kind.namespaced {
         return Ok(Vec::new());
     }
@@ -48,7 +45,7 @@ fn terminating(kind: &Kind, namespace: &str, name: &str) -> ApiError {
 /// Rejects the deletion of a system namespace.
 pub(super) fn check_delete(namespace: &Value) -> Result<(), ApiError> {
     let name = meta::name(namespace);
-    if IMMORTAL.contains(&name) {
+    if UNDELETABLE_NAMESPACES.contains(&name) {
         return Err(ApiError::forbidden(&NAMESPACE, name, "this namespace may not be deleted"));
     }
     Ok(())

@@ -1,33 +1,30 @@
 //! NodeRestriction: limits what a kubelet can modify, and which ServiceAccount tokens it can request.
 
-use api::{
-    kinds::{
-        csi_driver::CSI_DRIVER,
-        persistent_volume::PERSISTENT_VOLUME,
-        persistent_volume_claim::PERSISTENT_VOLUME_CLAIM,
-        pod::{POD, claim_name},
-        read::{items, text},
-    },
-    meta,
-};
-use auth::{
-    Attributes,
-    node::{Operation, Write, audience, restrict},
-};
+use api::kinds::csi_driver::CSI_DRIVER;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::{POD, claim_name};
+use api::kinds::read::{items, text};
+use api::meta;
+use auth::Attributes;
+use auth::node::{Operation, Write, audience, restrict};
 use serde_json::Value;
 use store::{Freshness, Guard, View};
 
-use crate::{authorizer, object, request::Request, state::ServerState, status::ApiError};
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::{authorizer, object};
 
 /// Applies NodeRestriction, which limits a kubelet beyond what RBAC allows nodes to do.
-pub(crate) fn restricted(
+pub(crate) fn check_node_restriction(
     shared: &ServerState,
     request: &Request,
     new: Option<&Value>,
     old: Option<&Value>,
 ) -> Result<Vec<Guard>, ApiError> {
     let write = write(request, new, old);
-    let checked = shared.rules.with_nodes(|index| restrict(&request.user, &write, index));
+    let checked = shared.authorizers.with_nodes(|index| restrict(&request.user, &write, index));
     // For a create, the name is only in the object.
     let name = Some(write.name).filter(|name| !name.is_empty()).or(new.map(meta::name)).unwrap_or_default();
     checked.map(|()| Vec::new()).map_err(|why| ApiError::forbidden(request.target.kind, name, why))
@@ -73,23 +70,29 @@ fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
 ///
 /// # Errors
 /// 403 if a kubelet requests a token that none of its pods needs.
-pub(crate) async fn token(shared: &ServerState, request: &Request, asked: &Value) -> Result<(), ApiError> {
-    let (user, write) = (&request.user, write(request, Some(asked), None));
-    let told = authorizer::ask(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index))).await;
-    let refused = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
-    told.map_err(|why| refused(why.0))?;
+pub(crate) async fn token(shared: &ServerState, request: &Request, token_request: &Value) -> Result<(), ApiError> {
+    let (user, write) = (&request.user, write(request, Some(token_request), None));
+    let told =
+        authorizer::check_with_retry(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index)))
+            .await;
+    let forbidden = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
+    told.map_err(|why| forbidden(why.0))?;
     if user.node_name().is_none() {
         return Ok(());
     }
     let view = shared.storage.read(Freshness::Linearizable).await?;
-    let key = object::key(&POD, &request.target.namespace, text(asked, "/spec/boundObjectRef/name"));
+    let key = object::key(&POD, &request.target.namespace, text(token_request, "/spec/boundObjectRef/name"));
     // A missing pod is reported when the token is issued.
     let Some(record) = view.get(&key) else { return Ok(()) };
     let pod = object::decode(record);
-    let unmounted = audience::unmounted(asked, &pod, &drivers_of(&view, &pod)).map_err(|why| refused(why.0))?;
+    let unmounted =
+        audience::unlisted_audience(token_request, &pod, &drivers_of(&view, &pod)).map_err(|why| forbidden(why.0))?;
     let Some(audience) = unmounted else { return Ok(()) };
     let (namespace, account) = (&request.target.namespace, &request.target.name);
-    let right = Attributes::resource(user, audience::REQUEST, "", audience, namespace, account);
-    let told = authorizer::ask(shared, user, |rules| rules.ask(&right).is_allowed().then_some(()).ok_or(())).await;
-    told.map_err(|()| refused(audience::refusal(&user.name, audience)))
+    let attributes = Attributes::resource(user, audience::REQUEST_VERB, "", audience, namespace, account);
+    let told = authorizer::check_with_retry(shared, user, |rules| {
+        rules.authorize(&attributes).is_allowed().then_some(()).ok_or(())
+    })
+    .await;
+    told.map_err(|()| forbidden(audience::denial_message(&user.name, audience)))
 }

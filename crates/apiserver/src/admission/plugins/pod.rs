@@ -1,17 +1,17 @@
 //! Helpers that the admission plugins for pods share.
 
-use api::{
-    kinds::{Kind, pod::POD},
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::pod::POD;
+use api::meta;
 use serde_json::{Value, json};
 use store::{Guard, View};
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 pub(super) type Guards = Result<Vec<Guard>, ApiError>;
 
-pub(super) fn refused(pod: &Value, why: &str) -> ApiError {
+pub(super) fn forbidden(pod: &Value, why: &str) -> ApiError {
     ApiError::forbidden(&POD, meta::name(pod), why)
 }
 

@@ -3,53 +3,47 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/security/pod-security-admission/>.
 
-use std::{
-    collections::HashSet,
-    time::{Duration, Instant},
-};
+use std::collections::HashSet;
+use std::time::{Duration, Instant};
 
-use api::{
-    field::Errors,
-    kinds::{OWNER_INDEX, namespace::NAMESPACE, pod::POD, read::text},
-    meta,
-};
-use auth::pod_security::{
-    Existing, LevelVersion, Verdict,
-    existing::PODS_MAX,
-    judge, labels, namespace,
-    review::{matters, template},
-};
+use api::field::Errors;
+use api::kinds::OWNER_INDEX;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::meta;
+use auth::pod_security::existing::PODS_MAX;
+use auth::pod_security::review::{is_significant_update, template};
+use auth::pod_security::{ExistingPods, LevelVersion, Verdict, evaluate_pod, labels, namespace};
 use serde_json::Value;
 use store::{Freshness, Record, View};
 use tracing::info;
 
-use crate::{
-    object,
-    request::{
-        Request, decode,
-        remarks::{Remark, Remarks},
-    },
-    state::{ServerState, metrics::Judged},
-    status::ApiError,
-};
+use crate::object;
+use crate::request::remarks::{AdmissionWarnings, PendingWarning};
+use crate::request::{Request, decode};
+use crate::state::ServerState;
+use crate::state::metrics::PodSecurityEvaluation;
+use crate::status::ApiError;
 
 /// Time limit for checking the existing pods of a namespace, as upstream.
-const PATIENCE: Duration = Duration::from_secs(1);
+const POD_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Number of pods to check before yielding to other tasks.
-const AT_ONCE: usize = 32;
+const YIELD_INTERVAL: usize = 32;
 
 /// Pod subresources that cannot change what the pod runs.
-const HARMLESS: [&str; 8] = ["exec", "attach", "binding", "eviction", "log", "portforward", "proxy", "status"];
+const IGNORED_SUBRESOURCES: [&str; 8] =
+    ["exec", "attach", "binding", "eviction", "log", "portforward", "proxy", "status"];
 
-impl Remarks {
+impl AdmissionWarnings {
     /// Returns the warnings to send after the write has been committed.
     pub(crate) async fn warnings(&self, shared: &ServerState) -> Vec<String> {
         let remark = self.0.lock().take();
         match remark {
             None => Vec::new(),
-            Some(Remark::Warning(warning)) => vec![warning],
-            Some(Remark::Stricter(namespace, level)) => broken(shared, &namespace, level).await,
+            Some(PendingWarning::Warning(warning)) => vec![warning],
+            Some(PendingWarning::Stricter(namespace, level)) => existing_violations(shared, &namespace, level).await,
         }
     }
 }
@@ -68,33 +62,42 @@ pub(crate) fn check(
     let (kind, part) = (request.target.kind, request.target.sub.map_or("", |sub| sub.name));
     let is_pod = std::ptr::eq(kind, &POD);
     let pod = match part {
-        "" if std::ptr::eq(kind, &NAMESPACE) => return labelled(shared, request, new, old),
-        part if is_pod => Some(new).filter(|_| !HARMLESS.contains(&part)),
+        "" if std::ptr::eq(kind, &NAMESPACE) => return check_namespace_labels(shared, request, new, old),
+        part if is_pod => Some(new).filter(|_| !IGNORED_SUBRESOURCES.contains(&part)),
         "" => template(kind.group, kind.plural, new),
         _ => None,
     };
     let Some(pod) = pod else { return Ok(()) };
-    let (settings, place) = (&shared.config.pod_security, meta::namespace(new));
-    let record = view.get(&object::key(&NAMESPACE, "", place));
+    let (settings, namespace_name) = (&shared.config.pod_security, meta::namespace(new));
+    let record = view.get(&object::key(&NAMESPACE, "", namespace_name));
     let labels = record.map(|record| record.labels.as_slice()).unwrap_or_default();
     let label = |name: &str| labels.iter().find(|(known, _)| **known == *name).map(|(_, value)| &**value);
     let policy = labels::policy(label, settings.policy(), &mut Errors::new());
-    let exempt = settings.exemptions.has(place, &request.user.name)
+    let exempt = settings.exemptions.has(namespace_name, &request.user.name)
         || settings.exemptions.has_class(text(pod, "/spec/runtimeClassName"));
-    let same = is_pod && old.is_some_and(|old| !matters(new, old));
+    let same = is_pod && old.is_some_and(|old| !is_significant_update(new, old));
     if policy.is_privileged() || exempt || same {
-        request.remarks.set(None);
+        request.admission_warnings.set(None);
         return Ok(());
     }
-    let Verdict { refused, warning, audit } = judge(&policy, pod, is_pod);
+    let Verdict { denied: refused, warning, audit } = evaluate_pod(&policy, pod, is_pod);
     let (name, is_new) = (meta::name(new), old.is_none());
-    let count = |mode, of, denied| shared.metrics.judged(&Judged { mode, of, denied, is_new, is_pod, part });
+    let count = |mode, of, denied| {
+        shared.metrics.observe_pod_security(&PodSecurityEvaluation { mode, of, denied, is_new, is_pod, part })
+    };
     if is_pod {
         count("enforce", policy.enforce, refused.is_some());
     }
     if let Some(why) = audit {
         count("audit", policy.audit, true);
-        info!(user = request.user.name, resource = kind.plural, namespace = place, name, why, "pod security audit violation");
+        info!(
+            user = request.user.name,
+            resource = kind.plural,
+            namespace = namespace_name,
+            name,
+            why,
+            "pod security audit violation"
+        );
     }
     if let Some(why) = refused {
         return Err(ApiError::forbidden(kind, name, why));
@@ -102,22 +105,27 @@ pub(crate) fn check(
     if warning.is_some() {
         count("warn", policy.warn, true);
     }
-    request.remarks.set(warning.map(Remark::Warning));
+    request.admission_warnings.set(warning.map(PendingWarning::Warning));
     Ok(())
 }
 
-fn labelled(shared: &ServerState, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), ApiError> {
+fn check_namespace_labels(
+    shared: &ServerState,
+    request: &Request,
+    new: &Value,
+    old: Option<&Value>,
+) -> Result<(), ApiError> {
     let name = meta::name(new);
     let (now, before) = (|key: &str| meta::label(new, key), old.map(|old| move |key: &str| meta::label(old, key)));
     let verdict = namespace(&shared.config.pod_security, name, now, before);
-    decode::refuse(&NAMESPACE, name, &verdict.errors)?;
-    let stricter = verdict.stricter.map(|level| Remark::Stricter(name.to_owned(), level));
-    request.remarks.set(stricter.or(verdict.warning.map(Remark::Warning)));
+    decode::reject_if_invalid(&NAMESPACE, name, &verdict.errors)?;
+    let stricter = verdict.stricter.map(|level| PendingWarning::Stricter(name.to_owned(), level));
+    request.admission_warnings.set(stricter.or(verdict.warning.map(PendingWarning::Warning)));
     Ok(())
 }
 
 /// Returns warnings about the existing pods in the namespace that violate `level`.
-async fn broken(shared: &ServerState, namespace: &str, level: LevelVersion) -> Vec<String> {
+async fn existing_violations(shared: &ServerState, namespace: &str, level: LevelVersion) -> Vec<String> {
     let Ok(view) = shared.storage.read(Freshness::Any).await else {
         return vec!["failed to list pods while checking new PodSecurity enforce level".to_owned()];
     };
@@ -126,13 +134,13 @@ async fn broken(shared: &ServerState, namespace: &str, level: LevelVersion) -> V
     let (first, others): (Vec<_>, Vec<_>) =
         view.range(&prefix, None).partition(|&record| owner(record).is_none_or(|owner| owners.insert(owner)));
     let (started, total) = (Instant::now(), first.len() + others.len());
-    let mut existing = Existing::new(level, &shared.config.pod_security.exemptions);
+    let mut existing = ExistingPods::new(level, &shared.config.pod_security.exemptions);
     for (at, record) in first.into_iter().chain(others).take(PODS_MAX).enumerate() {
-        existing.look(&object::decode(record));
-        if at % AT_ONCE == AT_ONCE - 1 {
+        existing.check(&object::decode(record));
+        if at % YIELD_INTERVAL == YIELD_INTERVAL - 1 {
             tokio::task::yield_now().await;
         }
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > POD_CHECK_TIMEOUT {
             break;
         }
     }

@@ -1,9 +1,8 @@
 //! PodTopologyLabels: copies a node's region and zone labels to the pods that are bound to it.
 
-use api::{
-    kinds::{node::NODE, read::text},
-    meta,
-};
+use api::kinds::node::NODE;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 use store::View;
 
@@ -13,7 +12,7 @@ use crate::object;
 const TOPOLOGY: [&str; 2] = ["topology.kubernetes.io/region", "topology.kubernetes.io/zone"];
 
 /// Copies a node's topology labels to a binding, or to a pod that is created with `nodeName`.
-pub(crate) fn inherit(binding: &mut Value, node: &Value) {
+pub(crate) fn inherit_topology(binding: &mut Value, node: &Value) {
     for name in TOPOLOGY {
         if let Some(value) = meta::label(node, name) {
             binding["metadata"]["labels"][name] = value.into();
@@ -22,9 +21,9 @@ pub(crate) fn inherit(binding: &mut Value, node: &Value) {
 }
 
 /// Copies the node's topology labels to a pod that is created with `nodeName`, as a binding would.
-pub(super) fn place(view: &View, pod: &mut Value) {
+pub(super) fn copy_topology_labels(view: &View, pod: &mut Value) {
     let key = object::key(&NODE, "", text(pod, "/spec/nodeName"));
     if let Some(node) = view.get(&key) {
-        inherit(pod, &object::decode(node));
+        inherit_topology(pod, &object::decode(node));
     }
 }

@@ -1,17 +1,14 @@
 //! Priority: resolves the PriorityClass of a new pod, and allows only one default class.
 
-use api::{
-    kinds::{
-        priority_class::{self, PRIORITY_CLASS},
-        read::{is_true, text},
-    },
-    meta,
-};
+use api::kinds::priority_class::{self, PRIORITY_CLASS};
+use api::kinds::read::{is_true, text};
+use api::meta;
 use serde_json::Value;
 use store::View;
 
-use super::pod::{Guards, read, refused};
-use crate::{object, status::ApiError};
+use super::pod::{Guards, forbidden, read};
+use crate::object;
+use crate::status::ApiError;
 
 pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
     let name = text(pod, "/spec/priorityClassName");
@@ -19,7 +16,7 @@ pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
         "" => (default_class(view), Vec::new()),
         name => match read(view, &PRIORITY_CLASS, "", name) {
             Some((class, guard)) => (Some(class), vec![guard]),
-            None => return Err(refused(pod, &format!("no PriorityClass with name {name} was found"))),
+            None => return Err(forbidden(pod, &format!("no PriorityClass with name {name} was found"))),
         },
     };
     let value = class.as_ref().map_or(0, priority_class::value);
@@ -29,14 +26,14 @@ pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
         let why = format!(
             "the integer value of priority ({own}) must not be provided in pod spec; priority admission controller computed {value} from the given PriorityClass name"
         );
-        return Err(refused(pod, &why));
+        return Err(forbidden(pod, &why));
     }
     let own = text(pod, "/spec/preemptionPolicy");
     if !own.is_empty() && own != policy {
         let why = format!(
             "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; priority admission controller computed {policy} from the given PriorityClass name"
         );
-        return Err(refused(pod, &why));
+        return Err(forbidden(pod, &why));
     }
     if let Some(class) = class {
         pod["spec"]["priorityClassName"] = meta::name(&class).into();
@@ -57,7 +54,7 @@ fn default_class(view: &View) -> Option<Value> {
 ///
 /// # Errors
 /// 403 if another class is already the default.
-pub(super) fn only_default(view: &View, class: &Value) -> Result<(), ApiError> {
+pub(super) fn check_single_default(view: &View, class: &Value) -> Result<(), ApiError> {
     let other = default_class(view).filter(|other| meta::name(other) != meta::name(class));
     match other.filter(|_| is_true(class, "/globalDefault")) {
         Some(other) => {

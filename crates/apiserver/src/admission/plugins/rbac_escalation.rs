@@ -3,7 +3,9 @@
 use api::kinds::read::text;
 use serde_json::Value;
 
-use crate::{request::Request, state::ServerState, status::ApiError};
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::status::ApiError;
 
 /// Prevents privilege escalation: a user who writes a role or binding must hold the permissions that it grants.
 ///
@@ -19,7 +21,7 @@ pub(super) fn escalation(
     if kind.group != auth::rbac::GROUP {
         return Ok(());
     }
-    let checked = shared.rules.with(|index, all| match kind.kind {
+    let checked = shared.authorizers.with(|index, all| match kind.kind {
         "Role" | "ClusterRole" => auth::rbac::check_role(index, all, &request.user, new, old),
         _ => auth::rbac::check_binding(index, all, &request.user, new, old),
     });

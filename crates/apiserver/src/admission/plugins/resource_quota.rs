@@ -5,35 +5,31 @@
 //! prepared before a quota existed and committed afterwards. To prevent this, every new quota changes a per-namespace
 //! flag, and every write that can be charged has a precondition on that flag.
 
-use std::{
-    collections::hash_map::DefaultHasher,
-    hash::{Hash, Hasher},
-    sync::Arc,
-};
+use std::collections::hash_map::DefaultHasher;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
-use api::{
-    kinds::{
-        Kind, persistent_volume_claim::PERSISTENT_VOLUME_CLAIM, read::entries, resource_quota::RESOURCE_QUOTA,
-        service::SERVICE,
-    },
-    meta, quota,
-};
+use api::kinds::Kind;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::read::entries;
+use api::kinds::resource_quota::RESOURCE_QUOTA;
+use api::kinds::service::SERVICE;
+use api::{meta, quota};
 use serde_json::Value;
 use store::{Freshness, Guard, Key, Op, View};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::{
-    object,
-    request::Request,
-    state::{ServerState, quota_locks::LANES},
-    status::ApiError,
-};
+use crate::object;
+use crate::request::Request;
+use crate::state::ServerState;
+use crate::state::quota_locks::LOCK_COUNT;
+use crate::status::ApiError;
 
 /// Takes this node's quota lock for the namespace. Returns `None` if no quota there tracks `kind`.
 ///
 /// # Errors
 /// Fails if the store cannot be read.
-pub(crate) async fn turn(
+pub(crate) async fn lock_namespace(
     shared: &ServerState,
     kind: &'static Kind,
     namespace: &str,
@@ -51,12 +47,12 @@ pub(crate) async fn turn(
     }
     let mut hasher = DefaultHasher::new();
     namespace.hash(&mut hasher);
-    let lane = usize::try_from(hasher.finish() % (LANES as u64)).unwrap_or_default();
-    Ok(Some(Arc::clone(&shared.lanes.0[lane]).lock_owned().await))
+    let shard = usize::try_from(hasher.finish() % (LOCK_COUNT as u64)).unwrap_or_default();
+    Ok(Some(Arc::clone(&shared.quota_locks.0[shard]).lock_owned().await))
 }
 
 /// Returns whether an update can increase usage, which applies to Services, claims and pod resizes.
-pub(crate) fn grows(kind: &Kind, part: &str) -> bool {
+pub(crate) fn can_increase_usage(kind: &Kind, part: &str) -> bool {
     let is = |known: &Kind| std::ptr::eq(kind, known);
     match part {
         "" => is(&SERVICE) || is(&PERSISTENT_VOLUME_CLAIM),
@@ -84,7 +80,7 @@ pub fn charge(
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
     let namespace = meta::namespace(new);
     let part = request.target.sub.map_or("", |sub| sub.name);
-    if !kind.namespaced || (old.is_some() && !grows(kind, part)) {
+    if !kind.namespaced || (old.is_some() && !can_increase_usage(kind, part)) {
         return Ok((Vec::new(), Vec::new()));
     }
     let seen = view.flag(&flag(namespace));

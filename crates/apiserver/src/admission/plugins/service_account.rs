@@ -1,18 +1,14 @@
 //! ServiceAccount: gives a new pod its ServiceAccount, API token volume and image pull secrets.
 
-use api::{
-    kinds::{
-        pod::MIRROR,
-        read::{items, text},
-        service_account::SERVICE_ACCOUNT,
-    },
-    meta, names,
-    status::{GroupResource, Status},
-};
+use api::kinds::pod::MIRROR;
+use api::kinds::read::{items, text};
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::status::{GroupResource, Status};
+use api::{meta, names};
 use serde_json::{Value, json};
 use store::View;
 
-use super::pod::{Guards, push, read, refused};
+use super::pod::{Guards, forbidden, push, read};
 use crate::status::ApiError;
 
 pub mod default_account;
@@ -30,7 +26,7 @@ const TOKEN_SECONDS: i64 = 3607;
 
 pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
     if meta::annotation(pod, MIRROR).is_some() {
-        return mirrors(pod).map(|()| Vec::new());
+        return check_mirror_pod(pod).map(|()| Vec::new());
     }
     if text(pod, "/spec/serviceAccountName").is_empty() {
         pod["spec"]["serviceAccountName"] = "default".into();
@@ -38,7 +34,7 @@ pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
     let (namespace, name) = (meta::namespace(pod), text(pod, "/spec/serviceAccountName").to_owned());
     let Some((account, guard)) = read(view, &SERVICE_ACCOUNT, namespace, &name) else {
         let missing = Status::not_found(GroupResource::new("", "serviceaccount"), &name).message;
-        return Err(refused(pod, &format!("error looking up service account {namespace}/{name}: {missing}")));
+        return Err(forbidden(pod, &format!("error looking up service account {namespace}/{name}: {missing}")));
     };
     pod["spec"]["serviceAccount"] = name.into();
     if mounts_token(pod, &account) {
@@ -48,7 +44,7 @@ pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
     if items(pod, "/spec/imagePullSecrets").is_empty() && !secrets.is_empty() {
         pod["spec"]["imagePullSecrets"] = secrets.iter().map(|one| json!({ "name": text(one, "/name") })).collect();
     }
-    mountable_secrets::check(&account, pod, mountable_secrets::NEW).map_err(|why| refused(pod, &why))?;
+    mountable_secrets::check(&account, pod, mountable_secrets::NEW).map_err(|why| forbidden(pod, &why))?;
     Ok(vec![guard])
 }
 
@@ -56,33 +52,33 @@ pub(super) fn service_account(view: &View, pod: &mut Value) -> Guards {
 ///
 /// # Errors
 /// 403 if they do not.
-pub(crate) fn extend(view: &View, pod: &Value) -> Result<(), ApiError> {
+pub(crate) fn check_ephemeral_containers(view: &View, pod: &Value) -> Result<(), ApiError> {
     let account = read(view, &SERVICE_ACCOUNT, meta::namespace(pod), text(pod, "/spec/serviceAccountName"));
     let Some((account, _)) = account else { return Ok(()) };
-    mountable_secrets::check(&account, pod, mountable_secrets::EPHEMERAL).map_err(|why| refused(pod, &why))
+    mountable_secrets::check(&account, pod, mountable_secrets::EPHEMERAL).map_err(|why| forbidden(pod, &why))
 }
 
 /// Checks that a mirror pod references no ServiceAccount, secret or token.
-fn mirrors(pod: &Value) -> Result<(), ApiError> {
+fn check_mirror_pod(pod: &Value) -> Result<(), ApiError> {
     if !text(pod, "/spec/serviceAccountName").is_empty() {
-        return Err(refused(pod, "a mirror pod may not reference service accounts"));
+        return Err(forbidden(pod, "a mirror pod may not reference service accounts"));
     }
     if auth::node::refers_to_secrets(pod) {
-        return Err(refused(pod, "a mirror pod may not reference secrets"));
+        return Err(forbidden(pod, "a mirror pod may not reference secrets"));
     }
     let sources = |volume: &Value| items(volume, "/projected/sources").to_vec();
     let mut volumes = items(pod, "/spec/volumes").iter();
     if volumes.any(|volume| sources(volume).iter().any(|source| source.get("serviceAccountToken").is_some())) {
-        return Err(refused(pod, "a mirror pod may not use ServiceAccountToken volume projections"));
+        return Err(forbidden(pod, "a mirror pod may not use ServiceAccountToken volume projections"));
     }
     Ok(())
 }
 
 /// The pod's setting takes precedence over the ServiceAccount's. The default is `true`.
 fn mounts_token(pod: &Value, account: &Value) -> bool {
-    let said = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_bool);
+    let bool_at = |object: &Value, pointer: &str| object.pointer(pointer).and_then(Value::as_bool);
     let field = "automountServiceAccountToken";
-    said(pod, &format!("/spec/{field}")).or_else(|| said(account, &format!("/{field}"))).unwrap_or(true)
+    bool_at(pod, &format!("/spec/{field}")).or_else(|| bool_at(account, &format!("/{field}"))).unwrap_or(true)
 }
 
 fn mount_token(pod: &mut Value) {

@@ -3,22 +3,19 @@
 //! Implements DefaultStorageClass, StorageObjectInUseProtection, PersistentVolumeClaimResize and LimitRanger. See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
-use api::{
-    kinds::{
-        limit_range::LIMIT_RANGE,
-        persistent_volume::{self, fit},
-        persistent_volume_claim::{self, PERSISTENT_VOLUME_CLAIM},
-        read::{is_true, text},
-        storage_class::{self, STORAGE_CLASS},
-        volume_attributes_class,
-    },
-    limits, meta,
-    quantity::Quantity,
-};
+use api::kinds::limit_range::LIMIT_RANGE;
+use api::kinds::persistent_volume::{self, fit};
+use api::kinds::persistent_volume_claim::{self, PERSISTENT_VOLUME_CLAIM};
+use api::kinds::read::{is_true, text};
+use api::kinds::storage_class::{self, STORAGE_CLASS};
+use api::kinds::volume_attributes_class;
+use api::quantity::Quantity;
+use api::{limits, meta};
 use serde_json::Value;
 use store::{Guard, View};
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 type Guards = Result<Vec<Guard>, ApiError>;
 
@@ -73,16 +70,16 @@ fn protect(object: &mut Value, finalizer: &str) {
 ///
 /// # Errors
 /// 403 if it violates one.
-pub(super) fn keep_to_ranges(view: &View, claim: &Value) -> Guards {
+pub(super) fn check_limit_ranges(view: &View, claim: &Value) -> Guards {
     let prefix = object::prefix(&LIMIT_RANGE, meta::namespace(claim));
     let check = |record: &std::sync::Arc<store::Record>| {
-        limits::check_claim(&object::decode(record), claim).map_err(|why| refused(claim, &why))?;
+        limits::check_claim(&object::decode(record), claim).map_err(|why| forbidden(claim, &why))?;
         Ok(Guard::Unchanged(record.key.clone(), record.modified))
     };
     view.range(&prefix, None).map(check).collect()
 }
 
-fn refused(claim: &Value, why: &str) -> ApiError {
+fn forbidden(claim: &Value, why: &str) -> ApiError {
     ApiError::forbidden(&PERSISTENT_VOLUME_CLAIM, meta::name(claim), why)
 }
 
@@ -90,24 +87,24 @@ fn refused(claim: &Value, why: &str) -> ApiError {
 ///
 /// # Errors
 /// 403 if the update is not allowed.
-pub(super) fn grow(view: &View, old: &Value, new: &Value) -> Guards {
+pub(super) fn check_claim_update(view: &View, old: &Value, new: &Value) -> Guards {
     if meta::is_being_deleted(old) {
         return Ok(Vec::new());
     }
-    let mut guards = keep_to_ranges(view, new)?;
+    let mut guards = check_limit_ranges(view, new)?;
     let size = |claim: &Value| Quantity::from_json(claim.pointer("/spec/resources/requests/storage")?).ok();
     if size(new) <= size(old) {
         return Ok(guards);
     }
     if text(old, "/status/phase") != "Bound" {
-        return Err(refused(new, "Only bound persistent volume claims can be expanded"));
+        return Err(forbidden(new, "Only bound persistent volume claims can be expanded"));
     }
     let class = Some(fit::class(new).unwrap_or_default()).filter(|class| fit::class(old) == Some(class));
     let key = object::key(&STORAGE_CLASS, "", class.unwrap_or_default());
     let record = view.get(&key).filter(|record| is_true(&object::decode(record), "/allowVolumeExpansion"));
     let Some(record) = record else {
         const WHY: &str = "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize";
-        return Err(refused(new, WHY));
+        return Err(forbidden(new, WHY));
     };
     guards.push(Guard::Unchanged(key, record.modified));
     Ok(guards)

@@ -1,16 +1,16 @@
 //! Calls an admission webhook and parses its response.
 
-use base64::{Engine as _, engine::general_purpose::STANDARD};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
-use crate::{
-    egress::{Outside, Trust},
-    state::{ServerState, webhooks::Webhook},
-};
+use crate::egress::{ExternalServer, TlsOptions};
+use crate::state::ServerState;
+use crate::state::webhooks::Webhook;
 
 /// A webhook's response.
 #[derive(Debug, Default)]
-pub(super) struct Answer {
+pub(super) struct AdmissionResponse {
     pub(super) allowed: bool,
     /// The reason for a denial.
     pub(super) status: Value,
@@ -23,20 +23,25 @@ pub(super) struct Answer {
 ///
 /// # Errors
 /// The reason that the call failed.
-pub(super) async fn ask(shared: &ServerState, webhook: &Webhook, review: &Value, uid: &str) -> Result<Answer, String> {
-    let trust = Trust { authority: &webhook.authority, ..Trust::default() };
-    let body = Outside::of(&webhook.client)?.ask(shared, trust, webhook.seconds, review).await?;
+pub(super) async fn invoke(
+    shared: &ServerState,
+    webhook: &Webhook,
+    review: &Value,
+    uid: &str,
+) -> Result<AdmissionResponse, String> {
+    let trust = TlsOptions { ca_bundle: &webhook.ca_bundle, ..TlsOptions::default() };
+    let body = ExternalServer::of(&webhook.client)?.post_json(shared, trust, webhook.seconds, review).await?;
     read(&body, uid)
 }
 
-fn read(body: &[u8], uid: &str) -> Result<Answer, String> {
+fn read(body: &[u8], uid: &str) -> Result<AdmissionResponse, String> {
     let review: Value = serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
     let response = review.get("response").ok_or("it returned response without a response")?;
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
     }
-    let said = |field: &str| response.get(field).and_then(Value::as_str).unwrap_or_default();
-    let patch = match (said("patch"), said("patchType")) {
+    let string_field = |field: &str| response.get(field).and_then(Value::as_str).unwrap_or_default();
+    let patch = match (string_field("patch"), string_field("patchType")) {
         ("", _) => None,
         (patch, "JSONPatch") => {
             Some(STANDARD.decode(patch).map_err(|error| format!("cannot decode the patch: {error}"))?)
@@ -50,7 +55,7 @@ fn read(body: &[u8], uid: &str) -> Result<Answer, String> {
         .flatten()
         .filter_map(Value::as_str)
         .map(str::to_owned);
-    Ok(Answer {
+    Ok(AdmissionResponse {
         allowed: response.get("allowed") == Some(&Value::Bool(true)),
         status: response.get("status").cloned().unwrap_or_default(),
         patch,

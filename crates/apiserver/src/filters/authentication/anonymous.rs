@@ -6,7 +6,8 @@ use futures::future::BoxFuture;
 use http::header;
 
 use super::{Credentials, Outcome};
-use crate::{request::User, state::ServerState};
+use crate::request::User;
+use crate::state::ServerState;
 
 /// Accepts only a request that presents nothing. Invalid credentials must fail instead of becoming anonymous.
 pub(super) fn authenticate<'a>(_: &'a Arc<ServerState>, credentials: &'a Credentials<'a>) -> BoxFuture<'a, Outcome> {

@@ -15,7 +15,7 @@ pub(super) fn authenticate<'a>(
 ) -> BoxFuture<'a, Outcome> {
     Box::pin(async move {
         match (credentials.certificate, credentials.token) {
-            (Some(Ok(certificate)), _) if shared.trust.takes(certificate, clock::unix_seconds()) => {
+            (Some(Ok(certificate)), _) if shared.trust.accepts(certificate, clock::unix_seconds()) => {
                 return Ok(Some(Arc::clone(&certificate.user)));
             }
             (Some(Ok(certificate)), None) => {

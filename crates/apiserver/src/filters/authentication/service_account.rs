@@ -8,9 +8,11 @@ use store::Freshness;
 use tracing::debug;
 
 use super::{Credentials, Outcome};
-use crate::{
-    credentials::tokens::TokenError, request::User, state::ServerState, status::ApiError, verbs::token_last_used,
-};
+use crate::credentials::tokens::TokenError;
+use crate::request::User;
+use crate::state::ServerState;
+use crate::status::ApiError;
+use crate::verbs::token_last_used;
 
 /// Accepts a valid ServiceAccount token, and leaves any other token to the next authenticator.
 pub(super) fn authenticate<'a>(
@@ -27,23 +29,23 @@ pub(super) fn authenticate<'a>(
 /// be bound to a newer object.
 async fn of_token(shared: &Arc<ServerState>, token: &str) -> Result<Option<User>, ApiError> {
     let now = clock::now();
-    let mut refused = None;
+    let mut failure = None;
     for freshness in [Freshness::Any, Freshness::Linearizable] {
         let view = shared.storage.read(freshness).await?;
         match shared.tokens.user(&view, token, &[], now) {
             Ok((user, claims)) => {
-                token_last_used::note(shared, &view, &claims, now);
-                shared.trust.note(&user.name, !shared.tokens.is_of_today(token), now.as_second());
+                token_last_used::record_last_used(shared, &view, &claims, now);
+                shared.trust.record_use(&user.name, !shared.tokens.is_signed_by_current_key(token), now.as_second());
                 return Ok(Some(user));
             }
             Err(error @ TokenError::Token(_)) => {
-                refused = Some(error);
+                failure = Some(error);
                 break;
             }
-            Err(error) => refused = Some(error),
+            Err(error) => failure = Some(error),
         }
     }
-    if let Some(error) = refused.filter(|e| !matches!(e, TokenError::Token(VerifyError::Other))) {
+    if let Some(error) = failure.filter(|e| !matches!(e, TokenError::Token(VerifyError::Other))) {
         debug!(%error, "rejected bearer token");
     }
     Ok(None)

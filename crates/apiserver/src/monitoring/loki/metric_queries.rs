@@ -4,27 +4,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ::logs::{
-    Answer, LINES_MAX, Question,
-    count::{self, Count, Counts, Tally},
-    logql::{self, Counted},
-};
+use ::monitoring_logs::count::{self, CountQuery, Counts, Tally};
+use ::monitoring_logs::logql::{self, RangeAggregation};
+use ::monitoring_logs::{LINES_MAX, LogQuery, SearchResult};
 use jiff::SignedDuration;
-use promql::{Budget, Grid, Labels, NAME, POINT_BYTES, Query, QueryError, Series, Value, labels_bytes};
+use monitoring_promql::{Budget, Grid, Labels, NAME, POINT_BYTES, Query, QueryError, Series, Value, labels_bytes};
 
-use super::{Scope, labels, refused, span};
-use crate::{
-    monitoring::{
-        Asked,
-        encode::{self, QueryKind},
-        events,
-        fan_out::{self, Encoded},
-        times,
-    },
-    node_client::monitoring,
-    state::query_limits::Reservation,
-    status::ApiError,
-};
+use super::{Scope, labels, parse_error, span};
+use crate::monitoring::encode::{self, QueryKind};
+use crate::monitoring::fan_out::{self, Encoded};
+use crate::monitoring::{MonitoringRequest, events, times};
+use crate::node_client::monitoring;
+use crate::state::query_limits::Reservation;
+use crate::status::ApiError;
 
 /// The default number of steps in a range, as in Loki.
 const STEPS_DEFAULT: i64 = 250;
@@ -32,25 +24,25 @@ const STEPS_DEFAULT: i64 = 250;
 /// The maximum number of steps in a range, as in Loki.
 const STEPS_MAX: i64 = 11_000;
 
-const NANOS: i64 = 1_000_000;
+const NANOS_PER_MILLI: i64 = 1_000_000;
 
 /// Evaluates an instant query.
-pub(super) async fn instant(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn instant(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
     let now = clock::now();
-    let at = times::time(&asked.query, "time", now)?.unwrap_or(now);
+    let at = times::time(&req.query, "time", now)?.unwrap_or(now);
     let grid = Grid { start: at.as_millisecond(), step: 1, count: 1 };
-    run(asked, query, (QueryKind::Instant, grid)).await
+    run(req, query, (QueryKind::Instant, grid)).await
 }
 
 /// Evaluates a range query.
-pub(super) async fn range(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
-    run(asked, query, (QueryKind::Range, grid(asked)?)).await
+pub(super) async fn range(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    run(req, query, (QueryKind::Range, grid(req)?)).await
 }
 
-fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
-    let (since, until) = span(asked)?;
+fn grid(req: &MonitoringRequest<'_>) -> Result<Grid, ApiError> {
+    let (since, until) = span(req)?;
     let (start, end) = (since.as_millisecond(), until.as_millisecond());
-    let step = match asked.query.get("step") {
+    let step = match req.query.get("step") {
         None => ((end - start) / STEPS_DEFAULT).max(1000),
         Some(text) => {
             let seconds = text.parse().ok().or_else(|| Some(text.parse::<SignedDuration>().ok()?.as_secs_f64()));
@@ -69,39 +61,39 @@ fn grid(asked: &Asked<'_>) -> Result<Grid, ApiError> {
 }
 
 /// Returns the bytes logged in the time range, grouped by the requested labels.
-pub(super) async fn volume(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
-    let (since, until) = span(asked)?;
+pub(super) async fn volume(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    let (since, until) = span(req)?;
     let range = until.duration_since(since).as_secs().max(1);
     let grid = Grid { start: until.as_millisecond(), step: 1, count: 1 };
-    run(asked, &of_volume(asked, query, range)?, (QueryKind::Instant, grid)).await
+    run(req, &volume_query(req, query, range)?, (QueryKind::Instant, grid)).await
 }
 
 /// Like [`volume`], but for each step.
-pub(super) async fn volumes(asked: &Asked<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
-    range(asked, &of_volume(asked, query, (grid(asked)?.step / 1000).max(1))?).await
+pub(super) async fn volume_range(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiError> {
+    range(req, &volume_query(req, query, (grid(req)?.step / 1000).max(1))?).await
 }
 
-fn of_volume(asked: &Asked<'_>, query: &str, seconds: i64) -> Result<String, ApiError> {
-    let (matchers, _) = logql::parse(query).map_err(|error| refused(&error))?;
-    let named = asked.query.get("targetLabels").filter(|labels| !labels.is_empty()).map(ToOwned::to_owned);
+fn volume_query(req: &MonitoringRequest<'_>, query: &str, seconds: i64) -> Result<String, ApiError> {
+    let (matchers, _) = logql::parse(query).map_err(|error| parse_error(&error))?;
+    let named = req.query.get("targetLabels").filter(|labels| !labels.is_empty()).map(ToOwned::to_owned);
     let labels = named.unwrap_or_else(|| matchers.iter().map(|one| one.label.as_str()).collect::<Vec<_>>().join(","));
-    let limit = asked.query.get("limit").and_then(|limit| limit.parse::<usize>().ok()).unwrap_or(100);
+    let limit = req.query.get("limit").and_then(|limit| limit.parse::<usize>().ok()).unwrap_or(100);
     Ok(format!("topk({limit}, sum by ({labels}) (bytes_over_time({query}[{seconds}s])))"))
 }
 
-async fn run(asked: &Asked<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
-    let (left, counts) = logql::numbers(query).map_err(|error| refused(&error))?;
-    let refuse = |error: QueryError| ApiError::bad_request(error.to_string());
-    let parsed = Query::parse(&left).map_err(refuse)?;
+async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind, Grid)) -> Result<Vec<u8>, ApiError> {
+    let (left, counts) = logql::parse_metric_query(query).map_err(|error| parse_error(&error))?;
+    let bad_query = |error: QueryError| ApiError::bad_request(error.to_string());
+    let parsed = Query::parse(&left).map_err(bad_query)?;
     let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
     let mut fetched = Vec::new();
     for counted in counts {
-        fetched.push(fetch(asked, counted, level, grid).await?);
+        fetched.push(fetch(req, counted, level, grid).await?);
     }
-    let evaluating = asked.evaluate(move |budget| {
+    let evaluating = req.evaluate(move |budget| {
         let (mut series, mut warnings) = (Vec::new(), BTreeSet::new());
         for (index, one) in fetched.into_iter().enumerate() {
-            series.extend(one.series(&logql::name(index), grid, budget, &mut warnings)?);
+            series.extend(one.series(&logql::placeholder(index), grid, budget, &mut warnings)?);
         }
         let (mut value, _) = parsed.run(grid, &series, budget)?;
         drop(series);
@@ -112,12 +104,12 @@ async fn run(asked: &Asked<'_>, query: &str, (kind, grid): (QueryKind, Grid)) ->
         }
         encode::response(value, (kind, grid), &Vec::from_iter(warnings), budget)
     });
-    evaluating.await?.map_err(refuse)
+    evaluating.await?.map_err(bad_query)
 }
 
 /// The data for one range aggregation of a query.
 struct Fetched {
-    count: Count,
+    count: CountQuery,
     /// The seconds of the range for a rate, and otherwise 1.
     divisor: f64,
     /// The label for a line's level, if the query uses one.
@@ -125,38 +117,39 @@ struct Fetched {
     /// The nodes' counts of log lines.
     lines: Encoded,
     /// Events, which are counted here.
-    events: Option<(Answer, Reservation)>,
+    events: Option<(SearchResult, Reservation)>,
 }
 
 async fn fetch(
-    asked: &Asked<'_>,
-    counted: Counted,
+    req: &MonitoringRequest<'_>,
+    counted: RangeAggregation,
     level: Option<&'static str>,
     grid: Grid,
 ) -> Result<Fetched, ApiError> {
-    let Counted { matchers, filters, range, offset, bytes, per_second } = counted;
-    let scope = Scope::of(asked, matchers, filters, false).await?;
+    let RangeAggregation { matchers, filters, range, offset, bytes, per_second } = counted;
+    let scope = Scope::of(req, matchers, filters, false).await?;
     let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
-    let count = Count {
-        start: grid.start.saturating_mul(NANOS).saturating_sub(nanos(offset)),
-        step: grid.step.saturating_mul(NANOS),
+    let count = CountQuery {
+        start: grid.start.saturating_mul(NANOS_PER_MILLI).saturating_sub(nanos(offset)),
+        step: grid.step.saturating_mul(NANOS_PER_MILLI),
         steps: grid.count,
         range: nanos(range),
         bytes,
         levels: level.is_some(),
-        ..Count::default()
+        ..CountQuery::default()
     };
     let (mut lines, mut events) = (Encoded::default(), None);
     if let Some(selected) = scope.lines {
-        let question = monitoring::Question::Counts(Count { lines: selected, ..count.clone() });
-        let records = asked.shared.archive.records()?;
-        lines = fan_out::encoded((&*records, &asked.tenant), &question).await?;
+        let node_query = monitoring::NodeQuery::Counts(CountQuery { lines: selected, ..count.clone() });
+        let records = req.shared.monitoring.records()?;
+        lines = fan_out::encoded((&*records, &req.tenant), &node_query).await?;
     }
     if let (Some(selected), Some((since, until))) = (scope.events, Tally::span(&count)) {
-        let how = Question { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..selected };
-        let (found, warnings) = events::search(asked, events::newest(asked).await?, &how).await?;
+        let event_query =
+            LogQuery { since: Some(since), until: Some(until), limit: LINES_MAX, newest: true, ..selected };
+        let (found, warnings) = events::search(req, events::newest(req).await?, &event_query).await?;
         lines.warnings.extend(warnings);
-        let reservation = asked.tenant.reserve(found.text_bytes())?;
+        let reservation = req.tenant.reserve(found.text_bytes())?;
         events = Some((found, reservation));
     }
     Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, lines, events })
@@ -181,7 +174,9 @@ impl Fetched {
             let counts =
                 counts.map_err(|error| QueryError::Failed(format!("a node's counts cannot be read: {error}")))?;
             if counts.late {
-                warnings.insert("some logs were not read in time; use a shorter time range or select fewer pods".to_owned());
+                warnings.insert(
+                    "some logs were not read in time; use a shorter time range or select fewer pods".to_owned(),
+                );
             }
             for one in counts.series {
                 let mut labels = labels(&one.source, one.is_error);

@@ -6,67 +6,57 @@
 
 use std::future::ready;
 
-use ::logs::{Answer, Question, logql};
+use ::monitoring_logs::{LogQuery, SearchResult, logql};
 use bytes::Bytes;
-use futures::{
-    StreamExt,
-    stream::{self, BoxStream},
-};
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
 use serde_json::json;
 
-use super::{Scope, limit, refused, span, streams};
-use crate::{
-    monitoring::{
-        Asked,
-        logs::{
-            self,
-            live::{Live, News},
-        },
-        permissions,
-    },
-    status::ApiError,
-};
+use super::{Scope, limit, parse_error, span, streams};
+use crate::monitoring::logs::live::{LogFollower, LogUpdate};
+use crate::monitoring::logs::{self};
+use crate::monitoring::{MonitoringRequest, permissions};
+use crate::status::ApiError;
 
 /// Returns the message stream, which ends when the caller's credentials are no longer valid.
-pub(in crate::monitoring) async fn messages(asked: Asked<'_>) -> Result<BoxStream<'static, Bytes>, ApiError> {
-    let ((since, _), now) = (span(&asked)?, clock::now());
-    let lines = question(&asked).await?;
-    let before =
-        Question { limit: limit(&asked)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
-    let (records, permit) = (asked.shared.archive.records()?, asked.tenant.stream()?);
-    let deleted = permissions::any_deleted(&asked, &lines.created).await?;
+pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Result<BoxStream<'static, Bytes>, ApiError> {
+    let ((since, _), now) = (span(&req)?, clock::now());
+    let lines = tail_query(&req).await?;
+    let before = LogQuery { limit: limit(&req)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
+    let (records, permit) = (req.shared.monitoring.records()?, req.tenant.stream()?);
+    let deleted = permissions::any_deleted(&req, &lines.created).await?;
     // Start following first, so that no line is lost between the search and the live stream.
-    let live = Live::open(&records, &lines, now).await?.news().filter_map(|news| {
-        ready(match news {
-            News::Lines(found) => Some(found),
-            News::Warning(_) => None,
+    let live = LogFollower::open(&records, &lines, now).await?.updates().filter_map(|update| {
+        ready(match update {
+            LogUpdate::Lines(found) => Some(found),
+            LogUpdate::Warning(_) => None,
         })
     });
-    let (first, _) = logs::search((&*records, &asked.tenant), &before).await?;
-    let first = message(first).map(|first| asked.tenant.buffer(first.into())).transpose()?;
+    let (first, _) = logs::search((&*records, &req.tenant), &before).await?;
+    let first = message(first).map(|first| req.tenant.buffer(first.into())).transpose()?;
     let all = stream::iter(first).chain(live.filter_map(move |found| {
         let _held = &permit;
         ready(message(found))
     }));
-    Ok(all.take_until(deleted).take_until(asked.lease.ended()).boxed())
+    Ok(all.take_until(deleted).take_until(req.lifetime.ended()).boxed())
 }
 
-async fn question(asked: &Asked<'_>) -> Result<Question, ApiError> {
-    let query = asked.query.get("query").unwrap_or_default();
-    let (matchers, filters) = logql::parse(query).map_err(|error| refused(&error))?;
-    match Scope::of(asked, matchers, filters, false).await? {
+async fn tail_query(req: &MonitoringRequest<'_>) -> Result<LogQuery, ApiError> {
+    let query = req.query.get("query").unwrap_or_default();
+    let (matchers, filters) = logql::parse(query).map_err(|error| parse_error(&error))?;
+    match Scope::of(req, matchers, filters, false).await? {
         Scope { lines: Some(lines), events: None } => Ok(lines),
         _ => Err(ApiError::bad_request("events cannot be tailed; follow them with `mesh events -f`")),
     }
 }
 
-fn message(found: Answer) -> Option<Bytes> {
+fn message(found: SearchResult) -> Option<Bytes> {
     (!found.lines.is_empty()).then(|| json!({ "streams": streams(found, usize::MAX, false) }).to_string().into())
 }
 
 #[cfg(test)]
 mod tests {
-    use ::logs::{Line, Source};
+    use ::monitoring_logs::{Line, Source};
 
     use super::*;
 
@@ -75,9 +65,9 @@ mod tests {
         let line =
             |second: u8| Line { time: format!("1970-01-01T00:00:0{second}Z"), text: "a".into(), ..Line::default() };
         let sources = vec![Source { pod: "p".into(), ..Source::default() }];
-        let found = Answer { sources, lines: vec![line(1), line(2)], ..Answer::default() };
+        let found = SearchResult { sources, lines: vec![line(1), line(2)], ..SearchResult::default() };
         let expect = r#"{"streams":[{"stream":{"pod":"p"},"values":[["1000000000","a"],["2000000000","a"]]}]}"#;
         assert_eq!(message(found), Some(expect.into()));
-        assert_eq!(message(Answer::default()), None);
+        assert_eq!(message(SearchResult::default()), None);
     }
 }

@@ -5,12 +5,10 @@ use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use super::{Renderer, encode, table};
-use crate::{
-    http::accept::{Encoding, Shape},
-    object,
-    request::Change,
-    response::cache::Form,
-};
+use crate::http::accept::{Encoding, Shape};
+use crate::object;
+use crate::request::Change;
+use crate::response::cache::Form;
 
 /// The annotation on the bookmark that ends the initial events of a streaming list.
 const INITIAL_END: &str = "k8s.io/initial-events-end";
@@ -19,14 +17,14 @@ const INITIAL_END: &str = "k8s.io/initial-events-end";
 #[derive(Debug)]
 pub struct EventWriter {
     renderer: Renderer,
-    headed: bool,
+    sent_columns: bool,
 }
 
 impl EventWriter {
     /// Creates a writer. For Tables, only the first event includes the column definitions.
     #[must_use]
     pub fn new(renderer: Renderer) -> Self {
-        Self { renderer, headed: false }
+        Self { renderer, sent_columns: false }
     }
 
     /// Renders all changes into one chunk.
@@ -43,13 +41,15 @@ impl EventWriter {
             Change::Added(record) => self.event("ADDED", record, record.modified),
             Change::Modified(record) => self.event("MODIFIED", record, record.modified),
             Change::Deleted(record, revision) => self.event("DELETED", record, *revision),
-            Change::Bookmark { revision, initial } => self.made("BOOKMARK", &self.bookmark(*revision, *initial)),
-            Change::Failed(error) => self.made("ERROR", &error.to_json()),
+            Change::Bookmark { revision, initial } => {
+                self.synthetic_event("BOOKMARK", &self.bookmark(*revision, *initial))
+            }
+            Change::Failed(error) => self.synthetic_event("ERROR", &error.to_json()),
         }
     }
 
     /// Renders an event whose object is not a store record.
-    fn made(&self, kind: &str, object: &Value) -> Bytes {
+    fn synthetic_event(&self, kind: &str, object: &Value) -> Bytes {
         match self.renderer.format.encoding {
             Encoding::Protobuf => api::protobuf::frame(kind, &[&encode(Encoding::Protobuf, object)]).into(),
             Encoding::Json | Encoding::Yaml => line(kind, object),
@@ -63,7 +63,7 @@ impl EventWriter {
             let mut value = object::decode_at(record, revision);
             renderer.kind.from_storage(&mut value);
             let mut table = table::of_one(renderer, &value);
-            if std::mem::replace(&mut self.headed, true) {
+            if std::mem::replace(&mut self.sent_columns, true) {
                 table["columnDefinitions"] = Value::Null;
             }
             return line(kind, &table);

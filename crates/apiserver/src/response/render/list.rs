@@ -5,13 +5,9 @@ use futures::{StreamExt, stream};
 use serde_json::json;
 
 use super::{CHUNK_BYTES, Renderer, encode, list_metadata, table};
-use crate::{
-    http::{
-        accept::{Encoding, Shape},
-        body::ReplyBody,
-    },
-    request::Items,
-};
+use crate::http::accept::{Encoding, Shape};
+use crate::http::body::ReplyBody;
+use crate::request::Items;
 
 /// Responses up to this size are sent in one piece, with a `Content-Length`.
 const WHOLE_BYTES: usize = 128 << 10;

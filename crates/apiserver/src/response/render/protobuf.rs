@@ -9,15 +9,14 @@ use futures::{StreamExt, stream};
 use store::{Record, Revision};
 
 use super::{CHUNK_BYTES, Renderer, list_metadata};
-use crate::{
-    http::{accept::Shape, body::ReplyBody},
-    object,
-    request::Items,
-    response::cache::Form,
-};
+use crate::http::accept::Shape;
+use crate::http::body::ReplyBody;
+use crate::object;
+use crate::request::Items;
+use crate::response::cache::Form;
 
 /// Bytes to encode before yielding to other tasks. A smaller list is sent with a `Content-Length`.
-const TURN_BYTES: usize = 256 << 10;
+const YIELD_BYTES: usize = 256 << 10;
 
 impl Renderer {
     /// Renders one stored object. It is not cached, because a dry-run result has the same key and revision as the
@@ -62,11 +61,11 @@ impl Renderer {
 /// is sent.
 pub(super) fn list(renderer: Renderer, items: Items) -> ReplyBody {
     let mut list = List { messages: Vec::with_capacity(items.records.len()), renderer, items };
-    if list.make() {
+    if list.encode_batch() {
         return list.chunks().collect::<Vec<_>>().concat().into();
     }
     let chunks = async move {
-        while !list.make() {
+        while !list.encode_batch() {
             tokio::task::yield_now().await;
         }
         stream::iter(list.chunks())
@@ -83,10 +82,10 @@ struct List {
 
 impl List {
     /// Encodes the next batch of items. Returns `true` when all are encoded.
-    fn make(&mut self) -> bool {
+    fn encode_batch(&mut self) -> bool {
         let mut made = 0;
         while let Some(record) = self.items.records.get(self.messages.len()) {
-            if made >= TURN_BYTES {
+            if made >= YIELD_BYTES {
                 return false;
             }
             let message = self.renderer.message(record);

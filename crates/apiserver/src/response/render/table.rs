@@ -5,7 +5,9 @@
 use serde_json::{Value, json};
 
 use super::{Renderer, list_metadata, partial};
-use crate::{object, request::Items, status::ApiError};
+use crate::object;
+use crate::request::Items;
+use crate::status::ApiError;
 
 /// What a row includes in addition to its cells.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -3,20 +3,14 @@
 use std::io;
 
 use bytes::Bytes;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::mpsc,
-    time::timeout,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use crate::{
-    node_client::kubelet::Command,
-    streams::{
-        session::{ERROR, Ending, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT},
-        upgrade::UNNAMED,
-        websocket::{GOODBYE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered},
-    },
-};
+use crate::node_client::kubelet::Command;
+use crate::streams::session::{ERROR, ExitFormat, Incoming, Outgoing, QUEUE, RESIZE, STDERR, STDIN, STDOUT};
+use crate::streams::upgrade::UNNAMED;
+use crate::streams::websocket::{CLOSE_TIMEOUT, Message, NORMAL, Reader, Writer, numbered};
 
 /// Only version 5 can close stdin.
 const V5: &str = "v5.channel.k8s.io";
@@ -29,7 +23,7 @@ const V1_TEXT: &str = "base64.channel.k8s.io";
 pub(super) const PROTOCOLS: &[&str] = &[V5, V4, V4_TEXT, V1, V1_TEXT, UNNAMED];
 
 /// Subprotocols for text-only clients: data is base64 and stream numbers are ASCII digits.
-const IN_TEXT: [&str; 2] = [V4_TEXT, V1_TEXT];
+const TEXT_PROTOCOLS: [&str; 2] = [V4_TEXT, V1_TEXT];
 
 /// Subprotocols that report the exit as a Status.
 const WITH_STATUS: [&str; 3] = [V5, V4, V4_TEXT];
@@ -47,8 +41,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
 ) -> io::Result<()> {
     let (reader, writer) = tokio::io::split(io);
     let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
-    let is_text = IN_TEXT.contains(&protocol);
-    let ending = if WITH_STATUS.contains(&protocol) { Ending::Status } else { Ending::Sentence };
+    let is_text = TEXT_PROTOCOLS.contains(&protocol);
+    let ending = if WITH_STATUS.contains(&protocol) { ExitFormat::Status } else { ExitFormat::PlainText };
     let (pongs, mut pinged) = mpsc::channel(QUEUE);
     let reading = async {
         while let Some(message) = reader.next().await? {
@@ -76,8 +70,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
                 message = output.recv() => match message {
                     Some(Outgoing::Data(number, data)) => writer.numbered(number, &data, is_text).await?,
                     Some(Outgoing::Ended(status)) => {
-                        if let Some(told) = ending.write(&status) {
-                            writer.numbered(ERROR, &told, is_text).await?;
+                        if let Some(encoded) = ending.write(&status) {
+                            writer.numbered(ERROR, &encoded, is_text).await?;
                         }
                         return writer.close(NORMAL).await;
                     }
@@ -93,7 +87,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         written = &mut writing => {
             written?;
             // Wait for the client's close frame, because closing first could discard what was sent.
-            let _ = timeout(GOODBYE_TIMEOUT, reading).await;
+            let _ = timeout(CLOSE_TIMEOUT, reading).await;
         }
     }
     Ok(())
@@ -120,32 +114,31 @@ fn incoming(data: &Bytes, is_text: bool) -> Option<Incoming> {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
-
     use api::status::Status;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     use super::*;
 
     static COMMAND: Command = Command { command: Vec::new(), stdin: true, stdout: true, stderr: false, tty: false };
 
     /// Returns the bytes that a client receives for some output and an exit status.
-    async fn said(protocol: &'static str, status: Status) -> Vec<u8> {
+    async fn received(protocol: &'static str, status: Status) -> Vec<u8> {
         let (server, mut client) = duplex(1 << 16);
         let (input, _from) = mpsc::channel(QUEUE);
         let (to, output) = mpsc::channel(QUEUE);
-        let speaking = async {
+        let client_side = async {
             to.send(Outgoing::Data(STDOUT, Bytes::from_static(b"hi"))).await.expect("taken");
             to.send(Outgoing::Ended(status.into())).await.expect("taken");
-            let mut said = Vec::new();
-            while !said.ends_with(&[0x88, 2, 3, 0xe8]) {
-                client.read_buf(&mut said).await.expect("more");
+            let mut received = Vec::new();
+            while !received.ends_with(&[0x88, 2, 3, 0xe8]) {
+                client.read_buf(&mut received).await.expect("more");
             }
             client.write_all(&[0x88, 0x80, 0, 0, 0, 0]).await.expect("taken");
-            said
+            received
         };
-        let (served, said) = tokio::join!(serve(server, protocol, &COMMAND, input, output), speaking);
+        let (served, received) = tokio::join!(serve(server, protocol, &COMMAND, input, output), client_side);
         served.expect("serving succeeds");
-        said
+        received
     }
 
     #[tokio::test]
@@ -153,17 +146,17 @@ mod tests {
         let failed = || Status::failure(500, "InternalError", "no", None);
         let (binary, text, end) = ([0x82, 1, 1, 0x82, 3, 1, b'h', b'i'], b"\x81\x011\x81\x051aGk=", [0x88, 2, 3, 0xe8]);
         for old in ["", "channel.k8s.io"] {
-            assert_eq!(said(old, Status::success(None)).await, [&binary[..], &end].concat(), "{old}");
-            assert_eq!(said(old, failed()).await, [&binary[..], &[0x82, 3, 3, b'n', b'o'], &end].concat(), "{old}");
+            assert_eq!(received(old, Status::success(None)).await, [&binary[..], &end].concat(), "{old}");
+            assert_eq!(received(old, failed()).await, [&binary[..], &[0x82, 3, 3, b'n', b'o'], &end].concat(), "{old}");
         }
-        assert_eq!(said("base64.channel.k8s.io", failed()).await, [&text[..], b"\x81\x053bm8=", &end].concat());
+        assert_eq!(received("base64.channel.k8s.io", failed()).await, [&text[..], b"\x81\x053bm8=", &end].concat());
         for new in ["v4.channel.k8s.io", "v5.channel.k8s.io"] {
-            let said = said(new, Status::success(None)).await;
-            let told = &said[binary.len() + 3..said.len() - end.len()];
-            let told: Status = serde_json::from_slice(told).expect("a Status");
-            assert_eq!((told, said[binary.len() + 2]), (Status::success(None), ERROR), "{new}");
+            let received = received(new, Status::success(None)).await;
+            let encoded = &received[binary.len() + 3..received.len() - end.len()];
+            let encoded: Status = serde_json::from_slice(encoded).expect("a Status");
+            assert_eq!((encoded, received[binary.len() + 2]), (Status::success(None), ERROR), "{new}");
         }
-        assert!(said("v4.base64.channel.k8s.io", failed()).await.starts_with(text));
+        assert!(received("v4.base64.channel.k8s.io", failed()).await.starts_with(text));
     }
 
     #[tokio::test]
@@ -174,18 +167,18 @@ mod tests {
         drop(from); // the command has exited
         let stdin = [0x82, 0x83, 0, 0, 0, 0, STDIN, b'a', b'b'];
         let goodbye = [0x88, 0x80, 0, 0, 0, 0];
-        let speaking = async {
+        let client_side = async {
             let mut connected = [0; 3];
             client.read_exact(&mut connected).await.expect("the initial message");
             client.write_all(&stdin).await.expect("taken");
             to.send(Outgoing::Ended(Status::failure(500, "", "no", None).into())).await.expect("taken");
-            let mut said = [0; 9];
-            client.read_exact(&mut said).await.expect("the exit status");
+            let mut received = [0; 9];
+            client.read_exact(&mut received).await.expect("the exit status");
             client.write_all(&goodbye).await.expect("taken");
-            said
+            received
         };
-        let (served, said) = tokio::join!(serve(server, "channel.k8s.io", &COMMAND, input, output), speaking);
+        let (served, received) = tokio::join!(serve(server, "channel.k8s.io", &COMMAND, input, output), client_side);
         served.expect("serving succeeds");
-        assert_eq!(said, [0x82, 3, ERROR, b'n', b'o', 0x88, 2, 3, 0xe8]);
+        assert_eq!(received, [0x82, 3, ERROR, b'n', b'o', 0x88, 2, 3, 0xe8]);
     }
 }

@@ -1,23 +1,18 @@
 //! Exec and attach over SPDY. Each standard stream is a SPDY stream, identified by its headers.
 
-use std::{io, time::Duration};
+use std::io;
+use std::time::Duration;
 
 use api::status::Status;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::mpsc,
-    time::timeout,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
 
-use crate::{
-    node_client::kubelet::Command,
-    streams::{
-        session::{ERROR, Ending, Incoming, Outgoing, STDERR, STDOUT},
-        spdy,
-        upgrade::UNNAMED,
-        websocket::GOODBYE_TIMEOUT,
-    },
-};
+use crate::node_client::kubelet::Command;
+use crate::streams::session::{ERROR, ExitFormat, Incoming, Outgoing, STDERR, STDOUT};
+use crate::streams::spdy;
+use crate::streams::upgrade::UNNAMED;
+use crate::streams::websocket::CLOSE_TIMEOUT;
 
 /// Only version 4 reports the exit as a Status.
 const V4: &str = "v4.channel.k8s.io";
@@ -43,12 +38,12 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     mut output: mpsc::Receiver<Outgoing>,
 ) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
-    let ending = if protocol == V4 { Ending::Status } else { Ending::Sentence };
-    let speaking = async {
-        let (mut wanted, mut opened) = (wanted(protocol, command), Vec::new());
-        let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut wanted, &mut opened)).await;
-        if !wanted.is_empty() {
-            return give_up(&opened, &wanted, ending).await;
+    let ending = if protocol == V4 { ExitFormat::Status } else { ExitFormat::PlainText };
+    let session = async {
+        let (mut expected, mut opened) = (expected(protocol, command), Vec::new());
+        let _ = timeout(HANDSHAKE_TIMEOUT, accept(&mut streams, &mut expected, &mut opened)).await;
+        if !expected.is_empty() {
+            return report_missing(&opened, &expected, ending).await;
         }
         let (mut outputs, mut inputs) = (Vec::new(), Vec::new());
         for (name, stream) in opened {
@@ -90,16 +85,16 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     tokio::pin!(connection);
     tokio::select! {
         ended = &mut connection => return ended,
-        () = speaking => {}
+        () = session => {}
     }
     // The client closes once it has read everything.
     drop(input);
     drop(streams);
-    timeout(GOODBYE_TIMEOUT, connection).await.unwrap_or(Ok(()))
+    timeout(CLOSE_TIMEOUT, connection).await.unwrap_or(Ok(()))
 }
 
 /// Returns the streams that the client must open.
-fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
+fn expected(protocol: &str, command: &Command) -> Vec<&'static str> {
     let resized = command.tty && WITH_SIZES.contains(&protocol);
     let all = [
         ("error", true),
@@ -108,19 +103,19 @@ fn wanted(protocol: &str, command: &Command) -> Vec<&'static str> {
         ("stderr", command.stderr),
         ("resize", resized),
     ];
-    all.into_iter().filter_map(|(name, is_wanted)| is_wanted.then_some(name)).collect()
+    all.into_iter().filter_map(|(name, is_expected)| is_expected.then_some(name)).collect()
 }
 
 /// Accepts streams until all expected ones are open or the client disconnects.
 async fn accept(
     streams: &mut mpsc::Receiver<spdy::Stream>,
-    wanted: &mut Vec<&'static str>,
+    expected: &mut Vec<&'static str>,
     opened: &mut Vec<(String, spdy::Stream)>,
 ) {
-    while !wanted.is_empty() {
+    while !expected.is_empty() {
         let Some(stream) = streams.recv().await else { return };
         let name = stream.header("streamtype").to_owned();
-        match tick_off(wanted, &name) {
+        match take_expected(expected, &name) {
             true => opened.push((name, stream)),
             false => stream.output.reset().await,
         }
@@ -130,18 +125,18 @@ async fn accept(
 /// Removes `name` from the expected streams and returns whether it was expected. client-go takes the tty flag twice,
 /// for the URL and for the streams, and the second decides between `resize` and `stderr`. Clients where the two differ
 /// work with upstream's kubelet, which only counts streams.
-fn tick_off(wanted: &mut Vec<&'static str>, name: &str) -> bool {
+fn take_expected(expected: &mut Vec<&'static str>, name: &str) -> bool {
     let is_last = |name: &str| matches!(name, "stderr" | "resize");
-    let place = wanted.iter().position(|one| *one == name || is_last(one) && is_last(name));
-    place.map(|place| wanted.remove(place)).is_some()
+    let index = expected.iter().position(|one| *one == name || is_last(one) && is_last(name));
+    index.map(|index| expected.remove(index)).is_some()
 }
 
 /// Reports the missing streams, because a client treats an empty error stream as success.
-async fn give_up(opened: &[(String, spdy::Stream)], missing: &[&str], ending: Ending) {
+async fn report_missing(opened: &[(String, spdy::Stream)], missing: &[&str], ending: ExitFormat) {
     let why = format!("timed out waiting for client to create streams: {}", missing.join(", "));
-    let told = ending.write(&Status::failure(400, "BadRequest", why, None));
-    if let (Some((_, stream)), Some(told)) = (opened.iter().find(|(name, _)| name == "error"), told) {
-        stream.output.data(told).await;
+    let encoded = ending.write(&Status::failure(400, "BadRequest", why, None));
+    if let (Some((_, stream)), Some(encoded)) = (opened.iter().find(|(name, _)| name == "error"), encoded) {
+        stream.output.data(encoded).await;
     }
     for (_, stream) in opened {
         stream.output.finish().await;
@@ -174,12 +169,12 @@ mod tests {
     #[test]
     fn accepts_streams_that_disagree_with_tty_flag() {
         let check = |tty: bool, opened: &[&str], missing: &[&str]| {
-            let mut wanted =
-                wanted(V4, &Command { command: Vec::new(), stdin: false, stdout: true, stderr: !tty, tty });
+            let mut expected =
+                expected(V4, &Command { command: Vec::new(), stdin: false, stdout: true, stderr: !tty, tty });
             for name in opened {
-                tick_off(&mut wanted, name);
+                take_expected(&mut expected, name);
             }
-            assert_eq!(wanted, missing, "{tty} {opened:?}");
+            assert_eq!(expected, missing, "{tty} {opened:?}");
         };
         for tty in [false, true] {
             check(tty, &["error", "stdout", "stderr"], &[]);

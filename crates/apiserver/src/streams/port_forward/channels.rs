@@ -2,29 +2,24 @@
 //! connection. Port `n` uses channel `2 * n` for data and `2 * n + 1` for errors. Both channels start with the port
 //! number as two little-endian bytes.
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    sync::mpsc,
-    task::JoinSet,
-};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 
-use super::{Sink, refusal, splice};
-use crate::{
-    http::query::Query,
-    node_client::kubelet::{Kubelets, Place},
-    status::ApiError,
-    streams::{
-        session::{Idle, QUEUE},
-        websocket::{Message, NORMAL, Reader, Writer, numbered},
-    },
-};
+use super::{Sink, forward_error, splice};
+use crate::http::query::Query;
+use crate::node_client::kubelet::{Kubelets, Seat};
+use crate::status::ApiError;
+use crate::streams::session::{Idle, QUEUE};
+use crate::streams::websocket::{Message, NORMAL, Reader, Writer, numbered};
 
 /// The first byte of each message is the channel number. The base64 variant sends text messages.
-pub(super) const IN_BYTES: &str = "v4.channel.k8s.io";
-pub(super) const IN_TEXT: &str = "v4.base64.channel.k8s.io";
+pub(super) const BINARY_PROTOCOL: &str = "v4.channel.k8s.io";
+pub(super) const TEXT_PROTOCOL: &str = "v4.base64.channel.k8s.io";
 
 /// Maximum number of ports per request: a channel number is one byte, and each port uses two channels.
 const PORTS_MAX: usize = 128;
@@ -52,7 +47,7 @@ pub(super) struct Channel {
 
 impl Channel {
     /// Writes to the channel, waiting if the client is slow.
-    pub(super) async fn give(&self, bytes: Bytes) {
+    pub(super) async fn write(&self, bytes: Bytes) {
         // If the connection has closed, its reader notices.
         let _ = self.to.send((self.number, bytes)).await;
     }
@@ -64,7 +59,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     is_text: bool,
     ports: &[u16],
     kubelets: &Arc<dyn Kubelets>,
-    place: &Place,
+    destination: &Seat,
 ) -> io::Result<()> {
     let (reader, writer) = tokio::io::split(io);
     let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
@@ -74,7 +69,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         let (input, from) = mpsc::channel(QUEUE);
         inputs.push(input);
         let pair = [number, number + 1].map(|number| Channel { number, to: to.clone() });
-        connections.spawn(connect(kubelets.clone(), place.clone(), port, from, pair, idle.clone()));
+        connections.spawn(connect(kubelets.clone(), destination.clone(), port, from, pair, idle.clone()));
     }
     drop(to);
     let reading = async {
@@ -105,8 +100,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         }
     };
     tokio::select! {
-        ended = reading => ended,
-        ended = writing => ended,
+        outcome = reading => outcome,
+        outcome = writing => outcome,
         () = idle.expired() => Ok(()),
     }
 }
@@ -114,17 +109,17 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
 /// Serves one port's connection, starting with the port number on both channels.
 async fn connect(
     kubelets: Arc<dyn Kubelets>,
-    place: Place,
+    destination: Seat,
     port: u16,
     mut from: mpsc::Receiver<Bytes>,
     [data, error]: [Channel; 2],
     idle: Idle,
 ) {
     for channel in [&data, &error] {
-        channel.give(Bytes::copy_from_slice(&port.to_le_bytes())).await;
+        channel.write(Bytes::copy_from_slice(&port.to_le_bytes())).await;
     }
-    if let Err(why) = splice(&*kubelets, (&place, port), &mut from, &Sink::Channel(data), &idle).await {
-        error.give(refusal(&place, &port.to_string(), &why)).await;
+    if let Err(why) = splice(&*kubelets, (&destination, port), &mut from, &Sink::Channel(data), &idle).await {
+        error.write(forward_error(&destination, &port.to_string(), &why)).await;
     }
 }
 

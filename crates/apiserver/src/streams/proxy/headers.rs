@@ -4,14 +4,15 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-use super::path::Place;
-use crate::{request::head::TOKEN_PROTOCOL, response::header_value};
+use super::path::ProxyPath;
+use crate::request::head::TOKEN_PROTOCOL;
+use crate::response::header_value;
 
 /// The default `Cache-Control` of a proxied response.
 pub(crate) const UNCACHED: &str = "no-cache, private";
 
 /// Hop-by-hop headers, in addition to those listed in `Connection`.
-const HOPS: [&str; 9] = [
+const HOP_BY_HOP: [&str; 9] = [
     "connection",
     "keep-alive",
     "proxy-authenticate",
@@ -24,7 +25,7 @@ const HOPS: [&str; 9] = [
 ];
 
 /// Headers that the API server handles itself.
-const OURS: [&str; 2] = ["authorization", "expect"];
+const SERVER_ONLY: [&str; 2] = ["authorization", "expect"];
 
 /// Prefix of the impersonation headers, which are only for the API server.
 const IMPERSONATE: &str = "impersonate-";
@@ -33,20 +34,20 @@ const IMPERSONATE: &str = "impersonate-";
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 
 /// The request headers to forward.
-pub(crate) struct Asked {
+pub(crate) struct ForwardedHeaders {
     rest: HeaderMap,
     /// The protocol that the client wants to upgrade to.
     pub(crate) upgrade: Option<HeaderValue>,
 }
 
-impl Asked {
+impl ForwardedHeaders {
     /// Filters a client's headers. `can_upgrade` is whether its connection supports upgrades.
-    pub(crate) fn of(headers: &HeaderMap, can: bool) -> Self {
+    pub(crate) fn of(headers: &HeaderMap, can_upgrade: bool) -> Self {
         let wants = tokens(headers, header::CONNECTION).any(|token| token.eq_ignore_ascii_case("upgrade"));
-        let upgrade = headers.get(header::UPGRADE).filter(|_| wants && can).cloned();
+        let upgrade = headers.get(header::UPGRADE).filter(|_| wants && can_upgrade).cloned();
         let mut rest = headers.clone();
         drop_hops(&mut rest);
-        let private = |name: &str| OURS.contains(&name) || name.starts_with(IMPERSONATE);
+        let private = |name: &str| SERVER_ONLY.contains(&name) || name.starts_with(IMPERSONATE);
         let named: Vec<HeaderName> = rest.keys().filter(|name| private(name.as_str())).cloned().collect();
         named.iter().for_each(|name| _ = rest.remove(name));
         drop_tokens(&mut rest);
@@ -54,9 +55,9 @@ impl Asked {
     }
 
     /// Returns the headers to send to a pod.
-    pub(super) fn for_pod(self, host: &str, place: &Place) -> HeaderMap {
+    pub(super) fn for_pod(self, host: &str, proxy_path: &ProxyPath) -> HeaderMap {
         let mut headers = self.for_server(host);
-        headers.insert(FORWARDED_URI, header_value(&place.whole()));
+        headers.insert(FORWARDED_URI, header_value(&proxy_path.full_path()));
         headers
     }
 
@@ -91,7 +92,7 @@ pub(crate) fn for_client(mut headers: HeaderMap, upgrades: bool, location: impl 
 fn drop_hops(headers: &mut HeaderMap) {
     let named: Vec<String> = tokens(headers, header::CONNECTION).map(str::to_ascii_lowercase).collect();
     let named = named.iter().map(String::as_str);
-    named.chain(HOPS).for_each(|name| _ = headers.remove(name));
+    named.chain(HOP_BY_HOP).for_each(|name| _ = headers.remove(name));
 }
 
 fn drop_tokens(headers: &mut HeaderMap) {
@@ -99,10 +100,10 @@ fn drop_tokens(headers: &mut HeaderMap) {
     if !tokens(headers, name.clone()).any(|protocol| protocol.starts_with(TOKEN_PROTOCOL)) {
         return;
     }
-    let kept: Vec<&str> =
+    let remaining: Vec<&str> =
         tokens(headers, name.clone()).filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL)).collect();
-    let kept = header_value(&kept.join(", "));
-    headers.insert(name, kept);
+    let remaining = header_value(&remaining.join(", "));
+    headers.insert(name, remaining);
 }
 
 /// Returns the comma-separated values of a header.
@@ -124,13 +125,13 @@ mod tests {
 
     #[test]
     fn forwards_headers_without_credentials() {
-        let check = |asked: &[(&'static str, &'static str)], expect: &[(&'static str, &'static str)]| {
-            let place = Place::of("/api/v1/namespaces/a/pods/b/proxy/x");
-            let got = Asked::of(&map(asked), true).for_pod("h", &place);
+        let check = |sent: &[(&'static str, &'static str)], expect: &[(&'static str, &'static str)]| {
+            let proxy_path = ProxyPath::of("/api/v1/namespaces/a/pods/b/proxy/x");
+            let got = ForwardedHeaders::of(&map(sent), true).for_pod("h", &proxy_path);
             let mut expect = map(expect);
             expect.insert("host", HeaderValue::from_static("h"));
-            expect.insert("x-forwarded-uri", header_value(&place.whole()));
-            assert_eq!(got, expect, "{asked:?}");
+            expect.insert("x-forwarded-uri", header_value(&proxy_path.full_path()));
+            assert_eq!(got, expect, "{sent:?}");
         };
         check(&[("accept", "a/b"), ("cookie", "c")], &[("accept", "a/b"), ("cookie", "c")]);
         check(&[("authorization", "Bearer x"), ("impersonate-user", "u"), ("impersonate-extra-a", "b")], &[]);
@@ -144,15 +145,16 @@ mod tests {
             &[("sec-websocket-protocol", "base64url.bearer.authorization.k8s.io.eA, chat")],
             &[("sec-websocket-protocol", "chat")],
         );
-        assert!(Asked::of(&map(&[("connection", "upgrade"), ("upgrade", "x")]), false).upgrade.is_none());
+        assert!(ForwardedHeaders::of(&map(&[("connection", "upgrade"), ("upgrade", "x")]), false).upgrade.is_none());
     }
 
     #[test]
     fn filters_response_headers() {
-        let check = |said: &[(&'static str, &'static str)], upgrades: bool, expect: &[(&'static str, &'static str)]| {
-            let got = for_client(map(said), upgrades, |to| format!("/p{to}"));
-            assert_eq!(got, map(expect), "{said:?}");
-        };
+        let check =
+            |from_backend: &[(&'static str, &'static str)], upgrades: bool, expect: &[(&'static str, &'static str)]| {
+                let got = for_client(map(from_backend), upgrades, |to| format!("/p{to}"));
+                assert_eq!(got, map(expect), "{from_backend:?}");
+            };
         let uncached = ("cache-control", UNCACHED);
         check(&[("content-length", "3"), ("connection", "close")], false, &[("content-length", "3"), uncached]);
         check(

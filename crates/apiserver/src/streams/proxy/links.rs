@@ -36,11 +36,11 @@ const LINKS: &[(&str, &[&str])] = &[
 ];
 
 /// Raw text elements, whose content is never markup.
-const TEXTS: &[&str] = &["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
+const RAW_TEXT_ELEMENTS: &[&str] = &["iframe", "noembed", "noframes", "script", "style", "textarea", "title", "xmp"];
 
 /// The tokenizer state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Within {
+enum TokenizerState {
     #[default]
     Text,
     /// Inside a tag, which is buffered from its `<`. `quote` is the open quote of the current value. `value` is set
@@ -54,18 +54,18 @@ enum Within {
 
 /// Rewrites a page chunk by chunk.
 #[derive(Debug, Default)]
-pub(super) struct Links {
-    within: Within,
-    held: Vec<u8>,
+pub(super) struct LinkRewriter {
+    state: TokenizerState,
+    buffer: Vec<u8>,
 }
 
-impl Links {
+impl LinkRewriter {
     /// Processes a chunk. `link` maps each link to its new target.
     pub(super) fn read(&mut self, part: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) {
         for byte in part {
-            self.within = match self.within {
-                Within::Text if *byte == b'<' => self.hold(*byte),
-                Within::Tag { quote, value } => self.tag(*byte, quote, value, link, out),
+            self.state = match self.state {
+                TokenizerState::Text if *byte == b'<' => self.hold(*byte),
+                TokenizerState::Tag { quote, value } => self.tag(*byte, quote, value, link, out),
                 other => {
                     out.push(*byte);
                     other.after(*byte)
@@ -76,12 +76,12 @@ impl Links {
 
     /// Flushes the buffered bytes.
     pub(super) fn end(&mut self, out: &mut Vec<u8>) {
-        out.append(&mut self.held);
+        out.append(&mut self.buffer);
     }
 
-    fn hold(&mut self, byte: u8) -> Within {
-        self.held.push(byte);
-        Within::Tag { quote: None, value: false }
+    fn hold(&mut self, byte: u8) -> TokenizerState {
+        self.buffer.push(byte);
+        TokenizerState::Tag { quote: None, value: false }
     }
 
     fn tag(
@@ -91,39 +91,39 @@ impl Links {
         value: bool,
         link: &impl Fn(&str) -> String,
         out: &mut Vec<u8>,
-    ) -> Within {
-        if self.held.len() == 1 && !(byte.is_ascii_alphabetic() || b"/!?".contains(&byte)) {
+    ) -> TokenizerState {
+        if self.buffer.len() == 1 && !(byte.is_ascii_alphabetic() || b"/!?".contains(&byte)) {
             self.end(out);
             if byte == b'<' {
                 return self.hold(byte);
             }
             out.push(byte);
-            return Within::Text;
+            return TokenizerState::Text;
         }
-        self.held.push(byte);
-        if self.held == b"<!--" {
+        self.buffer.push(byte);
+        if self.buffer == b"<!--" {
             self.end(out);
             // A comment can end immediately: `<!-->`.
-            return Within::Comment(2);
+            return TokenizerState::Comment(2);
         }
-        if self.held.len() > TAG_BYTES_MAX {
+        if self.buffer.len() > TAG_BYTES_MAX {
             self.end(out);
-            return Within::Text;
+            return TokenizerState::Text;
         }
         match quote {
-            Some(open) => Within::Tag { quote: quote.filter(|_| byte != open), value: false },
+            Some(open) => TokenizerState::Tag { quote: quote.filter(|_| byte != open), value: false },
             None if byte == b'>' => {
-                let name = rewrite(&self.held, link, out);
-                self.held.clear();
-                name.map_or(Within::Text, |name| Within::Element(name, 0))
+                let name = rewrite(&self.buffer, link, out);
+                self.buffer.clear();
+                name.map_or(TokenizerState::Text, |name| TokenizerState::Element(name, 0))
             }
-            None if value && matches!(byte, b'"' | b'\'') => Within::Tag { quote: Some(byte), value: false },
-            None => Within::Tag { quote, value: byte == b'=' || (value && byte.is_ascii_whitespace()) },
+            None if value && matches!(byte, b'"' | b'\'') => TokenizerState::Tag { quote: Some(byte), value: false },
+            None => TokenizerState::Tag { quote, value: byte == b'=' || (value && byte.is_ascii_whitespace()) },
         }
     }
 }
 
-impl Within {
+impl TokenizerState {
     /// Returns the state after a byte outside a tag.
     fn after(self, byte: u8) -> Self {
         match (self, byte) {
@@ -131,8 +131,8 @@ impl Within {
             (Self::Comment(2..), b'>') => Self::Text,
             (Self::Comment(_), _) => Self::Comment(0),
             (Self::Element(name, seen), _) => {
-                let wanted = b"</".iter().chain(name.as_bytes()).nth(seen);
-                match wanted == Some(&byte.to_ascii_lowercase()) {
+                let expected = b"</".iter().chain(name.as_bytes()).nth(seen);
+                match expected == Some(&byte.to_ascii_lowercase()) {
                     true if seen + 1 == name.len() + 2 => Self::Text,
                     true => Self::Element(name, seen + 1),
                     false => Self::Element(name, usize::from(byte == b'<')),
@@ -159,7 +159,7 @@ fn rewrite(tag: &[u8], link: &impl Fn(&str) -> String, out: &mut Vec<u8>) -> Opt
         }
     }
     out.extend_from_slice(&tag[passed..]);
-    TEXTS.iter().find(|element| **element == name).copied()
+    RAW_TEXT_ELEMENTS.iter().find(|element| **element == name).copied()
 }
 
 type Range = std::ops::Range<usize>;
@@ -195,7 +195,7 @@ mod tests {
 
     fn check(page: &str, expect: &str) {
         for size in [1, 5, page.len()] {
-            let (mut links, mut out) = (Links::default(), Vec::new());
+            let (mut links, mut out) = (LinkRewriter::default(), Vec::new());
             page.as_bytes().chunks(size).for_each(|part| links.read(part, &|to| format!("^{to}"), &mut out));
             links.end(&mut out);
             assert_eq!(String::from_utf8(out).unwrap(), expect, "{page} in parts of {size}");
@@ -221,8 +221,8 @@ mod tests {
 
     #[test]
     fn unterminated_tag_is_not_buffered_indefinitely() {
-        let (mut links, mut out) = (Links::default(), Vec::new());
+        let (mut links, mut out) = (LinkRewriter::default(), Vec::new());
         links.read(&[b"<a ".as_slice(), &vec![b'x'; 2 * TAG_BYTES_MAX]].concat(), &|to| to.to_owned(), &mut out);
-        assert_eq!((links.held.len(), out.len()), (0, 3 + 2 * TAG_BYTES_MAX));
+        assert_eq!((links.buffer.len(), out.len()), (0, 3 + 2 * TAG_BYTES_MAX));
     }
 }

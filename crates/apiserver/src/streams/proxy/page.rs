@@ -6,18 +6,16 @@
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use flate2::{
-    Compression,
-    write::{DeflateDecoder, DeflateEncoder, GzEncoder, MultiGzDecoder},
-};
+use flate2::Compression;
+use flate2::write::{DeflateDecoder, DeflateEncoder, GzEncoder, MultiGzDecoder};
 use futures::{StreamExt, stream};
 use http::{HeaderMap, header};
 
-use super::links::Links;
+use super::links::LinkRewriter;
 use crate::http::body::ReplyBody;
 
 /// Compressed bytes to process at a time. They expand by a factor of at most 1,000.
-const TURN_BYTES: usize = 1 << 10;
+const STEP_BYTES: usize = 1 << 10;
 
 /// Rewrites the links of an HTML response. `link` maps each link to its new target.
 pub(super) fn rewrite(
@@ -38,18 +36,18 @@ pub(super) fn rewrite(
         _ => return ReplyBody::Relayed(parts),
     };
     headers.remove(header::CONTENT_LENGTH);
-    let page = Page { links: Links::default(), link, coding };
+    let page = Page { links: LinkRewriter::default(), link, coding };
     let rewritten = stream::unfold((parts, Some(page)), |(mut parts, page)| async move {
         let mut page = page?;
         loop {
-            let (said, ended) = match parts.next().await {
+            let (output, ended) = match parts.next().await {
                 Some(Ok(part)) => (page.part(&part), false),
                 Some(Err(error)) => (Err(error), true),
                 None => (page.end(), true),
             };
-            let ended = ended || said.is_err();
-            if ended || said.as_ref().is_ok_and(|said| !said.is_empty()) {
-                return Some((said, (parts, (!ended).then_some(page))));
+            let ended = ended || output.is_err();
+            if ended || output.as_ref().is_ok_and(|output| !output.is_empty()) {
+                return Some((output, (parts, (!ended).then_some(page))));
             }
         }
     });
@@ -61,7 +59,7 @@ const LEVEL: Compression = Compression::fast();
 
 /// The state of a page that is being rewritten.
 struct Page<L> {
-    links: Links,
+    links: LinkRewriter,
     link: L,
     coding: Option<Coding>,
 }
@@ -73,7 +71,7 @@ impl<L: Fn(&str) -> String> Page<L> {
             self.links.read(part, &self.link, &mut out);
             return Ok(out.into());
         };
-        for some in part.chunks(TURN_BYTES) {
+        for some in part.chunks(STEP_BYTES) {
             coding.unpack.write_all(some)?;
             self.links.read(&coding.unpack.take(), &self.link, &mut out);
             coding.pack.write_all(&out)?;

@@ -10,14 +10,14 @@ const IN_NAMESPACE: &str = "namespaces";
 
 /// A request path, split into the API's part and the backend's part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct ProxyPath {
     /// The path through `proxy`, without a trailing slash.
     pub(super) prefix: String,
     /// The backend's path: empty, or normalized and absolute.
     pub(super) rest: String,
 }
 
-impl Place {
+impl ProxyPath {
     /// Splits a raw request path.
     pub(super) fn of(path: &str) -> Self {
         let (mut prefix, mut rest) = (String::new(), path);
@@ -39,15 +39,15 @@ impl Place {
     }
 
     /// Returns the full path as the client sees it.
-    pub(super) fn whole(&self) -> String {
+    pub(super) fn full_path(&self) -> String {
         format!("{}{}", self.prefix, self.rest)
     }
 
     /// Rewrites a redirect to the pod itself so that it goes through the proxy. `pod` is the pod's authority, and
     /// `client_host` is the host that the client used.
-    pub(super) fn location(&self, to: &str, pod: &str, asked: &str) -> String {
+    pub(super) fn location(&self, to: &str, pod: &str, client_host: &str) -> String {
         let (host, from_root) = split_host(to);
-        let elsewhere = host.is_some_and(|host| host != pod && host != asked);
+        let elsewhere = host.is_some_and(|host| host != pod && host != client_host);
         if elsewhere || !from_root.starts_with('/') {
             return to.to_owned();
         }
@@ -73,19 +73,19 @@ fn split_host(url: &str) -> (Option<&str>, &str) {
 /// Removes empty segments and resolves `.` and `..`, even if percent-encoded, without going above the root. Keeps a
 /// trailing slash.
 fn clean(path: &str) -> String {
-    let mut kept: Vec<&str> = Vec::new();
+    let mut segments: Vec<&str> = Vec::new();
     for segment in path.split('/') {
         match segment.to_ascii_lowercase().replace("%2e", ".").as_str() {
             "" | "." => {}
-            ".." => _ = kept.pop(),
-            _ => kept.push(segment),
+            ".." => _ = segments.pop(),
+            _ => segments.push(segment),
         }
     }
     if path.is_empty() {
         return String::new();
     }
-    let slash = if path.ends_with('/') && !kept.is_empty() { "/" } else { "" };
-    format!("/{}{slash}", kept.join("/"))
+    let slash = if path.ends_with('/') && !segments.is_empty() { "/" } else { "" };
+    format!("/{}{slash}", segments.join("/"))
 }
 
 #[cfg(test)]
@@ -94,18 +94,18 @@ mod tests {
 
     const PREFIX: &str = "/api/v1/namespaces/a/pods/b:80/proxy";
 
-    fn place(rest: &str) -> Place {
-        Place::of(&format!("{PREFIX}{rest}"))
+    fn proxy_path(rest: &str) -> ProxyPath {
+        ProxyPath::of(&format!("{PREFIX}{rest}"))
     }
 
     #[test]
     fn normalizes_backend_path_within_root() {
         let check = |rest: &str, expect: &str| {
-            let found = place(rest);
+            let found = proxy_path(rest);
             assert_eq!((found.prefix.as_str(), found.rest.as_str()), (PREFIX, expect), "{rest}");
         };
         check("", "");
-        let of_node = Place::of("/api/v1/nodes/n/proxy/metrics/cadvisor");
+        let of_node = ProxyPath::of("/api/v1/nodes/n/proxy/metrics/cadvisor");
         assert_eq!((of_node.prefix.as_str(), of_node.rest.as_str()), ("/api/v1/nodes/n/proxy", "/metrics/cadvisor"));
         check("/", "/");
         check("/x/y", "/x/y");
@@ -114,13 +114,13 @@ mod tests {
         check("/x/%2e%2E/y/./z", "/y/z");
         check("/x/..", "/");
         check("/a%2Fb/%20", "/a%2Fb/%20");
-        assert_eq!(Place::of("//api//v1/namespaces/a//pods/b:80/proxy/x").whole(), format!("{PREFIX}/x"));
+        assert_eq!(ProxyPath::of("//api//v1/namespaces/a//pods/b:80/proxy/x").full_path(), format!("{PREFIX}/x"));
     }
 
     #[test]
     fn forwards_query() {
         let check = |rest: &str, query: Option<&str>, expect: &str| {
-            assert_eq!(place(rest).target(query).map(|uri| uri.to_string()), Ok(expect.to_owned()));
+            assert_eq!(proxy_path(rest).target(query).map(|uri| uri.to_string()), Ok(expect.to_owned()));
         };
         check("", Some("a=%20&b"), "/?a=%20&b");
         check("/x", None, "/x");
@@ -130,7 +130,11 @@ mod tests {
     #[test]
     fn rewrites_redirects_to_the_pod() {
         let check = |to: &str, expect: &str| {
-            assert_eq!(place("/x").location(to, "10.42.0.5:80", "localhost:8001"), expect.replace('^', PREFIX), "{to}");
+            assert_eq!(
+                proxy_path("/x").location(to, "10.42.0.5:80", "localhost:8001"),
+                expect.replace('^', PREFIX),
+                "{to}"
+            );
         };
         check("/login?to=/x#top", "^/login?to=/x#top");
         check("/", "^/");

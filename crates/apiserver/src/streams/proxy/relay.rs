@@ -1,44 +1,41 @@
 //! Relays a backend's response body or upgraded connection to the client.
 
-use std::{io, sync::Arc};
+use std::io;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
 use http::Response;
 use http_body_util::BodyExt;
-use hyper::{
-    body::{Body, Incoming},
-    upgrade::OnUpgrade,
-};
+use hyper::body::{Body, Incoming};
+use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
-use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
-    time::timeout,
-};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::time::timeout;
 use tracing::debug;
 
-use super::Kept;
-use crate::{
-    credentials::client_certificates::Lease,
-    http::body::ReplyBody,
-    streams::{IDLE_TIMEOUT, session::Idle},
-};
+use super::ConnectionGuard;
+use crate::credentials::client_certificates::RequestLifetime;
+use crate::http::body::ReplyBody;
+use crate::streams::IDLE_TIMEOUT;
+use crate::streams::session::Idle;
 
 /// Read buffer size.
 const READ_BYTES: usize = 32 << 10;
 
 /// Streams the backend's response body.
-pub(crate) fn body(lease: Lease, mut response: Response<Incoming>) -> ReplyBody {
-    let kept = response.extensions_mut().remove::<Arc<Kept>>();
+pub(crate) fn body(lifetime: RequestLifetime, mut response: Response<Incoming>) -> ReplyBody {
+    let guard = response.extensions_mut().remove::<Arc<ConnectionGuard>>();
     let body = response.into_body();
     if body.is_end_stream() {
         return ReplyBody::from(Vec::new());
     }
-    let state = Some((body, lease.ended().boxed(), kept));
+    let state = Some((body, lifetime.ended().boxed(), guard));
     let parts = stream::unfold(state, |state| async move {
-        let (mut body, mut ended, kept) = state?;
+        let (mut body, mut ended, guard) = state?;
         match next(&mut body, &mut ended).await {
-            Ok(part) => part.map(|part| (Ok(part), Some((body, ended, kept)))),
+            Ok(part) => part.map(|part| (Ok(part), Some((body, ended, guard)))),
             Err(error) => Some((Err(error), None)),
         }
     });
@@ -64,35 +61,40 @@ async fn next(body: &mut Incoming, ended: &mut BoxFuture<'static, ()>) -> io::Re
 }
 
 /// Joins the client's and the backend's connections once both are upgraded.
-pub(crate) fn join(lease: Lease, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
-    let kept = response.extensions_mut().remove::<Arc<Kept>>();
+pub(crate) fn join(lifetime: RequestLifetime, client: OnUpgrade, mut response: Response<Incoming>) -> ReplyBody {
+    let guard = response.extensions_mut().remove::<Arc<ConnectionGuard>>();
     let pod = hyper::upgrade::on(response);
     tokio::spawn(async move {
-        let _kept = kept;
+        let _guard = guard;
         let joined = async {
             let (client, pod) = tokio::try_join!(client, pod).map_err(io::Error::other)?;
-            both_ways(TokioIo::new(client), TokioIo::new(pod)).await
+            copy_both_ways(TokioIo::new(client), TokioIo::new(pod)).await
         };
         tokio::select! {
             ended = joined => drop(ended.inspect_err(|error| debug!(%error, "upgraded connection failed"))),
-            () = lease.ended() => {}
+            () = lifetime.ended() => {}
         }
     });
     ReplyBody::from(Vec::new())
 }
 
 /// Copies in both directions until both sides have closed or the connection is idle for too long.
-async fn both_ways(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
+async fn copy_both_ways(one: impl AsyncRead + AsyncWrite, other: impl AsyncRead + AsyncWrite) -> io::Result<()> {
     let ((from_one, to_one), (from_other, to_other)) = (tokio::io::split(one), tokio::io::split(other));
     let idle = Idle::new();
-    let carrying = async { tokio::try_join!(carry(from_one, to_other, &idle), carry(from_other, to_one, &idle)) };
+    let copying =
+        async { tokio::try_join!(copy_one_way(from_one, to_other, &idle), copy_one_way(from_other, to_one, &idle)) };
     tokio::select! {
-        ended = carrying => ended.map(|_| ()),
+        ended = copying => ended.map(|_| ()),
         () = idle.expired() => Err(io::ErrorKind::TimedOut.into()),
     }
 }
 
-async fn carry(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, idle: &Idle) -> io::Result<()> {
+async fn copy_one_way(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    idle: &Idle,
+) -> io::Result<()> {
     let mut buffer = BytesMut::with_capacity(READ_BYTES);
     while from.read_buf(&mut buffer).await? > 0 {
         idle.touch();

@@ -17,7 +17,7 @@ const HEADERS_MAX: usize = 64;
 const UNPACK_BYTES: usize = 4 << 10;
 
 /// The length-prefixed words of the header compression dictionary. `TEXT` follows them (section 2.6.10.1).
-const WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges \
+const DICTIONARY_WORDS: &str = "options head post put delete trace accept accept-charset accept-encoding accept-language accept-ranges \
      age allow authorization cache-control connection content-base content-encoding content-language content-length \
      content-location content-md5 content-range content-type date etag expect expires from host if-match \
      if-modified-since if-none-match if-range if-unmodified-since last-modified location max-forwards pragma \
@@ -75,7 +75,10 @@ pub(super) enum Frame {
 }
 
 /// Reads one frame. Returns `None` when the connection has closed.
-pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpacker) -> io::Result<Option<Frame>> {
+pub(super) async fn read<R: AsyncRead + Unpin>(
+    from: &mut R,
+    unpacker: &mut HeaderDecompressor,
+) -> io::Result<Option<Frame>> {
     let mut head = [0; 8];
     match from.read_exact(&mut head).await {
         Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(None),
@@ -119,7 +122,7 @@ pub(super) async fn read<R: AsyncRead + Unpin>(from: &mut R, unpacker: &mut Unpa
 }
 
 /// Encodes a frame into its header and its data.
-pub(super) fn encode(frame: Frame, packer: &mut Packer) -> io::Result<(Bytes, Bytes)> {
+pub(super) fn encode(frame: Frame, packer: &mut HeaderCompressor) -> io::Result<(Bytes, Bytes)> {
     let control = |kind: u16, flags: u8, body: &[u8]| {
         let mut head = BytesMut::with_capacity(8 + body.len());
         head.put_u16(CONTROL);
@@ -152,9 +155,9 @@ pub(super) fn encode(frame: Frame, packer: &mut Packer) -> io::Result<(Bytes, By
 }
 
 /// Compresses headers. One instance serves a whole connection.
-pub(super) struct Packer(Compress);
+pub(super) struct HeaderCompressor(Compress);
 
-impl Packer {
+impl HeaderCompressor {
     pub(super) fn new() -> io::Result<Self> {
         let mut compress = Compress::new(Compression::fast(), true);
         compress.set_dictionary(&dictionary()).map_err(io::Error::other)?;
@@ -176,15 +179,15 @@ impl Packer {
 }
 
 /// Decompresses headers. One instance serves a whole connection.
-pub(super) struct Unpacker(Decompress);
+pub(super) struct HeaderDecompressor(Decompress);
 
-impl Default for Unpacker {
+impl Default for HeaderDecompressor {
     fn default() -> Self {
         Self(Decompress::new(true))
     }
 }
 
-impl Unpacker {
+impl HeaderDecompressor {
     fn unpack(&mut self, packed: &[u8]) -> io::Result<Vec<u8>> {
         let (mut plain, mut rest) = (Vec::new(), packed);
         loop {
@@ -235,7 +238,7 @@ fn parse(plain: &[u8]) -> io::Result<Headers> {
 
 fn dictionary() -> Vec<u8> {
     let mut dictionary = Vec::new();
-    for word in WORDS.split_whitespace() {
+    for word in DICTIONARY_WORDS.split_whitespace() {
         dictionary.extend_from_slice(&(word.len() as u32).to_be_bytes());
         dictionary.extend_from_slice(word.replace('_', " ").as_bytes());
     }
@@ -265,7 +268,7 @@ mod tests {
 
     #[test]
     fn compresses_consecutive_header_blocks() {
-        let (mut packer, mut unpacker) = (Packer::new().expect("packs"), Unpacker::default());
+        let (mut packer, mut unpacker) = (HeaderCompressor::new().expect("packs"), HeaderDecompressor::default());
         for count in [0, 1, 3, 40] {
             let headers: Headers = (0..count).map(|n| (format!("name-{n}"), "value".repeat(n))).collect();
             let packed = packer.pack(&headers).expect("packs");
@@ -275,7 +278,7 @@ mod tests {
 
     #[test]
     fn rejects_corrupt_headers() {
-        assert!(Unpacker::default().unpack(b"no zlib").is_err());
+        assert!(HeaderDecompressor::default().unpack(b"no zlib").is_err());
         assert!(parse(&[0, 0, 0]).is_err());
         assert!(parse(&[0, 0, 0, 1, 0, 0, 0, 9, 1]).is_err());
         assert!(parse(&[0xff; 8]).is_err());

@@ -5,21 +5,17 @@
 
 use std::sync::Arc;
 
-use api::{
-    condition,
-    kinds::{
-        pod_disruption_budget::{POD_DISRUPTION_BUDGET as KIND, SYNC_FAILED, condition, selects, set_allowed},
-        read::text,
-        workload::count,
-    },
-    meta,
-    status::{Cause, GroupResource, Status},
-};
+use api::kinds::pod_disruption_budget::{POD_DISRUPTION_BUDGET as KIND, SYNC_FAILED, condition, selects, set_allowed};
+use api::kinds::read::text;
+use api::kinds::workload::count;
+use api::status::{Cause, GroupResource, Status};
+use api::{condition, meta};
 use jiff::Timestamp;
 use serde_json::Value;
 use store::{Op, Record, View};
 
-use crate::{object, status::ApiError};
+use crate::object;
+use crate::status::ApiError;
 
 /// Maximum number of evictions that the controller has not yet observed. More than this means that it is not keeping
 /// up.
@@ -42,7 +38,7 @@ pub(super) enum Verdict {
     /// Nothing, because the pod is not counted.
     Free,
     /// One disruption. Holds the updated budget.
-    Takes(Value),
+    Consumes(Value),
 }
 
 impl Budget {
@@ -80,7 +76,7 @@ impl Budget {
             set_allowed(&mut changed, now);
         }
         changed["status"]["disruptedPods"][meta::name(pod)] = meta::time(now).into();
-        Ok(Verdict::Takes(changed))
+        Ok(Verdict::Consumes(changed))
     }
 
     fn count(&self, field: &str) -> i64 {
@@ -104,16 +100,16 @@ impl Budget {
             _ if disrupted.is_some_and(|pods| pods.len() > MAX_DISRUPTED_PODS) => {
                 Err(self.forbidden("DisruptedPods map too big - too many evictions not confirmed by PDB controller"))
             }
-            0 => Err(violation(0, self.refusal())),
+            0 => Err(violation(0, self.denial_message())),
             _ => Ok(()),
         }
     }
 
-    fn refusal(&self) -> String {
+    fn denial_message(&self) -> String {
         let (name, current, desired) = (self.name(), self.count("currentHealthy"), self.count("desiredHealthy"));
-        let said = |one: &&Value| text(one, "/status") == "False" && !text(one, "/message").is_empty();
-        let told = condition(&self.value).filter(said).map(|one| (text(one, "/reason"), text(one, "/message")));
-        match told {
+        let has_message = |one: &&Value| text(one, "/status") == "False" && !text(one, "/message").is_empty();
+        let cause = condition(&self.value).filter(has_message).map(|one| (text(one, "/reason"), text(one, "/message")));
+        match cause {
             Some((SYNC_FAILED, why)) => format!(
                 "The disruption budget {name} does not allow evicting pods currently because it failed sync: {why}"
             ),

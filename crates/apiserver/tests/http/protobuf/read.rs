@@ -7,7 +7,7 @@ use hyper::body::Incoming;
 use serde_json::Value;
 
 use super::MAPS;
-use crate::wire::{Connection, ask};
+use crate::wire::{Connection, http_request};
 
 /// Returns the length-delimited fields of a message.
 pub(crate) fn fields(mut bytes: &[u8]) -> Vec<(u64, &[u8])> {
@@ -42,11 +42,13 @@ fn varint(bytes: &mut &[u8]) -> u64 {
 }
 
 /// Returns the `apiVersion`, `kind` and message of an envelope.
-pub(crate) fn opened(body: &[u8]) -> (String, String, &[u8]) {
+pub(crate) fn open_envelope(body: &[u8]) -> (String, String, &[u8]) {
     let envelope = fields(body.strip_prefix(b"k8s\0").unwrap());
     let [(1, meta), (2, raw), (3, b""), (4, b"")] = envelope.as_slice() else { panic!("{envelope:?}") };
-    let text = |wanted| fields(meta).iter().find(|(number, _)| *number == wanted).map_or(&b""[..], |(_, text)| text);
-    let text = |wanted| String::from_utf8(text(wanted).to_vec()).unwrap();
+    let text = |field_number| {
+        fields(meta).iter().find(|(number, _)| *number == field_number).map_or(&b""[..], |(_, text)| text)
+    };
+    let text = |field_number| String::from_utf8(text(field_number).to_vec()).unwrap();
     (text(1), text(2), raw)
 }
 
@@ -57,8 +59,8 @@ pub(crate) fn object(api_version: &str, kind: &str, message: &[u8]) -> Value {
 }
 
 /// Returns the items and `metadata` of a list of `kind`.
-pub(crate) fn listed(body: &[u8], kind: &str) -> (Vec<Value>, Value) {
-    let (api_version, list_kind, raw) = opened(body);
+pub(crate) fn decode_list(body: &[u8], kind: &str) -> (Vec<Value>, Value) {
+    let (api_version, list_kind, raw) = open_envelope(body);
     assert_eq!(list_kind, format!("{kind}List"));
     let parts = fields(raw);
     let items = parts.iter().filter(|(number, _)| *number == 2).map(|(_, item)| object(&api_version, kind, item));
@@ -75,22 +77,22 @@ pub(crate) struct Frames {
 
 impl Frames {
     pub(crate) async fn open(connection: &mut Connection, parameters: &str, accept: &str) -> Self {
-        let request = ask(&format!("GET {MAPS}?watch=true&{parameters}")).with("accept", accept);
+        let request = http_request(&format!("GET {MAPS}?watch=true&{parameters}")).with("accept", accept);
         let response = connection.begin(request).await.unwrap();
         assert_eq!(response.status().as_u16(), 200);
         assert_eq!(response.headers()["content-type"], "application/vnd.kubernetes.protobuf;stream=watch");
         Self { body: response.into_body(), read: BytesMut::new() }
     }
 
-    async fn fill(&mut self, wanted: usize) -> Option<Bytes> {
-        while self.read.len() < wanted {
+    async fn fill(&mut self, length: usize) -> Option<Bytes> {
+        while self.read.len() < length {
             let Some(frame) = self.body.frame().await else {
                 assert!(self.read.is_empty(), "the last frame is complete");
                 return None;
             };
             self.read.extend_from_slice(&frame.unwrap().into_data().unwrap());
         }
-        Some(self.read.split_to(wanted).freeze())
+        Some(self.read.split_to(length).freeze())
     }
 
     /// Returns the next event's type and enveloped object, or `None` at the end.

@@ -2,15 +2,13 @@
 
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{is_windows, listed, names},
-};
+use super::helpers::{is_windows, listed, names};
+use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "allowPrivilegeEscalation",
     since: &[(8, test), (25, |pod| if is_windows(pod) { None } else { test(pod) })],
-    instead_of: "",
+    overrides: "",
 };
 
 fn test(pod: &Value) -> Option<Violation> {

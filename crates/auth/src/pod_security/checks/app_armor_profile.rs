@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use api::{gotext::quote, kinds::read::text, meta};
+use api::gotext::quote;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{given, names, plural, quoted, setters},
-};
+use super::helpers::{given, names, plural, quoted, setters};
+use super::{Check, Violation};
 
-pub(super) const CHECK: Check = Check { id: "appArmorProfile", since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: "appArmorProfile", since: &[(0, test)], overrides: "" };
 
 /// The annotation prefix. The container name follows it.
 const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";

@@ -5,16 +5,14 @@ use std::collections::BTreeSet;
 use api::kinds::read::items;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{each, listed, names},
-};
+use super::helpers::{each, listed, names};
+use super::{Check, Violation};
 
 pub(super) const ID: &str = "capabilities_baseline";
 
-pub(super) const CHECK: Check = Check { id: ID, since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: ID, since: &[(0, test)], overrides: "" };
 
-const USUAL: [&str; 13] = [
+const DEFAULT_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
@@ -31,7 +29,7 @@ const USUAL: [&str; 13] = [
 ];
 
 fn test(pod: &Value) -> Option<Violation> {
-    let detail = added(pod, &USUAL)?;
+    let detail = added(pod, &DEFAULT_CAPABILITIES)?;
     Some(Violation { reason: "non-default capabilities", detail })
 }
 

@@ -3,16 +3,14 @@
 use api::kinds::read::items;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    capabilities::{self, added},
-    words::{is_windows, listed, names},
-};
+use super::capabilities::{self, added};
+use super::helpers::{is_windows, listed, names};
+use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "capabilities_restricted",
     since: &[(22, test), (25, |pod| if is_windows(pod) { None } else { test(pod) })],
-    instead_of: capabilities::ID,
+    overrides: capabilities::ID,
 };
 
 fn test(pod: &Value) -> Option<Violation> {

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::{Check, Violation};
 
-pub(super) const CHECK: Check = Check { id: "hostNamespaces", since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: "hostNamespaces", since: &[(0, test)], overrides: "" };
 
 fn test(pod: &Value) -> Option<Violation> {
     let shared =

@@ -3,14 +3,12 @@
 use api::kinds::read::{items, text};
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{given, plural, quoted},
-};
+use super::helpers::{given, plural, quoted};
+use super::{Check, Violation};
 
 pub(super) const ID: &str = "hostPathVolumes";
 
-pub(super) const CHECK: Check = Check { id: ID, since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: ID, since: &[(0, test)], overrides: "" };
 
 fn test(pod: &Value) -> Option<Violation> {
     let bad = items(pod, "/spec/volumes").iter().filter(|volume| given(volume, "/hostPath").is_some());

@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use api::kinds::read::items;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{listed, names, plural},
-};
+use super::helpers::{listed, names, plural};
+use super::{Check, Violation};
 
-pub(super) const CHECK: Check = Check { id: "hostPorts", since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: "hostPorts", since: &[(0, test)], overrides: "" };
 
 fn test(pod: &Value) -> Option<Violation> {
     let mut ports = BTreeSet::new();

@@ -4,19 +4,16 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{each, given, has_own_users, listed, names},
-};
+use super::helpers::{each, given, has_user_namespace, listed, names};
+use super::{Check, Violation};
 
 pub(super) const BASELINE: Check = Check {
     id: "procMount",
-    since: &[(0, test), (35, |pod| if has_own_users(pod) { None } else { test(pod) })],
-    instead_of: "",
+    since: &[(0, test), (35, |pod| if has_user_namespace(pod) { None } else { test(pod) })],
+    overrides: "",
 };
 
-pub(super) const RESTRICTED: Check =
-    Check { id: "procMount_restricted", since: &[(35, test)], instead_of: BASELINE.id };
+pub(super) const RESTRICTED: Check = Check { id: "procMount_restricted", since: &[(35, test)], overrides: BASELINE.id };
 
 fn test(pod: &Value) -> Option<Violation> {
     let mut types = BTreeSet::new();

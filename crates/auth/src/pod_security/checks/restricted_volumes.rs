@@ -5,13 +5,11 @@ use std::collections::BTreeSet;
 use api::kinds::read::{items, text};
 use serde_json::Value;
 
-use super::{
-    Check, Violation, host_path_volumes,
-    words::{each, given, plural, quoted},
-};
+use super::helpers::{each, given, plural, quoted};
+use super::{Check, Violation, host_path_volumes};
 
 pub(super) const CHECK: Check =
-    Check { id: "restrictedVolumes", since: &[(0, test)], instead_of: host_path_volumes::ID };
+    Check { id: "restrictedVolumes", since: &[(0, test)], overrides: host_path_volumes::ID };
 
 const ALLOWED: [&str; 9] = [
     "configMap",

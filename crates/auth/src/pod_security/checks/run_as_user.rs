@@ -2,15 +2,13 @@
 
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{has_own_users, names, setters},
-};
+use super::helpers::{has_user_namespace, names, setters};
+use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "runAsUser",
-    since: &[(23, test), (35, |pod| if has_own_users(pod) { None } else { test(pod) })],
-    instead_of: "",
+    since: &[(23, test), (35, |pod| if has_user_namespace(pod) { None } else { test(pod) })],
+    overrides: "",
 };
 
 fn test(pod: &Value) -> Option<Violation> {

@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use api::kinds::read::text;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{each, given, names, plural, setters},
-};
+use super::helpers::{each, given, names, plural, setters};
+use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "seLinuxOptions",
     since: &[(0, |pod| test(pod, &TYPES[..4])), (31, |pod| test(pod, &TYPES))],
-    instead_of: "",
+    overrides: "",
 };
 
 const TYPES: [&str; 5] = ["", "container_t", "container_init_t", "container_kvm_t", "container_engine_t"];
@@ -23,11 +21,11 @@ fn test(pod: &Value, allowed: &[&str]) -> Option<Violation> {
     let mut bad = |context: Option<&'_ Value>| {
         let Some(options) = context.and_then(|context| given(context, "/seLinuxOptions")) else { return false };
         let own = text(options, "/type");
-        let (strange, has_user, has_role) =
+        let (has_forbidden_type, has_user, has_role) =
             (!allowed.contains(&own), !text(options, "/user").is_empty(), !text(options, "/role").is_empty());
-        types.extend(strange.then(|| own.to_owned()));
+        types.extend(has_forbidden_type.then(|| own.to_owned()));
         (user, role) = (user || has_user, role || has_role);
-        strange || has_user || has_role
+        has_forbidden_type || has_user || has_role
     };
     let by_pod = bad(pod.pointer("/spec/securityContext"));
     let by_containers = names(pod, |container| bad(container.pointer("/securityContext")));

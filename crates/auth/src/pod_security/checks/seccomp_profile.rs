@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use api::{gotext::quote, kinds::read::text, meta};
+use api::gotext::quote;
+use api::kinds::read::text;
+use api::meta;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{containers, given, names, plural, quoted, setters},
-};
+use super::helpers::{containers, given, names, plural, quoted, setters};
+use super::{Check, Violation};
 
 pub(super) const ID: &str = "seccompProfile_baseline";
 
 pub(super) const REASON: &str = "seccompProfile";
 
-pub(super) const CHECK: Check = Check { id: ID, since: &[(0, by_annotations), (19, by_fields)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: ID, since: &[(0, by_annotations), (19, by_fields)], overrides: "" };
 
 const OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
 

@@ -2,16 +2,14 @@
 
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    seccomp_profile::{self, REASON, by_fields, profile},
-    words::{is_windows, listed, names},
-};
+use super::helpers::{is_windows, listed, names};
+use super::seccomp_profile::{self, REASON, by_fields, profile};
+use super::{Check, Violation};
 
 pub(super) const CHECK: Check = Check {
     id: "seccompProfile_restricted",
     since: &[(19, test), (25, |pod| if is_windows(pod) { None } else { test(pod) })],
-    instead_of: seccomp_profile::ID,
+    overrides: seccomp_profile::ID,
 };
 
 fn test(pod: &Value) -> Option<Violation> {
@@ -21,9 +19,9 @@ fn test(pod: &Value) -> Option<Violation> {
     if pod.pointer("/spec/securityContext").and_then(profile).is_some() {
         return None;
     }
-    let silent = names(pod, |container| container.pointer("/securityContext").and_then(profile).is_none());
-    let who = listed(&silent);
+    let unset = names(pod, |container| container.pointer("/securityContext").and_then(profile).is_none());
+    let who = listed(&unset);
     let detail =
         format!(r#"pod or {who} must set securityContext.seccompProfile.type to "RuntimeDefault" or "Localhost""#);
-    (!silent.is_empty()).then_some(Violation { reason: REASON, detail })
+    (!unset.is_empty()).then_some(Violation { reason: REASON, detail })
 }

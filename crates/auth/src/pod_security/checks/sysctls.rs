@@ -13,7 +13,7 @@ pub(super) const CHECK: Check = Check {
         (29, |pod| test(pod, &SAFE[..10])),
         (32, |pod| test(pod, &SAFE)),
     ],
-    instead_of: "",
+    overrides: "",
 };
 
 /// In the order in which upstream added them.

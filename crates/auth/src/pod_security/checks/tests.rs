@@ -45,7 +45,7 @@ fn checks_are_sorted_by_id() {
         assert!(checks.is_sorted_by(|a, b| a.id < b.id), "{:?}", checks.iter().map(|one| one.id).collect::<Vec<_>>());
         assert!(checks.iter().all(|one| one.since.is_sorted_by(|a, b| a.0 < b.0)));
     }
-    let known = |check: &&Check| check.instead_of.is_empty() || BASELINE.iter().any(|one| one.id == check.instead_of);
+    let known = |check: &&Check| check.overrides.is_empty() || BASELINE.iter().any(|one| one.id == check.overrides);
     assert!(RESTRICTED.iter().all(known));
 }
 

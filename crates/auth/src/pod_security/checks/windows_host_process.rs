@@ -3,12 +3,10 @@
 use api::kinds::read::is_true;
 use serde_json::Value;
 
-use super::{
-    Check, Violation,
-    words::{names, setters},
-};
+use super::helpers::{names, setters};
+use super::{Check, Violation};
 
-pub(super) const CHECK: Check = Check { id: "windowsHostProcess", since: &[(0, test)], instead_of: "" };
+pub(super) const CHECK: Check = Check { id: "windowsHostProcess", since: &[(0, test)], overrides: "" };
 
 fn test(pod: &Value) -> Option<Violation> {
     let bad = names(pod, |container| is_true(container, "/securityContext/windowsOptions/hostProcess"));

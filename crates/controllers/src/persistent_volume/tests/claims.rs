@@ -42,12 +42,12 @@ fn pending_claim_reports_reason() {
     check("x", Some(class("a.b/c", "Immediate")), json!({}), &[UPDATE_CLAIM]);
     let selected = json!({ "metadata": { "annotations": { SELECTED_NODE: "n1" } } });
     check("x", Some(class("a.b/c", LATER)), selected, &[UPDATE_CLAIM]);
-    let asked = ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
-    let asked = json!({ "metadata": { "annotations": { asked[0]: "a.b/c", asked[1]: "a.b/c" } } });
+    let requested = ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
+    let requested = json!({ "metadata": { "annotations": { requested[0]: "a.b/c", requested[1]: "a.b/c" } } });
     let outside = "event ExternalProvisioning: Waiting for a volume to be created either by the external provisioner 'a.b/c' or \
                    manually by the system administrator. If volume creation is delayed, please verify that the provisioner is \
                    running and correctly registered.";
-    check("x", Some(class("a.b/c", "Immediate")), asked, &[outside]);
+    check("x", Some(class("a.b/c", "Immediate")), requested, &[outside]);
     check("x", None, json!({ "status": { "phase": null } }), &[CLAIM_STATUS, gone]);
     let volume = json!({ "name": "v", "persistentVolumeClaim": { "claimName": C } });
     let world = World::default().claimed(claim("x".into(), json!({}))).class("x", class("a.b/c", LATER));
@@ -92,7 +92,7 @@ fn bound_claim_stays_bound_or_is_lost() {
     check_claim(&world(with(bound("v"), is(json!({}))), taken("u-c", json!({}))), &[]);
     check_claim(&world(bound("v"), volume("1Gi", json!({}))), &[UPDATE_VOLUME]);
     let lost = |why: &str| [CLAIM_STATUS.to_owned(), format!("event {why}")];
-    let check = |world: &World, why: &str| assert_eq!(world.told(&CONTROLLER, &of_claim()), lost(why));
+    let check = |world: &World, why: &str| assert_eq!(world.planned(&CONTROLLER, &of_claim()), lost(why));
     let gone = "ClaimLost: Bound claim has lost its PersistentVolume. Data on the volume is lost!";
     check(&World::default().claimed(bound("v")), gone);
     let unsaid = "ClaimLost: Bound claim has lost reference to PersistentVolume. Data on the volume is lost!";

@@ -1,35 +1,35 @@
 //! Preflight checks of kernel features and of this process's privileges.
 
-use super::look::version;
-use super::{Host, Row};
+use super::inspect::version;
+use super::{Check, Host};
 use crate::check::{Verdict, fail, ok, warn};
 
 /// The oldest tested kernel, which is that of Debian 11.
 const KERNEL_OLDEST: (u64, u64) = (5, 10);
 
 /// Recommended minimum of inotify instances per user. All pods share them.
-const INOTIFY_WANTED: u64 = 256;
+const INOTIFY_RECOMMENDED: u64 = 256;
 
 /// The node MTU needed to carry a 1280-byte pod packet with IPv6, UDP and QUIC headers. Below it, non-TCP IPv6 traffic
 /// between pods is lost.
-const PACKET_WANTED: u32 = 1366;
+const MTU_RECOMMENDED: u32 = 1366;
 
 /// The minimum MTU that QUIC requires of every path, including IPv6 and UDP headers.
-const PACKET_LEAST: u32 = 1248;
+const MTU_MIN: u32 = 1248;
 
 /// The checks, in output order.
-pub(super) const ROWS: &[Row<Host>] = &[
-    Row { name: "user", judge: user },
-    Row { name: "kernel", judge: kernel },
-    Row { name: "control groups", judge: control_groups },
-    Row { name: "packet filter", judge: filter },
-    Row { name: "tun", judge: tun },
-    Row { name: "overlay", judge: overlay },
-    Row { name: "capabilities", judge: capabilities },
-    Row { name: "inotify", judge: inotify },
-    Row { name: "firewall", judge: |host| host.firewall.as_ref()?.judge() },
-    Row { name: "forwarding", judge: forwarding },
-    Row { name: "mtu", judge: mtu },
+pub(super) const CHECKS: &[Check<Host>] = &[
+    Check { name: "user", evaluate: user },
+    Check { name: "kernel", evaluate: kernel },
+    Check { name: "control groups", evaluate: cgroups },
+    Check { name: "packet filter", evaluate: filter },
+    Check { name: "tun", evaluate: tun },
+    Check { name: "overlay", evaluate: overlay },
+    Check { name: "capabilities", evaluate: capabilities },
+    Check { name: "inotify", evaluate: inotify },
+    Check { name: "firewall", evaluate: |host| host.firewall.as_ref()?.evaluate() },
+    Check { name: "forwarding", evaluate: forwarding },
+    Check { name: "mtu", evaluate: mtu },
 ];
 
 fn user(host: &Host) -> Option<Verdict> {
@@ -47,19 +47,19 @@ fn kernel(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn control_groups(host: &Host) -> Option<Verdict> {
+fn cgroups(host: &Host) -> Option<Verdict> {
     if !host.runs_pods {
         return None;
     }
-    let words = host.controllers.iter().map(|(name, version)| match version {
+    let descriptions = host.controllers.iter().map(|(name, version)| match version {
         Some(version) => format!("{name} v{version}"),
         None => format!("no {name}"),
     });
-    let figure = words.collect::<Vec<_>>().join(", ");
+    let message = descriptions.collect::<Vec<_>>().join(", ");
     match host.controllers.iter().all(|(_, version)| version.is_some()) {
-        true => ok(figure),
+        true => ok(message),
         false => fail(
-            figure,
+            message,
             "pod resource limits need these cgroup controllers: mount -t cgroup2 none /sys/fs/cgroup, or boot \
              with cgroup_enable=memory swapaccount=1",
         ),
@@ -71,7 +71,8 @@ fn filter(host: &Host) -> Option<Verdict> {
         _ if !host.runs_pods => None,
         Ok(()) => ok(host.program("nft").unwrap_or("nft")),
         Err(why) => {
-            let remedy = "Services need nftables: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
+            let remedy =
+                "Services need nftables: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
             fail(why.clone(), if host.root { remedy } else { "run this check again as root" })
         }
     }
@@ -111,11 +112,11 @@ fn capabilities(host: &Host) -> Option<Verdict> {
 }
 
 fn inotify(host: &Host) -> Option<Verdict> {
-    let figure = format!("{} instances per user", host.inotify);
-    match host.inotify >= INOTIFY_WANTED {
+    let message = format!("{} instances per user", host.inotify);
+    match host.inotify >= INOTIFY_RECOMMENDED {
         _ if !host.runs_pods => None,
-        true => ok(figure),
-        false => warn(figure, "all pods share this limit: sysctl -w fs.inotify.max_user_instances=8192"),
+        true => ok(message),
+        false => warn(message, "all pods share this limit: sysctl -w fs.inotify.max_user_instances=8192"),
     }
 }
 
@@ -135,12 +136,13 @@ fn mtu(host: &Host) -> Option<Verdict> {
     let Some((device, mtu)) = host.device.as_ref() else {
         return warn("no default route", "set the address that other nodes can reach with --advertise IP");
     };
-    let figure = format!("{device} has an MTU of {mtu}");
-    let remedy = format!("pod traffic needs an MTU of at least {PACKET_WANTED} between nodes: ip link set {device} mtu 1500");
+    let message = format!("{device} has an MTU of {mtu}");
+    let remedy =
+        format!("pod traffic needs an MTU of at least {MTU_RECOMMENDED} between nodes: ip link set {device} mtu 1500");
     match *mtu {
-        PACKET_WANTED.. => ok(figure),
-        _ if !host.runs_pods => ok(figure),
-        PACKET_LEAST.. => warn(figure, remedy),
-        _ => fail(figure, remedy),
+        MTU_RECOMMENDED.. => ok(message),
+        _ if !host.runs_pods => ok(message),
+        MTU_MIN.. => warn(message, remedy),
+        _ => fail(message, remedy),
     }
 }

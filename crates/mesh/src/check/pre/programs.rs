@@ -1,15 +1,15 @@
 //! Preflight checks of containerd and runc.
 
-use super::look::version;
-use super::{Host, Row};
+use super::inspect::version;
+use super::{Check, Host};
 use crate::check::{Verdict, fail, ok};
 
 /// The oldest supported containerd version.
 const CONTAINERD_OLDEST: (u64, u64) = (1, 6);
 
 /// The checks, in output order.
-pub(super) const ROWS: &[Row<Host>] =
-    &[Row { name: "containerd", judge: containerd }, Row { name: "runc", judge: runc }];
+pub(super) const CHECKS: &[Check<Host>] =
+    &[Check { name: "containerd", evaluate: containerd }, Check { name: "runc", evaluate: runc }];
 
 fn containerd(host: &Host) -> Option<Verdict> {
     if !host.runs_pods {
@@ -35,9 +35,6 @@ fn runc(host: &Host) -> Option<Verdict> {
     match host.program("runc") {
         _ if !host.runs_pods => None,
         Some(text) => ok(text),
-        None => fail(
-            "not installed",
-            "apt-get install -y runc (crun does not support hybrid cgroup v1 and v2 setups)",
-        ),
+        None => fail("not installed", "apt-get install -y runc (crun does not support hybrid cgroup v1 and v2 setups)"),
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::check::State;
 
 /// Returns a host that passes every check.
-fn well() -> Host {
+fn healthy() -> Host {
     Host {
         runs_pods: true,
         root: true,
@@ -42,11 +42,11 @@ fn well() -> Host {
 
 /// Asserts which checks warn or fail after `change`, and a part of each suggested fix.
 fn check(change: impl FnOnce(&mut Host), expect: &[(&str, State, &str)]) {
-    let mut host = well();
+    let mut host = healthy();
     change(&mut host);
     let found: Vec<_> = all(&host).into_iter().filter(|one| one.verdict.state != State::Ok).collect();
-    let told: Vec<_> = found.iter().map(|one| (one.name, one.verdict.state)).collect();
-    assert_eq!(told, expect.iter().map(|(name, state, _)| (*name, *state)).collect::<Vec<_>>());
+    let states: Vec<_> = found.iter().map(|one| (one.name, one.verdict.state)).collect();
+    assert_eq!(states, expect.iter().map(|(name, state, _)| (*name, *state)).collect::<Vec<_>>());
     for (finding, (_, _, remedy)) in found.iter().zip(expect) {
         assert!(finding.verdict.remedy.contains(remedy), "{finding:?}");
     }
@@ -118,7 +118,7 @@ fn node_without_pods_needs_neither_root_nor_runtime() {
 
 #[test]
 fn inspects_this_machine() {
-    let found = before(&Config { data_dir: "/none/such".into(), ..Config::default() });
+    let found = run(&Config { data_dir: "/none/such".into(), ..Config::default() });
     assert!(found.len() >= 15, "{found:?}");
     for finding in found {
         assert_eq!(finding.verdict.remedy.is_empty(), finding.verdict.state == State::Ok, "{finding:?}");

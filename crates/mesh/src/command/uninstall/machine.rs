@@ -7,14 +7,14 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 
-use super::account::Account;
+use super::report::UninstallReport;
 
 /// The data directory that the units use.
 const DATA_DIR: &str = "/var/lib/mesh";
 
 /// The units. A manual installation copies them to `/etc/systemd/system`; packages install theirs elsewhere.
 const UNITS: [&str; 2] = ["mesh.service", "mesh-dataplane.service"];
-const FOLDER: &str = "/etc/systemd/system";
+const DIR: &str = "/etc/systemd/system";
 
 /// The path of the binary when it was installed from a package.
 const PACKAGED: &str = "/usr/bin/mesh";
@@ -26,23 +26,23 @@ const PURGING: &str = "/var/lib/mesh-nodes";
 const DPKG: &str = "/var/lib/dpkg/info/mesh.list";
 
 /// Stops and disables the units.
-pub(super) fn stop_units(data_dir: &Path, account: &mut Account) -> Result<()> {
+pub(super) fn stop_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
     for unit in known_units(data_dir) {
         let ended = Command::new("systemctl").args(["disable", "--quiet", "--now", unit]).status();
         ensure!(ended.context("cannot run systemctl")?.success(), "systemctl disable --now {unit} failed");
-        account.note(format!("stopped {unit}"));
+        report.note(format!("stopped {unit}"));
     }
     Ok(())
 }
 
 /// Removes the units of a manual installation.
-pub(super) fn remove_units(data_dir: &Path, account: &mut Account) -> Result<()> {
-    stop_units(data_dir, account)?;
+pub(super) fn remove_units(data_dir: &Path, report: &mut UninstallReport) -> Result<()> {
+    stop_units(data_dir, report)?;
     let mut removed = false;
-    for path in UNITS.map(|unit| Path::new(FOLDER).join(unit)) {
+    for path in UNITS.map(|unit| Path::new(DIR).join(unit)) {
         if data_dir == Path::new(DATA_DIR) && path.is_file() {
             fs::remove_file(&path).with_context(|| path.display().to_string())?;
-            account.removed("unit", path.display().to_string());
+            report.removed("unit", path.display().to_string());
             removed = true;
         }
     }
@@ -54,10 +54,10 @@ pub(super) fn remove_units(data_dir: &Path, account: &mut Account) -> Result<()>
 
 /// Returns the units that are enabled or active.
 fn known_units(data_dir: &Path) -> Vec<&'static str> {
-    let is = |unit: &str, question: &str| {
+    let is = |unit: &str, verb: &str| {
         // systemctl prints an error for units that do not exist.
-        let asked = Command::new("systemctl").args([question, "--quiet", unit]).stderr(Stdio::null()).status();
-        asked.is_ok_and(|status| status.success())
+        let outcome = Command::new("systemctl").args([verb, "--quiet", unit]).stderr(Stdio::null()).status();
+        outcome.is_ok_and(|status| status.success())
     };
     let ours = data_dir == Path::new(DATA_DIR) && has_systemd();
     UNITS.into_iter().filter(|unit| ours && (is(unit, "is-enabled") || is(unit, "is-active"))).collect()
@@ -69,7 +69,7 @@ fn has_systemd() -> bool {
 
 /// Describes what is left to remove by hand, including this binary. Returns `None` during a package purge, which
 /// removes the rest.
-pub(super) fn what_stays() -> Option<String> {
+pub(super) fn leftovers_note() -> Option<String> {
     let program = std::env::current_exe().unwrap_or_default();
     if program.starts_with(PURGING) {
         return None;

@@ -9,24 +9,24 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use actors::{Config, Entrance};
+use actors::{Config, StartMode};
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::admin::{Request, client, status::Status};
+use super::welcome::{MemberOrigin, Welcome};
+use crate::admin::status::Status;
+use crate::admin::{Request, client};
 use crate::cli::NodeArgs;
 use crate::text::Output;
-
-use super::welcome::{Came, Welcome};
 
 /// The systemd unit.
 const UNIT: &str = "mesh.service";
 
 /// The file that passes the join parameters to the service. Only root can read it, and a reboot removes it.
-const INVITATION: &str = "/run/mesh-join.json";
+const JOIN_FILE: &str = "/run/mesh-join.json";
 
 /// How long the node may take to start. A busy cluster can keep a joining node waiting for a minute.
-const PATIENCE: Duration = Duration::from_secs(90);
+const START_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The lifetime of the join token printed for a new cluster: the default of one day.
 const TOKEN_SECONDS: i64 = 86_400;
@@ -39,12 +39,12 @@ const FLAGS: &str = "NODE_FLAGS=";
 
 /// Checks that the unit exists and writes the flags for it. Runs before anything is started.
 fn prepare(args: &NodeArgs) -> Result<()> {
-    let usual = Config::default().data_dir;
-    let elsewhere = args.data_dir.as_ref().is_some_and(|folder| *folder != usual);
-    ensure!(!elsewhere, "--service always uses the data directory {}: omit --data-dir", usual.display());
-    let known = Command::new("systemctl").args(["cat", "mesh.service"]).output();
+    let default_dir = Config::default().data_dir;
+    let elsewhere = args.data_dir.as_ref().is_some_and(|dir| *dir != default_dir);
+    ensure!(!elsewhere, "--service always uses the data directory {}: omit --data-dir", default_dir.display());
+    let output = Command::new("systemctl").args(["cat", "mesh.service"]).output();
     ensure!(
-        known.is_ok_and(|known| known.status.success()),
+        output.is_ok_and(|output| output.status.success()),
         "--service needs mesh.service, which is not installed; the packages provide it (see \
          docs/install/packages.md)"
     );
@@ -61,52 +61,54 @@ fn prepare(args: &NodeArgs) -> Result<()> {
 
 /// The join parameters for the service.
 #[derive(Debug, Serialize, Deserialize)]
-struct Invitation {
+struct JoinParameters {
     addresses: Vec<SocketAddr>,
     token: String,
     replace: bool,
 }
 
 /// Starts the unit, waits for the node, and prints the same message as `mesh up` or `mesh join`.
-pub(super) fn run(entrance: &Entrance, output: Output, args: &NodeArgs) -> Result<()> {
+pub(super) fn run(start_mode: &StartMode, output: Output, args: &NodeArgs) -> Result<()> {
     prepare(args)?;
     let data_dir = Config::default().data_dir;
-    let runtime = super::super::short()?;
+    let runtime = super::super::cli_runtime()?;
     if !is_active() {
-        runtime.block_on(super::alone(&data_dir))?;
+        runtime.block_on(super::ensure_not_running(&data_dir))?;
     }
     let was_member = data_dir.join("member.json").exists();
-    if let Entrance::Join { addresses, token, replace } = entrance {
-        let invitation = Invitation { addresses: addresses.clone(), token: token.to_string(), replace: *replace };
-        let _ = fs::remove_file(INVITATION);
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(INVITATION).context(INVITATION)?;
-        serde_json::to_writer(file, &invitation)?;
+    if let StartMode::Join { addresses, token, replace } = start_mode {
+        let parameters = JoinParameters { addresses: addresses.clone(), token: token.to_string(), replace: *replace };
+        let _ = fs::remove_file(JOIN_FILE);
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(JOIN_FILE).context(JOIN_FILE)?;
+        serde_json::to_writer(file, &parameters)?;
     }
     systemctl(&["enable", "--quiet", "--now", UNIT])?;
     eprintln!("starting {UNIT}; follow its log with: journalctl -fu mesh");
-    let wait = Request::Status { wait_seconds: Some(PATIENCE.as_secs()) };
-    let up = runtime.block_on(client::ask_within::<Status>(&data_dir, &wait, PATIENCE));
-    let _ = fs::remove_file(INVITATION);
+    let wait = Request::Status { wait_seconds: Some(START_TIMEOUT.as_secs()) };
+    let up = runtime.block_on(client::call_when_running::<Status>(&data_dir, &wait, START_TIMEOUT));
+    let _ = fs::remove_file(JOIN_FILE);
     let status = match up {
         Ok(status) => status,
         Err(error) => {
             systemctl(&["disable", "--quiet", "--now", UNIT])?;
-            return Err(error.context("the node failed to start, so the service was stopped and disabled (see journalctl -u mesh)"));
+            return Err(error.context(
+                "the node failed to start, so the service was stopped and disabled (see journalctl -u mesh)",
+            ));
         }
     };
-    let (came, join) = match entrance {
-        Entrance::Up if !was_member => {
+    let (came, join) = match start_mode {
+        StartMode::Up if !was_member => {
             let token = Request::CreateToken { ttl_seconds: TOKEN_SECONDS, once: false };
-            let line: String = runtime.block_on(client::ask(&data_dir, &token))?;
-            (Came::Founded, Some(format!("{line} --service")))
+            let line: String = runtime.block_on(client::call(&data_dir, &token))?;
+            (MemberOrigin::Founded, Some(format!("{line} --service")))
         }
-        Entrance::Up => (Came::Resumed, None),
-        Entrance::Join { .. } if was_member => (Came::Member, None),
-        Entrance::Join { .. } => (Came::Joined, None),
+        StartMode::Up => (MemberOrigin::Resumed, None),
+        StartMode::Join { .. } if was_member => (MemberOrigin::Member, None),
+        StartMode::Join { .. } => (MemberOrigin::Joined, None),
     };
     let end = "The node runs in the background and starts at boot. Check it with `mesh status`.";
     let pods = status.dataplane.is_some();
-    Welcome { name: status.name, came, join, pods, home: String::new(), end }.tell(output)
+    Welcome { name: status.name, came, join, pods, home: String::new(), end }.print(output)
 }
 
 /// Returns whether the service is already running, in which case only its flags can change.
@@ -115,18 +117,18 @@ fn is_active() -> bool {
 }
 
 /// Returns how to start: by joining, if `mesh join --service` left join parameters, and otherwise as `mesh up`.
-pub(super) fn entrance(config: &Config) -> Result<Entrance> {
-    if config.data_dir != Config::default().data_dir || !Path::new(INVITATION).exists() {
-        return Ok(Entrance::Up);
+pub(super) fn start_mode(config: &Config) -> Result<StartMode> {
+    if config.data_dir != Config::default().data_dir || !Path::new(JOIN_FILE).exists() {
+        return Ok(StartMode::Up);
     }
-    let invitation: Invitation = serde_json::from_slice(&fs::read(INVITATION)?).context(INVITATION)?;
-    let token = invitation.token.parse()?;
-    Ok(Entrance::Join { addresses: invitation.addresses, token, replace: invitation.replace })
+    let parameters: JoinParameters = serde_json::from_slice(&fs::read(JOIN_FILE)?).context(JOIN_FILE)?;
+    let token = parameters.token.parse()?;
+    Ok(StartMode::Join { addresses: parameters.addresses, token, replace: parameters.replace })
 }
 
 fn systemctl(arguments: &[&str]) -> Result<()> {
-    let ended = Command::new("systemctl").args(arguments).status().context("cannot run systemctl")?;
-    ensure!(ended.success(), "systemctl {} failed: see journalctl -u mesh", arguments.join(" "));
+    let status = Command::new("systemctl").args(arguments).status().context("cannot run systemctl")?;
+    ensure!(status.success(), "systemctl {} failed: see journalctl -u mesh", arguments.join(" "));
     Ok(())
 }
 
@@ -184,8 +186,8 @@ mod tests {
 
     #[test]
     fn every_node_flag_is_passed_to_unit() {
-        let known = NodeArgs::augment_args(clap::Command::new("x"));
+        let output = NodeArgs::augment_args(clap::Command::new("x"));
         // `--data-dir` is not passed, because the unit always uses the default.
-        assert_eq!(known.get_arguments().count(), 17, "add the new node flag to `flags` as well");
+        assert_eq!(output.get_arguments().count(), 17, "add the new node flag to `flags` as well");
     }
 }

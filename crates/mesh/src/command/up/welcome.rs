@@ -8,14 +8,14 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::is_journal;
-use crate::command::token::invitation;
+use crate::command::token::join_command_json;
 use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::Output;
 
 /// How the node became a member of its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Came {
+pub(super) enum MemberOrigin {
     /// It created the cluster.
     Founded,
     /// It joined the cluster.
@@ -32,7 +32,7 @@ pub(super) struct Welcome {
     /// The node's name.
     pub(super) name: String,
     /// How the node became a member.
-    pub(super) came: Came,
+    pub(super) came: MemberOrigin,
     /// The `mesh join` command for a new cluster. Omitted if the output goes to the journal.
     #[serde(serialize_with = "parts")]
     pub(super) join: Option<String>,
@@ -47,7 +47,7 @@ pub(super) struct Welcome {
 }
 
 fn parts<S: serde::Serializer>(line: &Option<String>, to: S) -> Result<S::Ok, S::Error> {
-    line.as_deref().map_or(Value::Null, invitation).serialize(to)
+    line.as_deref().map_or(Value::Null, join_command_json).serialize(to)
 }
 
 impl Welcome {
@@ -56,10 +56,12 @@ impl Welcome {
         let context = node.context();
         let address = context.config.addresses().first().map(ToString::to_string).unwrap_or_default();
         let (came, join) = match node.origin() {
-            Origin::Founded(token) => (Came::Founded, Some(format!("mesh join {address} --token {token}"))),
-            Origin::Joined => (Came::Joined, None),
-            Origin::AlreadyMember => (Came::Member, None),
-            Origin::Resumed => (Came::Resumed, None),
+            Origin::Bootstrapped(token) => {
+                (MemberOrigin::Founded, Some(format!("mesh join {address} --token {token}")))
+            }
+            Origin::Joined => (MemberOrigin::Joined, None),
+            Origin::AlreadyMember => (MemberOrigin::Member, None),
+            Origin::Resumed => (MemberOrigin::Resumed, None),
         };
         let pods = context.config.pods;
         Self {
@@ -86,14 +88,14 @@ impl Welcome {
     }
 
     /// Prints the message.
-    pub(super) fn tell(&self, output: Output) -> Result<()> {
-        output.tell(&with_both_names(self, fields::UP)?, self.words())
+    pub(super) fn print(&self, output: Output) -> Result<()> {
+        output.print(&with_both_names(self, fields::UP)?, self.text())
     }
 
-    fn words(&self) -> String {
+    fn text(&self) -> String {
         let Self { name, home, .. } = self;
-        let mut words = match self.came {
-            Came::Founded => {
+        let mut text = match self.came {
+            MemberOrigin::Founded => {
                 let line = self.join.as_deref().unwrap_or("(the command that `mesh token create` prints on this node)");
                 format!(
                     "Node {name} created a cluster. To add a node, run this on another machine:\n\n  \
@@ -101,18 +103,18 @@ impl Welcome {
                      KUBECONFIG=$PWD/kubeconfig"
                 )
             }
-            Came::Joined => format!("Node {name} joined the cluster."),
-            Came::Member => format!("Node {name} is already a member of this cluster; nothing changed."),
-            Came::Resumed => format!("Node {name} restarted as a member of its cluster."),
+            MemberOrigin::Joined => format!("Node {name} joined the cluster."),
+            MemberOrigin::Member => format!("Node {name} is already a member of this cluster; nothing changed."),
+            MemberOrigin::Resumed => format!("Node {name} restarted as a member of its cluster."),
         };
         if !self.pods {
-            words += "\n\nThis node runs no pods (--no-pods), so it appears in `mesh status` but not in `kubectl get \
+            text += "\n\nThis node runs no pods (--no-pods), so it appears in `mesh status` but not in `kubectl get \
              nodes`.";
         }
         if !self.end.is_empty() {
-            words = format!("{words}\n\n{}", self.end);
+            text = format!("{text}\n\n{}", self.end);
         }
-        words
+        text
     }
 }
 
@@ -124,20 +126,20 @@ mod tests {
     fn new_cluster_prints_next_steps_as_text_and_json() {
         let welcome = Welcome {
             name: "n1".into(),
-            came: Came::Founded,
+            came: MemberOrigin::Founded,
             join: Some("mesh join 10.0.0.1:7443 --token T".into()),
             pods: false,
             home: " --data-dir d".into(),
             end: "",
         };
-        let words = welcome.words();
+        let text = welcome.text();
         for part in ["  mesh join 10.0.0.1:7443 --token T\n", "mesh kubeconfig --data-dir d >", "runs no pods"] {
-            assert!(words.contains(part), "{words}");
+            assert!(text.contains(part), "{text}");
         }
-        let told = serde_json::to_value(&welcome).expect("JSON");
-        assert_eq!((&told["came"], &told["join"]["token"]), (&"founded".into(), &"T".into()));
-        assert_eq!(told["join"]["addresses"][0], "10.0.0.1:7443");
+        let json = serde_json::to_value(&welcome).expect("JSON");
+        assert_eq!((&json["came"], &json["join"]["token"]), (&"founded".into(), &"T".into()));
+        assert_eq!(json["join"]["addresses"][0], "10.0.0.1:7443");
         let journal = Welcome { join: None, ..welcome };
-        assert!(journal.words().contains("the command that `mesh token create` prints"));
+        assert!(journal.text().contains("the command that `mesh token create` prints"));
     }
 }

@@ -6,8 +6,8 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn node() -> NodeFacts {
-    NodeFacts {
+fn node() -> DataplaneNode {
+    DataplaneNode {
         id: NodeId(0xab),
         name: "n1".into(),
         zone: "z".into(),
@@ -21,8 +21,8 @@ fn node() -> NodeFacts {
     }
 }
 
-fn peer() -> PeerFacts {
-    PeerFacts {
+fn peer() -> DataplanePeer {
+    DataplanePeer {
         id: NodeId(1),
         name: "n2".into(),
         key: KeyFingerprint([7; 32]),
@@ -33,15 +33,18 @@ fn peer() -> PeerFacts {
 
 #[test]
 fn decodes_v1_commands() {
-    let of = |kind| Order::Object { object: ObjectRef { kind, namespace: "a".into(), name: "b".into() }, json: None };
+    let of = |kind| DataplaneCommand::Object {
+        object: ObjectRef { kind, namespace: "a".into(), name: "b".into() },
+        json: None,
+    };
     let object = ObjectRef { kind: ObjectKind::EndpointSlice, namespace: "a".into(), name: "b".into() };
     for (order, sample) in [
-        (Order::Hello { wire: WIRE, build: "x".into() }, "000001010178"),
-        (Order::Node(node()), NODE_V1),
-        (Order::Peers(vec![peer()]), PEERS_V1),
-        (Order::Begin, "0003"),
-        (Order::Object { object: object.clone(), json: Some(b"{}".to_vec()) }, "00040101610162010 27b7d"),
-        (Order::Object { object, json: None }, "000401016101620 0"),
+        (DataplaneCommand::Hello { wire: WIRE, build: "x".into() }, "000001010178"),
+        (DataplaneCommand::Node(node()), NODE_V1),
+        (DataplaneCommand::Peers(vec![peer()]), PEERS_V1),
+        (DataplaneCommand::Begin, "0003"),
+        (DataplaneCommand::Object { object: object.clone(), json: Some(b"{}".to_vec()) }, "00040101610162010 27b7d"),
+        (DataplaneCommand::Object { object, json: None }, "000401016101620 0"),
         (of(ObjectKind::Pod), "00040201610162 00"),
         (of(ObjectKind::Pools), "00040301610162 00"),
         (of(ObjectKind::Excluded), "00040401610162 00"),
@@ -49,15 +52,15 @@ fn decodes_v1_commands() {
         (of(ObjectKind::PolicyMember), "00040601610162 00"),
         (of(ObjectKind::Route), "00040701610162 00"),
         (of(ObjectKind::Certificate), "00040801610162 00"),
-        (Order::Synced, "0005"),
-        (Order::Observe, "0006"),
-        (Order::Stop { remove: true }, "000701"),
-        (Order::BeginOf(ObjectKind::POLICIES.to_vec()), "0008020506"),
-        (Order::SomePeers(Vec::new()), "000900"),
+        (DataplaneCommand::Synced, "0005"),
+        (DataplaneCommand::Observe, "0006"),
+        (DataplaneCommand::Stop { remove: true }, "000701"),
+        (DataplaneCommand::BeginOf(ObjectKind::POLICIES.to_vec()), "0008020506"),
+        (DataplaneCommand::SomePeers(Vec::new()), "000900"),
     ] {
         let sample = sample.replace(' ', "");
         assert_eq!(hex(&order.clone().encode()), sample, "{order:?}");
-        assert_eq!(Order::decode(&order.clone().encode()).unwrap(), order);
+        assert_eq!(DataplaneCommand::decode(&order.clone().encode()).unwrap(), order);
     }
 }
 
@@ -89,7 +92,7 @@ fn decodes_v1_reports() {
 #[test]
 fn rejects_garbage() {
     for bytes in [&b""[..], b"\x01", b"\x00\x09", b"\x00\x03\x00", b"\x00\x04\x01\xfc\xff\xff\xff\xff"] {
-        assert!(Order::decode(bytes).is_err(), "{bytes:?}");
+        assert!(DataplaneCommand::decode(bytes).is_err(), "{bytes:?}");
         assert!(Report::decode(bytes).is_err(), "{bytes:?}");
     }
 }

@@ -1,17 +1,16 @@
 //! Tests packet loss, reordering, duplication, MTU changes and address changes.
 
-use std::{
-    io::ErrorKind,
-    net::UdpSocket,
-    sync::atomic::AtomicBool,
-    thread::{self, JoinHandle},
-};
+use std::io::ErrorKind;
+use std::net::UdpSocket;
+use std::sync::atomic::AtomicBool;
+use std::thread::{self, JoinHandle};
 
 use arc_swap::ArcSwap;
+use net_cluster::cipher::Kind;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::{flood::Flood, *};
-use net_cluster::cipher::Kind;
+use super::flood::Flood;
+use super::*;
 
 /// One in this many packets is lost, duplicated or delayed. A delayed packet arrives `LATE_BY` packets later.
 const LOST: usize = 97;
@@ -20,13 +19,13 @@ const LATE: usize = 23;
 const LATE_BY: usize = 5;
 
 /// How often a relay checks whether to stop.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether a relay injects faults.
 #[derive(Clone, Copy, PartialEq)]
-enum Carrying {
-    Well,
-    Badly,
+enum LinkQuality {
+    Good,
+    Faulty,
 }
 
 /// A relay in front of a node's port that acts like a NAT router.
@@ -39,26 +38,26 @@ struct Relay {
 
 fn socket(address: &str) -> UdpSocket {
     let socket = UdpSocket::bind(address).unwrap();
-    socket.set_read_timeout(Some(LOOK)).unwrap();
+    socket.set_read_timeout(Some(POLL_INTERVAL)).unwrap();
     socket
 }
 
 /// Forwards datagrams from `receive` to `next` until `ended` is set.
-fn carry(
+fn forward(
     ended: &AtomicBool,
-    carrying: Carrying,
-    mut come: impl FnMut(&mut [u8]) -> io::Result<usize>,
+    quality: LinkQuality,
+    mut receive: impl FnMut(&mut [u8]) -> io::Result<usize>,
     mut next: impl FnMut(&[u8]),
 ) {
     let (mut buffer, mut number, mut late) = (vec![0; 65_535], 0, Vec::new());
     while !ended.load(Ordering::Relaxed) {
-        let length = match come(&mut buffer) {
+        let length = match receive(&mut buffer) {
             Ok(length) => length,
             Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => continue,
             // A port was closed in the meantime.
             Err(_) => continue,
         };
-        if carrying == Carrying::Well {
+        if quality == LinkQuality::Good {
             next(&buffer[..length]);
             continue;
         }
@@ -79,7 +78,7 @@ fn carry(
 
 impl Relay {
     /// Starts a relay on port 7555 in front of `node`.
-    fn start(node: &Node, carrying: Carrying) -> Self {
+    fn start(node: &Node, quality: LinkQuality) -> Self {
         let (own, port) = (format!("192.0.2.{}", node.number), format!("192.0.2.{}:7444", node.number));
         let (front, back) = node.machine.run(|| (socket(&format!("{own}:7555")), socket(&format!("{own}:0"))));
         let (front, back) = (Arc::new(front), Arc::new(ArcSwap::from_pointee(back)));
@@ -87,17 +86,17 @@ impl Relay {
         let ended = Arc::new(AtomicBool::new(false));
         let (there, behind, who, end) = (front.clone(), back.clone(), client.clone(), ended.clone());
         let inward = move || {
-            let come = |buffer: &mut [u8]| {
+            let receive = |buffer: &mut [u8]| {
                 let (length, from) = there.recv_from(buffer)?;
                 who.store(Arc::new(Some(from)));
                 Ok(length)
             };
-            carry(&end, carrying, come, |datagram| drop(behind.load().send_to(datagram, &port)));
+            forward(&end, quality, receive, |datagram| drop(behind.load().send_to(datagram, &port)));
         };
         let (behind, end) = (back.clone(), ended.clone());
         let outward = move || {
-            let come = |buffer: &mut [u8]| behind.load_full().recv(buffer);
-            carry(&end, carrying, come, |datagram| {
+            let receive = |buffer: &mut [u8]| behind.load_full().recv(buffer);
+            forward(&end, quality, receive, |datagram| {
                 if let Some(client) = **client.load() {
                     let _ = front.send_to(datagram, client);
                 }
@@ -120,7 +119,7 @@ impl Drop for Relay {
 }
 
 /// Creates two connected nodes, the second behind a relay.
-fn behind_relay(carrying: Carrying) -> ([Node; 2], Relay) {
+fn behind_relay(quality: LinkQuality) -> ([Node; 2], Relay) {
     let [mut a, mut b] = pair([1414, 1414]);
     let mut behind = b.as_peer();
     behind.addresses = vec!["192.0.2.2:7555".parse().unwrap()];
@@ -130,7 +129,7 @@ fn behind_relay(carrying: Carrying) -> ([Node; 2], Relay) {
     hidden.addresses.clear();
     b.peers.send_replace(vec![hidden]);
     b.start();
-    let relay = Relay::start(&b, carrying);
+    let relay = Relay::start(&b, quality);
     a.start();
     a.await_path(b.id(), PathState::Alive);
     b.await_path(a.id(), PathState::Alive);
@@ -139,7 +138,7 @@ fn behind_relay(carrying: Carrying) -> ([Node; 2], Relay) {
 
 #[test]
 fn survives_lossy_path_and_address_change() {
-    let ([a, b], relay) = behind_relay(Carrying::Badly);
+    let ([a, b], relay) = behind_relay(LinkQuality::Faulty);
     let paths = [a.overlay().paths(), b.overlay().paths()];
     for turn in 0..3 {
         for (from, to) in [(&a, &b), (&b, &a)] {
@@ -156,7 +155,7 @@ fn survives_lossy_path_and_address_change() {
 
 #[test]
 fn reply_reaches_peer_that_just_moved() {
-    let ([a, b], relay) = behind_relay(Carrying::Well);
+    let ([a, b], relay) = behind_relay(LinkQuality::Good);
     for turn in 0..5 {
         relay.rebind(&b);
         // Neither datagram is retried.
@@ -189,7 +188,7 @@ fn packets_for_previous_process_do_not_disable_gro() {
 fn shrinking_mtu_does_not_stall_traffic() {
     let [mut a, mut b] = pair([1414, 1414]);
     // A veth drops oversized packets only if they are not GSO packets.
-    (a.carriage, b.carriage) = (Carriage::Single, Carriage::Single);
+    (a.mode, b.mode) = (TransportMode::Single, TransportMode::Single);
     let [a, b] = started([a, b]);
     // First the far end silently drops large packets, then the local device rejects them, then the MTU is restored.
     for mtus in [[1500, 1300], [1300, 1300], [1500, 1500]] {

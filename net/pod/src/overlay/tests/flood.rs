@@ -1,20 +1,16 @@
 //! Tests that overloaded tunnels drop packets but never stall.
 
-use std::{
-    io,
-    net::UdpSocket,
-    sync::{
-        atomic::AtomicBool,
-        mpsc::{Receiver, RecvTimeoutError, channel},
-    },
-    thread::{self, JoinHandle},
-};
+use std::io;
+use std::net::UdpSocket;
+use std::sync::atomic::AtomicBool;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
+use std::thread::{self, JoinHandle};
 
 use super::*;
 use crate::testing::lab::PACKET_TIMEOUT;
 
 /// Interval for checking whether packets arrive.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection that shares a queue with the flood may lose its SYN several times.
 const OPENS_WITHIN: Duration = Duration::from_secs(10);
@@ -25,7 +21,7 @@ fn bidirectional_flood_does_not_stall_or_kill_paths() {
     let seconds = std::env::var("FLOOD_SECONDS").map_or(2, |seconds| seconds.parse().expect("FLOOD_SECONDS"));
     let [a, b] = connected([1414, 1414]);
     let end = Instant::now() + Duration::from_secs(seconds);
-    bear(&a, &b, || Instant::now() < end);
+    check_under_flood(&a, &b, || Instant::now() < end);
 }
 
 #[test]
@@ -34,12 +30,12 @@ fn flood_with_key_rotation_does_not_stall() {
     let [mut a, mut b] = pair([1414, 1414]);
     (a.packets_per_key, b.packets_per_key) = (PACKETS_PER_KEY, PACKETS_PER_KEY);
     let [a, b] = started([a, b]);
-    bear(&a, &b, || count(&a.overlay().counters().sent) < PACKETS_PER_KEY * 5 / 4);
+    check_under_flood(&a, &b, || count(&a.overlay().counters().sent) < PACKETS_PER_KEY * 5 / 4);
 }
 
 /// Floods both directions while `keep_going` returns true. Checks that transfers succeed, packets never pause for long
 /// and no path is marked dead.
-fn bear(a: &Node, b: &Node, goes_on: impl Fn() -> bool) {
+fn check_under_flood(a: &Node, b: &Node, keep_going: impl Fn() -> bool) {
     let mut paths = [a.overlay().paths(), b.overlay().paths()];
     paths.iter_mut().for_each(Paths::mark_unchanged);
     let _floods = [Flood::start(a, b), Flood::start(b, a)];
@@ -47,8 +43,8 @@ fn bear(a: &Node, b: &Node, goes_on: impl Fn() -> bool) {
     let (transfers, pause) = thread::scope(|scope| {
         let (going, ended) = channel();
         let pause = scope.spawn(move || longest_pause(counters, &ended));
-        let ways = [(a, b), (b, a)].into_iter().cycle().take_while(|_| goes_on());
-        let transfers: io::Result<Vec<Duration>> = ways.map(|(from, to)| transfer(from, to)).collect();
+        let directions = [(a, b), (b, a)].into_iter().cycle().take_while(|_| keep_going());
+        let transfers: io::Result<Vec<Duration>> = directions.map(|(from, to)| transfer(from, to)).collect();
         drop(going);
         (transfers, pause.join().unwrap())
     });
@@ -69,14 +65,14 @@ fn transfer(from: &Node, to: &Node) -> io::Result<Duration> {
 /// excluded.
 fn longest_pause(counters: [&Counters; 2], ended: &Receiver<()>) -> Duration {
     let (mut seen, mut longest) = ([(0, 0); 2], 0);
-    while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
-        for (of, (received, looks)) in counters.iter().zip(&mut seen) {
+    while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        for (of, (received, idle_polls)) in counters.iter().zip(&mut seen) {
             let now = count(&of.received);
-            *looks = if std::mem::replace(received, now) == now { *looks + 1 } else { 0 };
-            longest = longest.max(*looks);
+            *idle_polls = if std::mem::replace(received, now) == now { *idle_polls + 1 } else { 0 };
+            longest = longest.max(*idle_polls);
         }
     }
-    LOOK * longest
+    POLL_INTERVAL * longest
 }
 
 /// Sends unread datagrams as fast as possible until dropped.

@@ -21,8 +21,8 @@ const ERROR: u16 = 2;
 const DONE: u16 = 3;
 
 /// NLM_F_REQUEST | NLM_F_ACK, and NLM_F_REQUEST | NLM_F_DUMP.
-const ASK: u16 = 0x1 | 0x4;
-const ASK_ALL: u16 = 0x1 | 0x300;
+const REQUEST_ACK: u16 = 0x1 | 0x4;
+const REQUEST_DUMP: u16 = 0x1 | 0x300;
 
 /// NLA_F_NESTED, and the mask that strips flags from an attribute's type.
 const NESTED: u16 = 0x8000;
@@ -46,18 +46,18 @@ pub(super) struct Flow {
     /// The original source.
     pub(super) client: SocketAddr,
     /// The original destination.
-    pub(super) asked: SocketAddr,
+    pub(super) original_dst: SocketAddr,
     /// The reply source, which is the endpoint.
-    pub(super) answers: SocketAddr,
+    pub(super) reply_src: SocketAddr,
     /// The reply destination.
-    pub(super) answered: SocketAddr,
+    pub(super) reply_dst: SocketAddr,
     /// The raw original tuple, which identifies the flow.
     pub(super) original: Vec<u8>,
 }
 
 /// One message of a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Said {
+pub(super) enum Reply {
     Flow(Flow),
     Done,
     /// An errno, positive.
@@ -66,7 +66,7 @@ pub(super) enum Said {
 
 /// Builds a request for all flows.
 pub(super) fn dump(sequence: u32) -> Vec<u8> {
-    message(SUBSYSTEM | GET, ASK_ALL, sequence, 0, &[])
+    message(SUBSYSTEM | GET, REQUEST_DUMP, sequence, 0, &[])
 }
 
 /// Builds a request to delete a flow.
@@ -77,7 +77,7 @@ pub(super) fn delete(sequence: u32, flow: &Flow) -> Vec<u8> {
     let mut attribute = [length.to_ne_bytes(), (ORIGINAL | NESTED).to_ne_bytes()].concat();
     attribute.extend(&flow.original);
     attribute.resize(attribute.len().next_multiple_of(4), 0);
-    message(SUBSYSTEM | DELETE, ASK, sequence, family, &attribute)
+    message(SUBSYSTEM | DELETE, REQUEST_ACK, sequence, family, &attribute)
 }
 
 fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) -> Vec<u8> {
@@ -95,8 +95,8 @@ fn message(kind: u16, flags: u16, sequence: u32, family: u8, attributes: &[u8]) 
 }
 
 /// Parses the responses to request `sequence` in a datagram. Skips flows that cannot be parsed.
-pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Said> {
-    let mut said = Vec::new();
+pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Reply> {
+    let mut replies = Vec::new();
     while let Some((length, kind, of)) = header(datagram) {
         let body = &datagram[HEADERS.0..length];
         datagram = &datagram[length.next_multiple_of(4).min(datagram.len())..];
@@ -104,16 +104,16 @@ pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Said> {
             continue;
         }
         match kind {
-            DONE => said.push(Said::Done),
-            ERROR => said.push(match body.first_chunk().map(|code| i32::from_ne_bytes(*code)) {
-                Some(0) => Said::Done,
-                code => Said::Error(code.unwrap_or(-5).saturating_neg()),
+            DONE => replies.push(Reply::Done),
+            ERROR => replies.push(match body.first_chunk().map(|code| i32::from_ne_bytes(*code)) {
+                Some(0) => Reply::Done,
+                code => Reply::Error(code.unwrap_or(-5).saturating_neg()),
             }),
-            kind if kind == SUBSYSTEM => said.extend(body.get(HEADERS.1..).and_then(flow).map(Said::Flow)),
+            kind if kind == SUBSYSTEM => replies.extend(body.get(HEADERS.1..).and_then(flow).map(Reply::Flow)),
             _ => {}
         }
     }
-    said
+    replies
 }
 
 /// Length, type and sequence number of the first message.
@@ -127,9 +127,9 @@ fn header(datagram: &[u8]) -> Option<(usize, u16, u32)> {
 
 fn flow(attributes: &[u8]) -> Option<Flow> {
     let original = attribute(attributes, ORIGINAL)?;
-    let (protocol, client, asked) = tuple(original)?;
-    let (_, answers, answered) = tuple(attribute(attributes, REPLY)?)?;
-    Some(Flow { protocol, client, asked, answers, answered, original: original.to_vec() })
+    let (protocol, client, original_dst) = tuple(original)?;
+    let (_, reply_src, reply_dst) = tuple(attribute(attributes, REPLY)?)?;
+    Some(Flow { protocol, client, original_dst, reply_src, reply_dst, original: original.to_vec() })
 }
 
 /// Protocol, source and destination.
@@ -146,14 +146,14 @@ fn tuple(attributes: &[u8]) -> Option<(u8, SocketAddr, SocketAddr)> {
 }
 
 /// The value of the first attribute of this type.
-fn attribute(mut attributes: &[u8], wanted: u16) -> Option<&[u8]> {
+fn attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
     while let Some([l0, l1, t0, t1]) = attributes.first_chunk::<4>() {
         let length = usize::from(u16::from_ne_bytes([*l0, *l1]));
         if length < 4 {
             return None;
         }
         let value = attributes.get(4..length)?;
-        if u16::from_ne_bytes([*t0, *t1]) & TYPE_MASK == wanted {
+        if u16::from_ne_bytes([*t0, *t1]) & TYPE_MASK == wanted_type {
             return Some(value);
         }
         attributes = attributes.get(length.next_multiple_of(4)..)?;
@@ -172,15 +172,15 @@ mod tests {
         bytes
     }
 
-    fn ends(source: [u8; 4], from: u16, destination: [u8; 4], to: u16) -> Vec<u8> {
+    fn tuple_bytes(source: [u8; 4], from: u16, destination: [u8; 4], to: u16) -> Vec<u8> {
         let ip = [nested(1, &source), nested(2, &destination)].concat();
         let proto = [nested(1, &[17]), nested(2, &from.to_be_bytes()), nested(3, &to.to_be_bytes())].concat();
         [nested(IP | NESTED, &ip), nested(PROTO | NESTED, &proto)].concat()
     }
 
     fn sample() -> (Vec<u8>, Vec<u8>) {
-        let original = ends([10, 42, 0, 9], 4000, [10, 43, 0, 5], 53);
-        let reply = ends([10, 42, 0, 7], 5353, [10, 42, 0, 9], 4000);
+        let original = tuple_bytes([10, 42, 0, 9], 4000, [10, 43, 0, 5], 53);
+        let reply = tuple_bytes([10, 42, 0, 7], 5353, [10, 42, 0, 9], 4000);
         let attributes = [nested(ORIGINAL | NESTED, &original), nested(REPLY | NESTED, &reply)].concat();
         (message(SUBSYSTEM, 2, 7, FAMILY_V4, &attributes), original)
     }
@@ -192,15 +192,15 @@ mod tests {
         let flow = Flow {
             protocol: 17,
             client: "10.42.0.9:4000".parse().unwrap(),
-            asked: "10.43.0.5:53".parse().unwrap(),
-            answers: "10.42.0.7:5353".parse().unwrap(),
-            answered: "10.42.0.9:4000".parse().unwrap(),
+            original_dst: "10.43.0.5:53".parse().unwrap(),
+            reply_src: "10.42.0.7:5353".parse().unwrap(),
+            reply_dst: "10.42.0.9:4000".parse().unwrap(),
             original: original.clone(),
         };
-        assert_eq!(read(&read_all, 7), [Said::Flow(flow.clone()), Said::Done]);
+        assert_eq!(read(&read_all, 7), [Reply::Flow(flow.clone()), Reply::Done]);
         let mut refused = message(ERROR, 0, 7, 0, &[]);
         refused[16..20].copy_from_slice(&(-2i32).to_ne_bytes());
-        assert_eq!(read(&refused, 7), [Said::Error(2)]);
+        assert_eq!(read(&refused, 7), [Reply::Error(2)]);
         assert_eq!(attribute(&delete(1, &flow)[20..], ORIGINAL), Some(original.as_slice()));
     }
 

@@ -2,7 +2,7 @@
 
 use serde::Deserialize;
 
-use super::{Endpoint, ServicePort, SlicePort, Unreadable};
+use super::{Endpoint, ObjectParseError, ServicePort, SlicePort};
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -24,7 +24,7 @@ pub(super) struct RawLabels {
 }
 
 impl RawMetadata {
-    pub(super) fn is_anothers(&self) -> bool {
+    pub(super) fn is_ignored(&self) -> bool {
         self.labels.proxy.is_some() || self.labels.headless.is_some()
     }
 }
@@ -102,8 +102,8 @@ pub(super) struct RawSlice {
 }
 
 impl RawSlice {
-    pub(super) fn read(json: &[u8]) -> Result<Self, Unreadable> {
-        serde_json::from_slice(json).map_err(|source| Unreadable { kind: "EndpointSlice", source })
+    pub(super) fn read(json: &[u8]) -> Result<Self, ObjectParseError> {
+        serde_json::from_slice(json).map_err(|source| ObjectParseError { kind: "EndpointSlice", source })
     }
 }
 

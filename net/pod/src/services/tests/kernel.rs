@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, ask, serve};
+use super::lab::{Connection, Datagrams, Lab, NODE, NODE_V6, query, serve};
 use super::{key, service, slice};
 use crate::testing::lab::Machine;
 
@@ -18,7 +18,7 @@ const AT_ONCE: Duration = Duration::from_millis(500);
 fn tally(machine: &Machine, to: &str, count: usize) -> BTreeMap<String, usize> {
     let mut tally = BTreeMap::new();
     for _ in 0..count {
-        let verdict = ask(machine, to).unwrap();
+        let verdict = query(machine, to).unwrap();
         *tally.entry(verdict.split(' ').next().unwrap_or_default().to_owned()).or_default() += 1;
     }
     tally
@@ -26,7 +26,7 @@ fn tally(machine: &Machine, to: &str, count: usize) -> BTreeMap<String, usize> {
 
 fn refused_at_once(machine: &Machine, to: &str) {
     let started = Instant::now();
-    assert_eq!(ask(machine, to).unwrap_err().kind(), ErrorKind::ConnectionRefused, "{to}");
+    assert_eq!(query(machine, to).unwrap_err().kind(), ErrorKind::ConnectionRefused, "{to}");
     assert!(started.elapsed() < AT_ONCE, "{to}: {:?}", started.elapsed());
 }
 
@@ -48,9 +48,12 @@ fn connections_are_spread_over_the_endpoints() {
     });
     let tally = tally(&client, "10.43.0.5:80", 40);
     assert!(tally.len() == 2 && tally.values().all(|count| *count >= 5), "{tally:?}");
-    assert!(ask(&client, "10.43.0.5:80").unwrap().ends_with(&client_ip.to_string()), "pod source addresses are preserved");
-    assert!(ask(&lab.node, "10.43.0.5:80").unwrap().ends_with(" 10.42.0.1"), "the host uses its overlay address");
-    let verdicts: BTreeSet<_> = (0..40).map(|_| Datagrams::open(&client, "10.43.0.5:53").ask().unwrap()).collect();
+    assert!(
+        query(&client, "10.43.0.5:80").unwrap().ends_with(&client_ip.to_string()),
+        "pod source addresses are preserved"
+    );
+    assert!(query(&lab.node, "10.43.0.5:80").unwrap().ends_with(" 10.42.0.1"), "the host uses its overlay address");
+    let verdicts: BTreeSet<_> = (0..40).map(|_| Datagrams::open(&client, "10.43.0.5:53").query().unwrap()).collect();
     assert_eq!(verdicts.len(), 2, "{verdicts:?}");
 }
 
@@ -63,7 +66,7 @@ fn a_pod_reaches_itself_through_its_service() {
         table.set_service(key("web"), service("10.43.0.5", &json!({})));
         table.set_slice(key("web"), slice("web", "TCP", 8080, &[(a_ip.to_string(), "n1")]));
     });
-    assert_eq!(ask(&a, "10.43.0.5:80").unwrap(), "a 10.42.0.1");
+    assert_eq!(query(&a, "10.43.0.5:80").unwrap(), "a 10.42.0.1");
 }
 
 #[test]
@@ -78,13 +81,13 @@ fn node_port_reaches_endpoints() {
         table.set_slice(key("web"), slice("web", "TCP", 8080, &endpoints));
     });
     let port = format!("{NODE}:30080");
-    assert_eq!(ask(&lab.neighbour, &port).unwrap(), "a 10.42.0.1");
-    assert!(ask(&client, &port).unwrap().starts_with("a "), "from a pod");
-    assert!(ask(&lab.node, &port).unwrap().starts_with("a "), "from the node itself");
+    assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 10.42.0.1");
+    assert!(query(&client, &port).unwrap().starts_with("a "), "from a pod");
+    assert!(query(&lab.node, &port).unwrap().starts_with("a "), "from the node itself");
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &spec("Local"))));
-    assert_eq!(ask(&lab.neighbour, &port).unwrap(), "a 192.0.2.2", "the client's own address");
+    assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 192.0.2.2", "the client's own address");
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &[("10.42.1.9".into(), "n2")])));
-    assert_eq!(ask(&lab.neighbour, &port).unwrap_err().kind(), ErrorKind::TimedOut, "dropped: no endpoint here");
+    assert_eq!(query(&lab.neighbour, &port).unwrap_err().kind(), ErrorKind::TimedOut, "dropped: no endpoint here");
     lab.change(|table| table.set_slice(key("web"), None));
     refused_at_once(&lab.neighbour, &port);
 }
@@ -105,11 +108,11 @@ fn both_families_are_served() {
         }
         table.set_service(key("none"), service("fd43::6", &json!({})));
     });
-    assert_eq!(ask(&client, "10.43.0.5:80").unwrap(), format!("a {}", client_ips[0]));
-    assert_eq!(ask(&client, "[fd43::5]:80").unwrap(), format!("a {}", client_ips[1]));
-    assert_eq!(ask(&a, "[fd43::5]:80").unwrap(), "a fd42:1::1", "itself");
-    assert_eq!(ask(&lab.node, "[fd43::5]:80").unwrap(), "a fd42:1::1", "the host");
-    assert_eq!(ask(&lab.neighbour, &format!("[{NODE_V6}]:30080")).unwrap(), "a fd42:1::1", "a node's port");
+    assert_eq!(query(&client, "10.43.0.5:80").unwrap(), format!("a {}", client_ips[0]));
+    assert_eq!(query(&client, "[fd43::5]:80").unwrap(), format!("a {}", client_ips[1]));
+    assert_eq!(query(&a, "[fd43::5]:80").unwrap(), "a fd42:1::1", "itself");
+    assert_eq!(query(&lab.node, "[fd43::5]:80").unwrap(), "a fd42:1::1", "the host");
+    assert_eq!(query(&lab.neighbour, &format!("[{NODE_V6}]:30080")).unwrap(), "a fd42:1::1", "a node's port");
     for refused in ["[fd43::6]:80", "[fd43::5]:81"] {
         refused_at_once(&client, refused);
         refused_at_once(&lab.node, refused);
@@ -126,9 +129,9 @@ fn without_endpoints_clients_are_refused_at_once() {
         refused_at_once(machine, "10.43.0.5:80");
         refused_at_once(machine, "10.43.0.5:81");
         // A sender on the node itself gets the filter's error directly, as with upstream's proxies.
-        let error = Datagrams::open(machine, "10.43.0.5:53").ask().unwrap_err();
+        let error = Datagrams::open(machine, "10.43.0.5:53").query().unwrap_err();
         assert!(matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::PermissionDenied), "{error}");
-        let unknown = ask(machine, "10.43.0.99:80").unwrap_err();
+        let unknown = query(machine, "10.43.0.99:80").unwrap_err();
         assert!(matches!(unknown.kind(), ErrorKind::TimedOut | ErrorKind::PermissionDenied), "dropped: {unknown}");
     }
 }
@@ -175,23 +178,24 @@ fn running_connections_outlive_changes_and_restarts() {
     };
     lab.change(|table| fill(table, a_ip.clone()));
     let mut running = Connection::open(&client, "10.43.0.5:80").unwrap();
-    assert!(running.ask().unwrap().starts_with("a "));
+    assert!(running.query().unwrap().starts_with("a "));
     lab.change(|table| fill(table, b_ip.clone()));
-    assert!(running.ask().unwrap().starts_with("a "), "the existing connection continues");
-    assert!(ask(&client, "10.43.0.5:80").unwrap().starts_with("b "), "new connections use the new endpoint");
+    assert!(running.query().unwrap().starts_with("a "), "the existing connection continues");
+    assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "new connections use the new endpoint");
     let before = lab.listing();
     lab.restart();
-    assert!(ask(&client, "10.43.0.5:80").unwrap().starts_with("b "), "with no process at all");
+    assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "with no process at all");
     assert_eq!(lab.change(|table| fill(table, b_ip.clone())), 0, "nothing had to change");
     assert_eq!(lab.listing(), before);
     lab.restart();
     assert!(lab.change(|table| fill(table, a_ip.clone())) > 0, "changes made during the restart are applied");
-    assert!(running.ask().unwrap().starts_with("a ") && ask(&client, "10.43.0.5:80").unwrap().starts_with("a "));
+    assert!(running.query().unwrap().starts_with("a ") && query(&client, "10.43.0.5:80").unwrap().starts_with("a "));
     lab.restart();
-    lab.proxy.table = super::Table::new(super::Facts { own_services: Vec::new(), ..super::facts() }, super::around());
+    lab.proxy.table =
+        super::Table::new(super::NodeNetwork { own_services: Vec::new(), ..super::node_network() }, super::topology());
     lab.proxy.table.set_service(key("other"), service("10.43.0.6", &json!({})));
     lab.change(|_| {});
-    assert!(running.ask().unwrap().starts_with("a "), "a rebuilt table breaks no flow");
+    assert!(running.query().unwrap().starts_with("a "), "a rebuilt table breaks no flow");
     refused_at_once(&client, "10.43.0.6:80");
 }
 
@@ -204,9 +208,9 @@ fn restores_externally_deleted_table() {
         lab.node.run(|| assert!(std::process::Command::new("nft").args(arguments).status().unwrap().success()));
     };
     nft(&["flush", "ruleset"]);
-    lab.look();
+    lab.verify();
     assert!(lab.change(|_| {}) > 0, "the table is restored");
-    lab.look();
+    lab.verify();
     assert_eq!(lab.change(|_| {}), 0, "once");
     refused_at_once(&client, "10.43.0.5:80");
 }
@@ -220,9 +224,9 @@ fn pod_traffic_passes_docker_forward_policy() {
                   policy drop; jump DOCKER-USER; }; }";
     lab.node.run(|| assert!(std::process::Command::new("nft").arg(docker).status().unwrap().success()));
     let to = format!("{a_ip}:8080");
-    assert!(ask(&client, &to).is_err(), "Docker drops it");
+    assert!(query(&client, &to).is_err(), "Docker drops it");
     lab.change(|_| {});
-    assert!(ask(&client, &to).is_ok());
+    assert!(query(&client, &to).is_ok());
     lab.restart();
     lab.change(|_| {});
     let list = ["list", "chain", "ip", "filter", "DOCKER-USER"];
@@ -243,12 +247,12 @@ fn connections_to_a_dead_node_are_reset() {
     lab.change(|table| fill(table, a_ip));
     let mut running = Connection::open(&client, "10.43.0.5:80").unwrap();
     let mut direct = Connection::open(&client, &format!("{a_ip}:8080")).unwrap();
-    assert!(running.ask().unwrap().starts_with("a ") && direct.ask().unwrap().starts_with("a "));
+    assert!(running.query().unwrap().starts_with("a ") && direct.query().unwrap().starts_with("a "));
     lab.change(|table| fill(table, b_ip));
     let reset = lab.node.run(|| super::conntrack::Conntrack::open().unwrap().reset(&[a_ip.into()]).unwrap());
     assert_eq!(reset, 1, "the one through the Service");
-    assert_eq!(running.ask().unwrap_err().kind(), ErrorKind::ConnectionReset);
-    assert!(direct.ask().unwrap().starts_with("a "), "direct connections to the pod are unaffected");
+    assert_eq!(running.query().unwrap_err().kind(), ErrorKind::ConnectionReset);
+    assert!(direct.query().unwrap().starts_with("a "), "direct connections to the pod are unaffected");
 }
 
 #[test]
@@ -263,9 +267,9 @@ fn udp_clients_leave_an_endpoint_that_is_withdrawn() {
         table.set_slice(key("dns"), slice("dns", "UDP", 8080, &[(a_ip.to_string(), "n1")]));
     });
     let datagrams = Datagrams::open(&client, "10.43.0.5:53");
-    assert!(datagrams.ask().unwrap().starts_with("a "));
+    assert!(datagrams.query().unwrap().starts_with("a "));
     lab.change(|table| table.set_slice(key("dns"), slice("dns", "UDP", 8080, &[(b_ip.to_string(), "n1")])));
-    assert!(datagrams.ask().unwrap().starts_with("b "), "the same client port");
+    assert!(datagrams.query().unwrap().starts_with("b "), "the same client port");
 }
 
 #[test]

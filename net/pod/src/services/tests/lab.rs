@@ -5,7 +5,7 @@ use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::Duration;
 
 use super::super::*;
-use super::{around, facts};
+use super::{node_network, topology};
 use crate::pod::{PodNetwork, PodNetworkConfig};
 use crate::testing::lab::{Machine, PACKET_TIMEOUT};
 
@@ -32,7 +32,7 @@ impl Lab {
         node.connect(&neighbour, 1500, &[NODE, NODE_V6], &[NEIGHBOUR, NEIGHBOUR_V6]);
         let dir = tempfile::tempdir().unwrap();
         let state_dir = dir.path().join("state");
-        let config = PodNetworkConfig { ranges: facts().own_pods, state_dir, mtu: 1280 };
+        let config = PodNetworkConfig { ranges: node_network().own_pods, state_dir, mtu: 1280 };
         let network = node.run(|| PodNetwork::open(config).unwrap());
         // Add the route to Services with the overlay source address, as the overlay would.
         for (range, own) in [("10.43.0.0/16", "10.42.0.1"), ("fd43::/112", "fd42:1::1")] {
@@ -41,7 +41,7 @@ impl Lab {
             node.run(|| assert!(std::process::Command::new("ip").args(route).status().unwrap().success()));
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        let proxy = Proxy::new(Table::new(facts(), around()), Nft::default());
+        let proxy = Proxy::new(Table::new(node_network(), topology()), Nft::default());
         Self { node, neighbour, proxy, network, runtime, _dir: dir }
     }
 
@@ -65,14 +65,14 @@ impl Lab {
     }
 
     /// Makes the proxy check that its table exists.
-    pub(crate) fn look(&mut self) {
+    pub(crate) fn verify(&mut self) {
         let proxy = &mut self.proxy;
-        self.node.run(|| block_on(proxy.look()).unwrap());
+        self.node.run(|| block_on(proxy.verify()).unwrap());
     }
 
     /// Simulates a restarted process with no state.
     pub(crate) fn restart(&mut self) {
-        self.proxy = Proxy::new(Table::new(facts(), around()), Nft::default());
+        self.proxy = Proxy::new(Table::new(node_network(), topology()), Nft::default());
     }
 
     /// Returns nft's text listing of the table.
@@ -131,14 +131,14 @@ impl Connection {
     }
 
     /// Sends a byte and reads the response line.
-    pub(crate) fn ask(&mut self) -> io::Result<String> {
+    pub(crate) fn query(&mut self) -> io::Result<String> {
         self.0.write_all(b"?")?;
-        let mut verdict = String::new();
+        let mut response = String::new();
         let mut byte = [0];
         while self.0.read(&mut byte)? == 1 && byte[0] != b'\n' {
-            verdict.push(byte[0].into());
+            response.push(byte[0].into());
         }
-        Ok(verdict)
+        Ok(response)
     }
 }
 
@@ -149,8 +149,8 @@ impl Drop for Connection {
 }
 
 /// Opens a new connection and makes one request.
-pub(crate) fn ask(machine: &Machine, to: &str) -> io::Result<String> {
-    Connection::open(machine, to)?.ask()
+pub(crate) fn query(machine: &Machine, to: &str) -> io::Result<String> {
+    Connection::open(machine, to)?.query()
 }
 
 /// A UDP client that keeps its port.
@@ -165,10 +165,10 @@ impl Datagrams {
         Self(socket)
     }
 
-    pub(crate) fn ask(&self) -> io::Result<String> {
+    pub(crate) fn query(&self) -> io::Result<String> {
         self.0.send(b"?")?;
-        let mut verdict = [0; 64];
-        let length = self.0.recv(&mut verdict)?;
-        Ok(String::from_utf8_lossy(&verdict[..length]).trim().to_owned())
+        let mut response = [0; 64];
+        let length = self.0.recv(&mut response)?;
+        Ok(String::from_utf8_lossy(&response[..length]).trim().to_owned())
     }
 }

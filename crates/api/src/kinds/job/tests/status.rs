@@ -7,7 +7,7 @@ fn check(spec: Value, old: Value, new: Value, expect: &[&str]) {
     let with = |status: &Value| json!({ "spec": spec, "status": status });
     let mut errors = Errors::new();
     super::super::status::check(&with(&new), &with(&old), &mut errors);
-    assert_eq!(told(&errors), expect, "{new}");
+    assert_eq!(error_messages(&errors), expect, "{new}");
 }
 
 fn conditions(names: &[&str]) -> Value {

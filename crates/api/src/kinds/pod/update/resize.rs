@@ -4,26 +4,20 @@
 
 use serde_json::{Value, json};
 
-use super::{
-    super::{
-        super::read::{items, text},
-        qos, validate,
-    },
-    CONTAINERS, SPEC,
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-};
+use super::super::super::read::{items, text};
+use super::super::{qos, validate};
+use super::{CONTAINERS, SPEC};
+use crate::field::{Errors, Path};
+use crate::meta;
 
 /// Validates a resize. Only CPU and memory may change, and the QoS class must stay the same.
 pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
-    let refusal = match old {
+    let unsupported = match old {
         _ if meta::annotation(old, validate::MIRROR).is_some() => Some("static pods cannot be resized"),
         _ if text(old, "/spec/os/name") == "windows" => Some("windows pods cannot be resized"),
         _ => None,
     };
-    if let Some(why) = refusal {
+    if let Some(why) = unsupported {
         errors.0.clear();
         return errors.forbidden(&Path::new(""), why);
     }
@@ -51,8 +45,8 @@ fn resized(new: &Value, old: &Value, regular: bool, path: &Path<'_>, errors: &mu
     for part in ["requests", "limits"] {
         let amounts = |container: &Value| container.pointer(&format!("/resources/{part}")).cloned().unwrap_or_default();
         let (now, before) = (amounts(new), amounts(old));
-        let gone = before.as_object().into_iter().flatten().any(|(name, _)| now.get(name).is_none());
-        if gone {
+        let removed = before.as_object().into_iter().flatten().any(|(name, _)| now.get(name).is_none());
+        if removed {
             errors.forbidden(&path.child(part), format!("resource {part} cannot be removed"));
         }
         let other = |name: &&String| !matches!(name.as_str(), "cpu" | "memory") && now.get(*name) != before.get(*name);

@@ -6,10 +6,8 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::super::{
-    super::read::{indexed, items, text},
-    validate,
-};
+use super::super::super::read::{indexed, items, text};
+use super::super::validate;
 use crate::field::{Errors, Path};
 
 const STATUS: Path<'static> = Path::new("status");
@@ -60,8 +58,8 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
     let containers = if list == "initContainerStatuses" { "/spec/initContainers" } else { "/spec/containers" };
     let (containers, statuses) = (indexed(items(old, containers), "/name"), indexed(items(new, &pointer), "/name"));
     for (index, before) in items(old, &pointer).iter().enumerate() {
-        let Some(ended) = before.pointer("/state/terminated") else { continue };
-        let failed = ended.get("exitCode").and_then(Value::as_i64).unwrap_or_default() != 0;
+        let Some(terminated) = before.pointer("/state/terminated") else { continue };
+        let failed = terminated.get("exitCode").and_then(Value::as_i64).unwrap_or_default() != 0;
         let name = text(before, "/name");
         if (failed && policy == "OnFailure") || containers.get(name).copied().is_some_and(restarts_itself) {
             continue;

@@ -2,7 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::super::{POD, tests::made};
+use super::super::POD;
+use super::super::tests::defaulted;
 use crate::field::Errors;
 
 fn pod(change: &Value) -> Value {
@@ -12,7 +13,7 @@ fn pod(change: &Value) -> Value {
         "status": { "phase": "Running", "qosClass": "BestEffort" },
     });
     crate::patch::merge(&mut pod, change.to_string().as_bytes()).expect("a patch");
-    made(pod)
+    defaulted(pod)
 }
 
 fn errors(part: &str, new: &Value, old: &Value) -> Vec<String> {
@@ -151,8 +152,11 @@ fn resize_keeps_qos_class() {
         ["spec.containers[0].resources.requests: Forbidden: resource requests cannot be removed"],
     );
     let guaranteed = json!({ "spec": { "containers": [{ "name": "a", "image": "i:1", "resources": { "limits": { "cpu": "1", "memory": "1Gi" } } }] }, "status": { "qosClass": "Burstable" } });
-    let told = errors("resize", &pod(&guaranteed), &old);
-    assert_eq!(told[0], r#"spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing"#);
+    let messages = errors("resize", &pod(&guaranteed), &old);
+    assert_eq!(
+        messages[0],
+        r#"spec: Invalid value: "Burstable": Pod QOS Class may not change as a result of resizing"#
+    );
 }
 
 #[test]

@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{items, text},
-    Scope, env, mount, probe, resources, security,
-    words::{self, choice, label, port_name, port_number, present},
-};
+use super::super::super::read::{items, text};
+use super::primitives::{self, choice, label, port_name, port_number, present};
+use super::{Scope, env, mount, probe, resources, security};
 use crate::field::{Errors, Path};
 
 const PULL_POLICIES: &[&str] = &["Always", "IfNotPresent", "Never"];
@@ -95,7 +93,7 @@ fn ephemeral<'a>(scope: &Scope<'a>, names: &mut Names<'a>, path: &Path<'_>, erro
     for (index, container) in items(scope.spec, "/ephemeralContainers").iter().enumerate() {
         let path = path.index(index);
         common(scope, container, &path, errors);
-        has_spaces_around(container, &path, errors);
+        check_image_whitespace(container, &path, errors);
         unique(container, names, &path, errors);
         let target = text(container, "/targetContainerName");
         if !target.is_empty() && !others.contains(target) {
@@ -125,7 +123,7 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// Rejects whitespace around the image name. Templates have always been exempt from this check.
-pub(super) fn has_spaces_around(container: &Value, path: &Path<'_>, errors: &mut Errors) {
+pub(super) fn check_image_whitespace(container: &Value, path: &Path<'_>, errors: &mut Errors) {
     let image = text(container, "/image");
     if image.trim().len() != image.len() {
         errors.invalid(&path.child("image"), image, "must not have leading or trailing whitespace");
@@ -166,7 +164,7 @@ fn ports(container: &Value, path: &Path<'_>, errors: &mut Errors) {
         let (name, wrong) = (text(port, "/name"), port_name(text(port, "/name")));
         match name {
             "" => {}
-            _ if !wrong.is_empty() => words::all(wrong, name, &path.child("name"), errors),
+            _ if !wrong.is_empty() => primitives::all(wrong, name, &path.child("name"), errors),
             _ if !names.insert(name) => errors.duplicate(&path.child("name"), name),
             _ => {}
         }
@@ -191,11 +189,11 @@ fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
         let path = path.child("ports");
         for (index, port) in items(container, "/ports").iter().enumerate() {
             let number = port.get("hostPort").and_then(Value::as_i64).unwrap_or_default();
-            let wanted = format!("{}/{}/{number}", text(port, "/protocol"), text(port, "/hostIP"));
-            if number != 0 && taken.contains(&wanted) {
-                errors.duplicate(&path.index(index).child("hostPort"), wanted);
+            let host_port = format!("{}/{}/{number}", text(port, "/protocol"), text(port, "/hostIP"));
+            if number != 0 && taken.contains(&host_port) {
+                errors.duplicate(&path.index(index).child("hostPort"), host_port);
             } else {
-                taken.insert(wanted);
+                taken.insert(host_port);
             }
         }
     }
@@ -203,7 +201,7 @@ fn host_ports(containers: &[Value], path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates a container's restart policy and the restart rules that take precedence over it.
 fn restart_policy(container: &Value, allowed: &[&str], path: &Path<'_>, errors: &mut Errors) {
-    words::optional(container.get("restartPolicy"), allowed, &path.child("restartPolicy"), errors);
+    primitives::optional(container.get("restartPolicy"), allowed, &path.child("restartPolicy"), errors);
     let (rules, list) = (items(container, "/restartPolicyRules"), path.child("restartPolicyRules"));
     if rules.is_empty() {
         return;

@@ -5,15 +5,11 @@
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{indexed, items, text},
-    words::{all, label, present, qualified, subdomain, unreserved},
-};
-use crate::{
-    field::{Errors, Path},
-    names,
-    quantity::Quantity,
-};
+use super::super::super::read::{indexed, items, text};
+use super::primitives::{all, label, present, qualified, subdomain, unreserved};
+use crate::field::{Errors, Path};
+use crate::names;
+use crate::quantity::Quantity;
 
 /// Pod fields that an environment variable can reference.
 const FIELDS: &[&str] = &[
@@ -231,7 +227,7 @@ pub(super) fn resource_ref(source: &Value, in_volume: bool, path: &Path<'_>, err
 
 fn divisor(source: &Value, resource: &str, path: &Path<'_>, errors: &mut Errors) {
     let Some(divisor) = source.get("divisor").and_then(|value| Quantity::from_json(value).ok()) else { return };
-    let (allowed, words, what) = match resource.split_once('.').map_or("", |(_, name)| name) {
+    let (allowed, allowed_text, what) = match resource.split_once('.').map_or("", |(_, name)| name) {
         "cpu" => (&["1m", "1"][..], "1m and 1".to_owned(), "cpu"),
         "memory" => (SIZES, SIZES.join(", "), "memory"),
         "ephemeral-storage" => (SIZES, SIZES.join(", "), "local ephemeral storage"),
@@ -239,6 +235,10 @@ fn divisor(source: &Value, resource: &str, path: &Path<'_>, errors: &mut Errors)
         _ => return,
     };
     if !divisor.is_zero() && !allowed.contains(&divisor.to_string().as_str()) {
-        errors.invalid(path, resource, format!("only divisor's values {words} are supported with the {what} resource"));
+        errors.invalid(
+            path,
+            resource,
+            format!("only divisor's values {allowed_text} are supported with the {what} resource"),
+        );
     }
 }

@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{is_true, items, text, texts},
-    Scope,
-    words::{descending, optional, present},
-};
+use super::super::super::read::{is_true, items, text, texts};
+use super::Scope;
+use super::primitives::{descending, optional, present};
 use crate::field::{Errors, Path};
 
 const PROPAGATIONS: &[&str] = &["Bidirectional", "HostToContainer", "None"];
@@ -19,25 +17,25 @@ const RECURSIVE: &[&str] = &["Disabled", "Enabled", "IfPossible"];
 
 /// Validates `volumeMounts`.
 pub(super) fn mounts(scope: &Scope<'_>, container: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let mut places = BTreeSet::new();
+    let mut targets = BTreeSet::new();
     let devices = items(container, "/volumeDevices");
     let (device_names, device_paths) = (texts(devices, "/name"), texts(devices, "/devicePath"));
     for (index, mount) in items(container, "/volumeMounts").iter().enumerate() {
         let (list, path) = (path, path.index(index));
-        let (name, place) = (text(mount, "/name"), text(mount, "/mountPath"));
+        let (name, target) = (text(mount, "/name"), text(mount, "/mountPath"));
         present(name, &path.child("name"), errors);
         if !scope.volumes.contains_key(name) {
             errors.not_found(&path.child("name"), name);
         }
-        present(place, &path.child("mountPath"), errors);
-        if !places.insert(place) {
-            errors.invalid(&path.child("mountPath"), place, "must be unique");
+        present(target, &path.child("mountPath"), errors);
+        if !targets.insert(target) {
+            errors.invalid(&path.child("mountPath"), target, "must be unique");
         }
         if device_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeDevices");
         }
-        if device_paths.contains(place) {
-            errors.invalid(&path.child("mountPath"), place, "must not already exist as a path in volumeDevices");
+        if device_paths.contains(target) {
+            errors.invalid(&path.child("mountPath"), target, "must not already exist as a path in volumeDevices");
         }
         // Upstream omits the index from the error paths of these checks.
         sub_path(mount, list, &path, errors);
@@ -82,10 +80,10 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
     let mounts = items(container, "/volumeMounts");
     let devices = items(container, "/volumeDevices");
     let (mount_names, mount_paths) = (texts(mounts, "/name"), texts(mounts, "/mountPath"));
-    let (mut names, mut places) = (BTreeSet::new(), BTreeSet::new());
+    let (mut names, mut targets) = (BTreeSet::new(), BTreeSet::new());
     for (index, device) in devices.iter().enumerate() {
         let path = path.index(index);
-        let (name, place) = (text(device, "/name"), text(device, "/devicePath"));
+        let (name, target) = (text(device, "/name"), text(device, "/devicePath"));
         present(name, &path.child("name"), errors);
         if !name.is_empty() && !names.insert(name) {
             errors.invalid(&path.child("name"), name, "must be unique");
@@ -98,18 +96,18 @@ pub(super) fn devices(scope: &Scope<'_>, container: &Value, path: &Path<'_>, err
             Some(_) => {}
             None => errors.not_found(&path.child("name"), name),
         }
-        present(place, &path.child("devicePath"), errors);
-        if !places.insert(place) {
-            errors.invalid(&path.child("devicePath"), place, "must be unique");
+        present(target, &path.child("devicePath"), errors);
+        if !targets.insert(target) {
+            errors.invalid(&path.child("devicePath"), target, "must be unique");
         }
-        if place.split('/').any(|step| step == "..") {
-            errors.invalid(&path.child("devicePath"), place, "can not contain backsteps ('..')");
+        if target.split('/').any(|step| step == "..") {
+            errors.invalid(&path.child("devicePath"), target, "can not contain backsteps ('..')");
         }
         if mount_names.contains(name) {
             errors.invalid(&path.child("name"), name, "must not already exist in volumeMounts");
         }
-        if mount_paths.contains(place) {
-            errors.invalid(&path.child("devicePath"), place, "must not already exist as a path in volumeMounts");
+        if mount_paths.contains(target) {
+            errors.invalid(&path.child("devicePath"), target, "must not already exist as a path in volumeMounts");
         }
     }
 }

@@ -4,11 +4,9 @@
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{items, text},
-    Scope,
-    words::{header, not_negative, port, port_number, present},
-};
+use super::super::super::read::{items, text};
+use super::Scope;
+use super::primitives::{header, not_negative, port, port_number, present};
 use crate::field::{Errors, Path};
 
 type Check = fn(&Scope<'_>, &Value, &Path<'_>, &mut Errors);

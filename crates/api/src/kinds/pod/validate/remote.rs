@@ -5,11 +5,9 @@
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{entries, items, text},
-    required,
-    words::{self, within},
-};
+use super::super::super::read::{entries, items, text};
+use super::primitives::{self, within};
+use super::required;
 use crate::field::{Errors, Path};
 
 mod iscsi;
@@ -112,7 +110,7 @@ pub(in crate::kinds) fn gluster_volume(source: &Value, path: &Path<'_>, errors: 
     match source.get("endpointsNamespace").and_then(Value::as_str) {
         None => {}
         Some("") => errors.invalid(&at, "", "if the endpointnamespace is set, it must be a valid namespace name"),
-        Some(name) => words::label(name, &at, errors),
+        Some(name) => primitives::label(name, &at, errors),
     }
 }
 
@@ -184,13 +182,18 @@ pub(in crate::kinds) fn azure_disk(source: &Value, path: &Path<'_>, errors: &mut
         "/subscriptions/{sub-id}/resourcegroups/{group-name}/providers/microsoft.compute/disks/{disk-id}";
     const BLOB: &str = "https://{account-name}.blob.core.windows.net/{container-name}/{disk-name}.vhd";
     required(source, &["diskName", "diskURI"], path, errors);
-    words::optional(source.get("cachingMode"), &["None", "ReadOnly", "ReadWrite"], &path.child("cachingMode"), errors);
-    words::optional(source.get("kind"), &["Dedicated", "Managed", "Shared"], &path.child("kind"), errors);
-    let (place, at) = (text(source, "/diskURI"), path.child("diskURI"));
+    primitives::optional(
+        source.get("cachingMode"),
+        &["None", "ReadOnly", "ReadWrite"],
+        &path.child("cachingMode"),
+        errors,
+    );
+    primitives::optional(source.get("kind"), &["Dedicated", "Managed", "Shared"], &path.child("kind"), errors);
+    let (uri, at) = (text(source, "/diskURI"), path.child("diskURI"));
     match source.get("kind").and_then(Value::as_str) {
-        Some("Managed") if !place.starts_with("/subscriptions/") => errors.not_supported(&at, place, &[MANAGED]),
+        Some("Managed") if !uri.starts_with("/subscriptions/") => errors.not_supported(&at, uri, &[MANAGED]),
         Some("Managed") | None => {}
-        Some(_) if !place.starts_with("https://") => errors.not_supported(&at, place, &[BLOB]),
+        Some(_) if !uri.starts_with("https://") => errors.not_supported(&at, uri, &[BLOB]),
         Some(_) => {}
     }
 }
@@ -231,7 +234,7 @@ fn storage_os_names(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["volumeName"], path, errors);
     for field in ["volumeName", "volumeNamespace"] {
         let name = source.get(field).and_then(Value::as_str).filter(|name| !name.is_empty());
-        name.into_iter().for_each(|name| words::label(name, &path.child(field), errors));
+        name.into_iter().for_each(|name| primitives::label(name, &path.child(field), errors));
     }
 }
 
@@ -241,7 +244,7 @@ pub(super) fn csi(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     if let Some(secret) = source.get("nodePublishSecretRef").filter(|secret| secret.is_object()) {
         match text(secret, "/name") {
             "" => errors.required(&path.child("nodePublishSecretRef").child("name"), ""),
-            name => words::subdomain(name, &path.child("name"), errors),
+            name => primitives::subdomain(name, &path.child("name"), errors),
         }
     }
 }
@@ -257,20 +260,20 @@ pub(in crate::kinds) fn csi_volume(source: &Value, path: &Path<'_>, errors: &mut
         let path = path.child(field);
         match text(secret, "/name") {
             "" => errors.required(&path.child("name"), ""),
-            name => words::subdomain(name, &path.child("name"), errors),
+            name => primitives::subdomain(name, &path.child("name"), errors),
         }
         match text(secret, "/namespace") {
             "" => errors.required(&path.child("namespace"), ""),
-            name => words::label(name, &path.child("namespace"), errors),
+            name => primitives::label(name, &path.child("namespace"), errors),
         }
     }
 }
 
 /// Validates a CSI driver name.
 pub(in crate::kinds) fn driver(name: &str, path: &Path<'_>, errors: &mut Errors) {
-    words::present(name, path, errors);
+    primitives::present(name, path, errors);
     if name.len() > DRIVER_MAX {
         errors.too_long(path, DRIVER_MAX);
     }
-    words::all(crate::names::dns1123_subdomain(&name.to_lowercase()), name, path, errors);
+    primitives::all(crate::names::dns1123_subdomain(&name.to_lowercase()), name, path, errors);
 }

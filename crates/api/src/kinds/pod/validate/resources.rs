@@ -7,18 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        super::read::{entries, items, text},
-        amounts,
-    },
-    words::{self, label, qualified},
-};
-use crate::{
-    field::{Errors, Kind, Path},
-    names,
-    quantity::Quantity,
-};
+use super::super::super::read::{entries, items, text};
+use super::super::amounts;
+use super::primitives::{self, label, qualified};
+use crate::field::{Errors, Kind, Path};
+use crate::names;
+use crate::quantity::Quantity;
 
 /// Standard resource names of containers, quotas and volumes, besides [`COUNTED`].
 const MEASURED: &[&str] = &[
@@ -106,11 +100,15 @@ fn within(
         }
         return;
     };
-    let (Ok(asked), Ok(most)) = (Quantity::from_json(amount), Quantity::from_json(limit)) else { return };
-    if asked != most && !shared {
-        errors.invalid(requests, asked.to_string(), format!("must be equal to {name} limit of {most}"));
-    } else if asked > most {
-        errors.invalid(requests, asked.to_string(), format!("must be less than or equal to {name} limit of {most}"));
+    let (Ok(requested), Ok(most)) = (Quantity::from_json(amount), Quantity::from_json(limit)) else { return };
+    if requested != most && !shared {
+        errors.invalid(requests, requested.to_string(), format!("must be equal to {name} limit of {most}"));
+    } else if requested > most {
+        errors.invalid(
+            requests,
+            requested.to_string(),
+            format!("must be less than or equal to {name} limit of {most}"),
+        );
     }
 }
 
@@ -261,7 +259,7 @@ pub(super) fn pod_claims<'a>(spec: &'a Value, path: &Path<'_>, errors: &mut Erro
                 errors.invalid(&path, claim.clone(), why);
             }
         }
-        given.for_each(|(source, name)| words::subdomain(name, &path.child(source), errors));
+        given.for_each(|(source, name)| primitives::subdomain(name, &path.child(source), errors));
     }
     seen
 }
@@ -303,8 +301,8 @@ pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, er
         if !seen.insert(name) {
             errors.duplicate(&path.index(index), name);
         }
-        words::choice(name, COMPUTE, path, errors);
-        words::choice(restart, &["NotRequired", "RestartContainer"], path, errors);
+        primitives::choice(name, COMPUTE, path, errors);
+        primitives::choice(restart, &["NotRequired", "RestartContainer"], path, errors);
         if text(spec, "/restartPolicy") == "Never" && restart != "NotRequired" {
             errors.invalid(path, restart, "must be 'NotRequired' when `restartPolicy` is 'Never'");
         }

@@ -7,14 +7,10 @@ use std::collections::{BTreeMap, HashSet};
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{items, text},
-    words::{self, optional, qualified},
-};
-use crate::{
-    field::{Errors, Path},
-    names, selector,
-};
+use super::super::super::read::{items, text};
+use super::primitives::{self, optional, qualified};
+use crate::field::{Errors, Path};
+use crate::{names, selector};
 
 const EFFECTS: &[&str] = &["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
@@ -131,7 +127,7 @@ fn expression(one: &Value, strict: bool, path: &Path<'_>, errors: &mut Errors) {
     let list = path.child("values");
     for (index, value) in values.iter().enumerate().filter(|_| strict) {
         let value = value.as_str().unwrap_or_default();
-        words::all(names::label_value(value), value, &list.index(index), errors);
+        primitives::all(names::label_value(value), value, &list.index(index), errors);
     }
 }
 
@@ -150,7 +146,7 @@ fn field(one: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
     let list = path.child("values");
     for (index, value) in values.iter().enumerate() {
-        words::subdomain(value.as_str().unwrap_or_default(), &list.index(index), errors);
+        primitives::subdomain(value.as_str().unwrap_or_default(), &list.index(index), errors);
     }
 }
 
@@ -175,7 +171,7 @@ fn pod_term(term: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
     }
     for namespace in items(term, "/namespaces").iter().filter_map(Value::as_str) {
-        words::label(namespace, &path.child("namespace"), errors);
+        primitives::label(namespace, &path.child("namespace"), errors);
     }
     keys(term, path, errors);
     let key = text(term, "/topologyKey");

@@ -6,10 +6,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::{
-    super::super::read::{is_true, items, text},
-    words::{descending, id, optional},
-};
+use super::super::super::read::{is_true, items, text};
+use super::primitives::{descending, id, optional};
 use crate::field::{Errors, Path};
 
 const PROFILES: &[&str] = &["Localhost", "RuntimeDefault", "Unconfined"];
@@ -22,7 +20,7 @@ const SYSCTL_MAX: usize = 253;
 
 /// Prefixes of the sysctls of the network namespace. The next list is for the IPC namespace.
 const NETWORK: &[&str] = &["net."];
-const COMMUNICATION: &[&str] = &["kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue."];
+const IPC: &[&str] = &["kernel.sem", "kernel.shm", "kernel.msg", "fs.mqueue."];
 
 /// Validates a pod's `securityContext`.
 pub(super) fn of_pod(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
@@ -82,9 +80,9 @@ pub(super) fn user_namespace(spec: &Value, path: &Path<'_>, errors: &mut Errors)
         return;
     }
     // The inconsistent capitalization matches upstream.
-    for (field, told) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
+    for (field, path_name) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
         if spec.get(field) == Some(&Value::Bool(true)) {
-            errors.forbidden(&path.child(told), "when `pod.Spec.HostUsers` is false");
+            errors.forbidden(&path.child(path_name), "when `pod.Spec.HostUsers` is false");
         }
     }
 }
@@ -142,10 +140,10 @@ fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) 
             errors.duplicate(&path, name);
         }
         let dotted = name.replace('/', ".");
-        let within = |beginnings: &[&str]| beginnings.iter().any(|beginning| dotted.starts_with(beginning));
+        let within = |prefixes: &[&str]| prefixes.iter().any(|prefix| dotted.starts_with(prefix));
         if is_true(spec, "/hostNetwork") && within(NETWORK) {
             errors.invalid(&path, name, "may not be specified when 'hostNetwork' is true");
-        } else if is_true(spec, "/hostIPC") && within(COMMUNICATION) {
+        } else if is_true(spec, "/hostIPC") && within(IPC) {
             errors.invalid(&path, name, "may not be specified when 'hostIPC' is true");
         }
     }
@@ -153,8 +151,8 @@ fn sysctls(spec: &Value, context: &Value, path: &Path<'_>, errors: &mut Errors) 
 
 fn is_sysctl(name: &str) -> bool {
     let edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let sound = |segment: &str| {
+    let is_valid = |segment: &str| {
         segment.starts_with(edge) && segment.ends_with(edge) && segment.chars().all(|c| edge(c) || c == '-' || c == '_')
     };
-    name.len() <= SYSCTL_MAX && name.split(['.', '/']).all(sound)
+    name.len() <= SYSCTL_MAX && name.split(['.', '/']).all(is_valid)
 }

@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::super::{super::Kind, POD, tests::made};
+use super::super::super::Kind;
+use super::super::POD;
+use super::super::tests::defaulted;
 use crate::field::{Errors, Path};
 
 /// Merges `change` into a valid pod, applies defaults and asserts the errors.
@@ -13,7 +15,7 @@ fn check(change: Value, expect: &[&str]) {
     });
     crate::patch::merge(&mut pod, change.to_string().as_bytes()).expect("a patch");
     let kind: &Kind = &POD;
-    let pod = made(pod);
+    let pod = defaulted(pod);
     let mut errors = Errors::new();
     (kind.hooks.validate)(&pod, &mut errors);
     let got: Vec<String> = errors.0.iter().map(ToString::to_string).collect();

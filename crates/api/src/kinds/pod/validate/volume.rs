@@ -6,22 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{
-    super::super::{
-        persistent_volume_claim,
-        pod::ephemeral_claim,
-        read::{items, text},
-    },
-    env::{FILE_FIELDS, field_ref, resource_ref},
-    remote::{self, Check},
-    required,
-    words::{self, descending, label, mode, no_backsteps, present, unreserved},
-};
-use crate::{
-    field::{Errors, Path},
-    meta,
-    quantity::Quantity,
-};
+use super::super::super::persistent_volume_claim;
+use super::super::super::pod::ephemeral_claim;
+use super::super::super::read::{items, text};
+use super::env::{FILE_FIELDS, field_ref, resource_ref};
+use super::primitives::{self, descending, label, mode, no_backsteps, present, unreserved};
+use super::remote::{self, Check};
+use super::required;
+use crate::field::{Errors, Path};
+use crate::meta;
+use crate::quantity::Quantity;
 
 /// Volume sources in validation order, and their checks.
 const SOURCES: &[(&str, Check)] = &[
@@ -73,7 +67,7 @@ pub(super) fn all<'a>(
     path: &Path<'_>,
     errors: &mut Errors,
 ) -> BTreeMap<&'a str, &'a Value> {
-    let (mut sound, volumes) = (BTreeMap::new(), items(spec, "/volumes"));
+    let (mut valid, volumes) = (BTreeMap::new(), items(spec, "/volumes"));
     let ephemeral = volumes.iter().filter(|volume| volume.get("ephemeral").is_some());
     let ephemeral: BTreeSet<&str> = ephemeral.map(|volume| text(volume, "/name")).collect();
     for (index, volume) in volumes.iter().enumerate() {
@@ -83,19 +77,19 @@ pub(super) fn all<'a>(
             "" => errors.required(&path.child("name"), ""),
             name => label(name, &path.child("name"), errors),
         }
-        if sound.contains_key(name) {
+        if valid.contains_key(name) {
             errors.duplicate(&path.child("name"), name);
         }
         if errors.0.len() == before {
-            sound.insert(name, volume);
+            valid.insert(name, volume);
         }
-        claims_of_others(volume, &ephemeral, pod, &path, errors);
+        ephemeral_claim_reuse(volume, &ephemeral, pod, &path, errors);
     }
-    sound
+    valid
 }
 
 /// Rejects a volume that refers to the claim generated for one of the pod's ephemeral volumes.
-fn claims_of_others(
+fn ephemeral_claim_reuse(
     volume: &Value,
     ephemeral: &BTreeSet<&str>,
     pod: Option<&Value>,
@@ -138,19 +132,19 @@ fn empty_dir(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 pub(in crate::kinds) fn host_path(source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let place = text(source, "/path");
-    if place.is_empty() {
+    let location = text(source, "/path");
+    if location.is_empty() {
         return errors.required(&path.child("path"), "");
     }
-    no_backsteps(place, &path.child("path"), errors);
-    words::optional(source.get("type"), HOST_PATHS, &path.child("type"), errors);
+    no_backsteps(location, &path.child("path"), errors);
+    primitives::optional(source.get("type"), HOST_PATHS, &path.child("type"), errors);
 }
 
 /// Validates `local`, which only PersistentVolumes have.
 pub(in crate::kinds) fn local(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     match text(source, "/path") {
         "" => errors.required(&path.child("path"), ""),
-        place => no_backsteps(place, &path.child("path"), errors),
+        location => no_backsteps(location, &path.child("path"), errors),
     }
 }
 
@@ -161,9 +155,9 @@ fn git_repo(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 
 pub(in crate::kinds) fn nfs(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["server", "path"], path, errors);
-    let place = text(source, "/path");
-    if !place.starts_with('/') {
-        errors.invalid(&path.child("path"), place, "must be an absolute path");
+    let location = text(source, "/path");
+    if !location.starts_with('/') {
+        errors.invalid(&path.child("path"), location, "must be an absolute path");
     }
 }
 
@@ -215,9 +209,9 @@ fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
         let own = list.index(index);
         for kind in ["secret", "configMap"] {
             if let Some(found) = source.get(kind) {
-                let place = own.child(kind);
-                required(found, &["name"], &place, errors);
-                let list = place.child("items");
+                let location = own.child(kind);
+                required(found, &["name"], &location, errors);
+                let list = location.child("items");
                 for (index, item) in items(found, "/items").iter().enumerate() {
                     key_to_path(item, &list.index(index), errors);
                     unique(text(item, "/path"), text(found, "/name"), &mut taken, path, errors);
@@ -244,13 +238,13 @@ fn projected(volume: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn unique<'a>(place: &'a str, told: &str, taken: &mut BTreeSet<&'a str>, path: &Path<'_>, errors: &mut Errors) {
-    if !place.is_empty() && !taken.insert(place) {
-        errors.invalid(path, told, "conflicting duplicate paths");
+fn unique<'a>(location: &'a str, reported: &str, taken: &mut BTreeSet<&'a str>, path: &Path<'_>, errors: &mut Errors) {
+    if !location.is_empty() && !taken.insert(location) {
+        errors.invalid(path, reported, "conflicting duplicate paths");
     }
 }
 
-fn service_account_token(token: &Value, own: &Path<'_>, place: &Path<'_>, errors: &mut Errors) {
+fn service_account_token(token: &Value, own: &Path<'_>, location: &Path<'_>, errors: &mut Errors) {
     let seconds = token.get("expirationSeconds").and_then(Value::as_i64).unwrap_or_default();
     let path = own.child("expirationSeconds");
     if seconds < TOKEN_SECONDS_MIN {
@@ -260,8 +254,8 @@ fn service_account_token(token: &Value, own: &Path<'_>, place: &Path<'_>, errors
         errors.invalid(&path, seconds, "may not specify a duration larger than 2^32 seconds");
     }
     match text(token, "/path") {
-        "" => errors.required(place, ""),
-        file => unreserved(file, place, errors),
+        "" => errors.required(location, ""),
+        file => unreserved(file, location, errors),
     }
 }
 
@@ -288,5 +282,5 @@ fn ephemeral(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 fn image(source: &Value, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["reference"], path, errors);
     let policies = &["Always", "IfNotPresent", "Never"];
-    words::optional(source.get("pullPolicy"), policies, &path.child("pullPolicy"), errors);
+    primitives::optional(source.get("pullPolicy"), policies, &path.child("pullPolicy"), errors);
 }

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-use super::{Place, SECCOMP_GONE, WARNINGS_MAX, fractions};
-use crate::{
-    kinds::read::{items, text},
-    meta,
-};
+use super::{PodPaths, SECCOMP_WARNING, WARNINGS_MAX, fractions};
+use crate::kinds::read::{items, text};
+use crate::meta;
 
 /// The prefix of the annotation replaced by a container's `seccompProfile`.
 const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
@@ -17,47 +15,47 @@ const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Adds the warnings for all containers of a pod.
-pub(super) fn tell(place: &Place, pod: &Value, spec: &Value, told: &mut Vec<String>) {
+pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages: &mut Vec<String>) {
     let lists = ["initContainers", "containers", "ephemeralContainers"];
     let all = lists.iter().flat_map(|list| {
-        let one = move |(index, one)| (format!("{}.{list}[{index}]", place.spec), one);
+        let one = move |(index, one)| (format!("{}.{list}[{index}]", paths.spec), one);
         items(spec, &format!("/{list}")).iter().enumerate().map(one)
     });
     let all: Vec<(String, &Value)> = all.collect();
     let mut names = BTreeSet::new();
     for (path, container) in &all {
         if names.insert(text(container, "/name")) {
-            annotations(place, pod, spec, container, told);
+            annotations(paths, pod, spec, container, messages);
         }
         if let Some(resources) = container.get("resources") {
-            fractions(resources, "limits", &format!("{path}.resources"), told);
-            fractions(resources, "requests", &format!("{path}.resources"), told);
+            fractions(resources, "limits", &format!("{path}.resources"), messages);
+            fractions(resources, "requests", &format!("{path}.resources"), messages);
         }
-        variables(container, path, told);
+        variables(container, path, messages);
     }
     let ports = all.iter().flat_map(|(path, container)| {
         let one = move |(index, port)| Port { at: format!("{path}.ports[{index}]"), port };
         items(container, "/ports").iter().enumerate().map(one)
     });
     let ports: Vec<Port<'_>> = ports.collect();
-    port_conflicts(&ports, told);
+    port_conflicts(&ports, messages);
     let mut named = BTreeMap::new();
     for port in ports.iter().filter(|port| !port.text("name").is_empty()) {
         let name = port.text("name");
         let at = *named.entry(name).or_insert(&port.at);
         if *at != port.at {
             let why = format!("services and probes that select ports by name will use {at}");
-            told.push(format!("{}: duplicate port name {name:?} with {at}, {why}", port.at));
+            messages.push(format!("{}: duplicate port name {name:?} with {at}, {why}", port.at));
         }
     }
 }
 
 /// Compares each port with the earlier ports that it conflicts with, and with no others.
-fn port_conflicts(ports: &[Port<'_>], told: &mut Vec<String>) {
+fn port_conflicts(ports: &[Port<'_>], messages: &mut Vec<String>) {
     // By container port and protocol, then by host port and host IP, where `None` stands for any.
     let mut earlier: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, port) in ports.iter().enumerate() {
-        if told.len() >= WARNINGS_MAX {
+        if messages.len() >= WARNINGS_MAX {
             return;
         }
         let (id, host, ip) =
@@ -69,7 +67,7 @@ fn port_conflicts(ports: &[Port<'_>], told: &mut Vec<String>) {
         };
         let others: BTreeSet<usize> =
             conflicting.iter().filter_map(|key| earlier.get(key)).flatten().copied().collect();
-        port.tell(others.into_iter().take(WARNINGS_MAX).map(|other| &ports[other]), told);
+        port.add_warnings(others.into_iter().take(WARNINGS_MAX).map(|other| &ports[other]), messages);
         for key in [(id, None, None), (id, Some(host), None), (id, Some(host), Some(ip))] {
             earlier.entry(key).or_default().push(index);
         }
@@ -77,7 +75,7 @@ fn port_conflicts(ports: &[Port<'_>], told: &mut Vec<String>) {
 }
 
 /// Warns about deprecated per-container annotations.
-fn annotations(place: &Place, pod: &Value, spec: &Value, container: &Value, told: &mut Vec<String>) {
+fn annotations(paths: &PodPaths, pod: &Value, spec: &Value, container: &Value, messages: &mut Vec<String>) {
     let of = |prefix: &str| {
         let name = format!("{prefix}{}", text(container, "/name"));
         meta::annotation(pod, &name).map(|value| (name.clone(), value.to_owned()))
@@ -85,21 +83,21 @@ fn annotations(place: &Place, pod: &Value, spec: &Value, container: &Value, told
     if container.pointer("/securityContext/seccompProfile").is_none()
         && let Some((name, _)) = of(SECCOMP)
     {
-        told.push(place.of_annotation(&name, SECCOMP_GONE));
+        messages.push(paths.of_annotation(&name, SECCOMP_WARNING));
     }
     // On a pod, as opposed to a template, these annotations are converted to fields.
-    if place.template
+    if paths.template
         && container.pointer("/securityContext/appArmorProfile").is_none()
         && let Some((name, value)) = of(APPARMOR)
-        && !means(spec.pointer("/securityContext/appArmorProfile"), &value)
+        && !is_equivalent(spec.pointer("/securityContext/appArmorProfile"), &value)
     {
         let why = r#"deprecated since v1.30; use the "appArmorProfile" field instead"#;
-        told.push(place.of_annotation(&name, why));
+        messages.push(paths.of_annotation(&name, why));
     }
 }
 
 /// Returns whether an AppArmor profile is equivalent to an annotation value.
-fn means(profile: Option<&Value>, annotation: &str) -> bool {
+fn is_equivalent(profile: Option<&Value>, annotation: &str) -> bool {
     let Some(profile) = profile else { return false };
     match (text(profile, "/type"), annotation) {
         ("RuntimeDefault", "runtime/default") | ("Unconfined", "unconfined") => true,
@@ -109,7 +107,7 @@ fn means(profile: Option<&Value>, annotation: &str) -> bool {
 }
 
 /// Warns about duplicate variables, unless the later one extends the earlier one through `$(NAME)`.
-fn variables(container: &Value, path: &str, told: &mut Vec<String>) {
+fn variables(container: &Value, path: &str, messages: &mut Vec<String>) {
     let (all, mut seen) = (items(container, "/env"), BTreeSet::new());
     for (index, one) in all.iter().enumerate() {
         let (name, value) = (text(one, "/name"), text(one, "/value"));
@@ -117,7 +115,7 @@ fn variables(container: &Value, path: &str, told: &mut Vec<String>) {
         let builds = one.get("valueFrom").is_none() && value != itself && value.contains(&itself);
         if !seen.insert(name) && !builds {
             let why = "which may be dropped when using apply";
-            told.push(format!("{path}.env[{index}]: hides previous definition of {name:?}, {why}"));
+            messages.push(format!("{path}.env[{index}]: hides previous definition of {name:?}, {why}"));
         }
     }
 }
@@ -141,11 +139,11 @@ impl Port<'_> {
         Some(self.text("protocol")).filter(|protocol| !protocol.is_empty()).unwrap_or("TCP")
     }
 
-    fn tell<'a>(&'a self, conflicting: impl Iterator<Item = &'a Self>, told: &mut Vec<String>) {
+    fn add_warnings<'a>(&'a self, conflicting: impl Iterator<Item = &'a Self>, messages: &mut Vec<String>) {
         let (at, host, ip) = (&self.at, self.number("hostPort"), self.text("hostIP"));
         if !ip.is_empty() && host == 0 {
             let (name, port, protocol) = (self.text("name"), self.number("containerPort"), self.protocol());
-            told.push(format!(
+            messages.push(format!(
                 "{at}: hostIP set without hostPort: {{Name:{name} HostPort:{host} ContainerPort:{port} Protocol:{protocol} HostIP:{ip}}}"
             ));
         }
@@ -157,7 +155,7 @@ impl Port<'_> {
                 (true, false) if ip.is_empty() || other_ip.is_empty() => "dangerously ambiguous",
                 _ => continue,
             };
-            told.push(format!("{at}: {what} port definition with {}", other.at));
+            messages.push(format!("{at}: {what} port definition with {}", other.at));
         }
     }
 }

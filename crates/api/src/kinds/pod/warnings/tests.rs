@@ -5,8 +5,8 @@ use serde_json::json;
 use super::*;
 
 fn check(name: &str, spec: Value, expect: &[&str]) {
-    let told = pod(&json!({ "metadata": { "name": name }, "spec": spec }));
-    assert_eq!(told, expect);
+    let messages = pod(&json!({ "metadata": { "name": name }, "spec": spec }));
+    assert_eq!(messages, expect);
 }
 
 #[test]
@@ -56,23 +56,23 @@ fn warns_about_likely_mistakes() {
     );
 }
 
-fn told(template_of: &Value) -> Vec<String> {
-    let (mut told, path) = (Vec::new(), Path::new("template"));
-    template(template_of, &path, &mut told);
-    told
+fn messages(template_of: &Value) -> Vec<String> {
+    let (mut messages, path) = (Vec::new(), Path::new("template"));
+    template(template_of, &path, &mut messages);
+    messages
 }
 
 #[test]
 fn env_var_may_extend_earlier_definition() {
     let env = |second: Value| json!({ "spec": { "containers": [{ "env": [{ "name": "A", "value": "1" }, second] }] } });
     let hidden = r#"template.spec.containers[0].env[1]: hides previous definition of "A", which may be dropped when using apply"#;
-    assert_eq!(told(&env(json!({ "name": "A", "value": "$(A).b" }))), [""; 0]);
+    assert_eq!(messages(&env(json!({ "name": "A", "value": "$(A).b" }))), [""; 0]);
     for second in [
         json!({ "name": "A", "value": "2" }),
         json!({ "name": "A", "value": "$(A)" }),
         json!({ "name": "A", "valueFrom": {} }),
     ] {
-        assert_eq!(told(&env(second)), [hidden]);
+        assert_eq!(messages(&env(second)), [hidden]);
     }
 }
 
@@ -85,7 +85,7 @@ fn compares_ports_across_containers() {
     let first = "template.spec.initContainers[0].ports[0]";
     let ports = "template.spec.containers[0].ports";
     assert_eq!(
-        told(&json!({ "spec": spec })),
+        messages(&json!({ "spec": spec })),
         [
             format!("{ports}[0]: overlapping port definition with {first}"),
             format!("{ports}[2]: dangerously ambiguous port definition with {first}"),
@@ -109,7 +109,7 @@ fn warns_about_overlapping_volume_paths() {
             { "serviceAccountToken": { "path": "t" } }] } },
     ]);
     assert_eq!(
-        told(&json!({ "spec": { "volumes": volumes } })),
+        messages(&json!({ "spec": { "volumes": volumes } })),
         [
             r#"volume "a" (ConfigMap "m"): overlapping paths: "x/y" with "x""#,
             r#"volume "b" (Projected) has no sources provided"#,
@@ -128,15 +128,15 @@ fn warns_about_deprecated_labels_and_invalid_selectors() {
         "topologySpreadConstraints": [{ "topologyKey": "failure-domain.beta.kubernetes.io/zone", "labelSelector": {} }],
         "hostAliases": [{ "ip": "FD00::1" }, { "ip": "FD00::1" }],
     });
-    let told = told(&json!({ "spec": spec }));
+    let messages = messages(&json!({ "spec": spec }));
     let value = "template.spec.affinity.nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].preference.matchExpressions[0]";
     let zone = "failure-domain.beta.kubernetes.io/zone";
     assert_eq!(
-        told[0],
+        messages[0],
         format!("{value}.key: beta.kubernetes.io/os is deprecated since v1.14; use \"kubernetes.io/os\" instead")
     );
-    assert!(told[1].starts_with(&format!("{value}.values[0]: - is invalid, ")), "{told:?}");
-    assert_eq!(told[2..], [
+    assert!(messages[1].starts_with(&format!("{value}.values[0]: - is invalid, ")), "{messages:?}");
+    assert_eq!(messages[2..], [
         format!("template.spec.topologySpreadConstraints[0].topologyKey: {zone} is deprecated since v1.17; use \"topology.kubernetes.io/zone\" instead"),
         "template.spec.hostAliases[1].ip: duplicate ip \"FD00::1\"".to_owned(),
         "template.spec.affinity.podAntiAffinity.preferredDuringSchedulingIgnoredDuringExecution[0].podAffinityTerm.labelSelector: a null labelSelector results in matching no pod".to_owned(),
@@ -155,9 +155,9 @@ fn warns_about_annotations_replaced_by_fields() {
     let apparmor = r#"template.metadata.annotations[container.apparmor.security.beta.kubernetes.io/c]: deprecated since v1.30; use the "appArmorProfile" field instead"#;
     let containers = json!([{ "name": "c" }]);
     let expect = [format!("template.metadata.{sysctls}"), format!("template.metadata.{seccomp}"), apparmor.to_owned()];
-    assert_eq!(told(&pod(json!({ "containers": containers }))), expect);
+    assert_eq!(messages(&pod(json!({ "containers": containers }))), expect);
     let same = json!({ "containers": containers, "securityContext": { "appArmorProfile": { "type": "Unconfined" } } });
-    assert_eq!(told(&pod(same)), expect[..2]);
+    assert_eq!(messages(&pod(same)), expect[..2]);
     assert_eq!(
         super::pod(&pod(json!({ "containers": containers }))),
         [format!("metadata.{sysctls}"), format!("metadata.{seccomp}")]

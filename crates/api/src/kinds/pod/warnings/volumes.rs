@@ -3,17 +3,13 @@
 use serde_json::Value;
 
 use super::WARNINGS_MAX;
-use crate::{
-    bounds::shown,
-    field::Path,
-    kinds::{
-        persistent_volume_claim,
-        read::{items, text},
-    },
-};
+use crate::bounds::abbreviate;
+use crate::field::Path;
+use crate::kinds::persistent_volume_claim;
+use crate::kinds::read::{items, text};
 
 /// Deprecated sources: field, name in messages, and warning.
-const GONE: &[(&str, &str, &str)] = &[
+const DEPRECATED_SOURCES: &[(&str, &str, &str)] = &[
     ("photonPersistentDisk", "photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
     ("scaleIO", "scaleIO", "deprecated in v1.16, non-functional in v1.22+"),
@@ -26,17 +22,17 @@ const GONE: &[(&str, &str, &str)] = &[
 ];
 
 /// Adds the warnings for a pod's volumes. `path` is the path of the spec.
-pub(super) fn tell(volumes: &[Value], path: &str, told: &mut Vec<String>) {
+pub(super) fn add_warnings(volumes: &[Value], path: &str, messages: &mut Vec<String>) {
     for (index, volume) in volumes.iter().enumerate() {
-        for (_, name, why) in GONE.iter().filter(|(field, ..)| volume.get(*field).is_some()) {
-            told.push(format!("{path}.volumes[{index}].{name}: {why}"));
+        for (_, name, why) in DEPRECATED_SOURCES.iter().filter(|(field, ..)| volume.get(*field).is_some()) {
+            messages.push(format!("{path}.volumes[{index}].{name}: {why}"));
         }
         if let Some(spec) = volume.pointer("/ephemeral/volumeClaimTemplate/spec") {
             let path = format!("{path}.volumes[{index}].ephemeral.volumeClaimTemplate.spec");
-            persistent_volume_claim::spec_warnings(spec, &Path::new(&path), told);
+            persistent_volume_claim::spec_warnings(spec, &Path::new(&path), messages);
         }
     }
-    volumes.iter().for_each(|volume| overlaps(volume, told));
+    volumes.iter().for_each(|volume| overlaps(volume, messages));
 }
 
 /// A file in a volume, and its description for messages.
@@ -45,37 +41,37 @@ struct File<'v> {
     shown: String,
 }
 
-fn overlaps(volume: &Value, told: &mut Vec<String>) {
-    let name = &*shown(text(volume, "/name"));
+fn overlaps(volume: &Value, messages: &mut Vec<String>) {
+    let name = &*abbreviate(text(volume, "/name"));
     for (field, named, called) in
         [("configMap", "name", "ConfigMap"), ("secret", "secretName", "Secret"), ("downwardAPI", "", "DownwardAPI")]
     {
         if let Some(source) = volume.get(field) {
             let files = files(source, None);
-            collisions(name, &of(source, named, called), &files, told);
+            collisions(name, &of(source, named, called), &files, messages);
         }
     }
     let mut all = Vec::new();
     for source in items(volume, "/projected/sources") {
         if source.as_object().is_some_and(serde_json::Map::is_empty) {
-            told.push(format!("volume {name:?} (Projected) has no sources provided"));
+            messages.push(format!("volume {name:?} (Projected) has no sources provided"));
         }
         all.extend(projected(source));
     }
-    collisions(name, "Projected", &all, told);
+    collisions(name, "Projected", &all, messages);
 }
 
 /// Describes a source, such as `ConfigMap "a"`.
 fn of(source: &Value, named: &str, called: &str) -> String {
     match source.get(named).and_then(Value::as_str) {
         _ if named.is_empty() => called.to_owned(),
-        name => format!("{called} {:?}", shown(name.unwrap_or_default())),
+        name => format!("{called} {:?}", abbreviate(name.unwrap_or_default())),
     }
 }
 
 fn file<'v>(path: &'v str, from: Option<&str>) -> File<'v> {
     let path = path.trim_end_matches('/');
-    let short = shown(path);
+    let short = abbreviate(path);
     let shown = from.map_or_else(|| format!("{short:?}"), |from| format!("{short:?} ({from})"));
     File { path, shown }
 }
@@ -108,7 +104,7 @@ fn projected(source: &Value) -> Vec<File<'_>> {
 }
 
 /// Warns about files whose paths are equal or nested.
-fn collisions(volume: &str, source: &str, files: &[File<'_>], told: &mut Vec<String>) {
+fn collisions(volume: &str, source: &str, files: &[File<'_>], messages: &mut Vec<String>) {
     let below = |file: usize, other: usize| {
         files[file].path.strip_prefix(files[other].path).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
@@ -117,7 +113,7 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], told: &mut Vec<Str
     sorted.sort_by(|a, b| files[*a].path.split('/').cmp(files[*b].path.split('/')));
     let (mut above, mut pairs) = (Vec::new(), Vec::new());
     for file in sorted {
-        if told.len() + pairs.len() >= WARNINGS_MAX {
+        if messages.len() + pairs.len() >= WARNINGS_MAX {
             break;
         }
         while above.pop_if(|other| !below(file, *other)).is_some() {}
@@ -127,6 +123,6 @@ fn collisions(volume: &str, source: &str, files: &[File<'_>], told: &mut Vec<Str
     pairs.sort_unstable();
     for (later, earlier) in pairs {
         let pair = format!("{} with {}", files[later].shown, files[earlier].shown);
-        told.push(format!("volume {volume:?} ({source}): overlapping paths: {pair}"));
+        messages.push(format!("volume {volume:?} ({source}): overlapping paths: {pair}"));
     }
 }

@@ -1,21 +1,25 @@
 //! Waits for a namespace's default ServiceAccount, so that a pod created right after its namespace is not rejected
 //! before the controller has run. Upstream's admission plugin retries the same number of times.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use api::{
-    kinds::{Kind, namespace::NAMESPACE, pod::POD, read::text, service_account::SERVICE_ACCOUNT},
-    meta,
-};
+use api::kinds::Kind;
+use api::kinds::namespace::NAMESPACE;
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::meta;
 use serde_json::Value;
 use store::Freshness;
 
-use crate::{object, state::ServerState};
+use crate::object;
+use crate::state::ServerState;
 
 /// Number of lookups before admission proceeds without the ServiceAccount.
-const LOOKS: usize = 10;
+const MAX_ATTEMPTS: usize = 10;
 
-const PAUSE: Duration = Duration::from_millis(150);
+const RETRY_DELAY: Duration = Duration::from_millis(150);
 
 /// The ServiceAccount of a pod that does not specify one.
 const DEFAULT: &str = "default";
@@ -29,11 +33,11 @@ pub async fn await_default(shared: &Arc<ServerState>, kind: &Kind, pod: &Value) 
         object::key(&SERVICE_ACCOUNT, meta::namespace(pod), DEFAULT),
         object::key(&NAMESPACE, "", meta::namespace(pod)),
     );
-    for _ in 0..LOOKS {
+    for _ in 0..MAX_ATTEMPTS {
         let Ok(view) = shared.storage.read(Freshness::Any).await else { return };
         if view.get(&account).is_some() || view.get(&namespace).is_none() {
             return;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }

@@ -2,10 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/security/service-accounts/#enforce-mountable-secrets>.
 
-use api::{
-    kinds::read::{items, text},
-    meta,
-};
+use api::kinds::read::{items, text};
+use api::meta;
 use serde_json::Value;
 
 /// The annotation with which a ServiceAccount opts in.
@@ -74,8 +72,8 @@ mod tests {
             "secrets": [{ "name": "own" }], "imagePullSecrets": [{ "name": "pull" }] })
         };
         let check = |enforce: &str, spec: Value, expect: &str| {
-            let told = check(&account(enforce), &json!({ "spec": spec }), NEW).err().unwrap_or_default();
-            assert_eq!(told, expect);
+            let message = check(&account(enforce), &json!({ "spec": spec }), NEW).err().unwrap_or_default();
+            assert_eq!(message, expect);
         };
         let volume = |name: &str| json!({ "volumes": [{ "secret": { "secretName": name } }, { "emptyDir": {} }] });
         check("true", volume("own"), "");
@@ -84,13 +82,13 @@ mod tests {
         check("true", volume("other"), &format!("volume with secret.secretName=\"other\" {why}"));
         let variable = json!({ "name": "V", "valueFrom": { "secretKeyRef": { "name": "other" } } });
         let with = |list: &str, container: Value| json!({ list: [container] });
-        let told = format!("container c with envVar V referencing secret.secretName=\"other\" {why}");
-        check("1", with("containers", json!({ "name": "c", "env": [{ "name": "W" }, variable] })), &told);
-        let told = format!("init container i with envFrom referencing secret.secretName=\"other\" {why}");
+        let message = format!("container c with envVar V referencing secret.secretName=\"other\" {why}");
+        check("1", with("containers", json!({ "name": "c", "env": [{ "name": "W" }, variable] })), &message);
+        let message = format!("init container i with envFrom referencing secret.secretName=\"other\" {why}");
         check(
             "T",
             with("initContainers", json!({ "name": "i", "envFrom": [{ "secretRef": { "name": "other" } }] })),
-            &told,
+            &message,
         );
         let pull = "imagePullSecrets[1].name=\"x\" is not allowed because service account sa does not reference that imagePullSecret";
         check("true", json!({ "imagePullSecrets": [{ "name": "pull" }, { "name": "x" }] }), pull);

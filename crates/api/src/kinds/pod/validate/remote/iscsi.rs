@@ -2,14 +2,10 @@
 
 use serde_json::Value;
 
-use super::{
-    super::{
-        super::super::read::{is_true, text},
-        required,
-        words::within,
-    },
-    UNITS, number, secret,
-};
+use super::super::super::super::read::{is_true, text};
+use super::super::primitives::within;
+use super::super::required;
+use super::{UNITS, number, secret};
 use crate::field::{Errors, Path};
 
 /// Maximum length of `<volume name>:<targetPortal>` if `initiatorName` is set.
@@ -33,31 +29,31 @@ pub(in crate::kinds) fn portal_too_long(source: &Value, volume: &str) -> Option<
     (source.get("initiatorName").is_some() && length > PORTAL_MAX).then_some(WHY)
 }
 
-fn portal(source: &Value, beginnings: &str, path: &Path<'_>, errors: &mut Errors) {
+fn portal(source: &Value, prefix_hint: &str, path: &Path<'_>, errors: &mut Errors) {
     required(source, &["targetPortal", "iqn"], path, errors);
     if !text(source, "/iqn").is_empty() {
-        qualified(text(source, "/iqn"), beginnings, &path.child("iqn"), errors);
+        qualified(text(source, "/iqn"), prefix_hint, &path.child("iqn"), errors);
     }
     within(number(source, "lun"), UNITS, &path.child("lun"), errors);
-    let asks = ["/chapAuthDiscovery", "/chapAuthSession"].iter().any(|field| is_true(source, field));
-    if asks && source.get("secretRef").is_none() {
+    let uses_chap = ["/chapAuthDiscovery", "/chapAuthSession"].iter().any(|field| is_true(source, field));
+    if uses_chap && source.get("secretRef").is_none() {
         errors.required(&path.child("secretRef"), "");
     }
     if let Some(name) = source.get("initiatorName").and_then(Value::as_str) {
-        qualified(name, beginnings, &path.child("initiatorname"), errors);
+        qualified(name, prefix_hint, &path.child("initiatorname"), errors);
     }
 }
 
 /// Validates an iSCSI name in `iqn`, `eui` or `naa` format.
-fn qualified(name: &str, beginnings: &str, path: &Path<'_>, errors: &mut Errors) {
+fn qualified(name: &str, prefix_hint: &str, path: &Path<'_>, errors: &mut Errors) {
     let known = ["iqn", "eui", "naa"].into_iter().find(|form| name.starts_with(form));
-    let sound = match known {
+    let is_valid = match known {
         Some("iqn") => is_iqn(name),
         Some("eui") => is_hardware(name, 16),
         Some(_) => is_hardware(name, 32),
-        None => return errors.invalid(path, name, format!("must be valid format{beginnings}")),
+        None => return errors.invalid(path, name, format!("must be valid format{prefix_hint}")),
     };
-    if !sound {
+    if !is_valid {
         errors.invalid(path, name, "must be valid format");
     }
 }

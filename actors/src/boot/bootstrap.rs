@@ -1,0 +1,108 @@
+//! Bootstraps a single-node cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use membership::token::DEFAULT_TTL_SECONDS;
+use membership::{Cluster, Member, Role, features, keys, member};
+use net_cluster::ca::Profile;
+use net_cluster::seal::SealKey;
+use net_cluster::{Identity, PeerTable, Token};
+use tokio::time::timeout;
+
+use super::{Booted, Origin, StartError, assemble, empty_dir, node_name, token_record};
+use crate::config::Config;
+use crate::context::{Context, request_id, unix_now};
+use crate::data_dir::marker::NodeMarker;
+use crate::data_dir::{CLUSTER_KEY, DataDir, MEMBERSHIP_VERSION, Membership};
+use crate::membership::join::peer;
+use crate::pki::secrets::Secrets;
+
+/// Time allowed for a new cluster to elect its only member and commit its initial state.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Bootstraps a cluster. `member.json` is written last, so after an interruption the next start bootstraps again over
+/// the leftovers.
+pub(super) async fn bootstrap(
+    config: Config,
+    home: DataDir,
+    identity: Arc<Identity>,
+    socket: std::net::UdpSocket,
+) -> Result<Booted, StartError> {
+    let name = node_name(&config)?;
+    config.check_bootstrap()?;
+    empty_dir::begin(&home)?;
+    let cluster = cluster(&config);
+    let secrets = Secrets::create(&cluster.id, clock::system())?;
+    let key = SealKey::random(&mut rand::rng());
+    home.save_key(CLUSTER_KEY, &key.to_bytes())?;
+    let first = first_member(&config, &identity, &cluster, &name);
+    let profile = Profile::Node { cluster: cluster.id.clone(), id: identity.id(), name: name.clone() };
+    let certificate =
+        secrets.node.issue_for(&profile, identity.key(), clock::system(), net_cluster::ca::CA_VALIDITY)?;
+    let known = Membership {
+        version: MEMBERSHIP_VERSION,
+        cluster: cluster.id.clone(),
+        incarnation: cluster.incarnation,
+        name,
+        certificate,
+        authority: secrets.node.certificate().to_vec(),
+        members: vec![peer(&first)],
+        removed: Vec::new(),
+    };
+    let peers = PeerTable::new();
+    peers.replace(known.members.clone(), &[]);
+    let context = assemble(config, home, identity, socket, peers, &known, Some(key.clone())).await?;
+    let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
+    let sealed = secrets.seal(&key);
+    let committed = commit_initial_state(&context, &cluster, &first, &sealed, &token);
+    let committed = timeout(BOOTSTRAP_TIMEOUT, committed).await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+    committed.map_err(StartError::Bootstrap)?;
+    context.data_dir.save_membership(&known)?;
+    empty_dir::end(&context.data_dir)?;
+    NodeMarker::write(&context.config.data_dir, &known);
+    Ok(Booted { context, origin: Origin::Bootstrapped(token) })
+}
+
+fn cluster(config: &Config) -> Cluster {
+    Cluster {
+        id: format!("{:016x}", rand::random::<u64>()),
+        incarnation: 0,
+        pod_ranges: config.pod_ranges.clone(),
+        service_ranges: config.service_ranges.clone(),
+        node_prefix: config.node_prefix,
+        domain: config.domain.clone(),
+    }
+}
+
+pub(crate) fn first_member(config: &Config, identity: &Identity, cluster: &Cluster, name: &str) -> Member {
+    Member {
+        id: identity.id(),
+        name: name.into(),
+        key: identity.fingerprint(),
+        addresses: config.addresses(),
+        api_addresses: config.api_addresses(),
+        pod_addresses: config.pod_addresses(),
+        role: Role::Voter,
+        voter: config.voter.unwrap_or_default(),
+        zone: config.zone.clone(),
+        pod_ranges: membership::first_pod_ranges(cluster),
+        leaving: false,
+        labels: config.labels.clone(),
+    }
+}
+
+async fn commit_initial_state(
+    context: &Context,
+    cluster: &Cluster,
+    first: &Member,
+    sealed: &[(&str, Vec<u8>)],
+    token: &Token,
+) -> Result<(), supervisor::Error> {
+    context.raft.initialize().await?;
+    let mut command = membership::bootstrap(cluster, first, sealed, request_id());
+    command.ops.extend([features::set_level(features::NEWEST), features::report(first.id, features::NEWEST)]);
+    let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);
+    command.ops.push(member::put(keys::token(&record.id), &record));
+    context.propose(command).await
+}

@@ -1,0 +1,40 @@
+//! Detects that this node's disk was rolled back to before the other members joined.
+//!
+//! Such a node believes that it is the only voter, while the cluster continues elsewhere, and it knows no member that
+//! could correct it. It finds out when those members connect with certificates from the cluster's CA.
+
+use membership::former;
+
+use crate::context::Context;
+use crate::data_dir::DataDirError;
+
+/// Marker file in the data directory that keeps the node from starting and leading again.
+pub(crate) const OUTDATED: &str = "outdated";
+
+/// Returns once this node is the sole voter and an unknown member has connected.
+pub async fn wait_for_rollback(context: &Context) {
+    let mut certified = context.endpoint.certified_non_members();
+    loop {
+        let unknown_key = *certified.borrow_and_update();
+        let status = context.raft.status();
+        // With other voters, the unknown member may just have been admitted by one of them.
+        let alone = status.leader == Some(context.id()) && status.voters.len() == 1;
+        if let (Some(key), true, Ok(view)) = (unknown_key, alone, context.view().await)
+            && !former::knows_key(&view, key)
+        {
+            return;
+        }
+        if certified.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// Prevents the node from starting again with this data directory, and returns the message for the operator.
+///
+/// # Errors
+/// Fails if the marker cannot be written.
+pub fn retire(context: &Context) -> Result<String, DataDirError> {
+    context.data_dir.write(OUTDATED, b"")?;
+    Ok(super::StartError::RolledBack(context.data_dir.path(OUTDATED)).to_string())
+}

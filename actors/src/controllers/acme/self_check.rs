@@ -1,0 +1,95 @@
+//! Checks that the nodes serve HTTP-01 challenges before ordering. The CA may contact any node, and it rate-limits
+//! failed validations.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use api::condition;
+use api::kinds::node::NODE;
+use api::kinds::read::{items, text};
+use apiserver::object;
+use bytes::Bytes;
+use futures::future::join_all;
+use http::{Request, header};
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper_util::rt::TokioIo;
+use imbl::OrdSet;
+use ingress_routes::acme::{DesiredCertificate, HTTP};
+use store::View;
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::{BACKOFF_UNREACHABLE, IssueError};
+
+/// Time allowed for the challenge configuration to reach all nodes.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Interval between probes of one node.
+const PROBE_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Timeout of one probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Maximum response size, in bytes.
+const MAX_RESPONSE_BYTES: usize = 4 << 10;
+
+/// Waits until every Ready node serves challenges for the first requested host. After the timeout, one such node is
+/// enough.
+pub(super) async fn wait_for_nodes(
+    view: &View,
+    excluded: &OrdSet<String>,
+    request: &DesiredCertificate,
+    thumbprint: &str,
+) -> Result<(), IssueError> {
+    let host = request.hosts.first().map(String::as_str).unwrap_or_default();
+    let nodes = nodes(view, excluded).into_iter().map(|ip| SocketAddr::new(ip, HTTP));
+    let until = Instant::now() + PROPAGATION_TIMEOUT;
+    let results = join_all(nodes.map(|node| serves_challenge(node, host, thumbprint, until))).await;
+    match results.contains(&true) {
+        true => Ok(()),
+        false => Err(IssueError {
+            words: format!(
+                "no node serves the ACME challenge on port {HTTP}: another process or a Service of type \
+                 LoadBalancer uses that port"
+            ),
+            pause: BACKOFF_UNREACHABLE,
+        }),
+    }
+}
+
+fn nodes(view: &View, excluded: &OrdSet<String>) -> Vec<IpAddr> {
+    let prefix = object::prefix(&NODE, "");
+    let nodes = view.range(&prefix, None).map(|record| object::decode(record));
+    let ready = nodes.filter(|node| condition::holds(node, "Ready") && !excluded.contains(api::meta::name(node)));
+    let own = ready.flat_map(|node| {
+        let all = items(&node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
+        all.filter_map(|one| text(one, "/address").parse().ok()).collect::<Vec<_>>()
+    });
+    own.collect()
+}
+
+async fn serves_challenge(node: SocketAddr, host: &str, thumbprint: &str, until: Instant) -> bool {
+    let token = format!("{:032x}", rand::random::<u128>());
+    let expect = format!("{token}.{thumbprint}");
+    loop {
+        if let Ok(Some(response)) = timeout(PROBE_TIMEOUT, fetch_challenge(node, host, &token)).await
+            && response == expect.as_bytes()
+        {
+            return true;
+        }
+        if Instant::now() >= until {
+            return false;
+        }
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+async fn fetch_challenge(node: SocketAddr, host: &str, token: &str) -> Option<Bytes> {
+    let stream = TcpStream::connect(node).await.ok()?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
+    // The task exits after the response.
+    tokio::spawn(connection);
+    let request = Request::get(format!("/.well-known/acme-challenge/{token}")).header(header::HOST, host);
+    let response = sender.send_request(request.body(Empty::<Bytes>::new()).ok()?).await.ok()?;
+    Some(Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await.ok()?.to_bytes())
+}

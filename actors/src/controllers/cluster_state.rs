@@ -1,0 +1,134 @@
+//! Cluster state that reconcilers read besides API objects, and the loop that enqueues keys when it changes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use controllers::view::{Cluster, Member, Outage};
+use futures::{FutureExt, StreamExt};
+use jiff::{SignedDuration, Timestamp};
+use membership::member;
+use store::{Event, Freshness, Revision, Scope, Storage, View};
+use supervisor::Error;
+
+use super::Queues;
+use crate::context::Context;
+use crate::context::feed::dns_addresses;
+use crate::pki::secrets::Secrets;
+
+/// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they are
+/// known.
+pub(super) fn of(view: &View, context: &Context) -> Cluster {
+    let key = context.cluster_key.borrow().clone();
+    let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
+    Cluster {
+        root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
+        members: context.members(view).iter().map(|member| to_member(member, context)).collect(),
+        dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
+    }
+}
+
+fn to_member(member: &membership::Member, context: &Context) -> Member {
+    let own = member.id == context.id();
+    let silence = context.liveness.unreachable_for(member.id).filter(|_| !own);
+    let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
+    let silent = silence.map(|silence| Outage { since: before(silence), data_plane_reachable: reachable });
+    // A node that cannot use the API starts no pods, but those that it has keep running.
+    let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
+    let silent =
+        silent.or(without_api.map(|since| Outage { since: before(since.elapsed()), data_plane_reachable: true }));
+    Member {
+        id: member.id.to_string(),
+        name: member.name.clone(),
+        api_addresses: member.api_addresses.clone(),
+        outage: silent,
+    }
+}
+
+fn before(elapsed: Duration) -> Timestamp {
+    let elapsed = SignedDuration::try_from(elapsed).unwrap_or(SignedDuration::MAX);
+    clock::now().checked_sub(elapsed).unwrap_or(Timestamp::UNIX_EPOCH)
+}
+
+/// Enqueues the affected keys now and whenever the cluster state changes. Returns if the watch fails, or if the CAs
+/// change, which affects every namespace.
+pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<(), Error> {
+    let (mut liveness, mut paths) = (context.liveness.live(), context.paths.subscribe());
+    let mut without_api = context.liveness.api_access.marked.subscribe();
+    let view = context.view().await?;
+    let mut members = context.raft.watch(Scope { prefix: "mesh/".into(), index: None }, view.revision())?;
+    let mut newest = view.revision();
+    // The secrets may become readable only once this node has the next cluster key.
+    let mut key = context.cluster_key.subscribe();
+    let (mut before, mut authorities) = (Arc::new(Cluster::default()), None);
+    loop {
+        // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
+        let view = context.raft.read(Freshness::AtLeast(newest)).await?;
+        let term = context.leading();
+        let now = Arc::new(of(&view, context));
+        // Cache it before returning: the next round may enqueue keys before it runs this loop again.
+        queues.objects.set_cluster_state(term, &view, now.clone());
+        if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
+            return Ok(());
+        }
+        if before != now {
+            queues.enqueue_cluster_change(&diff(&before, &now));
+        }
+        before = now;
+        tokio::time::sleep(context.scan_pause()).await;
+        tokio::select! {
+            changed = liveness.changed() => changed?,
+            changed = paths.changed() => changed?,
+            changed = without_api.changed() => changed?,
+            changed = key.changed() => changed?,
+            batch = members.next() => newest = newest.max(last(batch.ok_or("the watch ended")??)),
+        }
+        while let Some(batch) = members.next().now_or_never() {
+            newest = newest.max(last(batch.ok_or("the watch ended")??));
+        }
+    }
+}
+
+/// Returns `now` with only the members that were added, changed or removed.
+fn diff(before: &Cluster, now: &Cluster) -> Cluster {
+    let (former, present) = (by_id(before), by_id(now));
+    let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
+    let removed = former.iter().filter(|(id, _)| !present.contains_key(*id));
+    let members = new.chain(removed).map(|(_, member)| Member::clone(member)).collect();
+    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), dns: now.dns.clone() }
+}
+
+fn by_id(cluster: &Cluster) -> BTreeMap<&str, &Member> {
+    cluster.members.iter().map(|member| (&*member.id, member)).collect()
+}
+
+fn last(batch: Arc<[Arc<Event>]>) -> Revision {
+    batch.last().map_or(Revision(0), |event| event.revision)
+}
+
+impl Queues {
+    pub(super) fn enqueue_cluster_change(&self, cluster: &Cluster) {
+        for (controller, handle) in &self.controllers {
+            let mut keys = Vec::new();
+            (controller.on_cluster_change)(cluster, &mut keys);
+            keys.into_iter().for_each(|key| handle.refresh(key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn diff_contains_only_changed_members() {
+        let member =
+            |id: &str, name: &str| Member { id: id.into(), name: name.into(), api_addresses: Vec::new(), outage: None };
+        let cluster = |members: &[Member]| Cluster { members: members.to_vec(), ..Cluster::default() };
+        let before = cluster(&[member("1", "stays"), member("2", "old"), member("3", "goes")]);
+        let now = cluster(&[member("1", "stays"), member("2", "new"), member("4", "comes")]);
+        let to_member = diff(&before, &now);
+        assert_eq!(to_member.members.iter().map(|member| &*member.name).collect::<Vec<_>>(), ["new", "comes", "goes"]);
+        assert_eq!(diff(&Cluster::default(), &now).members, now.members, "initially all members are new");
+    }
+}

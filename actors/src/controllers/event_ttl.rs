@@ -1,0 +1,119 @@
+//! Deletes expired Events. Runs on the leader; [`controllers::expiry`] decides which are due.
+//!
+//! As with upstream's etcd leases, the deletions bypass admission. They are batched in transactions that are fenced by
+//! the leader's term and apply only if the Events are unchanged. Watchers see the deletions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::event::CORE_EVENT;
+use apiserver::object;
+use controllers::event_ttl::{Due, Expiry};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt};
+use jiff::{SignedDuration, Timestamp};
+use parking_lot::Mutex;
+use store::{Event, Guard, Op, Scope, Storage, Watch};
+use supervisor::{Error, Next, Rules, Work};
+
+use crate::context::Context;
+
+/// Maximum interval between reads of the watch. The store must retain its recent changes for this long, or the actor
+/// relists.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// Pause between transactions while more Events are due. This deletes about 1,000 Events per second, as many as a busy
+/// cluster writes. At a higher rate, a backlog would push all other changes out of the watch window.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Events listed between yields to the runtime.
+const YIELD_EVERY: usize = 4096;
+
+/// Returns the supervision settings for [`EventExpiry`].
+pub fn rules() -> Rules<()> {
+    Rules { name: "event-expiry", deadline: Duration::from_secs(30), resync: Some((PERIOD, vec![()])) }
+}
+
+/// The actor that deletes Events after their TTL.
+pub struct EventExpiry {
+    context: Arc<Context>,
+    index: Mutex<Option<EventIndex>>,
+}
+
+/// The leader's index of Events for one term.
+struct EventIndex {
+    term: u64,
+    expiry: Expiry,
+    changes: Watch,
+}
+
+impl EventExpiry {
+    /// Creates the actor.
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, index: Mutex::default() }
+    }
+
+    async fn expire(&self) -> Result<Next, Error> {
+        let ttl = self.context.config.api.event_ttl_seconds;
+        let index = self.index.lock().take();
+        let Some(term) = self.context.leading().filter(|_| ttl > 0) else { return Ok(Next::Done) };
+        let mut index = match index.filter(|index| index.term == term) {
+            Some(index) => index,
+            None => self.relist(term).await?,
+        };
+        let now = clock::now();
+        // After any error from here on, the index is dropped and the next run relists.
+        while let Some(batch) = index.changes.next().now_or_never() {
+            batch.ok_or("the watch ended")??.iter().for_each(|event| index.apply(event, now));
+        }
+        let view = self.context.view().await?;
+        let ttl = SignedDuration::from_secs(i64::try_from(ttl).unwrap_or(i64::MAX));
+        let read = |key: &str| view.get(key).map(|record| Arc::new(object::decode(record)));
+        let Due { expired, next } = index.expiry.due(now, ttl, read);
+        *self.index.lock() = Some(index);
+        if expired.is_empty() {
+            let remaining = next.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
+            return Ok(Next::After(remaining.unwrap_or(PERIOD).min(PERIOD)));
+        }
+        let unchanged = expired.iter().map(|(at, key)| Guard::Unchanged(key.clone(), store::Revision(*at)));
+        let guards = unchanged.chain([Guard::Term(term)]).collect();
+        self.context.write(guards, expired.iter().map(|(_, key)| Op::Delete(key.clone())).collect()).await?;
+        Ok(Next::After(PAUSE))
+    }
+
+    async fn relist(&self, term: u64) -> Result<EventIndex, Error> {
+        let (view, prefix) = (self.context.view().await?, object::prefix(&CORE_EVENT, ""));
+        let mut expiry = Expiry::new(clock::now());
+        for (at, record) in view.range(&prefix, None).enumerate() {
+            expiry.on_existing(record.modified.0, record.key.clone());
+            if at % YIELD_EVERY == YIELD_EVERY - 1 {
+                tokio::task::yield_now().await;
+            }
+        }
+        let changes = self.context.raft.watch(Scope { prefix, index: None }, view.revision())?;
+        Ok(EventIndex { term, expiry, changes })
+    }
+}
+
+impl EventIndex {
+    fn apply(&mut self, event: &Event, now: Timestamp) {
+        if let Some(old) = &event.old {
+            self.expiry.forget(old.modified.0, &old.key);
+        }
+        if let Some(new) = &event.new {
+            self.expiry.on_write(new.modified.0, new.key.clone(), now);
+        }
+    }
+}
+
+impl Work for EventExpiry {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.expire())
+    }
+
+    fn runtime(&self) -> Option<tokio::runtime::Handle> {
+        self.context.leading().map(|_| crate::context::threads::bulk())
+    }
+}

@@ -1,0 +1,268 @@
+//! A node's data directory: everything it needs before it can reach the cluster.
+//!
+//! - `identity/`: the node's ID and key
+//! - `member.json`: its cluster and the last known members
+//! - `cluster.key`: on voters only
+//! - `disk.key`: encrypts the Raft log and snapshots
+//! - `feed.json`: the last membership feed
+//! - `raft/`: the Raft log and snapshots
+//! - `log_positions`: other nodes' durable log positions
+//! - `mesh.sock`: the socket for local commands
+//!
+//! The directory has mode 0700 and its files 0600.
+
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use net_cluster::peers::{Peer, Removed};
+use serde::{Deserialize, Serialize};
+use wal::KeyId;
+
+mod log_positions;
+pub mod marker;
+
+/// Maximum size of a file that is read into memory, in bytes. Enough for thousands of members.
+const FILE_LIMIT: u64 = 16 << 20;
+
+/// The file that marks a data directory as a member's.
+pub const MEMBERSHIP: &str = "member.json";
+
+/// File of the key that encrypts the cluster's secrets. Only voters have it.
+pub const CLUSTER_KEY: &str = "cluster.key";
+
+/// File of the key that encrypts this node's Raft log and snapshots.
+pub const DISK_KEY: &str = "disk.key";
+
+/// File of the last membership feed.
+pub const FEED: &str = "feed.json";
+
+/// Staging directory of a restore. The node does not start while it exists.
+pub const UNFINISHED: &str = "restoring";
+
+/// Directory of the Raft log and snapshots.
+pub(crate) const LOG: &str = "raft";
+
+/// ID of the key that encrypts the log and snapshots. A future key gets the next ID.
+pub(crate) const DISK_KEY_ID: KeyId = KeyId(1);
+
+/// A 256-bit key.
+pub type KeyBytes = [u8; 32];
+
+/// What the node persists about its cluster, so that it can start without reaching it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub struct Membership {
+    /// Format version of this file.
+    pub version: u32,
+    /// The cluster ID.
+    pub cluster: String,
+    /// The last known incarnation of the cluster.
+    pub incarnation: u64,
+    /// This node's name.
+    pub name: String,
+    /// This node's certificate, DER.
+    pub certificate: Vec<u8>,
+    /// The node CA's certificate, DER.
+    pub authority: Vec<u8>,
+    /// The last known members.
+    pub members: Vec<Peer>,
+    /// The last known former members.
+    pub removed: Vec<Removed>,
+}
+
+/// Current format version of `member.json`.
+pub const MEMBERSHIP_VERSION: u32 = 1;
+
+/// The fields common to all versions of `member.json`.
+#[derive(Deserialize)]
+struct Format {
+    version: u32,
+}
+
+/// An error while using the data directory.
+#[derive(Debug, thiserror::Error)]
+pub enum DataDirError {
+    /// A file system operation failed.
+    #[error("{path}: {source}")]
+    Io {
+        /// The affected file or directory.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+    /// A file is corrupted.
+    #[error(
+        "{path} is damaged ({reason}); restore it from a copy, or delete member.json in the data directory and run `mesh join \
+         --replace`, which keeps the volumes"
+    )]
+    Damaged {
+        /// The affected file.
+        path: PathBuf,
+        /// What is wrong.
+        reason: String,
+    },
+    /// A file was written by a newer release.
+    #[error(
+        "{path} has format {version} and this release supports up to {ours}: install the release of mesh that \
+         ran here last, or a later one; nothing was changed"
+    )]
+    Newer {
+        /// The affected file.
+        path: PathBuf,
+        /// Its format version.
+        version: u32,
+        /// The highest version that this binary supports.
+        ours: u32,
+    },
+}
+
+/// A data directory.
+#[derive(Clone, Debug)]
+pub struct DataDir(PathBuf);
+
+impl DataDir {
+    /// Opens the directory, creating it if needed.
+    ///
+    /// # Errors
+    /// Fails if it cannot be created.
+    pub fn open(path: &Path) -> Result<Self, DataDirError> {
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
+        made.map_err(|source| DataDirError::Io { path: path.into(), source })?;
+        Ok(Self(path.into()))
+    }
+
+    /// Returns the path of an entry in the directory.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    /// Reads `member.json`, or returns `None` if this node is not a member.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable, corrupted or too new.
+    pub fn membership(&self) -> Result<Option<Membership>, DataDirError> {
+        let path = self.path(MEMBERSHIP);
+        let Some(bytes) = self.read(MEMBERSHIP)? else { return Ok(None) };
+        let damaged =
+            |error: serde_json::Error| DataDirError::Damaged { path: path.clone(), reason: error.to_string() };
+        // Check the version first, because a later format may have other fields.
+        let Format { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+        if version > MEMBERSHIP_VERSION {
+            return Err(DataDirError::Newer { path, version, ours: MEMBERSHIP_VERSION });
+        }
+        serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+    }
+
+    /// Writes `member.json` atomically and durably.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn save_membership(&self, membership: &Membership) -> Result<(), DataDirError> {
+        let bytes = serde_json::to_vec_pretty(membership).expect("a membership always serializes");
+        self.write(MEMBERSHIP, &bytes)
+    }
+
+    /// Reads a key file if it exists.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or has the wrong length.
+    pub fn key(&self, name: &str) -> Result<Option<KeyBytes>, DataDirError> {
+        let Some(bytes) = self.read(name)? else { return Ok(None) };
+        let reason = format!("{} bytes instead of 32", bytes.len());
+        let damaged = |_| DataDirError::Damaged { path: self.path(name), reason };
+        bytes.try_into().map(Some).map_err(damaged)
+    }
+
+    /// Writes a key file atomically and durably.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn save_key(&self, name: &str, key: &KeyBytes) -> Result<(), DataDirError> {
+        self.write(name, key)
+    }
+
+    /// Deletes the directory's contents and the node marker outside it, after the node has left.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn clear(&self) -> Result<(), DataDirError> {
+        let io = |path: &Path, source| DataDirError::Io { path: path.into(), source };
+        for entry in std::fs::read_dir(&self.0).map_err(|source| io(&self.0, source))? {
+            let path = entry.map_err(|source| io(&self.0, source))?.path();
+            // The log may be on another disk. Do not follow any other symlink.
+            if path.is_symlink()
+                && path.file_stem().is_some_and(|name| name == LOG)
+                && let Ok(target) = std::fs::canonicalize(&path)
+            {
+                std::fs::remove_dir_all(&target).map_err(|source| io(&target, source))?;
+            }
+            let removed = if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
+            match removed {
+                Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(io(&path, source)),
+                _ => {}
+            }
+        }
+        marker::NodeMarker::remove(&self.0);
+        Ok(())
+    }
+
+    /// Reads a file if it exists.
+    pub(crate) fn read(&self, name: &str) -> Result<Option<Vec<u8>>, DataDirError> {
+        let path = self.path(name);
+        let mut bytes = Vec::new();
+        match File::open(&path).and_then(|file| file.take(FILE_LIMIT).read_to_end(&mut bytes)) {
+            Ok(_) => Ok(Some(bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(source) => Err(DataDirError::Io { path, source }),
+        }
+    }
+
+    /// Writes a file atomically: writes a temporary file, syncs it, renames it and syncs the directory.
+    pub(crate) fn write(&self, name: &str, bytes: &[u8]) -> Result<(), DataDirError> {
+        let (path, temporary) = (self.path(name), self.path(&format!("{name}.new")));
+        let write = || {
+            let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+            file.write_all(bytes)?;
+            file.sync_all()?;
+            std::fs::rename(&temporary, &path)?;
+            File::open(&self.0)?.sync_all()
+        };
+        write().map_err(|source| DataDirError::Io { path: path.clone(), source })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_and_reports_corrupted_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = DataDir::open(&dir.path().join("data")).unwrap();
+        assert!(home.membership().unwrap().is_none() && home.key("disk.key").unwrap().is_none());
+        let membership = Membership {
+            version: MEMBERSHIP_VERSION,
+            cluster: "c".into(),
+            incarnation: 0,
+            name: "n1".into(),
+            certificate: vec![1],
+            authority: vec![2],
+            members: Vec::new(),
+            removed: Vec::new(),
+        };
+        home.save_membership(&membership).unwrap();
+        home.save_key("disk.key", &[7; 32]).unwrap();
+        assert_eq!(home.membership().unwrap(), Some(membership));
+        assert_eq!(home.key("disk.key").unwrap(), Some([7; 32]));
+        std::fs::write(home.path("disk.key"), b"short").unwrap();
+        std::fs::write(home.path("member.json"), b"{}").unwrap();
+        assert!(matches!(home.key("disk.key"), Err(DataDirError::Damaged { .. })));
+        assert!(home.membership().unwrap_err().to_string().contains("member.json is damaged"));
+        std::fs::write(home.path("member.json"), br#"{"version": 2, "of": "tomorrow"}"#).unwrap();
+        assert!(home.membership().unwrap_err().to_string().contains("install the release of mesh that ran here last"));
+        home.clear().unwrap();
+        assert!(home.membership().unwrap().is_none());
+    }
+}

@@ -1,0 +1,255 @@
+//! Holds the API listening socket for the control process. While the control process does not accept connections, the
+//! data plane accepts them and relays each to a voter. If there is no other voter, clients wait in the listen backlog
+//! until the control process is back.
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_pod::dataplane::{Handover, HandoverListener, HandoverMessage};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, Semaphore, watch};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::{debug, info, warn};
+
+use super::relay::{Relay, carry};
+use super::successor;
+
+/// How long clients of a single voter wait for its control process, enough for a restart with a large state. After
+/// that, connections are refused.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Maximum concurrent relayed connections. Each takes two file descriptors. Further clients wait in the backlog.
+const RELAYS: usize = 4096;
+
+/// Delay after a failed `accept`, for example when out of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Timeout for handing over relayed connections at shutdown. Each has only a few bytes in flight.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The latest state received from the control process.
+#[derive(Clone, Debug, Default)]
+struct ControlState {
+    /// The API's listening socket.
+    socket: Option<Arc<std::net::TcpListener>>,
+    /// API addresses of the other voters.
+    voters: Arc<[SocketAddr]>,
+    /// The connected control process.
+    control: Option<Arc<Handover>>,
+    /// Whether the control process accepts connections itself.
+    accepts: bool,
+}
+
+/// The data plane's side of the shared API listening socket.
+#[derive(Debug, Default)]
+pub(super) struct ApiSocket {
+    state: watch::Sender<ControlState>,
+    relay: Relay,
+    relayed: TaskTracker,
+    /// Held while the socket is in use, so that a close can be confirmed.
+    using: Mutex<()>,
+    /// Cancelled at shutdown.
+    stop: CancellationToken,
+}
+
+impl ApiSocket {
+    /// Accepts connections from successive control processes.
+    pub(super) async fn accept_control(self: Arc<Self>, mut listener: HandoverListener) {
+        loop {
+            match listener.accept().await {
+                Ok(link) => drop(tokio::spawn(self.clone().serve(Arc::new(link)))),
+                Err(error) => {
+                    warn!(%error, "failed to accept a connection from the control process");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn serve(self: Arc<Self>, link: Arc<Handover>) {
+        if let Err(error) = self.listen_to(&link).await {
+            debug!(%error, "the handover connection to the control process failed");
+        }
+        // Another control process may already have connected.
+        self.state.send_if_modified(|state| {
+            let was_it = state.control.as_ref().is_some_and(|control| Arc::ptr_eq(control, &link));
+            if was_it {
+                (state.control, state.accepts) = (None, false);
+            }
+            was_it
+        });
+    }
+
+    async fn listen_to(self: &Arc<Self>, link: &Arc<Handover>) -> io::Result<()> {
+        // A starting control process does not accept connections yet.
+        self.state.send_modify(|state| (state.control, state.accepts) = (Some(link.clone()), false));
+        let held = self.state.borrow().socket.clone();
+        match &held {
+            Some(socket) => link.send(HandoverMessage::Kept, &[socket]).await?,
+            None => link.send(HandoverMessage::Kept, &[]).await?,
+        }
+        drop(held);
+        while let Some((note, sockets)) = link.next().await? {
+            match note {
+                HandoverMessage::Keep => {
+                    let socket = sockets.into_iter().next().map(|socket| Arc::new(socket.into()));
+                    self.state.send_modify(|state| state.socket = socket);
+                }
+                HandoverMessage::Close => {
+                    self.state.send_modify(|state| state.socket = None);
+                    drop(self.using.lock().await);
+                    link.send(HandoverMessage::Kept, &[]).await?;
+                }
+                HandoverMessage::Voters(voters) => {
+                    self.update(|state| (*state.voters != *voters).then(|| state.voters = voters.into()))
+                }
+                HandoverMessage::Accepts(accepts) => {
+                    self.update(|state| (state.accepts != accepts).then(|| state.accepts = accepts))
+                }
+                HandoverMessage::Relay => self.resume_relay(sockets)?,
+                HandoverMessage::Kept => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a change, and notifies subscribers if it returns `Some`.
+    fn update(&self, change: impl FnOnce(&mut ControlState) -> Option<()>) {
+        self.state.send_if_modified(|state| change(state).is_some());
+    }
+
+    /// Resumes a connection that a previous data plane was relaying.
+    fn resume_relay(self: &Arc<Self>, sockets: Vec<OwnedFd>) -> io::Result<()> {
+        let Ok([client, voter]) = <[OwnedFd; 2]>::try_from(sockets) else { return Ok(()) };
+        let open = |socket: OwnedFd| TcpStream::from_std(socket.into());
+        let (client, voter) = (open(client)?, open(voter)?);
+        self.relayed.spawn(self.clone().carry(client, voter));
+        Ok(())
+    }
+
+    /// Accepts connections whenever the control process does not, until shutdown.
+    pub(super) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            () = self.follow() => {}
+            () = self.release_for_successor() => {}
+            () = self.stop.cancelled() => {}
+        }
+    }
+
+    async fn follow(self: &Arc<Self>) {
+        let mut changes = self.state.subscribe();
+        let (permits, mut relays) = (Arc::new(Semaphore::new(RELAYS)), false);
+        loop {
+            let using = self.using.lock().await;
+            let state = changes.borrow_and_update().clone();
+            let socket = state.socket.filter(|_| !state.accepts);
+            let relayed = std::mem::replace(&mut relays, socket.is_some() && !state.voters.is_empty());
+            if relays && !relayed {
+                info!(voters = state.voters.len(), "relaying API clients to voters");
+            }
+            let result = match socket {
+                None => {
+                    drop(using);
+                    changes.changed().await
+                }
+                Some(socket) if state.voters.is_empty() => {
+                    drop((socket, using));
+                    match timeout(RETURN_TIMEOUT, changes.changed()).await {
+                        Ok(result) => result,
+                        Err(_) => {
+                            self.give_up();
+                            Ok(())
+                        }
+                    }
+                }
+                Some(socket) => tokio::select! {
+                    never = self.accept(&socket, &state.voters, &permits) => match never {
+                        Ok(never) => match never {},
+                        Err(error) => {
+                            warn!(%error, "failed to accept an API connection");
+                            sleep(ACCEPT_PAUSE).await;
+                            Ok(())
+                        }
+                    },
+                    changed = changes.changed() => changed,
+                },
+            };
+            if result.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Closes the socket if the next control process will bind the port itself.
+    async fn release_for_successor(&self) {
+        let mut changes = self.state.subscribe();
+        let awaited = |state: &ControlState| state.control.is_none() && state.socket.is_some();
+        while changes.wait_for(awaited).await.is_ok() {
+            tokio::select! {
+                () = successor::binds_itself() => {
+                    info!("releasing the API port, because the installed binary binds it itself");
+                    self.state.send_modify(|state| state.socket = None);
+                }
+                _ = changes.wait_for(|state| !awaited(state)) => {}
+            }
+        }
+    }
+
+    /// Closes the socket so that clients fail quickly when the only voter's control process does not return.
+    fn give_up(&self) {
+        let gone = self.state.send_if_modified(|state| {
+            let is_gone = state.control.is_none();
+            state.socket.take_if(|_| is_gone).is_some()
+        });
+        if gone {
+            warn!("refusing API connections: the control process did not return within {RETURN_TIMEOUT:?}");
+        }
+    }
+
+    async fn accept(
+        self: &Arc<Self>,
+        socket: &std::net::TcpListener,
+        voters: &Arc<[SocketAddr]>,
+        permits: &Arc<Semaphore>,
+    ) -> io::Result<std::convert::Infallible> {
+        // Register the socket with the event loop only while accepting. Otherwise every client would wake this process.
+        let listener = TcpListener::from_std(socket.try_clone()?)?;
+        loop {
+            let permit = permits.clone().acquire_owned().await.map_err(io::Error::other)?;
+            let (mut client, _) = listener.accept().await?;
+            let (keeper, voters) = (self.clone(), voters.clone());
+            self.relayed.spawn(async move {
+                let _ = client.set_nodelay(true);
+                match keeper.relay.connect(&mut client, &voters, RETURN_TIMEOUT).await {
+                    Ok(voter) => keeper.carry(client, voter).await,
+                    Err(error) => debug!(%error, "failed to relay an API connection"),
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    async fn carry(self: Arc<Self>, mut client: TcpStream, mut voter: TcpStream) {
+        let carried = carry(&mut client, &mut voter, &self.stop).await;
+        let control = self.state.borrow().control.clone();
+        if let (Ok(()), true, Some(control)) = (&carried, self.stop.is_cancelled(), control)
+            && let Err(error) = control.send(HandoverMessage::Relay, &[&client, &voter]).await
+        {
+            debug!(%error, "failed to hand over a relayed connection");
+        }
+    }
+
+    /// Hands the relayed connections to the control process, which passes them to the next data plane.
+    pub(super) async fn shutdown(&self) {
+        self.stop.cancel();
+        self.relayed.close();
+        if timeout(HANDOVER_TIMEOUT, self.relayed.wait()).await.is_err() {
+            info!(connections = self.relayed.len(), "closing relayed connections that were not handed over in time");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Tests connection traces in one namespace with a policy and a Service.
+
+use membership::{KeyFingerprint, Role, VoterPreference};
+use serde_json::json;
+
+use super::*;
+
+fn pod(app: &str, address: &str) -> Pod {
+    let object = json!({ "metadata": { "labels": { "app": app } }, "status": { "podIPs": [{ "ip": address }] } });
+    Pod::read(&object).unwrap()
+}
+
+/// The node that runs all pods.
+fn node() -> Member {
+    Member {
+        id: NodeId(1),
+        name: "node".into(),
+        key: KeyFingerprint([0; 32]),
+        addresses: vec!["10.0.0.1:7443".parse().unwrap()],
+        api_addresses: Vec::new(),
+        pod_addresses: Vec::new(),
+        role: Role::Voter,
+        voter: VoterPreference::Auto,
+        zone: String::new(),
+        pod_ranges: vec!["10.42.0.0/16".parse().unwrap()],
+        leaving: false,
+        labels: BTreeMap::new(),
+    }
+}
+
+fn inputs() -> TraceInputs {
+    let policy = json!({ "spec": {
+        "podSelector": { "matchLabels": { "app": "web" } }, "policyTypes": ["Ingress"],
+        "ingress": [{ "from": [{ "podSelector": { "matchLabels": { "app": "shop" } } }], "ports": [{ "port": 8080 }] }],
+    } });
+    let service = json!({ "spec": { "clusterIP": "10.43.0.5", "ports": [{ "port": 80, "protocol": "TCP" }] } });
+    let slice = json!({
+        "metadata": { "labels": { "kubernetes.io/service-name": "front" } }, "addressType": "IPv4",
+        "ports": [{ "port": 8080, "protocol": "TCP" }], "endpoints": [{ "addresses": ["10.42.1.2"] }],
+    });
+    let key = |name: &str| ObjectKey::new("a", name);
+    TraceInputs {
+        pods: [("shop", "10.42.0.2"), ("other", "10.42.0.3"), ("web", "10.42.1.2")]
+            .map(|(name, address)| (key(name), pod(name, address)))
+            .into(),
+        policies: BTreeMap::from([(key("only-shop"), Policy::read("a", &policy))]),
+        services: Service::read(service.to_string().as_bytes())
+            .unwrap()
+            .map(|one| (key("front"), one))
+            .into_iter()
+            .collect(),
+        slices: Slice::read(slice.to_string().as_bytes())
+            .unwrap()
+            .map(|one| (key("front-1"), one))
+            .into_iter()
+            .collect(),
+        members: vec![node().into()],
+        ..TraceInputs::default()
+    }
+}
+
+/// Checks the last step of the only path.
+fn check(from: &str, to: &str, reached: bool, expected: &str) {
+    let found = trace(&inputs(), from, to, "tcp").unwrap();
+    let last = found.ways.iter().flat_map(|way| &way.steps).next_back().unwrap();
+    assert_eq!(found.reached, reached, "{found:?}");
+    assert!(format!("{}: {}", last.at, last.why).contains(expected), "{last:?}");
+}
+
+#[test]
+fn last_step_names_what_drops_packet() {
+    check("a/shop", "front:80", true, "ingress of a/web: allowed by only-shop");
+    check("a/other", "front:80", false, "ingress of a/web: dropped: isolated by only-shop");
+    check("a/shop", "a/web:8081", false, "only-shop");
+    check("a/shop", "10.43.0.5:81", false, "no port 81");
+    check("a/shop", "192.0.2.1:443", true, "egress of a/shop: no policy");
+    check("a/other", "10.0.0.1:22", true, "reaches its own node");
+}
+
+#[test]
+fn traces_each_address_in_pod_families() {
+    let mut inputs = inputs();
+    let mut join = |name: &str, address: &str| {
+        let pod = inputs.pods.get_mut(&ObjectKey::new("a", name)).unwrap();
+        pod.addresses.push(address.parse().unwrap());
+    };
+    join("shop", "fd00:42::2");
+    join("web", "fd00:42::3");
+    let ends = |from: &str| -> Vec<String> {
+        let ways = trace(&inputs, from, "a/web:8080", "tcp").unwrap().ways;
+        ways.into_iter().map(|way| way.end).collect()
+    };
+    assert_eq!(ends("a/shop"), ["10.42.1.2:8080 (a/web)", "[fd00:42::3]:8080 (a/web)"]);
+    assert_eq!(ends("a/other"), ["10.42.1.2:8080 (a/web)"]);
+}
+
+#[test]
+fn gateway_service_leads_to_local_proxy() {
+    let mut inputs = inputs();
+    inputs.services.values_mut().for_each(|service| service.is_gateway = true);
+    let found = trace(&inputs, "a/other", "front:80", "tcp").unwrap();
+    let [way] = &found.ways[..] else { panic!("expected one path") };
+    assert_eq!((&*way.end, way.reached), ("10.42.0.1:7445", true));
+    assert!(way.steps[1].why.contains("reaches its own node"));
+}
+
+#[test]
+fn names_denying_cluster_policy_rule() {
+    let rule = json!({ "name": "no-web", "action": "Deny", "from": [{ "namespaces": {} }] });
+    let ssh = json!({
+        "name": "no-ssh", "action": "Deny", "to": [{ "networks": ["10.0.0.0/24"] }],
+        "protocols": [{ "tcp": { "destinationPort": { "number": 22 } } }],
+    });
+    let spec = json!({ "tier": "Admin", "subject": { "namespaces": {} }, "ingress": [rule], "egress": [ssh] });
+    let policy = ClusterPolicy::read(&json!({ "kind": "ClusterNetworkPolicy", "spec": spec })).unwrap();
+    let inputs = TraceInputs { cluster: [("ClusterNetworkPolicy strict".to_owned(), policy)].into(), ..inputs() };
+    for (to, rule) in [("front:80", "no-web"), ("10.0.0.1:22", "no-ssh")] {
+        let found = trace(&inputs, "a/shop", to, "tcp").unwrap();
+        let last = found.ways[0].steps.last().unwrap();
+        assert_eq!(last.why, format!("dropped: denied by ClusterNetworkPolicy strict ({rule})"));
+    }
+}
+
+#[test]
+fn errors_name_missing_object() {
+    let error_of = |from: &str, to: &str| trace(&inputs(), from, to, "tcp").unwrap_err();
+    assert!(error_of("a/none", "front:80").contains("no pod a/none"));
+    assert!(error_of("a/shop", "none:80").contains("no Service a/none"));
+    assert!(error_of("a/shop", "front").contains("has no port"));
+    assert!(error_of("a/shop", "front:81").contains("has no port 81"));
+}

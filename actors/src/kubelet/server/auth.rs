@@ -1,0 +1,222 @@
+//! Authenticates and authorizes requests to the kubelet API by delegating to the API server.
+//!
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
+use api::kinds::read::{is_true, text};
+use api::kinds::token::TOKEN_REVIEW;
+use api_client::Api;
+use apiserver::ApiError;
+use apiserver::http::body::ReplyBody;
+use apiserver::http::origin;
+use http::{Method, Request, Response, StatusCode, header};
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::handlers;
+use crate::context::Context;
+use crate::pki::certificate;
+
+/// How long a successful authorization is cached.
+const CACHE_TTL: Duration = Duration::from_secs(60);
+
+/// Maximum cached authorizations. The cache is cleared when it is full.
+const CACHE_MAX: usize = 1024;
+
+/// A credential's digest, a verb and a node subresource.
+type CacheKey = ([u8; 32], &'static str, &'static str);
+
+/// The kubelet API's delegating authenticator and authorizer.
+pub(super) struct KubeletAuthorizer {
+    api: Api,
+    context: Arc<Context>,
+    cache: Mutex<HashMap<CacheKey, Instant>>,
+}
+
+impl KubeletAuthorizer {
+    /// Creates an authorizer that sends its reviews with the node's identity.
+    pub(super) fn new(api: Api, context: Arc<Context>) -> Self {
+        Self { api, context, cache: Mutex::default() }
+    }
+
+    /// Authorizes a request by client certificate or bearer token. The error is the response to send.
+    pub(super) async fn authorize<B>(
+        &self,
+        request: &Request<B>,
+        certificate: Option<&[u8]>,
+    ) -> Result<(), Response<ReplyBody>> {
+        // As upstream does, fall back to the token if the certificate is invalid.
+        let mut rejection = handlers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        for credential in credentials(request, certificate) {
+            match self.authorize_credential(request, credential).await {
+                Err(response) if response.status() == StatusCode::UNAUTHORIZED => rejection = response,
+                result => return result,
+            }
+        }
+        Err(rejection)
+    }
+
+    async fn authorize_credential<B>(
+        &self,
+        request: &Request<B>,
+        credential: Credential<'_>,
+    ) -> Result<(), Response<ReplyBody>> {
+        let (verb, subresources) = (verb(request.method()), subresources(request.uri().path()));
+        let mut key = [0; 32];
+        key.copy_from_slice(digest(&SHA256, credential.bytes()).as_ref());
+        let now = Instant::now();
+        if subresources
+            .iter()
+            .any(|subresource| self.cache.lock().get(&(key, verb, *subresource)).is_some_and(|until| now < *until))
+        {
+            return Ok(());
+        }
+        let internal_error = |error: ApiError| handlers::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+        let unauthorized = || handlers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        let user = self.authenticate(credential).await.map_err(internal_error)?.ok_or_else(unauthorized)?;
+        for subresource in subresources {
+            if self.allows(&user, verb, subresource).await.map_err(internal_error)? {
+                let mut cache = self.cache.lock();
+                if cache.len() >= CACHE_MAX {
+                    cache.clear();
+                }
+                cache.insert((key, verb, subresource), now + CACHE_TTL);
+                return Ok(());
+            }
+        }
+        let name = text(&user, "/username");
+        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)={subresources:?})\n");
+        Err(handlers::text(StatusCode::FORBIDDEN, why))
+    }
+
+    async fn authenticate(&self, credential: Credential<'_>) -> Result<Option<Value>, ApiError> {
+        let token = match credential {
+            Credential::Token(token) => token,
+            Credential::Certificate(certificate) => {
+                let review = certificate::authenticate(&self.context, certificate).await;
+                return review.map_err(|error| {
+                    ApiError::unavailable(format!("failed to verify the client certificate: {error}"))
+                });
+            }
+        };
+        let mut review = self.api.create(&TOKEN_REVIEW, "", &json!({ "spec": { "token": token } })).await?;
+        Ok(is_true(&review, "/status/authenticated").then(|| review["status"]["user"].take()))
+    }
+
+    async fn allows(&self, user: &Value, verb: &str, subresource: &str) -> Result<bool, ApiError> {
+        let attributes = json!({ "verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.context.name });
+        let spec = json!({
+            "resourceAttributes": attributes, "user": user["username"], "uid": user["uid"], "groups": user["groups"],
+            "extra": user["extra"],
+        });
+        let review = self.api.create(&SUBJECT_ACCESS_REVIEW, "", &json!({ "spec": spec })).await?;
+        Ok(is_true(&review, "/status/allowed"))
+    }
+}
+
+/// A client's credential.
+#[derive(Clone, Copy)]
+enum Credential<'a> {
+    Token(&'a str),
+    /// TLS has verified that the client holds the key.
+    Certificate(&'a [u8]),
+}
+
+impl Credential<'_> {
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Token(token) => token.as_bytes(),
+            Self::Certificate(certificate) => certificate,
+        }
+    }
+}
+
+/// The credentials that count for a request, in the order in which they are tried. Without any, it is denied.
+fn credentials<'a, B>(request: &'a Request<B>, certificate: Option<&'a [u8]>) -> Vec<Credential<'a>> {
+    let certificate =
+        certificate.filter(|_| !origin::is_cross_site(request.method(), request.uri(), request.headers()));
+    certificate.map(Credential::Certificate).into_iter().chain(bearer(request).map(Credential::Token)).collect()
+}
+
+fn bearer<B>(request: &Request<B>) -> Option<&str> {
+    let (scheme, token) = request.headers().get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    Some(token.trim()).filter(|token| scheme.eq_ignore_ascii_case("bearer") && !token.is_empty())
+}
+
+fn verb(method: &Method) -> &'static str {
+    match method.as_str() {
+        "POST" => "create",
+        "PUT" => "update",
+        "PATCH" => "patch",
+        "DELETE" => "delete",
+        _ => "get",
+    }
+}
+
+/// Returns the node subresources for a path. Permission for any of them is sufficient.
+fn subresources(path: &str) -> &'static [&'static str] {
+    match path.trim_start_matches('/').split('/').next().unwrap_or_default() {
+        "stats" => &["stats"],
+        "metrics" => &["metrics"],
+        "logs" => &["log"],
+        "checkpoint" => &["checkpoint"],
+        "healthz" => &["healthz", "proxy"],
+        "pods" | "runningpods" => &["pods", "proxy"],
+        "configz" => &["configz", "proxy"],
+        _ => &["proxy"],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn maps_paths_to_subresources() {
+        let check = |path: &str, expect: &[&str]| assert_eq!(subresources(path), expect, "{path}");
+        check("/metrics", &["metrics"]);
+        check("/metrics/cadvisor", &["metrics"]);
+        check("//metrics", &["metrics"]);
+        check("/stats/summary", &["stats"]);
+        check("/metricsx", &["proxy"]);
+        check("/pods", &["pods", "proxy"]);
+        check("/exec/n/p/c", &["proxy"]);
+        check("/", &["proxy"]);
+    }
+
+    #[test]
+    fn accepts_only_bearer_tokens() {
+        let check = |header: Option<&str>, expect: Option<&str>| {
+            let request = header.iter().fold(Request::builder(), |one, text| one.header("authorization", *text));
+            assert_eq!(bearer(&request.body(()).unwrap()), expect, "{header:?}");
+        };
+        check(Some("Bearer abc"), Some("abc"));
+        check(Some("bearer  abc "), Some("abc"));
+        check(Some("Bearer "), None);
+        check(Some("Basic abc"), None);
+        check(None, None);
+    }
+
+    #[test]
+    fn ignores_certificate_in_cross_site_request() {
+        let check = |headers: &[(&str, &str)], certificate: Option<&str>, expect: &[&str]| {
+            let request = Request::post("/run/n/p/c");
+            let request =
+                headers.iter().fold(request, |one, (name, value)| one.header(*name, *value)).body(()).unwrap();
+            let found = credentials(&request, certificate.map(str::as_bytes));
+            let found: Vec<_> = found.iter().map(|one| String::from_utf8_lossy(one.bytes())).collect();
+            assert_eq!(found, expect, "{headers:?}");
+        };
+        let (foreign, token) = (("origin", "https://other.example"), ("authorization", "Bearer token"));
+        check(&[], None, &[]);
+        check(&[token], Some("certificate"), &["certificate", "token"]);
+        check(&[foreign], Some("certificate"), &[]);
+        check(&[foreign, token], Some("certificate"), &["token"]);
+    }
+}

@@ -1,0 +1,115 @@
+//! Decides which pods a drain evicts, by the rules of `kubectl drain`.
+
+use api::kinds::pod::{MIRROR, is_terminal};
+use api::kinds::read::items;
+use api::meta;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The losses that a drain may cause.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Options {
+    /// Evict pods that no controller will recreate.
+    pub force: bool,
+    /// Evict pods with emptyDir volumes, losing their data.
+    pub delete_emptydir_data: bool,
+}
+
+/// What a drain does with a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    /// Evict it.
+    Evict,
+    /// Skip it, because it is tied to this node.
+    Skip(&'static str),
+    /// Fail, because something would be lost.
+    Reject(Reason),
+}
+
+/// What an eviction would lose, and the flag that allows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Reason {
+    /// See [`Options::force`].
+    #[error("no controller would recreate these pods (use --force to evict them anyway)")]
+    Unreplicated,
+    /// See [`Options::delete_emptydir_data`].
+    #[error("these pods have data in emptyDir volumes (use --delete-emptydir-data to discard it)")]
+    LocalData,
+}
+
+/// Classifies one pod of the node.
+pub(super) fn classify(pod: &Value, options: Options) -> Verdict {
+    if meta::annotation(pod, MIRROR).is_some() {
+        return Verdict::Skip("it is a static pod");
+    }
+    if is_terminal(pod) || meta::is_being_deleted(pod) {
+        return Verdict::Evict;
+    }
+    let controller = items(pod, "/metadata/ownerReferences").iter().find(|owner| owner["controller"] == true);
+    match controller {
+        Some(owner) if owner["kind"] == "DaemonSet" => Verdict::Skip("it is managed by a DaemonSet"),
+        _ if !options.delete_emptydir_data && has_empty_dir(pod) => Verdict::Reject(Reason::LocalData),
+        None if !options.force => Verdict::Reject(Reason::Unreplicated),
+        _ => Verdict::Evict,
+    }
+}
+
+fn has_empty_dir(pod: &Value) -> bool {
+    items(pod, "/spec/volumes").iter().any(|volume| volume.get("emptyDir").is_some_and(|source| !source.is_null()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn check(change: Value, options: Options, expect: Verdict) {
+        let mut pod = json!({
+            "metadata": { "name": "p", "namespace": "n", "ownerReferences": [{ "kind": "ReplicaSet", "controller": true }] },
+            "spec": {}, "status": { "phase": "Running" },
+        });
+        api::patch::merge(&mut pod, change.to_string().as_bytes()).unwrap();
+        assert_eq!(classify(&pod, options), expect, "{change}");
+    }
+
+    #[test]
+    fn evicts_unless_loss_is_not_allowed() {
+        let (none, force) = (Options::default(), Options { force: true, ..Options::default() });
+        let emptydir = Options { delete_emptydir_data: true, ..none };
+        let bare = json!({ "metadata": { "ownerReferences": null } });
+        let owned = json!({ "metadata": { "ownerReferences": [{ "kind": "ReplicaSet" }] } });
+        let data = json!({ "spec": { "volumes": [{ "name": "v", "emptyDir": {} }] } });
+        check(json!({}), none, Verdict::Evict);
+        check(bare.clone(), none, Verdict::Reject(Reason::Unreplicated));
+        check(owned, none, Verdict::Reject(Reason::Unreplicated));
+        check(bare, force, Verdict::Evict);
+        check(data.clone(), force, Verdict::Reject(Reason::LocalData));
+        check(data, emptydir, Verdict::Evict);
+    }
+
+    #[test]
+    fn evicts_terminal_and_terminating_pods() {
+        for change in [
+            json!({ "status": { "phase": "Succeeded" } }),
+            json!({ "status": { "phase": "Failed" } }),
+            json!({ "metadata": { "deletionTimestamp": "2026-01-01T00:00:00Z" } }),
+        ] {
+            let mut bare = change.clone();
+            bare["metadata"]["ownerReferences"] = Value::Null;
+            check(bare, Options::default(), Verdict::Evict);
+        }
+    }
+
+    #[test]
+    fn skips_daemon_set_and_static_pods() {
+        let daemon = json!({ "metadata": { "ownerReferences": [{ "kind": "DaemonSet", "controller": true }] } });
+        let mirror = json!({ "metadata": { "annotations": { MIRROR: "hash" } } });
+        for change in [daemon, mirror] {
+            let mut pod = json!({ "metadata": { "name": "p" }, "spec": { "volumes": [{ "emptyDir": {} }] } });
+            api::patch::merge(&mut pod, change.to_string().as_bytes()).unwrap();
+            assert!(matches!(classify(&pod, Options::default()), Verdict::Skip(_)), "{change}");
+        }
+    }
+}

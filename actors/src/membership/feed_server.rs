@@ -1,0 +1,119 @@
+//! The voter's side of the membership feed. Members long-poll here until the feed changes.
+//!
+//! One task watches the store for all of them. A watch per member would replay every write since that member's last
+//! request.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::select_all;
+use membership::member;
+use store::{Freshness, Revision, Storage, View};
+use supervisor::Error;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::context::Context;
+use crate::context::feed::{affects_feed, feed_scopes};
+
+/// How long a request waits for a change.
+pub(crate) const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Batching delay per member, which is one second in a cluster of 1,000. A node scans all members on each update, so
+/// this keeps its cost per second independent of the cluster's size.
+const BATCH_DELAY_PER_MEMBER: Duration = Duration::from_millis(1);
+
+/// If more members than this have changed after the batching delay, nodes are joining in a burst, and the delay is
+/// extended by `BURST_DELAY_FACTOR` times.
+const BURST_THRESHOLD: usize = 8;
+const BURST_DELAY_FACTOR: u32 = 4;
+
+/// Maximum batching delay, during which a new member's pods are unreachable. Added to [`LONG_POLL_TIMEOUT`], it stays
+/// below the client's timeout.
+const BATCH_DELAY_MAX: Duration = Duration::from_secs(4);
+
+/// Delay before restarting a watch that ended.
+const REWATCH_PAUSE: Duration = Duration::from_millis(200);
+
+/// Lets requests wait for a change of the membership feed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MembershipFeed {
+    /// Revision of the last change that affects the membership feed.
+    changed: watch::Sender<Revision>,
+}
+
+impl MembershipFeed {
+    /// Watches this node's state whenever there is a leader.
+    pub(crate) async fn follow(self, context: Arc<Context>) {
+        let mut leadership = context.raft.leadership();
+        loop {
+            // Treat anything that may have been missed as a change, even while there is no leader.
+            context.view().await.iter().for_each(|view| self.mark_changed(view.revision()));
+            if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
+                return;
+            }
+            let _ = self.watch(&context).await;
+            sleep(REWATCH_PAUSE).await;
+        }
+    }
+
+    async fn watch(&self, context: &Context) -> Result<(), Error> {
+        let now = context.view().await?.revision();
+        let watches = feed_scopes().into_iter().map(|scope| context.raft.watch(scope, now));
+        let mut batches = select_all(watches.collect::<Result<Vec<_>, _>>()?);
+        self.mark_changed(now);
+        while let Some(batch) = batches.next().await {
+            batch?.iter().filter(|event| affects_feed(event)).for_each(|event| self.mark_changed(event.revision));
+        }
+        Ok(())
+    }
+
+    fn mark_changed(&self, revision: Revision) {
+        self.changed.send_modify(|changed| *changed = revision.max(*changed));
+    }
+
+    /// Returns a view once the feed has changed after revision `seen`, or after the long-poll timeout.
+    pub(crate) async fn wait_for_change(&self, context: &Context, seen: Revision) -> Result<View, Error> {
+        // A node without a feed cannot start, so respond immediately.
+        if seen == Revision(0) {
+            return context.view().await;
+        }
+        let mut changes = self.changed.subscribe();
+        let changed = async { changes.wait_for(|changed| *changed > seen).await.map(|changed| *changed) };
+        if let Ok(changed) = timeout(LONG_POLL_TIMEOUT, changed).await {
+            // Watches are notified before views are updated.
+            context.raft.read(Freshness::AtLeast(changed?)).await?;
+            wait_for_batch(context, seen).await?;
+        }
+        context.view().await
+    }
+}
+
+/// Waits to batch changes, so that hundreds of joins do not each cause an update.
+async fn wait_for_batch(context: &Context, seen: Revision) -> Result<(), Error> {
+    let [first, burst_delay] = batch_delays(context.peers.load().count());
+    sleep(first).await;
+    if member::count_changed(&context.view().await?, seen) > BURST_THRESHOLD {
+        sleep(burst_delay).await;
+    }
+    Ok(())
+}
+
+/// Returns the batching delay for a cluster of this size, and the extra delay during a burst.
+fn batch_delays(members: usize) -> [Duration; 2] {
+    let first = (BATCH_DELAY_PER_MEMBER * u32::try_from(members).unwrap_or(u32::MAX)).min(BATCH_DELAY_MAX);
+    [first, (first * BURST_DELAY_FACTOR).min(BATCH_DELAY_MAX - first)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batch_delay_grows_with_cluster_up_to_four_seconds() {
+        for (members, expect) in [(3, [3, 12]), (500, [500, 2000]), (1000, [1000, 3000]), (9000, [4000, 0])] {
+            assert_eq!(batch_delays(members), expect.map(Duration::from_millis), "{members}");
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Handles join requests on a voter. [`membership::admit`] makes the decision, and this module commits it.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use membership::{AdmissionError, Candidate, KeyFingerprint, Member, NodeId, Role, member};
+use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
+use net_cluster::{Peer, Removed};
+use store::{Freshness, Outcome, Storage, View};
+use tokio::sync::Mutex;
+use tokio::time::timeout;
+use tracing::warn;
+
+use crate::context::feed::Feed;
+use crate::context::{Context, request_id, unix_now};
+use crate::pki::secrets::Secrets;
+
+/// Attempts before giving up when other voters' admissions keep winning the race.
+const MAX_ATTEMPTS: usize = 16;
+
+/// How long to wait for a member that is being replaced to become unreachable. Detecting a dead machine takes about two
+/// seconds. Shorter than the 15 s allowed for a decision.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Tells a joining node that the cluster is busy, and when to retry.
+const BUSY: JoinRejection = JoinRejection::Busy { retry_after_ms: 500 };
+
+/// Admits nodes on behalf of the cluster.
+pub struct Admission {
+    /// The node's shared state.
+    pub context: Arc<Context>,
+    /// Serializes admissions from decision to commit, because all but one of several concurrent ones would conflict.
+    pub lock: Mutex<()>,
+}
+
+impl net_cluster::Admission for Admission {
+    fn admit(
+        &self,
+        request: JoinRequest,
+        key: KeyFingerprint,
+        from: SocketAddr,
+    ) -> BoxFuture<'_, Result<JoinResponse, JoinRejection>> {
+        Box::pin(self.decide(request, key, from))
+    }
+}
+
+impl Admission {
+    async fn decide(
+        &self,
+        request: JoinRequest,
+        key: KeyFingerprint,
+        from: SocketAddr,
+    ) -> Result<JoinResponse, JoinRejection> {
+        let secrets = self.secrets().await?;
+        let candidate = candidate(&request, key, from);
+        let mut unreachable = None;
+        for _ in 0..MAX_ATTEMPTS {
+            let guard = self.lock.lock().await;
+            let view = self.context.raft.read(Freshness::Linearizable).await.map_err(|_| BUSY)?;
+            let cluster = member::cluster(&view).ok_or(BUSY)?;
+            if let Some(theirs) = request.cluster.clone().filter(|theirs| *theirs != cluster.id) {
+                return Err(JoinRejection::OtherCluster { ours: cluster.id, theirs });
+            }
+            let admission = membership::admit(&view, &candidate, unix_now(), request_id());
+            match admission.map_err(|refused| to_rejection(&refused, &request))? {
+                membership::Admission::AlreadyMember(member) => {
+                    drop(guard);
+                    return self.response(&secrets, &request, &member, true).await;
+                }
+                membership::Admission::Admit { retired: Some(old), .. } if unreachable != Some(old) => {
+                    drop(guard);
+                    if self.is_alive(old).await {
+                        return Err(alive(&candidate.name));
+                    }
+                    unreachable = Some(old);
+                }
+                membership::Admission::Admit { member, command, .. } => {
+                    match self.context.raft.propose(command).await {
+                        Ok(Outcome::Applied { .. }) => {
+                            drop(guard);
+                            return self.response(&secrets, &request, &member, false).await;
+                        }
+                        Ok(Outcome::Refused(_)) => {}
+                        Err(_) => return Err(BUSY),
+                    }
+                }
+            }
+        }
+        Err(BUSY)
+    }
+
+    /// Returns whether the member stays reachable, in which case it must not be replaced.
+    async fn is_alive(&self, holder: NodeId) -> bool {
+        let mut changes = self.context.liveness.live();
+        let unreachable = async {
+            while holder == self.context.id() || self.context.liveness.unreachable_for(holder).is_none() {
+                // The sender lives as long as this node.
+                let _ = changes.changed().await;
+            }
+        };
+        timeout(UNREACHABLE_TIMEOUT, unreachable).await.is_err()
+    }
+
+    async fn secrets(&self) -> Result<Secrets, JoinRejection> {
+        let view = self.context.view().await.map_err(|_| BUSY)?;
+        // A former voter still has the key, so check the role too.
+        let votes = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
+        let Some(key) = self.context.cluster_key.borrow().clone().filter(|_| votes) else {
+            return Err(elsewhere(&view));
+        };
+        Secrets::open(&view, &key).map_err(|error| {
+            warn!(%error, "cannot admit a node");
+            BUSY
+        })
+    }
+
+    async fn response(
+        &self,
+        secrets: &Secrets,
+        request: &JoinRequest,
+        member: &Member,
+        already: bool,
+    ) -> Result<JoinResponse, JoinRejection> {
+        let view = self.context.view().await.map_err(|_| BUSY)?;
+        let feed = self.context.feed_of(&view).ok_or(BUSY)?;
+        let cluster = feed.cluster.as_ref().ok_or(BUSY)?;
+        let certificate = secrets.node_certificate(&cluster.id, member.id, &member.name, &request.csr);
+        Ok(JoinResponse {
+            wire: WIRE.newest,
+            already,
+            certificate: certificate.map_err(|error| JoinRejection::Invalid(error.to_string()))?,
+            authority: secrets.node.certificate().to_vec(),
+            api_authority: secrets.api.certificate().to_vec(),
+            cluster: cluster.id.clone(),
+            incarnation: cluster.incarnation,
+            feature_level: feed.feature_level,
+            members: peers(&feed.members),
+            removed: removed(&feed),
+        })
+    }
+}
+
+/// Converts a member to the `net` crate's type.
+pub fn peer(member: &Member) -> Peer {
+    Peer {
+        id: member.id,
+        key: member.key,
+        addresses: member.addresses.clone(),
+        role: member.role,
+        name: member.name.clone(),
+    }
+}
+
+/// Converts members to the `net` crate's type.
+pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
+    members.iter().map(|member| peer(member)).collect()
+}
+
+/// Returns the former members as the `net` crate's type.
+pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
+    feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
+}
+
+fn candidate(request: &JoinRequest, key: KeyFingerprint, from: SocketAddr) -> Candidate {
+    let reachable = |addresses: &[SocketAddr]| addresses.iter().map(|address| specified(*address, from)).collect();
+    Candidate {
+        id: request.node,
+        key,
+        name: request.name.clone(),
+        addresses: reachable(&request.addresses),
+        api_addresses: reachable(&request.api_addresses),
+        voter: request.voter,
+        zone: request.zone.clone().unwrap_or_default(),
+        labels: request.labels.clone(),
+        replace: request.replace,
+        token_id: request.token.to_string(),
+        token_hash: request.secret.hash(request.token).to_string(),
+    }
+}
+
+/// Replaces an unspecified address with the IP that the request came from.
+fn specified(mut address: SocketAddr, from: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() {
+        address.set_ip(from.ip());
+    }
+    address
+}
+
+fn alive(name: &str) -> JoinRejection {
+    JoinRejection::Invalid(format!(
+        "node {name} is alive and is not replaced: choose another --name, or first run `mesh leave` on it or \
+         stop it"
+    ))
+}
+
+fn elsewhere(view: &View) -> JoinRejection {
+    let voters = member::members(view).into_iter().filter(|member| member.role == Role::Voter);
+    JoinRejection::redirect(&voters.flat_map(|voter| voter.addresses).collect::<Vec<_>>())
+}
+
+fn to_rejection(refused: &AdmissionError, request: &JoinRequest) -> JoinRejection {
+    match refused {
+        AdmissionError::UnknownToken => JoinRejection::UnknownToken(request.token),
+        AdmissionError::WrongSecret => JoinRejection::WrongSecret(request.token),
+        AdmissionError::Expired => JoinRejection::ExpiredToken(request.token),
+        AdmissionError::Used(_) => JoinRejection::UsedToken(request.token),
+        AdmissionError::NameTaken { name, holder } => JoinRejection::NameTaken { name: name.clone(), holder: *holder },
+        AdmissionError::Removed(id) => JoinRejection::Removed(*id),
+        AdmissionError::NoPodRange(_) | AdmissionError::Address(_) | AdmissionError::WorkerOnly(_) => {
+            JoinRejection::Invalid(refused.to_string())
+        }
+        AdmissionError::NotReady => BUSY,
+    }
+}

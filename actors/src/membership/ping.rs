@@ -1,0 +1,77 @@
+//! A ping over the control endpoint that measures a member's round-trip time and clock offset. It is for diagnostics
+//! only: Raft and failure detection use their own messages.
+
+use std::time::{Duration, Instant};
+
+use membership::NodeId;
+use net_cluster::calls::ECHO;
+use net_cluster::{Dial, Protocol};
+use serde::{Deserialize, Serialize};
+use supervisor::Error;
+use tokio::time::timeout;
+
+use crate::context::Context;
+
+/// Maximum response size, in bytes.
+const MAX_RESPONSE_BYTES: usize = 1 << 10;
+
+/// The response. Sent as JSON, which may gain fields.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Echo {
+    /// The responder's clock, in Unix milliseconds.
+    unix_millis: i64,
+    /// The responder's last applied log index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    applied: Option<u64>,
+}
+
+/// The result of a ping.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PingResult {
+    /// The round-trip time.
+    pub round_trip: Duration,
+    /// How far the peer's clock is ahead of ours, in milliseconds. The error is at most half the round-trip time.
+    pub ahead_millis: i64,
+    /// The peer's last applied log index, if it reports one.
+    pub applied: Option<u64>,
+}
+
+/// Encodes this node's response.
+pub(crate) fn encode_response(context: &Context) -> Result<Vec<u8>, Error> {
+    let applied = Some(context.raft.status().last_applied);
+    Ok(serde_json::to_vec(&Echo { unix_millis: clock::unix_millis(), applied })?)
+}
+
+/// Pings a member.
+///
+/// # Errors
+/// Fails if there is no response within `limit`.
+pub async fn ping(context: &Context, to: NodeId, limit: Duration) -> Result<PingResult, Error> {
+    let (started, started_unix_millis) = (Instant::now(), clock::unix_millis());
+    let exchange = async {
+        let mut channel = context.endpoint.open(to, Protocol::Rpc, ECHO).await?;
+        channel.finish().await?;
+        let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the peer closed the stream")?;
+        Ok::<Echo, Error>(serde_json::from_slice(&response)?)
+    };
+    let echo = timeout(limit, exchange).await.map_err(|_| format!("no response within {limit:?}"))??;
+    let round_trip = started.elapsed();
+    let half = i64::try_from(round_trip.as_millis() / 2).unwrap_or(i64::MAX);
+    let ahead_millis = echo.unix_millis.saturating_sub(started_unix_millis.saturating_add(half));
+    Ok(PingResult { round_trip, ahead_millis, applied: echo.applied })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_stored_responses_and_ignores_new_fields() {
+        let mut echo = Echo { unix_millis: 1_790_000_000_000, applied: Some(7) };
+        assert_eq!(serde_json::to_string(&echo).unwrap(), r#"{"unixMillis":1790000000000,"applied":7}"#);
+        echo.applied = None;
+        assert_eq!(serde_json::from_str::<Echo>(r#"{"unixMillis":1790000000000}"#).unwrap(), echo);
+        assert_eq!(serde_json::from_str::<Echo>(r#"{"unixMillis":1790000000000,"more":1}"#).unwrap(), echo);
+    }
+}

@@ -1,0 +1,147 @@
+//! Archives Events when they are deleted from the replicated state, and serves queries about them.
+//!
+//! Every node that receives the Raft log sees the deletion, with the Event's final count. Rendezvous hashing on the UID
+//! picks the [`COPIES`] nodes that archive it, without coordination. Losing one machine therefore loses no Event, and
+//! no Event is written by every node (ADR 058).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::event::CORE_EVENT;
+use api::meta;
+use apiserver::object;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use jiff::Timestamp;
+use kubelet_core::config::{Config, Retention};
+use monitoring_logs::LogQuery;
+use monitoring_logs::events::{self, Journal};
+use monitoring_logs::retention::Limits;
+use net_cluster::{NodeId, Role};
+use parking_lot::Mutex;
+use ring::digest::{SHA256, digest};
+use serde_json::Value;
+use store::{Event, Revision, Scope, Storage, Watch, WatchError};
+use supervisor::Error;
+use tokio::time::{MissedTickBehavior, interval, sleep};
+use tracing::{debug, warn};
+
+use super::Part;
+use super::logs::{PART_BYTES, run_search};
+use crate::context::Context;
+
+/// Number of nodes that archive each Event.
+const COPIES: usize = 2;
+
+/// Interval for deleting expired data.
+const TRIM_PERIOD: Duration = Duration::from_secs(3600);
+
+/// Delay before restarting after an error, such as a full disk.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Archives Events until the future is dropped.
+pub(crate) async fn keep(context: Arc<Context>) {
+    let root = context.config.data_dir.join("logs");
+    let journal = match tokio::task::spawn_blocking(move || Journal::open(root)).await {
+        Ok(Ok(journal)) => Arc::new(Mutex::new(journal)),
+        Ok(Err(error)) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
+        Err(error) => return warn!(%error, "failed to open the Event archive; Events will not be archived"),
+    };
+    loop {
+        if let Err(error) = follow(&context, &journal).await {
+            debug!(%error, "archiving Events failed; retrying in {PAUSE:?}");
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn follow(context: &Arc<Context>, journal: &Arc<Mutex<Journal>>) -> Result<(), Error> {
+    let last = journal.lock().last();
+    let mut changes = watch(context, Revision(last))?;
+    let mut trims = interval(TRIM_PERIOD);
+    trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        let journal = journal.clone();
+        tokio::select! {
+            batch = changes.next() => {
+                let batch = batch.ok_or("the watch ended")??;
+                let deleted: Vec<Value> = batch.iter().filter_map(|event| to_archive(context, event)).collect();
+                if !deleted.is_empty() {
+                    tokio::task::spawn_blocking(move || journal.lock().append(deleted)).await??;
+                }
+            }
+            _ = trims.tick() => {
+                let Retention { bytes, .. } = retention(context);
+                let since = i64::try_from(oldest(context).as_nanosecond()).unwrap_or_default();
+                tokio::task::spawn_blocking(move || journal.lock().trim(Limits { since, bytes })).await??;
+            }
+        }
+    }
+}
+
+/// Watches Events after `after`, or from the oldest available revision if that was compacted. A node that was down
+/// misses the deletions in between.
+fn watch(context: &Context, after: Revision) -> Result<Watch, WatchError> {
+    let scope = Scope { prefix: object::prefix(&CORE_EVENT, ""), index: None };
+    match context.raft.watch(scope.clone(), after) {
+        Err(WatchError::Compacted { oldest, .. }) => context.raft.watch(scope, oldest),
+        other => other,
+    }
+}
+
+/// Returns the deleted Event if this node is to archive it.
+fn to_archive(context: &Context, event: &Event) -> Option<Value> {
+    let old = event.old.as_ref().filter(|_| event.new.is_none())?;
+    let object = object::decode_at(old, event.revision);
+    let peers = context.peers.load();
+    let followers = peers.iter().filter(|peer| peer.role != Role::Worker).map(|peer| peer.id);
+    is_archiver(context.id(), followers, meta::uid(&object)).then_some(object)
+}
+
+/// Returns whether this node ranks among the first [`COPIES`] log followers for an Event's UID.
+fn is_archiver(own: NodeId, followers: impl Iterator<Item = NodeId>, uid: &str) -> bool {
+    let rank = |id: NodeId| digest(&SHA256, format!("{id} {uid}").as_bytes()).as_ref().to_vec();
+    let own = rank(own);
+    followers.filter(|id| rank(*id) > own).count() < COPIES
+}
+
+/// Returns the cluster-wide retention settings, which also apply to nodes that run no pods.
+fn retention(context: &Context) -> Retention {
+    let feed = context.feed.borrow();
+    let text = feed.as_ref().and_then(|feed| feed.kubelet_config.as_deref());
+    text.map_or_else(Config::default, |text| Config::read(text).0).events
+}
+
+fn oldest(context: &Context) -> Timestamp {
+    clock::now().checked_sub(retention(context).age).unwrap_or(Timestamp::MIN)
+}
+
+/// Queries this node's archive.
+pub(super) fn query_local(context: &Arc<Context>, query: LogQuery) -> BoxStream<'static, Part> {
+    let (root, oldest) = (context.config.data_dir.join("logs"), oldest(context));
+    // Expired Events stay on disk until the next trim.
+    let query = LogQuery { since: query.since.max(Some(oldest)), ..query };
+    run_search(move |is_late| events::search(&root, &query, is_late), |found| found.parts(PART_BYTES))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_followers_archive_each_event() {
+        let check = |count: u64, expect: usize| {
+            let all = || (1..=count).map(NodeId);
+            let mut each = vec![0; count as usize];
+            for uid in 0..100 {
+                let keepers: Vec<NodeId> = all().filter(|id| is_archiver(*id, all(), &uid.to_string())).collect();
+                assert_eq!(keepers.len(), expect);
+                keepers.into_iter().for_each(|id| each[id.0 as usize - 1] += 1);
+            }
+            assert!(each.iter().all(|retention| *retention > 10), "{each:?}");
+        };
+        check(1, 1);
+        check(2, 2);
+        check(5, 2);
+    }
+}

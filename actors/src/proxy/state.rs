@@ -1,0 +1,285 @@
+//! State shared by the parts of the data plane: objects from the control process, observed peer reachability and
+//! current errors.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use net_cluster::NodeId;
+use net_pod::dataplane::wire::{DataplanePeer, ObjectRef};
+use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
+use net_pod::overlay::PathState;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+/// The parts that consume object changes, each at its own pace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Follower {
+    Services,
+    Dns,
+    Policies,
+    Ingress,
+}
+
+impl Follower {
+    const ALL: [Self; 4] = [Self::Services, Self::Dns, Self::Policies, Self::Ingress];
+
+    /// Returns whether this part consumes objects of `kind`.
+    fn follows(self, kind: ObjectKind) -> bool {
+        let (is_policy, is_route) = (ObjectKind::POLICIES.contains(&kind), ObjectKind::ROUTES.contains(&kind));
+        match self {
+            Self::Policies => is_policy,
+            Self::Ingress => !is_policy,
+            Self::Services | Self::Dns => !is_policy && !is_route,
+        }
+    }
+}
+
+/// A running control process syncs a new data plane well within this time.
+const INITIAL_SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Objects that changed since each follower last read them.
+type ChangedObjects = [BTreeSet<ObjectRef>; 4];
+
+/// The shared state of the data plane. Locks are held only briefly.
+#[derive(Debug)]
+pub(crate) struct DataPlaneState {
+    persisted: Mutex<PersistedState>,
+    changed: Mutex<ChangedObjects>,
+    /// Incremented with every change to the persisted state.
+    pub(crate) version: watch::Sender<u64>,
+    /// Whether the object set is complete: loaded from disk or fully synced once.
+    pub(crate) synced: watch::Sender<bool>,
+    /// Whether the policy objects are complete. Persisted ones are, if they include the marker that policies exist.
+    pub(crate) policies_synced: watch::Sender<bool>,
+    /// State of the overlay path to each peer.
+    pub(crate) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
+    /// Peers whose endpoints must not be used.
+    pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
+    /// The DNS server's port, if port 53 is in use.
+    pub(crate) dns_port: watch::Sender<Option<u16>>,
+    /// Whether this process received a full sync, rather than only loading state from disk.
+    received_full_sync: AtomicBool,
+    /// Number of connected control processes. It exceeds one only briefly.
+    feeders: AtomicUsize,
+    /// Number of Services and of set elements programmed in the kernel.
+    pub(crate) served: Mutex<(usize, usize)>,
+    /// Ingress ports that could not be bound, with the reason.
+    pub(crate) ports: watch::Sender<Vec<(u16, String)>>,
+    troubles: Mutex<BTreeMap<&'static str, String>>,
+    started: Instant,
+}
+
+impl DataPlaneState {
+    /// Creates the state, starting from the persisted state if there is any.
+    pub(crate) fn new(persisted: Option<PersistedState>) -> Self {
+        let synced = persisted.is_some();
+        let persisted = persisted.unwrap_or_default();
+        let of =
+            |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object.kind)).cloned();
+        Self {
+            changed: Mutex::new(Follower::ALL.map(|follower| of(follower).collect())),
+            policies_synced: watch::Sender::new(of(Follower::Policies).next().is_some()),
+            persisted: Mutex::new(persisted),
+            version: watch::Sender::new(0),
+            synced: watch::Sender::new(synced),
+            paths: watch::Sender::default(),
+            withdrawn: watch::Sender::default(),
+            dns_port: watch::Sender::default(),
+            received_full_sync: AtomicBool::new(false),
+            feeders: AtomicUsize::new(0),
+            served: Mutex::default(),
+            ports: watch::Sender::default(),
+            troubles: Mutex::default(),
+            started: Instant::now(),
+        }
+    }
+
+    /// Returns this node's description, once it is known.
+    pub(crate) fn node(&self) -> Option<DataplaneNode> {
+        self.persisted.lock().node.clone()
+    }
+
+    /// Returns the other members.
+    pub(crate) fn peers(&self) -> Vec<DataplanePeer> {
+        self.persisted.lock().peers.clone()
+    }
+
+    /// Returns a copy of the state to persist.
+    pub(crate) fn persisted(&self) -> PersistedState {
+        self.persisted.lock().clone()
+    }
+
+    /// Sets this node's description.
+    pub(crate) fn set_node(&self, node: DataplaneNode) {
+        self.change(|persisted| replace(&mut persisted.node, Some(node)));
+    }
+
+    /// Replaces all peers.
+    pub(crate) fn set_peers(&self, peers: Vec<DataplanePeer>) {
+        self.change(|persisted| replace(&mut persisted.peers, peers));
+    }
+
+    /// Adds or updates the given peers.
+    pub(crate) fn amend_peers(&self, changed: Vec<DataplanePeer>) {
+        self.change(|persisted| {
+            let all: BTreeMap<_, _> =
+                persisted.peers.iter().cloned().chain(changed).map(|peer| (peer.id, peer)).collect();
+            replace(&mut persisted.peers, all.into_values().collect())
+        });
+    }
+
+    /// Stores an object, or deletes it if `json` is `None`.
+    pub(crate) fn set_object(&self, object: ObjectRef, json: Option<Vec<u8>>) {
+        self.change(|persisted| {
+            let before = match json {
+                Some(json) if persisted.objects.get(&object) == Some(&json) => return false,
+                Some(json) => persisted.objects.insert(object.clone(), json),
+                None => match persisted.objects.remove(&object) {
+                    None => return false,
+                    gone => gone,
+                },
+            };
+            drop(before);
+            let mut changed = self.changed.lock();
+            for follower in Follower::ALL.into_iter().filter(|follower| follower.follows(object.kind)) {
+                changed[follower as usize].insert(object.clone());
+            }
+            true
+        });
+    }
+
+    /// Returns the current objects of one kind in a namespace.
+    pub(crate) fn objects(&self, kind: ObjectKind, namespace: &str) -> Vec<(ObjectRef, Vec<u8>)> {
+        let first = ObjectRef { kind, namespace: namespace.to_owned(), name: String::new() };
+        let persisted = self.persisted.lock();
+        let all =
+            persisted.objects.range(first..).take_while(|(one, _)| one.kind == kind && one.namespace == namespace);
+        all.map(|(one, json)| (one.clone(), json.clone())).collect()
+    }
+
+    /// Completes a full sync of `kinds`: deletes their objects that are not in `named`, and marks the kinds as synced.
+    pub(crate) fn retain(&self, kinds: &[ObjectKind], named: &BTreeSet<ObjectRef>) {
+        let is_gone = |object: &&ObjectRef| kinds.contains(&object.kind) && !named.contains(object);
+        let gone: Vec<_> = self.persisted.lock().objects.keys().filter(is_gone).cloned().collect();
+        gone.into_iter().for_each(|object| self.set_object(object, None));
+        if kinds.contains(&ObjectKind::Service) {
+            self.received_full_sync.store(true, Ordering::Relaxed);
+        }
+        for (synced, all) in [(&self.synced, &ObjectKind::SERVED[..]), (&self.policies_synced, &ObjectKind::POLICIES)] {
+            if all.iter().all(|kind| kinds.contains(kind)) {
+                synced.send_replace(true);
+            }
+        }
+    }
+
+    /// Returns whether the state is as fresh as it can be: a control process has synced it, or the wait for one has
+    /// timed out.
+    pub(crate) fn is_fresh(&self) -> bool {
+        self.received_full_sync.load(Ordering::Relaxed) || self.started.elapsed() >= INITIAL_SYNC_TIMEOUT
+    }
+
+    fn change(&self, change: impl FnOnce(&mut PersistedState) -> bool) {
+        let changed = change(&mut self.persisted.lock());
+        if changed {
+            self.version.send_modify(|version| *version += 1);
+        }
+    }
+
+    /// Returns the current value of each object that changed since the follower's last call.
+    pub(crate) fn take_changed(&self, follower: Follower) -> Vec<(ObjectRef, Option<Vec<u8>>)> {
+        // Take the locks in the same order as `change`.
+        let persisted = self.persisted.lock();
+        let changed = std::mem::take(&mut self.changed.lock()[follower as usize]);
+        changed.into_iter().map(|object| (object.clone(), persisted.objects.get(&object).cloned())).collect()
+    }
+
+    /// Marks all objects as changed for a follower that restarts.
+    pub(crate) fn mark_all_changed(&self, follower: Follower) {
+        let persisted = self.persisted.lock();
+        let objects = persisted.objects.keys().filter(|object| follower.follows(object.kind));
+        self.changed.lock()[follower as usize].extend(objects.cloned());
+    }
+
+    /// Sets or clears the current error of one part.
+    pub(crate) fn set_error(&self, part: &'static str, message: Option<String>) {
+        let mut troubles = self.troubles.lock();
+        match message {
+            Some(message) => drop(troubles.insert(part, message)),
+            None => drop(troubles.remove(part)),
+        }
+    }
+
+    /// Counts a connected control process until the guard is dropped.
+    pub(crate) fn feeding(&self) -> FeederGuard<'_> {
+        self.feeders.fetch_add(1, Ordering::Relaxed);
+        FeederGuard(self)
+    }
+
+    /// Returns a status summary for display.
+    pub(crate) fn status(&self) -> Status {
+        let paths = self.paths.borrow().clone();
+        let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
+        let (services, elements) = *self.served.lock();
+        Status {
+            pid: std::process::id(),
+            uptime_seconds: self.started.elapsed().as_secs(),
+            fed: self.feeders.load(Ordering::Relaxed) > 0,
+            peers: count(self.persisted.lock().peers.len()),
+            peers_reached: count(paths.values().filter(|state| **state == PathState::Alive).count()),
+            services: count(services),
+            elements: count(elements),
+            troubles: self.troubles.lock().iter().map(|(part, message)| format!("{part}: {message}")).collect(),
+        }
+    }
+}
+
+/// Guard returned by [`DataPlaneState::feeding`].
+pub(crate) struct FeederGuard<'a>(&'a DataPlaneState);
+
+impl Drop for FeederGuard<'_> {
+    fn drop(&mut self) {
+        self.0.feeders.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+fn replace<T: PartialEq>(old: &mut T, new: T) -> bool {
+    let changed = *old != new;
+    *old = new;
+    changed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn object(name: &str) -> ObjectRef {
+        ObjectRef { kind: ObjectKind::Service, namespace: "default".into(), name: name.into() }
+    }
+
+    #[test]
+    fn ignores_unchanged_objects_and_deletes_unlisted_ones() {
+        let knowledge = DataPlaneState::new(None);
+        let version = knowledge.version.subscribe();
+        knowledge.set_object(object("a"), Some(b"1".to_vec()));
+        knowledge.set_object(object("b"), Some(b"1".to_vec()));
+        knowledge.set_object(object("a"), Some(b"1".to_vec()));
+        knowledge.set_object(object("c"), None);
+        assert_eq!(*version.borrow(), 2);
+        assert_eq!(knowledge.take_changed(Follower::Dns).len(), 2);
+        assert!(!*knowledge.synced.borrow());
+        knowledge.retain(&ObjectKind::SERVED, &BTreeSet::from([object("b")]));
+        assert!(*knowledge.synced.borrow());
+        assert_eq!(knowledge.take_changed(Follower::Dns), [(object("a"), None)]);
+        knowledge.mark_all_changed(Follower::Dns);
+        assert_eq!(knowledge.take_changed(Follower::Dns), [(object("b"), Some(b"1".to_vec()))]);
+    }
+
+    #[test]
+    fn persisted_state_starts_synced_and_changed() {
+        let objects = BTreeMap::from([(object("a"), b"1".to_vec())]);
+        let knowledge = DataPlaneState::new(Some(PersistedState { objects, ..PersistedState::default() }));
+        assert!(*knowledge.synced.borrow());
+        assert_eq!(knowledge.take_changed(Follower::Dns).len(), 1);
+    }
+}

@@ -1,0 +1,103 @@
+//! The consistency check: compares hashes of the voters' state every few minutes and logs an error if they differ. The
+//! `membership` crate defines what is compared.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use membership::{NodeId, consistency_check};
+use parking_lot::Mutex;
+use ring::digest::{Context as Hash, SHA256};
+use store::{Guard, Revision, Storage, View};
+use supervisor::{Error, Next, Rules, Work};
+use tracing::error;
+
+use crate::context::Context;
+
+/// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
+const PERIOD: Duration = Duration::from_secs(300);
+
+/// Supervision settings for [`ConsistencyCheck`].
+pub(crate) const RULES: Rules<()> = Rules { name: "audit", deadline: Duration::from_secs(120), resync: None };
+
+/// The actor that hashes the state, records the hash and reports mismatches.
+pub(crate) struct ConsistencyCheck {
+    context: Arc<Context>,
+    /// When this node started the last round or became the leader.
+    since: Mutex<Option<Instant>>,
+    /// Revision of the last round that was reported.
+    last_reported: Mutex<Revision>,
+}
+
+impl ConsistencyCheck {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, since: Mutex::default(), last_reported: Mutex::default() }
+    }
+
+    async fn step(&self) -> Result<Next, Error> {
+        let (id, voters) = (self.context.id(), self.context.raft.status().voters);
+        if !voters.contains(&id) || voters.len() < 2 {
+            self.context.counts.differing.store(0, Ordering::Relaxed);
+            return Ok(Next::Done);
+        }
+        if let Some(revision) = consistency_check::due(&self.context.view().await?, id) {
+            self.record_hash(revision).await?;
+        }
+        self.report(&self.context.view().await?, &voters);
+        self.begin().await
+    }
+
+    async fn record_hash(&self, revision: Revision) -> Result<(), Error> {
+        // Skip the round if its revision has left the history window. The next round covers this node.
+        let Some(view) = self.context.raft.as_of(revision) else { return Ok(()) };
+        let hash = tokio::task::spawn_blocking(move || hash(&view)).await?;
+        self.context.write(Vec::new(), vec![consistency_check::record_hash(self.context.id(), revision, hash)]).await
+    }
+
+    fn report(&self, view: &View, voters: &std::collections::BTreeSet<NodeId>) {
+        let Some(found) = consistency_check::compare(view, voters) else { return };
+        let differing = u64::try_from(found.others.len()).unwrap_or(u64::MAX);
+        self.context.counts.differing.store(differing, Ordering::Relaxed);
+        let is_new = std::mem::replace(&mut *self.last_reported.lock(), found.revision) != found.revision;
+        if is_new && differing > 0 {
+            let peers = self.context.peers.load();
+            let name = |id: &NodeId| peers.get(*id).map_or(id.to_string(), |peer| peer.name.clone());
+            let nodes: Vec<_> = found.others.iter().map(name).collect();
+            error!(
+                ?nodes,
+                revision = found.revision.0,
+                "consistency check failed: the state of these voters differs from the other voters"
+            );
+        }
+    }
+
+    /// Starts the next round if this node is the leader and the round is due.
+    async fn begin(&self) -> Result<Next, Error> {
+        let Some(term) = self.context.leading() else {
+            *self.since.lock() = None;
+            return Ok(Next::Done);
+        };
+        let since = *self.since.lock().get_or_insert_with(Instant::now);
+        if let Some(remaining) = PERIOD.checked_sub(since.elapsed()).filter(|remaining| !remaining.is_zero()) {
+            return Ok(Next::After(remaining));
+        }
+        self.context.write(vec![Guard::Term(term)], vec![consistency_check::begin(rand::random())]).await?;
+        *self.since.lock() = Some(Instant::now());
+        Ok(Next::After(PERIOD))
+    }
+}
+
+fn hash(view: &View) -> String {
+    let mut hash = Hash::new(&SHA256);
+    consistency_check::hash_state(view, |bytes| hash.update(bytes));
+    hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Work for ConsistencyCheck {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.step())
+    }
+}

@@ -1,0 +1,249 @@
+//! Routes a node's API calls to the local API server or to a voter.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use api::kinds::Kind;
+use api_common::client::LocalClient;
+use api_common::request::{Change, ChangeStream, Items, Verb};
+use api_common::{ApiError, object};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
+use net_cluster::calls::{API_CALL, API_WATCH};
+use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
+use serde_json::{Value, json};
+use supervisor::Error;
+use tokio::time::timeout;
+use tracing::debug;
+
+use super::encoded::EventCache;
+use super::projection::project;
+use super::wire::{ApiIdentity, Call, Reply, Request, WatchEvent, WireEvent};
+
+/// Returns the local API client, or `None` while this node serves no API.
+pub type Local = Arc<dyn LocalServer>;
+
+/// Access to the API server in this process. Implemented for closures that return a client while the server runs.
+pub trait LocalServer: Send + Sync {
+    /// Returns a client that acts as `identity` of the node `name`, or `None` if no API server is running.
+    fn client(&self, identity: ApiIdentity, name: &str) -> Option<Box<dyn LocalClient>>;
+}
+
+impl<C: LocalClient, F: Fn() -> Option<C> + Send + Sync> LocalServer for F {
+    fn client(&self, identity: ApiIdentity, name: &str) -> Option<Box<dyn LocalClient>> {
+        self().map(|client| client.as_user(identity.user(name), identity.agent()))
+    }
+}
+
+/// Timeout for one call to a voter. It covers the voter's wait for a quorum (10 s) and a slow network.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Batches of watch events. The end of the stream is not an error, and the caller should watch again.
+pub type EventStream = BoxStream<'static, Vec<WatchEvent>>;
+
+/// Executes a node's API calls.
+pub trait Backend: Send + Sync + 'static {
+    /// Executes one call and returns the object or `List`.
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>>;
+    /// Starts a watch.
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<EventStream, ApiError>>;
+}
+
+/// Returns the voters other than this node.
+pub type Voters = Arc<dyn Fn() -> Vec<NodeId> + Send + Sync>;
+
+/// A [`Backend`] that uses the local API server if there is one, and otherwise a voter.
+pub struct ClusterBackend {
+    /// This node's name.
+    pub name: String,
+    /// The local API, if any.
+    pub local: Local,
+    /// Opens channels to other members.
+    pub dial: Arc<dyn Dial>,
+    /// The voters to call.
+    pub voters: Voters,
+    /// Index of the voter to try first: the one that last responded. The initial value derives from the node name, to
+    /// spread nodes across voters.
+    first: AtomicUsize,
+}
+
+impl ClusterBackend {
+    /// Creates a backend for the node `name`.
+    pub fn new(name: String, local: Local, dial: Arc<dyn Dial>, voters: Voters) -> Self {
+        let first = AtomicUsize::new(name.bytes().map(usize::from).sum());
+        Self { name, local, dial, voters, first }
+    }
+
+    fn client(&self, identity: ApiIdentity) -> Option<Box<dyn LocalClient>> {
+        self.local.client(identity, &self.name)
+    }
+
+    /// Tries each voter in turn until one responds.
+    async fn call_voters<T>(
+        &self,
+        method: Method,
+        call: &Call,
+        read: impl AsyncFn(Channel) -> Result<Option<T>, Error>,
+    ) -> Result<T, ApiError> {
+        let request = serde_json::to_vec(&Request::from(call)).map_err(ApiError::internal)?;
+        let voters = (self.voters)();
+        let first = self.first.load(Ordering::Relaxed);
+        let mut why = String::from("no voter is known");
+        for turn in 0..voters.len() {
+            let at = (first + turn) % voters.len();
+            let attempt = async {
+                let mut channel = self.dial.open(voters[at], Protocol::Rpc, method).await?;
+                channel.send(&request).await?;
+                read(channel).await
+            };
+            match timeout(CALL_TIMEOUT, attempt).await {
+                Ok(Ok(Some(response))) => {
+                    self.first.store(at, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Ok(Ok(None)) => why = format!("{} is not serving the API", voters[at]),
+                Ok(Err(error)) => why = error.to_string(),
+                Err(_) => why = format!("{} did not respond within {CALL_TIMEOUT:?}", voters[at]),
+            }
+            debug!(voter = %voters[at], why, "voter did not respond");
+        }
+        Err(ApiError::unavailable(format!("no voter responded: {why}")))
+    }
+}
+
+impl Backend for ClusterBackend {
+    fn call(&self, call: Call) -> BoxFuture<'_, Result<Value, ApiError>> {
+        Box::pin(async move {
+            if let Some(client) = self.client(call.identity) {
+                return call_local(&*client, call).await;
+            }
+            let read = async |mut channel: Channel| {
+                channel.finish().await?;
+                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
+                Ok(match serde_json::from_slice(&frame)? {
+                    Reply::Done(object) => Some(Ok(object)),
+                    Reply::Refused(status) => Some(Err(ApiError::from(*status))),
+                    Reply::Elsewhere => None,
+                })
+            };
+            self.call_voters(API_CALL, &call, read).await?
+        })
+    }
+
+    fn watch(&self, call: Call) -> BoxFuture<'_, Result<EventStream, ApiError>> {
+        Box::pin(async move {
+            if let Some(client) = self.client(call.identity) {
+                let feed = watch_local(&*client, call).await?;
+                let feed = stream::unfold(feed, |mut feed| async move { Some((feed.next().await?, feed)) });
+                return Ok(feed.boxed());
+            }
+            let read = async |mut channel: Channel| {
+                let frame = channel.receive().await?.ok_or("the voter closed the stream")?;
+                Ok(decode_events(&frame)?.map(|first| (first, channel)))
+            };
+            let (first, channel) = self.call_voters(API_WATCH, &call, read).await?;
+            let rest = stream::unfold(channel, |mut channel| async move {
+                let frame = channel.receive().await.ok()??;
+                Some((decode_events(&frame).ok()??, channel))
+            });
+            Ok(stream::iter([first]).chain(rest).boxed())
+        })
+    }
+}
+
+/// Decodes a frame of events. Returns `None` if the voter is not serving the API.
+fn decode_events(frame: &[u8]) -> Result<Option<Vec<WatchEvent>>, Error> {
+    let wire_event: Vec<WireEvent> = serde_json::from_slice(frame)?;
+    let piece = |wire_event| match wire_event {
+        WireEvent::Put(object) => Some(WatchEvent::Put(object)),
+        WireEvent::Gone(object) => Some(WatchEvent::Deleted(object)),
+        WireEvent::Bookmark { revision, initial } => Some(WatchEvent::Bookmark { revision, initial }),
+        WireEvent::Failed(status) => Some(WatchEvent::Failed(ApiError::from(*status))),
+        WireEvent::Elsewhere => None,
+    };
+    Ok(wire_event.into_iter().map(piece).collect())
+}
+
+/// Executes a call through the local pipeline.
+pub(super) async fn call_local(client: &dyn LocalClient, call: Call) -> Result<Value, ApiError> {
+    let Call { kind, namespace, name, subresource: part, patch, body, .. } = &call;
+    let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+    match call.verb {
+        Verb::Get => client.get(kind, namespace, name).await,
+        Verb::List => Ok(list(kind, &client.list(kind, namespace, &parameters).await?)),
+        Verb::Create if part.is_empty() => client.create(kind, namespace, body).await,
+        Verb::Create => client.create_part(kind, namespace, name, part, body).await,
+        Verb::Update => client.update(kind, part, body).await,
+        Verb::Patch => client.patch(kind, namespace, name, part, body, *patch).await,
+        Verb::Delete => client.delete(kind, namespace, name, body).await,
+        Verb::Watch | Verb::DeleteCollection | Verb::Options => Err(ApiError::method_not_allowed()),
+    }
+}
+
+fn list(kind: &Kind, items: &Items) -> Value {
+    let objects: Vec<Value> = items.records.iter().map(|record| object::served(kind, record)).collect();
+    json!({
+        "apiVersion": kind.api_version(),
+        "kind": kind.list_kind,
+        "metadata": { "resourceVersion": items.revision.0.to_string(), "continue": items.continue_token },
+        "items": objects,
+    })
+}
+
+/// Starts a watch through the local pipeline.
+pub(super) async fn watch_local(client: &dyn LocalClient, call: Call) -> Result<LocalWatch, ApiError> {
+    let parameters: Vec<(&str, &str)> = call.parameters.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
+    let feed = client.watch(call.kind, &call.namespace, &parameters).await?;
+    Ok(LocalWatch { kind: call.kind, identity: call.identity, feed: Some(feed) })
+}
+
+/// A watch on this node's own API.
+pub(super) struct LocalWatch {
+    kind: &'static Kind,
+    identity: ApiIdentity,
+    /// `None` after the watch has ended.
+    feed: Option<Box<dyn ChangeStream>>,
+}
+
+impl LocalWatch {
+    async fn next(&mut self) -> Option<Vec<WatchEvent>> {
+        let changes = self.changes().await?;
+        Some(changes.into_iter().map(|change| self.to_event(change)).collect())
+    }
+
+    /// Returns the next changes, or `None` once the watch has ended. Cancel safe.
+    pub(super) async fn changes(&mut self) -> Option<Vec<Change>> {
+        let changes = self.feed.as_mut()?.next().await;
+        self.feed.take_if(|_| changes.is_none());
+        changes
+    }
+
+    /// Encodes a change for another member.
+    pub(super) fn encode(&self, change: Change, encoded: &EventCache) -> Bytes {
+        match &change {
+            // A kubelet usually watches only its own objects, so those are not cached.
+            Change::Added(record) | Change::Modified(record) if self.identity != ApiIdentity::Kubelet => {
+                let (kind, identity, record) = (self.kind, self.identity, record.clone());
+                encoded.get(kind, identity, &record, || WireEvent::from(self.to_event(change)))
+            }
+            _ => EventCache::encode(&WireEvent::from(self.to_event(change))),
+        }
+    }
+
+    fn to_event(&self, change: Change) -> WatchEvent {
+        match change {
+            Change::Added(record) | Change::Modified(record) => {
+                WatchEvent::Put(project(self.identity, object::served(self.kind, &record)).into())
+            }
+            Change::Deleted(record, revision) => {
+                let mut deleted = object::decode_at(&record, revision);
+                self.kind.from_storage(&mut deleted);
+                WatchEvent::Deleted(project(self.identity, deleted).into())
+            }
+            Change::Bookmark { revision, initial } => WatchEvent::Bookmark { revision: revision.0, initial },
+            Change::Failed(error) => WatchEvent::Failed(error),
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! A node's API client, with retries.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::Kind;
+use api::meta;
+use api_common::ApiError;
+use api_common::client::PatchType;
+use api_common::request::Verb;
+use serde_json::Value;
+use tracing::debug;
+
+use super::backend::{Backend, EventStream};
+use super::wire::{ApiIdentity, Call};
+
+/// Attempts per call. With the backoff, they cover a voter failover (about a second).
+const MAX_ATTEMPTS: u32 = 5;
+
+/// Delay before the second attempt. It doubles each time, with jitter.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+
+/// An API client that acts as this node. Cheap to clone.
+#[derive(Clone)]
+pub struct Api {
+    backend: Arc<dyn Backend>,
+    identity: ApiIdentity,
+}
+
+impl std::fmt::Debug for Api {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Api").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+impl Api {
+    /// Creates a client that acts as the node's kubelet.
+    pub fn new(backend: Arc<dyn Backend>) -> Self {
+        Self { backend, identity: ApiIdentity::Kubelet }
+    }
+
+    /// Returns a client that acts as another component of the node.
+    #[must_use]
+    pub fn as_identity(&self, identity: ApiIdentity) -> Self {
+        Self { identity, ..self.clone() }
+    }
+
+    /// Gets an object.
+    ///
+    /// # Errors
+    /// The API error, or 503 if no voter responds.
+    pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
+        self.call(Call::new(Verb::Get, kind, namespace, name)).await
+    }
+
+    /// Lists a collection. `parameters` are query parameters.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn list(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<Value, ApiError> {
+        self.call(Call { parameters: owned(parameters), ..Call::new(Verb::List, kind, namespace, "") }).await
+    }
+
+    /// Starts a single watch. Use [`super::Informer`] to resume when it ends.
+    ///
+    /// # Errors
+    /// See [`Api::get`]. This call is not retried.
+    pub async fn watch(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        parameters: &[(&str, &str)],
+    ) -> Result<EventStream, ApiError> {
+        let call = Call::new(Verb::Watch, kind, namespace, "");
+        self.backend.watch(Call { identity: self.identity, parameters: owned(parameters), ..call }).await
+    }
+
+    /// Creates an object. A retry after an attempt with an unknown outcome may return 409.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
+        self.call(Call { body: object.clone(), ..Call::new(Verb::Create, kind, namespace, "") }).await
+    }
+
+    /// Posts to a subresource, such as `token`.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn create_subresource(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        part: &str,
+        body: &Value,
+    ) -> Result<Value, ApiError> {
+        self.call(Call {
+            subresource: part.to_owned(),
+            body: body.clone(),
+            ..Call::new(Verb::Create, kind, namespace, name)
+        })
+        .await
+    }
+
+    /// Replaces an object or a subresource such as `status`.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn update(&self, kind: &'static Kind, part: &str, object: &Value) -> Result<Value, ApiError> {
+        let call = Call::new(Verb::Update, kind, meta::namespace(object), meta::name(object));
+        self.call(Call { subresource: part.to_owned(), body: object.clone(), ..call }).await
+    }
+
+    /// Patches an object or a subresource such as `status`.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn patch(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        part: &str,
+        patch: &Value,
+        patch_type: PatchType,
+    ) -> Result<Value, ApiError> {
+        let call = Call::new(Verb::Patch, kind, namespace, name);
+        self.call(Call { subresource: part.to_owned(), body: patch.clone(), patch: patch_type, ..call }).await
+    }
+
+    /// Deletes an object. `options` is a `DeleteOptions` or null.
+    ///
+    /// # Errors
+    /// See [`Api::get`].
+    pub async fn delete(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        options: &Value,
+    ) -> Result<Value, ApiError> {
+        self.call(Call { body: options.clone(), ..Call::new(Verb::Delete, kind, namespace, name) }).await
+    }
+
+    async fn call(&self, call: Call) -> Result<Value, ApiError> {
+        let call = Call { identity: self.identity, ..call };
+        let mut wait = INITIAL_BACKOFF;
+        for _ in 1..MAX_ATTEMPTS {
+            match self.backend.call(call.clone()).await {
+                Err(error) if is_retryable(call.verb, &error) => {
+                    debug!(verb = call.verb.as_str(), resource = call.kind.plural, %error, "API call failed; retrying in {wait:?}");
+                    tokio::time::sleep(wait.mul_f64(0.5 + rand::random::<f64>())).await;
+                    wait *= 2;
+                }
+                result => return result,
+            }
+        }
+        self.backend.call(call).await
+    }
+}
+
+/// Returns whether a failed call should be retried.
+fn is_retryable(verb: Verb, error: &ApiError) -> bool {
+    match error.code() {
+        429 | 500 | 502 | 503 => true,
+        // The outcome is unknown, and retrying a create with a generated name could create a second object.
+        504 => verb != Verb::Create,
+        _ => false,
+    }
+}
+
+fn owned(parameters: &[(&str, &str)]) -> Vec<(String, String)> {
+    parameters.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+}

@@ -1,0 +1,214 @@
+//! Detects rolled-back disks by comparing each node's durable log position with what the other nodes remember.
+//!
+//! A disk that was rolled back, for example to a VM snapshot or a copy of the directory, has lost votes and entries
+//! that a quorum relied on, and cannot know it. Raft assumes that this never happens (§5.1, "persistent state"). So
+//! every node that holds the log reports its position to the voters, which persist it. A starting voter queries them,
+//! and does not vote until they confirm its position.
+//!
+//! A node found to be behind stays out of elections until the leader has made it a learner. It is then promoted like
+//! any other. It records its position at startup before accepting anything, so that a restart while catching up does
+//! not make it look intact. All nodes may restart at once, because the positions are on disk.
+//!
+//! Promises made in the last few seconds before the rollback point may go unnoticed (see the reporting periods). A
+//! rolled-back sole voter does not lead again; the operator chooses which state survives with `mesh recover`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
+use net_cluster::NodeId;
+use parking_lot::Mutex;
+use tracing::warn;
+
+use crate::codec;
+use crate::wire::{DurablePosition, PositionReport};
+
+pub(crate) mod reporter;
+
+/// Storage for the other nodes' log positions, outside the log and snapshots. It holds one small value that is replaced
+/// atomically.
+pub trait PositionStore: Send + Sync {
+    /// Returns the stored value, if any.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn read(&self) -> io::Result<Option<Vec<u8>>>;
+
+    /// Durably replaces the stored value.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn write(&self, bytes: &[u8]) -> io::Result<()>;
+
+    /// Returns the last known nodes that hold the log. A rolled-back log may not list them.
+    fn holders(&self) -> BTreeSet<NodeId> {
+        BTreeSet::new()
+    }
+}
+
+/// Whether a node's disk still holds everything that it acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DiskState {
+    /// The other nodes have not confirmed it yet.
+    #[default]
+    Unverified,
+    /// No node remembers a later position.
+    Intact,
+    /// Another node remembers this later position, so the disk was rolled back.
+    RolledBack(DurablePosition),
+}
+
+/// What one peer has reported.
+#[derive(Clone, Copy, Debug, Default)]
+struct PeerPosition {
+    furthest: DurablePosition,
+    rolled_back: bool,
+}
+
+/// The stored value: this node's position at startup while it is unconfirmed, and the other nodes' positions.
+type Record = (Option<DurablePosition>, Vec<(u64, DurablePosition)>);
+
+/// The known log positions of all nodes, including this one.
+pub(crate) struct PositionTracker {
+    own: Mutex<DiskState>,
+    /// This node's position at startup, until it may vote. Entries that it accepts later say nothing about what it
+    /// acknowledged before.
+    found: Mutex<Option<DurablePosition>>,
+    others: Mutex<BTreeMap<NodeId, PeerPosition>>,
+    store: Option<Arc<dyn PositionStore>>,
+}
+
+impl PositionTracker {
+    /// Loads the stored positions. Without them, the other nodes' disks count as new.
+    pub(crate) fn new(store: Option<Arc<dyn PositionStore>>) -> Self {
+        let read = || match store.as_ref().map_or(Ok(None), |store| store.read())? {
+            Some(bytes) => codec::decode(&bytes).map_err(io::Error::other),
+            None => Ok(Record::default()),
+        };
+        let (found, known): Record = read().unwrap_or_else(|error| {
+            warn!(%error, "failed to read the other nodes' log positions");
+            Record::default()
+        });
+        let to_entry = |(id, furthest)| (NodeId(id), PeerPosition { furthest, rolled_back: false });
+        let others = Mutex::new(known.into_iter().map(to_entry).collect());
+        Self { own: Mutex::default(), found: Mutex::new(found), others, store }
+    }
+
+    /// Records this node's position at startup, and returns the position to verify. That is an earlier one if a
+    /// previous start ended before the node could vote.
+    pub(crate) fn record_startup(&self, disk: DurablePosition) -> DurablePosition {
+        let found = self.found.lock().map_or(disk, |found| found.min(disk));
+        *self.found.lock() = Some(found);
+        if let Err(error) = self.store.as_ref().map_or(Ok(()), |store| store.write(&self.record())) {
+            warn!(%error, "failed to save this node's log position at startup");
+        }
+        found
+    }
+
+    /// Returns the state of this node's disk.
+    pub(crate) fn own(&self) -> DiskState {
+        *self.own.lock()
+    }
+
+    fn set_own(&self, disk_state: DiskState) {
+        *self.own.lock() = disk_state;
+        if disk_state == DiskState::Intact {
+            self.clear_startup();
+        }
+    }
+
+    /// Clears the position at startup, so that the disk's current contents count from now on.
+    fn clear_startup(&self) {
+        *self.found.lock() = None;
+    }
+
+    /// Returns the other nodes that may hold the log, as recorded outside it.
+    pub(crate) fn holders(&self) -> BTreeSet<NodeId> {
+        self.store.as_ref().map_or_else(BTreeSet::new, |store| store.holders())
+    }
+
+    /// Returns whether this node may vote.
+    pub(crate) fn may_vote(&self) -> bool {
+        self.own() == DiskState::Intact
+    }
+
+    /// Returns whether a peer has reported that its disk was rolled back.
+    pub(crate) fn is_rolled_back(&self, id: NodeId) -> bool {
+        self.others.lock().get(&id).is_some_and(|peer| peer.rolled_back)
+    }
+
+    /// Records a peer's position, and returns the furthest one known before.
+    pub(crate) fn on_report(&self, from: NodeId, now: PositionReport) -> DurablePosition {
+        let mut others = self.others.lock();
+        let peer = others.entry(from).or_default();
+        let before = peer.furthest;
+        peer.furthest = before.max(now.standing);
+        // A node that has just started does not know yet whether it was rolled back.
+        if now.standing.index > 0 {
+            peer.rolled_back = now.rewound;
+        }
+        before
+    }
+
+    /// Drops all nodes except `members`. Removed nodes never return under the same ID.
+    fn retain(&self, members: &BTreeSet<NodeId>) {
+        self.others.lock().retain(|id, _| members.contains(id));
+    }
+
+    /// Encodes the value to store.
+    fn record(&self) -> Vec<u8> {
+        let known = self.others.lock().iter().map(|(id, peer)| (id.0, peer.furthest)).collect();
+        let record: Record = (*self.found.lock(), known);
+        codec::encode(&record).to_vec()
+    }
+}
+
+impl DurablePosition {
+    /// Returns the field-wise maximum.
+    fn max(self, other: Self) -> Self {
+        Self { term: self.term.max(other.term), index: self.index.max(other.index) }
+    }
+
+    /// Returns the field-wise minimum.
+    fn min(self, other: Self) -> Self {
+        Self { term: self.term.min(other.term), index: self.index.min(other.index) }
+    }
+
+    /// Returns whether this position is behind `other` in term or index.
+    fn is_behind(self, other: Self) -> bool {
+        self.term < other.term || self.index < other.index
+    }
+}
+
+/// Verifies a disk's position against the peers' responses. Returns `None` while the responders and this node form no
+/// quorum, in which case its vote is not missed. Also returns `None` just after startup, before the voters are read
+/// from the log.
+fn verify(
+    own: NodeId,
+    disk: DurablePosition,
+    voters: &[BTreeSet<NodeId>],
+    responses: &BTreeMap<NodeId, DurablePosition>,
+) -> Option<DiskState> {
+    let known = responses.values().fold(DurablePosition::default(), |furthest, known| furthest.max(*known));
+    if disk.is_behind(known) {
+        return Some(DiskState::RolledBack(known));
+    }
+    let has_responded = |id: &&NodeId| **id == own || responses.contains_key(id);
+    let is_known = !voters.is_empty() || disk == DurablePosition::default();
+    let enough = is_known && voters.iter().all(|set| set.iter().filter(has_responded).count() * 2 > set.len());
+    enough.then_some(DiskState::Intact)
+}
+
+/// Verifies a node that is recorded as holding the log but has none, because it was damaged or deleted. Its empty log
+/// names no voters, so a majority of the `others` that hold the log must confirm that it acknowledged nothing.
+fn verify_lost_log(others: &BTreeSet<NodeId>, responses: &BTreeMap<NodeId, DurablePosition>) -> Option<DiskState> {
+    let known = responses.values().fold(DurablePosition::default(), |furthest, known| furthest.max(*known));
+    if known != DurablePosition::default() {
+        return Some(DiskState::RolledBack(known));
+    }
+    let replies = others.iter().filter(|id| responses.contains_key(id)).count();
+    (others.is_empty() || replies * 2 > others.len()).then_some(DiskState::Intact)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,274 @@
+//! Verifies this node's disk with its peers at startup, then keeps reporting its log position and persisting theirs.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_cluster::{NodeId, Protocol, calls};
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::{debug, info, warn};
+
+use super::{DiskState, verify, verify_lost_log};
+use crate::codec;
+use crate::log::LogStore;
+use crate::node::{Inner, elect_the_only_voter};
+use crate::peers::{self, CallError};
+use crate::snapshot::Snapshots;
+use crate::types::Membership;
+use crate::wire::{DurablePosition, PositionReport};
+
+/// Interval for reporting a changed position. Promises made within this time before a rollback point may go unnoticed.
+const PERIOD: Duration = Duration::from_secs(1);
+
+/// Periods between writes of the peers' positions. If all nodes restart at once, this much more may go unnoticed.
+const PERIODS_PER_WRITE: u32 = 5;
+
+/// How long one round waits for replies. It is short because an election waits for it when all nodes start at once. A
+/// reply that takes longer counts in a later round.
+const ROUND_LIMIT: Duration = Duration::from_millis(400);
+
+/// Timeout of one call once its channel is open.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Delay before querying unresponsive peers again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// A peer that accepts this many calls without responding runs a release without this method.
+const UNANSWERED: u32 = 3;
+
+/// Reads the log position from disk, before the node starts.
+pub(crate) async fn found(log: &LogStore, snapshots: &Snapshots) -> io::Result<DurablePosition> {
+    use openraft::RaftLogReader as _;
+    use openraft::storage::RaftLogStorage as _;
+    let mut log = log.clone();
+    let term = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
+    let last = log.get_log_state().await?.last_log_id.map_or(0, |id| id.index);
+    // The log advances to the end of a received snapshot only with its next sync, which a power cut may have prevented.
+    Ok(DurablePosition { term, index: last.max(snapshots.last()) })
+}
+
+/// Runs until this node stops. `found` is the position to verify, and `disk` is the current one.
+pub(crate) async fn run(inner: Arc<Inner>, found: DurablePosition, disk: DurablePosition) {
+    let mut reporter = PositionReporter {
+        inner,
+        found,
+        disk,
+        position: DurablePosition { index: 0, ..found },
+        reported_to: BTreeMap::new(),
+        unanswered: BTreeMap::new(),
+        calls: JoinSet::new(),
+        calling: BTreeMap::new(),
+    };
+    reporter.verify_disk().await;
+    // Report no later position until it is on disk that this node may vote. Otherwise it would look rolled back at its
+    // next start.
+    while !reporter.write().await {
+        sleep(PERIOD * PERIODS_PER_WRITE).await;
+    }
+    loop {
+        for _ in 0..PERIODS_PER_WRITE {
+            reporter.report().await;
+            reporter.clear_rollback().await;
+            clock::tick(PERIOD).await;
+        }
+        reporter.write().await;
+        // Repeat a learner's report. A delayed report from while it was rolled back may have overtaken the latest one,
+        // and would block its promotion until the next write. A voter in that situation is demoted, which is itself a
+        // write.
+        if !reporter.votes() {
+            reporter.reported_to.clear();
+        }
+    }
+}
+
+struct PositionReporter {
+    inner: Arc<Inner>,
+    /// The position at startup, before this node could vote.
+    found: DurablePosition,
+    /// The position on disk. A leader may still truncate the end of the log.
+    disk: DurablePosition,
+    /// The position that can never be truncated.
+    position: DurablePosition,
+    /// The position last reported to each peer.
+    reported_to: BTreeMap<NodeId, DurablePosition>,
+    /// Consecutive calls that each peer accepted without responding.
+    unanswered: BTreeMap<NodeId, u32>,
+    /// At most one call per node.
+    calls: JoinSet<(NodeId, Result<DurablePosition, CallError>)>,
+    /// What each call in flight reports: this node's position, and whether it may vote.
+    calling: BTreeMap<NodeId, (DurablePosition, bool)>,
+}
+
+impl PositionReporter {
+    /// Returns once it is known whether this node's disk was rolled back.
+    async fn verify_disk(&mut self) {
+        let mut responses = BTreeMap::new();
+        while self.inner.positions.own() == DiskState::Unverified {
+            let open: Vec<NodeId> =
+                witnesses(&self.inner).into_iter().filter(|id| !responses.contains_key(id)).collect();
+            responses.extend(self.exchange_positions(&open).await);
+            let mut holders = self.inner.positions.holders();
+            let memory = match holders.remove(&self.inner.id) && self.found == DurablePosition::default() {
+                true => verify_lost_log(&holders, &responses),
+                false => verify(self.inner.id, self.found, membership(&self.inner).get_joint_config(), &responses),
+            };
+            debug!(here = ?self.found, ?responses, ?memory, "comparing this node's log position with what its peers remember");
+            match memory {
+                Some(memory) => self.apply_verdict(memory).await,
+                None => sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+
+    async fn apply_verdict(&self, memory: DiskState) {
+        if let DiskState::RolledBack(known) = memory {
+            warn!(
+                here = ?self.found, ?known,
+                "this node's log was lost, or its disk was rolled back to an older state: it does not vote \
+                 until the leader has brought it up to date. If no leader is elected because other voters \
+                 lost data too, run `mesh recover` on the one with the newest state"
+            );
+        }
+        self.inner.set_disk_state(memory);
+        elect_the_only_voter(&self.inner).await;
+    }
+
+    /// Reports this node's position to `peer_ids`, and returns the position that each of them knew before.
+    async fn exchange_positions(&mut self, peer_ids: &[NodeId]) -> BTreeMap<NodeId, DurablePosition> {
+        let rewound = matches!(self.inner.positions.own(), DiskState::RolledBack(_));
+        let request = codec::encode(&PositionReport { standing: self.position, rewound });
+        for id in peer_ids.iter().copied() {
+            if let Entry::Vacant(vacant) = self.calling.entry(id) {
+                vacant.insert((self.position, self.inner.positions.may_vote()));
+                let (inner, request) = (self.inner.clone(), request.clone());
+                self.calls.spawn(async move { (id, call(&inner, id, &request).await) });
+            }
+        }
+        let (mut known, deadline) = (BTreeMap::new(), Instant::now() + ROUND_LIMIT);
+        while let Ok(Some(Ok((id, response)))) = timeout_at(deadline, self.calls.join_next()).await {
+            let reported = self.calling.remove(&id);
+            let position = match response {
+                Ok(position) => {
+                    self.unanswered.remove(&id);
+                    position
+                }
+                // A peer that accepts the call and closes it cleanly does not know the method. One that is starting or
+                // stopping aborts it instead.
+                Err(CallError::NoResponse) => {
+                    *self.unanswered.entry(id).or_default() += 1;
+                    if !self.is_older(id) {
+                        continue;
+                    }
+                    DurablePosition::default()
+                }
+                Err(_) => continue,
+            };
+            known.insert(id, position);
+            // A report from a node that could not vote yet is repeated once it can.
+            if let Some((reported, true)) = reported {
+                self.reported_to.insert(id, reported);
+            }
+        }
+        known
+    }
+
+    /// Returns whether a peer runs a release without this method.
+    fn is_older(&self, id: NodeId) -> bool {
+        self.unanswered.get(&id).is_some_and(|calls| *calls >= UNANSWERED)
+    }
+
+    /// Reports this node's position to the peers that do not have it yet.
+    async fn report(&mut self) {
+        if let Some(point) = self.inner.raft.watch_log_progress().get() {
+            self.disk.term = self.disk.term.max(point.vote.leader_id.term);
+            self.disk.index = point.last_log_id.map_or(self.disk.index, |id| id.index);
+        }
+        let applied = self.inner.published.progress.borrow().index;
+        self.position =
+            self.position.max(DurablePosition { term: self.disk.term, index: self.disk.index.min(applied) });
+        let (now, whole) = (self.position, self.inner.positions.may_vote());
+        let needs_report = |id: &NodeId| !whole || self.reported_to.get(id) != Some(&now);
+        let needs_report: Vec<_> = others(&self.inner).into_iter().filter(needs_report).collect();
+        self.exchange_positions(&needs_report).await;
+    }
+
+    /// Marks a rolled-back disk as intact once it has caught up to its former position and its node is not a voter. The
+    /// node is then promoted like any other. A leader of an older release does not demote it, so that condition is
+    /// waived.
+    async fn clear_rollback(&self) {
+        let DiskState::RolledBack(known) = self.inner.positions.own() else { return };
+        if self.position.is_behind(known) {
+            return;
+        }
+        let leader = self.inner.leadership.borrow().leader;
+        let old_leader = leader.is_some_and(|leader| self.is_older(leader));
+        if !self.votes() || old_leader {
+            // Persist this before the node can be promoted.
+            self.inner.positions.clear_startup();
+            if self.write().await {
+                info!("this node's disk is up to date again");
+                self.inner.set_disk_state(DiskState::Intact);
+            }
+        }
+    }
+
+    fn votes(&self) -> bool {
+        membership(&self.inner).voter_ids().any(|id| id == self.inner.id)
+    }
+
+    /// Persists the known positions. Returns whether that succeeded.
+    async fn write(&self) -> bool {
+        self.inner.timers.retain(&others(&self.inner));
+        let Some(store) = self.inner.positions.store.clone() else { return true };
+        self.inner.positions.retain(&others(&self.inner));
+        let bytes = self.inner.positions.record();
+        let write = move || match store.read()? {
+            Some(written) if written == bytes => Ok(()),
+            _ => store.write(&bytes),
+        };
+        let written = match self.inner.blocks {
+            true => tokio::task::spawn_blocking(write).await.map_err(io::Error::other).flatten(),
+            false => write(),
+        };
+        written.inspect_err(|error| warn!(%error, "failed to save the nodes' log positions")).is_ok()
+    }
+}
+
+fn membership(inner: &Inner) -> Membership {
+    inner.raft.server_metrics().borrow_watched().membership_config.membership().clone()
+}
+
+/// Returns the other nodes in the Raft membership.
+fn others(inner: &Inner) -> BTreeSet<NodeId> {
+    membership(inner).nodes().map(|(id, ())| *id).filter(|id| *id != inner.id).collect()
+}
+
+/// Returns the nodes that may know this node's position. That includes those recorded outside the log, which may have
+/// been rolled back.
+pub(crate) fn witnesses(inner: &Inner) -> BTreeSet<NodeId> {
+    let mut all = inner.positions.holders();
+    all.remove(&inner.id);
+    all.extend(others(inner));
+    all
+}
+
+async fn call(inner: &Inner, to: NodeId, request: &[u8]) -> Result<DurablePosition, CallError> {
+    let mut channel = peers::open(&*inner.dial, to, Protocol::Raft, calls::STANDING, peers::OPEN_TIMEOUT).await?;
+    let sent = Instant::now();
+    let reply = timeout(RESPONSE_TIMEOUT, peers::exchange(&mut channel, request)).await;
+    let reply = reply.map_err(|_| CallError::TimedOut(RESPONSE_TIMEOUT))??;
+    // The peer replies from memory, so this is the network's round trip, queueing included.
+    inner.timers.record_round_trip(to, sent.elapsed());
+    peers::unwrap_reply(&reply)
+}
+
+impl Inner {
+    /// Sets the state of this node's disk, which determines whether it takes part in elections.
+    pub(crate) fn set_disk_state(&self, memory: DiskState) {
+        self.positions.set_own(memory);
+    }
+}

@@ -1,0 +1,332 @@
+//! Reads images from a tar archive, in OCI layout or `docker save` format. All functions block.
+//!
+//! See <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
+
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom};
+use std::path::Path;
+
+use container_types::hex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+/// Maximum entries in an archive. An image has about two per layer.
+const ENTRIES_MAX: usize = 20_000;
+
+/// Maximum size of a manifest, index or configuration, the same limit as in registries.
+const JSON_BYTES_MAX: u64 = 4 << 20;
+
+/// Maximum images in an archive.
+const IMAGES_MAX: usize = 256;
+
+/// Maximum depth of nested indexes, and of link chains to a layer.
+const DEPTH_MAX: usize = 4;
+
+/// Media types for the manifests generated here.
+pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
+const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
+
+/// The reason why an archive cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ArchiveError {
+    /// The archive cannot be read.
+    #[error("the image archive cannot be read")]
+    Io(#[from] io::Error),
+    /// The archive is in neither OCI layout nor `docker save` format.
+    #[error("the archive has neither index.json nor manifest.json; write it with `docker save` or as an OCI layout")]
+    Unknown,
+    /// A part is missing, too large, or does not match its digest.
+    #[error("the archive's {part} {problem}; write the archive again")]
+    Damaged {
+        /// The affected part.
+        part: String,
+        /// The problem with it.
+        problem: &'static str,
+    },
+    /// An image has no name.
+    #[error("an image in the archive has no name; save it by name, as `docker save NAME:TAG` does")]
+    Nameless,
+    /// The archive has no image for this platform.
+    #[error("the archive has no image for linux/{0}")]
+    Platform(&'static str),
+}
+
+/// An OCI content descriptor.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Descriptor {
+    #[serde(default)]
+    pub(crate) media_type: String,
+    pub(crate) digest: String,
+    pub(crate) size: u64,
+    #[serde(default, skip_serializing)]
+    platform: Option<Platform>,
+    #[serde(default, skip_serializing)]
+    annotations: HashMap<String, String>,
+}
+
+impl Descriptor {
+    /// Creates a descriptor with no platform or annotations.
+    pub(crate) fn new(media_type: &str, digest: String, size: u64) -> Self {
+        Self { media_type: media_type.to_owned(), digest, size, platform: None, annotations: HashMap::new() }
+    }
+
+    /// Returns whether the descriptor has no platform or matches this host's.
+    pub(crate) fn matches_platform(&self) -> bool {
+        self.platform.as_ref().is_none_or(|platform| platform.os == "linux" && platform.architecture == architecture())
+    }
+}
+
+#[derive(Clone, Debug, Deserialize)]
+struct Platform {
+    architecture: String,
+    os: String,
+}
+
+#[derive(Deserialize)]
+struct Index {
+    manifests: Vec<Descriptor>,
+}
+
+/// An image manifest.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Manifest {
+    schema_version: u32,
+    #[serde(default)]
+    pub(crate) media_type: String,
+    pub(crate) config: Descriptor,
+    pub(crate) layers: Vec<Descriptor>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct DockerSaveEntry {
+    config: String,
+    #[serde(default)]
+    repo_tags: Option<Vec<String>>,
+    layers: Vec<String>,
+}
+
+/// An image found in an archive.
+#[derive(Debug)]
+pub(crate) struct ArchivedImage {
+    /// The image's names as given in the archive.
+    pub(crate) names: Vec<String>,
+    pub(crate) target: Descriptor,
+    pub(crate) manifest: Manifest,
+    pub(crate) manifest_bytes: Vec<u8>,
+    pub(crate) config_bytes: Vec<u8>,
+    /// The offset of each layer in the archive.
+    pub(crate) layers: Vec<u64>,
+}
+
+/// Lists the images in an archive.
+pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
+    let mut tar = Tar::open(path)?;
+    let images = if let Some(index) = tar.json::<Index>("index.json")? {
+        let named = index.manifests.iter().take(IMAGES_MAX).map(|entry| layout(&mut tar, entry));
+        merge(named.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
+    } else if let Some(saved) = tar.json::<Vec<DockerSaveEntry>>("manifest.json")? {
+        saved.iter().take(IMAGES_MAX).map(|entry| docker(&mut tar, entry)).collect::<Result<Vec<_>, _>>()?
+    } else {
+        return Err(ArchiveError::Unknown);
+    };
+    match images.iter().any(|image| image.names.is_empty()) {
+        true => Err(ArchiveError::Nameless),
+        false if images.is_empty() => Err(ArchiveError::Platform(architecture())),
+        false => Ok(images),
+    }
+}
+
+/// Returns whether an image configuration matches this host's platform.
+pub(crate) fn is_for_this_platform(config: &[u8]) -> bool {
+    let platform: Result<Platform, _> = serde_json::from_slice(config);
+    platform.is_ok_and(|platform| platform.os == "linux" && platform.architecture == architecture())
+}
+
+/// Returns the OCI name of this host's architecture.
+pub(crate) fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
+    }
+}
+
+/// Merges images with the same digest. An index lists an image once per name.
+fn merge(images: impl Iterator<Item = ArchivedImage>) -> Vec<ArchivedImage> {
+    let mut merged: Vec<ArchivedImage> = Vec::new();
+    for image in images {
+        match merged.iter_mut().find(|known| known.target.digest == image.target.digest) {
+            Some(known) => known.names.extend(image.names),
+            None => merged.push(image),
+        }
+    }
+    merged
+}
+
+/// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
+fn layout(tar: &mut Tar, entry: &Descriptor) -> Result<Option<ArchivedImage>, ArchiveError> {
+    let full = entry.annotations.get("io.containerd.image.name");
+    // A bare tag is not an image name.
+    let reference = entry.annotations.get("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
+    let names = full.or(reference).into_iter().cloned().collect();
+    let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
+    let manifest: Manifest = parse(&target.digest, &manifest_bytes)?;
+    let config_bytes = tar.blob(&manifest.config.digest)?;
+    let layers = manifest.layers.iter().map(|layer| {
+        let (offset, size) = tar.locate(&blob_path(&layer.digest))?;
+        if size == layer.size { Ok(offset) } else { Err(damaged(&layer.digest, "has the wrong size")) }
+    });
+    let layers = layers.collect::<Result<_, _>>()?;
+    Ok(Some(ArchivedImage { names, target, manifest, manifest_bytes, config_bytes, layers }))
+}
+
+/// Resolves an entry through any indexes to its manifest.
+fn manifest(tar: &mut Tar, entry: &Descriptor) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
+    let mut entry = entry.clone();
+    for _ in 0..DEPTH_MAX {
+        if !entry.matches_platform() {
+            return Ok(None);
+        }
+        let bytes = tar.blob(&entry.digest)?;
+        if !entry.media_type.ends_with("index.v1+json") && !entry.media_type.ends_with("manifest.list.v2+json") {
+            return Ok(Some((entry, bytes)));
+        }
+        let index: Index = parse(&entry.digest, &bytes)?;
+        match index.manifests.into_iter().find(Descriptor::matches_platform) {
+            Some(found) => entry = found,
+            None => return Ok(None),
+        }
+    }
+    Err(damaged(&entry.digest, "is nested too deeply"))
+}
+
+/// Reads an entry of a `docker save` archive and generates its manifest.
+fn docker(tar: &mut Tar, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
+    let (mut layers, mut offsets) = (Vec::new(), Vec::new());
+    for name in &saved.layers {
+        let (offset, size) = tar.locate(name)?;
+        let (digest, gzip) = tar.digest(offset, size)?;
+        layers.push(Descriptor::new(&format!("{LAYER}{}", if gzip { "+gzip" } else { "" }), digest, size));
+        offsets.push(offset);
+    }
+    let config_bytes = tar.small(&saved.config)?.ok_or_else(|| damaged(&saved.config, "is missing"))?;
+    let config = Descriptor::new(CONFIG, sha256(&config_bytes), config_bytes.len() as u64);
+    let manifest = Manifest { schema_version: 2, media_type: MANIFEST.to_owned(), config, layers };
+    let manifest_bytes = serde_json::to_vec(&manifest).map_err(io::Error::from)?;
+    let target = Descriptor::new(MANIFEST, sha256(&manifest_bytes), manifest_bytes.len() as u64);
+    let names = saved.repo_tags.clone().unwrap_or_default();
+    Ok(ArchivedImage { names, target, manifest, manifest_bytes, config_bytes, layers: offsets })
+}
+
+/// Returns the entries of an index, or `None` if `bytes` is not an index.
+pub(crate) fn index(bytes: &[u8]) -> Option<Vec<Descriptor>> {
+    serde_json::from_slice(bytes).ok().map(|index: Index| index.manifests)
+}
+
+/// Returns the `sha256:` digest of `bytes`.
+pub(crate) fn sha256(bytes: &[u8]) -> String {
+    format!("sha256:{}", hex(&Sha256::digest(bytes)))
+}
+
+fn damaged(part: &str, problem: &'static str) -> ArchiveError {
+    ArchiveError::Damaged { part: part.to_owned(), problem }
+}
+
+fn parse<T: serde::de::DeserializeOwned>(part: &str, bytes: &[u8]) -> Result<T, ArchiveError> {
+    serde_json::from_slice(bytes).map_err(|_| damaged(part, "is malformed"))
+}
+
+fn blob_path(digest: &str) -> String {
+    format!("blobs/{}", digest.replace(':', "/"))
+}
+
+/// A tar file with an index of its entries.
+struct Tar {
+    file: File,
+    entries: HashMap<String, (u64, u64)>,
+    links: HashMap<String, String>,
+}
+
+impl Tar {
+    fn open(path: &Path) -> Result<Self, ArchiveError> {
+        let (mut entries, mut links) = (HashMap::new(), HashMap::new());
+        let mut archive = tar::Archive::new(File::open(path)?);
+        for entry in archive.entries_with_seek()? {
+            let entry = entry?;
+            let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+            if let Some(target) = entry.link_name()? {
+                let dir = Path::new(&name).parent().unwrap_or(Path::new(""));
+                links.insert(name.clone(), normalize(&dir.join(target)));
+            } else {
+                entries.insert(name, (entry.raw_file_position(), entry.size()));
+            }
+            if entries.len() + links.len() > ENTRIES_MAX {
+                return Err(damaged("list of files", "is too long"));
+            }
+        }
+        Ok(Self { file: File::open(path)?, entries, links })
+    }
+
+    fn find(&self, name: &str) -> Option<(u64, u64)> {
+        let mut name = name;
+        for _ in 0..DEPTH_MAX {
+            match self.links.get(name) {
+                Some(target) => name = target,
+                None => break,
+            }
+        }
+        self.entries.get(name).copied()
+    }
+
+    fn locate(&self, name: &str) -> Result<(u64, u64), ArchiveError> {
+        self.find(name).ok_or_else(|| damaged(name, "is missing"))
+    }
+
+    fn small(&mut self, name: &str) -> Result<Option<Vec<u8>>, ArchiveError> {
+        let Some((offset, size)) = self.find(name) else { return Ok(None) };
+        if size > JSON_BYTES_MAX {
+            return Err(damaged(name, "is too large"));
+        }
+        self.file.seek(SeekFrom::Start(offset))?;
+        let mut bytes = Vec::new();
+        (&mut self.file).take(size).read_to_end(&mut bytes)?;
+        Ok(Some(bytes))
+    }
+
+    fn json<T: serde::de::DeserializeOwned>(&mut self, name: &str) -> Result<Option<T>, ArchiveError> {
+        self.small(name)?.map(|bytes| parse(name, &bytes)).transpose()
+    }
+
+    fn blob(&mut self, digest: &str) -> Result<Vec<u8>, ArchiveError> {
+        let bytes = self.small(&blob_path(digest))?.ok_or_else(|| damaged(digest, "is missing"))?;
+        if sha256(&bytes) == digest { Ok(bytes) } else { Err(damaged(digest, "does not match its digest")) }
+    }
+
+    /// Returns a layer's digest and whether it is gzip-compressed.
+    fn digest(&mut self, offset: u64, size: u64) -> Result<(String, bool), ArchiveError> {
+        let (mut hasher, mut magic) = (Sha256::new(), [0; 2]);
+        self.file.seek(SeekFrom::Start(offset))?;
+        (&mut self.file).take(size.min(2)).read_exact(&mut magic[..usize::try_from(size.min(2)).unwrap_or(2)])?;
+        self.file.seek(SeekFrom::Start(offset))?;
+        io::copy(&mut (&mut self.file).take(size), &mut hasher)?;
+        Ok((format!("sha256:{}", hex(&hasher.finalize())), magic == [0x1f, 0x8b]))
+    }
+}
+
+/// Resolves `.` and `..` without leaving the archive's root.
+fn normalize(path: &Path) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    for part in path.components() {
+        match part {
+            std::path::Component::ParentDir => drop(parts.pop()),
+            std::path::Component::Normal(name) => parts.push(name.to_string_lossy().into_owned()),
+            _ => {}
+        }
+    }
+    parts.join("/")
+}

@@ -1,0 +1,66 @@
+//! Huge page limits. Each page size that the kernel supports has its own cgroup file and its own limit in the OCI spec.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v1/hugetlb.html>.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use super::Settings;
+
+/// Contains a directory for each page size, such as `hugepages-2048kB`.
+const SIZES: &str = "/sys/kernel/mm/hugepages";
+
+/// Returns the cgroup v1 or v2 settings. Both usage and reservations are limited, so that an excessive allocation fails
+/// instead of killing the process later.
+pub(super) fn settings(requested: &BTreeMap<u64, u64>, is_v2: bool) -> Settings {
+    let end = if is_v2 { "max" } else { "limit_in_bytes" };
+    let of_size = |(size, bytes): (String, u64)| {
+        ["", "rsvd."].map(|which| (format!("hugetlb.{size}.{which}{end}").into(), bytes.to_string()))
+    };
+    all(requested, Path::new(SIZES)).into_iter().flat_map(of_size).collect()
+}
+
+/// Returns `hugepageLimits` for the OCI spec.
+pub(crate) fn limits(requested: &BTreeMap<u64, u64>) -> Value {
+    let limit = |(size, bytes)| json!({ "pageSize": size, "limit": bytes });
+    all(requested, Path::new(SIZES)).into_iter().map(limit).collect()
+}
+
+/// Returns the limit for each page size that the kernel supports. It is zero for sizes that were not requested.
+fn all(requested: &BTreeMap<u64, u64>, dir: &Path) -> Vec<(String, u64)> {
+    let read = |entry: fs::DirEntry| {
+        let name = entry.file_name().into_string().ok()?;
+        name.strip_prefix("hugepages-")?.strip_suffix("kB")?.parse::<u64>().ok()
+    };
+    let mut sizes: Vec<u64> = fs::read_dir(dir).into_iter().flatten().flatten().filter_map(read).collect();
+    sizes.sort_unstable();
+    sizes.into_iter().map(|size| (name(size), requested.get(&(size << 10)).copied().unwrap_or(0))).collect()
+}
+
+/// Returns the kernel's name for a page size given in KiB.
+fn name(size: u64) -> String {
+    match size {
+        size if size.is_multiple_of(1 << 20) => format!("{}GB", size >> 20),
+        size if size.is_multiple_of(1 << 10) => format!("{}MB", size >> 10),
+        size => format!("{size}KB"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_every_page_size() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for name in ["hugepages-2048kB", "hugepages-1048576kB", "hugepages-64kB", "else"] {
+            fs::create_dir(dir.path().join(name)).expect("creates the directory");
+        }
+        let found = all(&[(2 << 20, 4 << 20), (1, 1)].into(), dir.path());
+        let expect = [("64KB", 0), ("2MB", 4 << 20), ("1GB", 0)].map(|(name, bytes)| (name.to_owned(), bytes));
+        assert_eq!(found, expect);
+    }
+}

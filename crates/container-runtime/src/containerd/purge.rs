@@ -1,0 +1,65 @@
+//! Removes everything that Mesh has in containerd, for a machine that leaves the cluster.
+
+use containerd_client::services::v1::images_client::ImagesClient;
+use containerd_client::services::v1::leases_client::LeasesClient;
+use containerd_client::services::v1::namespaces_client::NamespacesClient;
+use containerd_client::services::v1::{
+    DeleteImageRequest, DeleteNamespaceRequest, DeleteRequest, ListImagesRequest, ListRequest,
+};
+use tonic::Code;
+
+use super::Containerd;
+use crate::{ContainerRuntime, RuntimeError};
+
+/// What was removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PurgeSummary {
+    /// The number of pods, with their containers.
+    pub pods: usize,
+    /// The number of images.
+    pub images: usize,
+}
+
+impl Containerd {
+    /// Kills all pods in this client's namespace and removes them, the images and the namespace. Other namespaces are
+    /// untouched.
+    ///
+    /// # Errors
+    /// Returns the [`RuntimeError`]. It is safe to retry.
+    pub async fn purge(&self) -> Result<PurgeSummary, RuntimeError> {
+        let mut summary = PurgeSummary::default();
+        for sandbox in self.sandboxes().await? {
+            self.remove_sandbox(&sandbox.id).await?;
+            summary.pods += 1;
+        }
+        let request = self.request(ListImagesRequest { filters: Vec::new() });
+        let images = ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
+        for image in images.into_inner().images {
+            let delete = DeleteImageRequest { name: image.name, sync: false, target: None };
+            match ImagesClient::new(self.channel()).delete(self.request(delete)).await {
+                Err(status) if status.code() != Code::NotFound => {
+                    return Err(self.call_error("remove an image")(status));
+                }
+                _ => summary.images += 1,
+            }
+        }
+        self.collect_garbage().await?;
+        let name = self.shared.config.namespace.clone();
+        match NamespacesClient::new(self.channel()).delete(self.request(DeleteNamespaceRequest { name })).await {
+            Err(status) if status.code() != Code::NotFound => Err(self.call_error("delete the namespace")(status)),
+            _ => Ok(summary),
+        }
+    }
+
+    /// Deletes all leases and waits for garbage collection, because only an empty namespace can be deleted.
+    async fn collect_garbage(&self) -> Result<(), RuntimeError> {
+        self.lease().await?;
+        let request = self.request(ListRequest { filters: Vec::new() });
+        let listed = LeasesClient::new(self.channel()).list(request).await.map_err(self.call_error("list leases"))?;
+        for lease in listed.into_inner().leases {
+            let request = self.request_without_timeout(DeleteRequest { id: lease.id, sync: true });
+            LeasesClient::new(self.channel()).delete(request).await.map_err(self.call_error("delete a lease"))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! The container runtime interface of the kubelet, and its implementations.
+//!
+//! [`ContainerRuntime`] has two implementations that pass the same contract tests: [`Containerd`] uses containerd's
+//! native gRPC API, and [`MemoryRuntime`] is a fake for tests. [`log`] handles container output. Pod networks are set
+//! up elsewhere and passed in as namespace paths.
+
+mod archive;
+mod cgroup;
+mod containerd;
+mod error;
+mod exec;
+pub mod fuzz;
+mod helper;
+mod host;
+mod interface;
+mod keyed_mutex;
+mod labels;
+mod layers;
+pub mod log;
+mod memory;
+mod oci;
+mod pause;
+mod pinned_namespaces;
+mod pull;
+mod reference;
+mod registry;
+mod usage;
+mod user_namespace;
+
+pub use archive::ArchiveError;
+pub use container_types::{
+    Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment, ExecSpec, Exit, Features,
+    GroupUsage, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
+    Sandbox, SandboxId, SandboxSpec, Seccomp, Security, User, Users, Version,
+};
+pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
+pub use error::RuntimeError;
+pub use exec::{Exec, ExecControl, TerminalSize};
+pub use helper::helper_main;
+pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events};
+pub use memory::{FakeProgram, MemoryRuntime};
+pub use pull::{Credentials, PullError, PullSecrets, SecretsError};
+pub use registry::Http;
+pub use user_namespace::NamespaceHolder;

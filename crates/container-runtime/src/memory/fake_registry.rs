@@ -1,0 +1,50 @@
+//! The fake runtime's registries.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde_json::json;
+
+use crate::{Credentials, Image, ImageConfig, PullError};
+
+/// Published images and the credentials that they require.
+#[derive(Debug, Default)]
+pub(super) struct FakeRegistry {
+    images: BTreeMap<String, (Image, Option<Credentials>)>,
+}
+
+impl FakeRegistry {
+    pub(super) fn add(&mut self, image: Image, credentials: Option<Credentials>) {
+        self.images.insert(image.reference.clone(), (image, credentials));
+    }
+
+    /// Responds like a registry. A registry exists if it has any image.
+    pub(super) fn find(&self, reference: String, who: Option<&Credentials>) -> Result<Image, PullError> {
+        match self.images.get(&reference) {
+            Some((image, None)) => Ok(image.clone()),
+            Some((image, required)) if required.as_ref() == who => Ok(image.clone()),
+            Some(_) => Err(PullError::Unauthorized { reference, reason: "authorization failed".to_owned() }),
+            None if self.images.keys().any(|known| host(known) == host(&reference)) => {
+                Err(PullError::NotFound { reference })
+            }
+            None => {
+                let reason = format!("dial tcp: lookup {}: no such host", host(&reference));
+                Err(PullError::Unreachable { reference, reason })
+            }
+        }
+    }
+}
+
+/// Returns a fake image's only blob, its configuration.
+pub(super) fn bytes(config: &ImageConfig) -> Bytes {
+    let ImageConfig { entrypoint, command, env, working_dir, user, stop_signal } = config;
+    let run = json!({
+        "Entrypoint": entrypoint, "Cmd": command, "Env": env, "WorkingDir": working_dir, "User": user,
+        "StopSignal": stop_signal,
+    });
+    json!({ "config": run, "rootfs": {} }).to_string().into()
+}
+
+fn host(reference: &str) -> &str {
+    reference.split('/').next().unwrap_or_default()
+}

@@ -1,0 +1,182 @@
+//! Parses image references such as `nginx` and `registry.example:5000/team/app:1.2@sha256:...`.
+//!
+//! `oci-spec` has a parser too, but its regular expression permanently uses 7 MiB of memory.
+//!
+//! See <https://pkg.go.dev/github.com/distribution/reference>.
+
+use std::net::Ipv6Addr;
+
+use oci_spec::distribution::{ParseError, Reference};
+
+/// The default registry, its legacy name, and its namespace for official images.
+const HUB: &str = "docker.io";
+const HUB_LEGACY: &str = "index.docker.io";
+const HUB_OWNER: &str = "library";
+
+/// Maximum length of a repository name.
+const NAME_BYTES_MAX: usize = 255;
+
+/// Maximum length of a tag.
+const TAG_BYTES_MAX: usize = 128;
+
+/// The supported digest algorithms, with their number of hex digits.
+const DIGESTS: &[(&str, usize)] = &[("sha256", 64), ("sha384", 96), ("sha512", 128)];
+
+/// Minimum hex digits of a digest of any algorithm.
+const DIGITS_MIN: usize = 32;
+
+/// Parses a reference and fills in the default registry, namespace and tag.
+///
+/// # Errors
+/// Fails if the reference is invalid.
+pub(crate) fn parse(text: &str) -> Result<Reference, ParseError> {
+    if text.is_empty() {
+        return Err(ParseError::NameEmpty);
+    }
+    let (rest, digest) = text.split_once('@').map_or((text, None), |(rest, digest)| (rest, Some(digest)));
+    // A colon before the last slash belongs to a port.
+    let last = rest.rfind('/').map_or(0, |slash| slash + 1);
+    let (name, tag) = match rest[last..].split_once(':') {
+        Some((name, tag)) => (&rest[..last + name.len()], Some(tag)),
+        None => (rest, None),
+    };
+    if !is_name(name) || !tag.is_none_or(is_tag) || !digest.is_none_or(is_digest) {
+        return Err(ParseError::ReferenceInvalidFormat);
+    }
+    let (registry, repository) = split_name(name);
+    if repository.len() > NAME_BYTES_MAX {
+        return Err(ParseError::NameTooLong);
+    }
+    if let Some((algorithm, digits)) = digest.and_then(|digest| digest.split_once(':')) {
+        let known = DIGESTS.iter().find(|(known, _)| *known == algorithm).ok_or(ParseError::DigestUnsupported)?;
+        if digits.len() != known.1 {
+            return Err(ParseError::DigestInvalidLength);
+        }
+    }
+    Ok(match (tag.map(str::to_owned), digest.map(str::to_owned)) {
+        (Some(tag), Some(digest)) => Reference::with_tag_and_digest(registry, repository, tag, digest),
+        (None, Some(digest)) => Reference::with_digest(registry, repository, digest),
+        (tag, None) => Reference::with_tag(registry, repository, tag.unwrap_or_else(|| "latest".to_owned())),
+    })
+}
+
+/// Splits a name into registry and repository.
+fn split_name(name: &str) -> (String, String) {
+    // A namespace cannot contain uppercase letters, so a component that does is a host.
+    let is_registry = |first: &str| {
+        first.contains(['.', ':']) || first == "localhost" || first.contains(|c: char| c.is_ascii_uppercase())
+    };
+    let (registry, repository) = name.split_once('/').filter(|(first, _)| is_registry(first)).unwrap_or((HUB, name));
+    let registry = if registry == HUB_LEGACY { HUB } else { registry };
+    let owned = registry != HUB || repository.contains('/');
+    let repository = if owned { repository.to_owned() } else { format!("{HUB_OWNER}/{repository}") };
+    (registry.to_owned(), repository)
+}
+
+fn is_name(name: &str) -> bool {
+    let (first, rest) = name.split_once('/').map_or((name, None), |(first, rest)| (first, Some(rest)));
+    (is_part(first) || rest.is_some() && is_host(first)) && rest.is_none_or(|rest| rest.split('/').all(is_part))
+}
+
+/// Validates a path component: lowercase letters and digits, separated by a dot, one or two underscores, or dashes.
+fn is_part(part: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let mut between = part.split(is_plain).filter(|between| !between.is_empty());
+    part.starts_with(is_plain)
+        && part.ends_with(is_plain)
+        && between.all(|between| [".", "_", "__"].contains(&between) || between.bytes().all(|byte| byte == b'-'))
+}
+
+/// Validates a host: a DNS name in any case or a bracketed IPv6 address, with an optional port.
+fn is_host(host: &str) -> bool {
+    let colon = host.rfind(']').map_or(host.find(':'), |end| host[end..].find(':').map(|colon| end + colon));
+    let (name, port) = colon.map_or((host, None), |colon| (&host[..colon], Some(&host[colon + 1..])));
+    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    let is_label = |label: &str| {
+        let is_plain = |c: char| c.is_ascii_alphanumeric();
+        label.starts_with(is_plain) && label.ends_with(is_plain) && label.chars().all(|c| is_plain(c) || c == '-')
+    };
+    address.map_or_else(|| name.split('.').all(is_label), |address| address.parse::<Ipv6Addr>().is_ok())
+        && port.is_none_or(|port| !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()))
+}
+
+fn is_tag(tag: &str) -> bool {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    tag.starts_with(is_word) && tag.len() <= TAG_BYTES_MAX && tag.chars().all(|c| is_word(c) || ".-".contains(c))
+}
+
+/// Validates the syntax of a digest, whether or not its algorithm is supported.
+fn is_digest(digest: &str) -> bool {
+    let is_word = |word: &str| {
+        word.starts_with(|c: char| c.is_ascii_alphabetic()) && word.bytes().all(|byte| byte.is_ascii_alphanumeric())
+    };
+    digest.split_once(':').is_some_and(|(algorithm, digits)| {
+        algorithm.split(['-', '_', '+', '.']).all(is_word)
+            && digits.len() >= DIGITS_MIN
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn fills_in_defaults() {
+        let digest = "a".repeat(64);
+        let check = |text: &str, expect: &str| assert_eq!(parse(text).expect(text).whole(), expect);
+        check("busybox", "docker.io/library/busybox:latest");
+        check("index.docker.io/team/app", "docker.io/team/app:latest");
+        check("test:5000/repo", "test:5000/repo:latest");
+        check("[::1]:5000/repo", "[::1]:5000/repo:latest");
+        check("MyHost/repo", "MyHost/repo:latest");
+        check("test.com:5000", "docker.io/library/test.com:5000");
+        check(&format!("a.b/c:1@sha256:{digest}"), &format!("a.b/c:1@sha256:{digest}"));
+        check(&format!("localhost/c@sha256:{digest}"), &format!("localhost/c@sha256:{digest}"));
+    }
+
+    /// Generates references from valid and invalid fragments.
+    fn text() -> impl Strategy<Value = String> {
+        let pieces = [
+            "a",
+            "b9",
+            "A",
+            "docker.io",
+            "index.docker.io",
+            "localhost",
+            "x.y",
+            "/",
+            "/",
+            ":",
+            ":80",
+            ":v1.2_x",
+            "@",
+            ".",
+            "_",
+            "__",
+            "-",
+            "--",
+            " ",
+            "@sha256:",
+            "@sha512:",
+            "@md-5:",
+            "ffffffffffffffffffffffffffffffff",
+            "ffffffffffffffffffffffffffffffff",
+            "library",
+        ];
+        prop::collection::vec(prop::sample::select(pieces.to_vec()), 0..9).prop_map(|pieces| pieces.concat())
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(4096))]
+        #[test]
+        fn parser_matches_oci_spec(text in text()) {
+            // The library treats an uppercase host as a namespace.
+            let host = text.split_once('/').map_or("", |(host, _)| host);
+            prop_assume!(!host.contains('A') || host.contains(['.', ':']));
+            prop_assert_eq!(parse(&text), text.parse::<Reference>());
+        }
+    }
+}

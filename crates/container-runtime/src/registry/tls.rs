@@ -1,0 +1,41 @@
+//! The TLS configuration for registries.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore};
+
+use super::hosts::TlsSettings;
+
+/// Builds the TLS client configuration for a host.
+pub(super) fn config(system: &RootCertStore, trust: &TlsSettings) -> io::Result<ClientConfig> {
+    let mut roots = system.clone();
+    for file in &trust.ca_files {
+        roots.add_parsable_certificates(certificates(file)?);
+    }
+    let builder = match trust.skip_verify {
+        true => tls_insecure::builder(),
+        false => {
+            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let builder = ClientConfig::builder_with_details(provider, clock::for_tls());
+            let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+            builder.with_root_certificates(roots)
+        }
+    };
+    let Some((certificate, key)) = &trust.identity else { return Ok(builder.with_no_client_auth()) };
+    let key = key.as_ref().unwrap_or(certificate);
+    let own = PrivateKeyDer::from_pem_file(key).map_err(|error| named(key, &error))?;
+    builder.with_client_auth_cert(certificates(certificate)?, own).map_err(|error| named(certificate, &error))
+}
+
+fn certificates(file: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
+    let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
+    read.map_err(|error| named(file, &error))
+}
+
+fn named(file: &Path, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::other(format!("{}: {error}", file.display()))
+}

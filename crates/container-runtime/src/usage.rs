@@ -1,0 +1,88 @@
+//! Parses the usage counters of a cgroup.
+//!
+//! See <https://docs.kernel.org/admin-guide/cgroup-v2.html>, and `cgroup-v1/memory.html` and `cgroup-v1/cpuacct.html`
+//! in the same guide.
+
+use crate::GroupUsage;
+
+/// The contents of a cgroup's stats files. A missing file is empty.
+#[derive(Debug, Default)]
+pub(crate) struct Files {
+    /// `cpu.stat`.
+    pub(crate) cpu: String,
+    /// `cpuacct.usage`, only on cgroup v1.
+    pub(crate) cpu_nanos: String,
+    /// The memory usage in bytes.
+    pub(crate) memory: String,
+    /// `memory.stat`.
+    pub(crate) memory_stat: String,
+}
+
+impl Files {
+    /// Returns `None` if memory accounting is unavailable.
+    pub(crate) fn read(&self, unified: bool) -> Option<GroupUsage> {
+        let cpu = |name| stat_value(&self.cpu, name);
+        // On cgroup v1, the counters that include descendants have a `total_` prefix.
+        let stat = |name: &str| match unified {
+            true => stat_value(&self.memory_stat, name),
+            false => stat_value(&self.memory_stat, &format!("total_{name}")),
+        };
+        let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
+        let memory = self.memory.trim().parse().ok()?;
+        Some(GroupUsage {
+            cpu_nanos: match unified {
+                true => cpu("usage_usec").saturating_mul(1000),
+                false => self.cpu_nanos.trim().parse().unwrap_or(0),
+            },
+            periods: cpu("nr_periods"),
+            throttled: cpu("nr_throttled"),
+            throttled_nanos: if unified { cpu("throttled_usec").saturating_mul(1000) } else { cpu("throttled_time") },
+            memory,
+            working_set: memory.saturating_sub(signed(stat("inactive_file"))).max(0),
+            resident: signed(stat(if unified { "anon" } else { "rss" })),
+            page_faults: (stat("pgfault"), stat("pgmajfault")),
+        })
+    }
+}
+
+/// Returns a value from a file of `name number` lines, or 0.
+fn stat_value(text: &str, name: &str) -> u64 {
+    let rows = text.lines().filter_map(|line| line.split_once(' '));
+    rows.filter(|(key, _)| *key == name).find_map(|(_, number)| number.trim().parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn v1_and_v2_report_the_same_usage() {
+        let expect = GroupUsage {
+            cpu_nanos: 5_000_000,
+            periods: 9,
+            throttled: 2,
+            throttled_nanos: 7000,
+            memory: 4096,
+            working_set: 3096,
+            resident: 2048,
+            page_faults: (11, 1),
+        };
+        let unified = Files {
+            cpu: "usage_usec 5000\nuser_usec 1\nnr_periods 9\nnr_throttled 2\nthrottled_usec 7\n".to_owned(),
+            memory: "4096\n".to_owned(),
+            memory_stat: "anon 2048\nfile 2048\ninactive_file 1000\npgfault 11\npgmajfault 1\n".to_owned(),
+            ..Files::default()
+        };
+        assert_eq!(unified.read(true), Some(expect));
+        let old = Files {
+            cpu: "nr_periods 9\nnr_throttled 2\nthrottled_time 7000\n".to_owned(),
+            cpu_nanos: "5000000\n".to_owned(),
+            memory: "4096\n".to_owned(),
+            memory_stat: "rss 1\ninactive_file 1\ntotal_rss 2048\ntotal_inactive_file 1000\n\
+                          total_pgfault 11\ntotal_pgmajfault 1\n"
+                .to_owned(),
+        };
+        assert_eq!(old.read(false), Some(expect));
+        assert_eq!(Files::default().read(true), None);
+    }
+}

@@ -1,0 +1,150 @@
+//! Image pull tests: the contract of every runtime, and cases that need a real registry.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Credentials, ImageConfig, MemoryRuntime, PullError};
+
+use crate::fixture::Host;
+use crate::image::Codec;
+use crate::registry::{Registry, credentials};
+use crate::suite::{Pod, exit};
+
+/// The registries of the suite: a public and a private one with `app:1`, and an unreachable one.
+struct Registries {
+    open: String,
+    private: String,
+    unreachable: String,
+}
+
+/// Serves a runtime's image as a blob source.
+struct LocalSource<'a>(&'a dyn ContainerRuntime, &'a str);
+
+#[async_trait]
+impl BlobSource for LocalSource<'_> {
+    async fn blob(&self, digest: &str) -> std::io::Result<BlobStream> {
+        let part = self.0.blob(self.1, digest).await.map_err(std::io::Error::other)?;
+        part.ok_or_else(|| std::io::ErrorKind::NotFound.into())
+    }
+}
+
+/// Tests sending an image to a peer and receiving it.
+async fn check_transfer(runtime: &dyn ContainerRuntime, reference: &str) {
+    let image = runtime.image(reference).await.expect("looks").expect("the image exists");
+    let source = LocalSource(runtime, reference);
+    let copy = runtime.receive("copy.test/app:1", &image.digest, &source).await.expect("the image is received");
+    assert_eq!((&copy.digest, &copy.config), (&image.digest, &image.config));
+    assert_eq!(runtime.image("copy.test/app:1").await.expect("looks"), Some(copy));
+    let other = format!("sha256:{}", "0".repeat(64));
+    assert!(source.blob(&other).await.is_err(), "the blob does not belong to the image");
+    let error = runtime.receive("copy.test/app:2", &other, &source).await.expect_err("the digest is unknown");
+    assert!(matches!(error, PullError::Unreachable { .. }), "{error:?}");
+}
+
+async fn check_contract(runtime: &dyn ContainerRuntime, at: &Registries) {
+    let Registries { open, private, unreachable } = at;
+    let pulled = runtime.pull(&format!("{open}/app:1"), None).await.expect("the image exists");
+    assert_eq!(pulled.reference, format!("{open}/app:1"));
+    assert_eq!(runtime.image(&pulled.reference).await.expect("looks").as_ref(), Some(&pulled));
+    // Pull again, with credentials that the registry does not require.
+    assert_eq!(runtime.pull(&pulled.reference, Some(&credentials())).await.expect("the image exists"), pulled);
+    check_transfer(runtime, &pulled.reference).await;
+    let missing = runtime.pull(&format!("{open}/app:2"), None).await.expect_err("no such tag");
+    assert!(matches!(missing, PullError::NotFound { .. }), "{missing:?}");
+    let wrong = Credentials { password: "wrong".into(), ..credentials() };
+    for who in [None, Some(&wrong)] {
+        let error = runtime.pull(&format!("{private}/app:1"), who).await.expect_err("the registry is private");
+        assert!(matches!(error, PullError::Unauthorized { .. }), "{error:?}");
+        assert!(!format!("{error:?}").contains("wrong"), "{error:?}");
+    }
+    runtime.pull(&format!("{private}/app:1"), Some(&credentials())).await.expect("the credentials are accepted");
+    let alone = runtime.pull(&format!("{unreachable}/app:1"), None).await.expect_err("the registry is unreachable");
+    assert!(matches!(alone, PullError::Unreachable { .. }), "{alone:?}");
+    let invalid = runtime.pull("Not A Reference", None).await.expect_err("none");
+    assert!(matches!(invalid, PullError::InvalidReference { .. }), "{invalid:?}");
+}
+
+#[tokio::test]
+async fn fake_runtime_satisfies_pull_contract() {
+    let twin = MemoryRuntime::default();
+    twin.publish("open.test/app:1", ImageConfig::default(), None);
+    twin.publish("private.test/app:1", ImageConfig::default(), Some(credentials()));
+    let names = ["open.test", "private.test", "nobody.test"].map(str::to_owned);
+    let [open, private, unreachable] = names;
+    check_contract(&twin, &Registries { open, private, unreachable }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn containerd_satisfies_pull_contract() {
+    let host = Host::start().await;
+    let (open, private) = tokio::join!(Registry::start(host.dir(), false), Registry::start(host.dir(), true));
+    open.push("app", "1", &Codec::Gzip);
+    private.push("app", "1", &Codec::Gzip);
+    let at = Registries {
+        open: open.address().into(),
+        private: private.address().into(),
+        // The tcpmux port, on which nothing listens.
+        unreachable: "127.0.0.1:1".into(),
+    };
+    check_contract(&host.connect().await, &at).await;
+    host.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pulled_images_run() {
+    let host = Host::start().await;
+    let registry = Registry::start(host.dir(), false).await;
+    let at = registry.address();
+    registry.push("team/gzip", "1", &Codec::Gzip);
+    registry.push_index("team/gzip", "all", true);
+    registry.push_index("team/gzip", "others", false);
+    let zstd = registry.push("team/zstd", "1", &Codec::Zstd);
+    let client: Arc<dyn ContainerRuntime> = Arc::new(host.connect().await);
+    // Pull both concurrently, because they share their unpacked layer.
+    let names = [format!("{at}/team/gzip:all"), format!("{at}/team/zstd@{zstd}")];
+    let (gzip, packed) = tokio::join!(client.pull(&names[0], None), client.pull(&names[1], None));
+    assert_eq!(packed.expect("the image exists").digest, zstd);
+    assert_eq!(gzip.expect("the image exists").config.user, "web");
+    check_mounts(&client, &host.dir().join("shown"), &names).await;
+    let pod = Pod::new(&client, "pulled").await;
+    for (at, image) in names.into_iter().enumerate() {
+        let mut spec = pod.spec(&format!("c{at}"), &["/bin/sh", "-c", "test $FROM_IMAGE = yes && exit 7"]);
+        spec.image = image;
+        let id = pod.run(&spec).await;
+        assert_eq!(exit(&client, &id).await.code, Some(7));
+    }
+    pod.end().await;
+    let others =
+        client.pull(&format!("{at}/team/gzip:others"), None).await.expect_err("the image is for other platforms");
+    assert!(matches!(others, PullError::Platform { .. }), "{others}");
+    host.stop().await;
+}
+
+/// Checks that images can be mounted read-only.
+async fn check_mounts(client: &Arc<dyn ContainerRuntime>, dir: &std::path::Path, names: &[String]) {
+    for (at, name) in names.iter().enumerate() {
+        let (dir, key) = (dir.join(at.to_string()), at.to_string());
+        client.mount_image(name, &key, &dir, None).await.expect("mounted");
+        assert!(dir.join("bin/busybox").exists(), "{name}");
+        let written = std::fs::write(dir.join("new"), "").expect_err("read only");
+        assert_eq!(written.kind(), std::io::ErrorKind::ReadOnlyFilesystem);
+        client.release_image(&key).await.expect("released");
+        client.release_image(&key).await.expect("releasing is idempotent");
+        nix::mount::umount(&dir).expect("unmounted");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pulls_through_mirror() {
+    let host = Host::start().await;
+    let mirror = Registry::start(host.dir(), false).await;
+    mirror.push("team/app", "1", &Codec::Gzip);
+    let dir = host.dir().join("certs.d/far.test");
+    std::fs::create_dir_all(&dir).expect("a directory");
+    // The first mirror is down. The registry itself, whose name does not resolve, is never contacted.
+    let hosts = format!("[host.\"http://127.0.0.1:1\"]\n[host.\"http://{}\"]\n", mirror.address());
+    std::fs::write(dir.join("hosts.toml"), hosts).expect("writes");
+    let pulled = host.connect().await.pull("far.test/team/app:1", None).await.expect("the mirror has it");
+    assert_eq!(pulled.reference, "far.test/team/app:1");
+    host.stop().await;
+}

@@ -1,0 +1,53 @@
+//! Breaks ownership cycles during foreground deletion. As upstream, the dependent that closes the cycle stops blocking
+//! its owner.
+
+use api::kinds::read::{is_true, text};
+use api::meta;
+use serde_json::Value;
+
+use super::{FOREGROUND, metadata, owner, waits};
+use crate::view::Object;
+use crate::{Action, View};
+
+/// The maximum number of objects visited per owner. Real chains are short; this bounds the search in a malicious one.
+const MAX_VISITED: usize = 1000;
+
+/// Unblocks a waiting owner from the dependents that transitively wait for that owner.
+pub(super) fn break_cycle(view: &dyn View, waiting: &Value) -> Vec<Action> {
+    let blocked = blocked_by(view, waiting);
+    if blocked.is_empty() {
+        return Vec::new();
+    }
+    let uid = meta::uid(waiting);
+    let closes = |one: &Object| owner::blocks(one, uid) && blocked.iter().any(|held| held == meta::uid(one));
+    view.by_owner(uid).filter(closes).filter_map(|one| unblock(view, &one, uid)).collect()
+}
+
+/// Returns the UIDs of all owners that this object transitively blocks.
+fn blocked_by(view: &dyn View, object: &Value) -> Vec<String> {
+    let (mut found, mut next) = (Vec::new(), waiting_owners(view, object));
+    while let Some(one) = next.pop().filter(|_| found.len() < MAX_VISITED) {
+        let uid = meta::uid(&one).to_owned();
+        if !found.contains(&uid) {
+            next.extend(waiting_owners(view, &one));
+            found.push(uid);
+        }
+    }
+    found
+}
+
+/// Returns the owners that this object directly blocks.
+fn waiting_owners(view: &dyn View, object: &Value) -> Vec<Object> {
+    let blocking = meta::owner_references(object).iter().filter(|reference| is_true(reference, "/blockOwnerDeletion"));
+    let owners = blocking.filter_map(|reference| owner::find(view, meta::namespace(object), reference));
+    owners.filter(|owner| waits(owner, FOREGROUND)).collect()
+}
+
+/// Clears `blockOwnerDeletion`, but keeps the owner reference.
+fn unblock(view: &dyn View, dependent: &Value, uid: &str) -> Option<Action> {
+    let mut references = meta::owner_references(dependent).to_vec();
+    for reference in references.iter_mut().filter(|reference| text(reference, "/uid") == uid) {
+        reference["blockOwnerDeletion"] = false.into();
+    }
+    metadata(view, dependent, "ownerReferences", references)
+}

@@ -1,0 +1,92 @@
+//! A Service's load balancer request: addresses, ports and address sharing.
+//!
+//! Both the deprecated `spec.loadBalancerIP` and MetalLB's more expressive annotations are supported, because existing
+//! manifests use them.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use api::kinds::read::{items, text};
+use api::kinds::service::fields;
+use api::meta;
+use serde_json::Value;
+
+use super::{ownership, settings};
+
+/// The annotations that name a group of Services that may share an address on different ports.
+const SHARING: &[&str] = &["metallb.io/allow-shared-ip", "metallb.universe.tf/allow-shared-ip"];
+
+/// The annotations that request addresses, one per IP family.
+const REQUESTED_IPS: &[&str] = &["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
+
+/// A port's protocol and number.
+pub(super) type Port<'a> = (&'a str, i64);
+
+/// What one Service requires from the load balancer.
+pub(super) struct AddressRequest<'a> {
+    pub(super) service: &'a Value,
+    /// The currently assigned addresses.
+    pub(super) assigned: Vec<IpAddr>,
+    /// The requested addresses. Empty if any address is acceptable.
+    pub(super) requested: Vec<IpAddr>,
+    pub(super) ports: BTreeSet<Port<'a>>,
+    /// The sharing key. Empty if the Service does not share.
+    sharing: &'a str,
+    /// Whether `externalTrafficPolicy` is `Local`.
+    pub(super) is_local: bool,
+}
+
+impl<'a> AddressRequest<'a> {
+    pub(super) fn of(service: &'a Value) -> Self {
+        let annotation = |names: &[&str]| names.iter().find_map(|name| meta::annotation(service, name));
+        let listed = annotation(REQUESTED_IPS).into_iter().flat_map(settings::parse_list);
+        let port = |port: &'a Value| (text(port, "/protocol"), fields::number(port, "port"));
+        Self {
+            service,
+            assigned: ownership::addresses(service),
+            requested: settings::requested_ip(service).into_iter().chain(listed).collect(),
+            ports: fields::ports(service).iter().map(port).collect(),
+            sharing: annotation(SHARING).unwrap_or_default(),
+            is_local: text(service, "/spec/externalTrafficPolicy") == "Local",
+        }
+    }
+
+    /// Returns the IP families, primary first.
+    pub(super) fn families(&self) -> Vec<&'a str> {
+        fields::families(self.service)
+    }
+
+    /// Returns whether the Service needs an address in every family.
+    pub(super) fn needs_both(&self) -> bool {
+        text(self.service, "/spec/ipFamilyPolicy") == "RequireDualStack"
+    }
+
+    /// Returns the assignment order: Services that request specific addresses first, then older ones.
+    pub(super) fn rank(&self) -> impl Ord + use<'a> {
+        let age = (meta::creation_timestamp(self.service), meta::namespace(self.service), meta::name(self.service));
+        (self.requested.is_empty(), age)
+    }
+
+    /// Returns the first port that both Services use.
+    pub(super) fn clash(&self, other: &Self) -> Option<Port<'a>> {
+        self.ports.iter().find(|port| other.ports.contains(port)).copied()
+    }
+
+    /// Returns whether both Services agree to share an address. With a `Local` policy they need the same selector,
+    /// because nodes without endpoints drop packets.
+    pub(super) fn shares_with(&self, other: &Self) -> bool {
+        let selector = |request: &Self| request.service.pointer("/spec/selector").cloned();
+        let alike = !(self.is_local || other.is_local) || selector(self) == selector(other);
+        !self.sharing.is_empty() && self.sharing == other.sharing && alike
+    }
+}
+
+/// Returns whether the address belongs to the IP family.
+pub(super) fn is_of(ip: &IpAddr, family: &str) -> bool {
+    ip.is_ipv6() == (family == "IPv6")
+}
+
+/// Returns the Service's `status.loadBalancer.ingress`.
+pub(super) fn ingress(service: &Value) -> &[Value] {
+    items(service, "/status/loadBalancer/ingress")
+}

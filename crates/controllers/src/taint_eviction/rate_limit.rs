@@ -1,0 +1,152 @@
+//! Rate-limits evictions from unhealthy nodes. Nodes are drained one at a time, and evictions slow down or stop while
+//! most nodes are unhealthy, because the fault then probably lies elsewhere.
+//! Spec: <https://kubernetes.io/docs/concepts/architecture/nodes/#rate-limits-on-eviction>.
+
+use std::collections::BTreeMap;
+
+use api::kinds::node::NODE;
+use api::kinds::read::{items, text};
+use api::meta;
+use jiff::{SignedDuration, Timestamp};
+use serde_json::Value;
+
+use crate::View;
+
+/// The taints of unhealthy nodes.
+const KEYS: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// The interval between two nodes of a zone: upstream's `node-eviction-rate`.
+const INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+
+/// The interval in a large unhealthy zone: `secondary-node-eviction-rate`.
+const SLOW_INTERVAL: SignedDuration = SignedDuration::from_secs(100);
+
+/// A zone with more nodes than this is large: `large-cluster-size-threshold`.
+const LARGE: usize = 50;
+
+/// A zone is unhealthy if this percentage of its nodes, and more than two, are unhealthy: `unhealthy-zone-threshold`.
+const UNHEALTHY_PERCENT: usize = 55;
+
+/// The minimum delay while most of the cluster's nodes are unhealthy: upstream's default toleration.
+const MASS_FAILURE_DELAY: SignedDuration = SignedDuration::from_secs(300);
+
+/// The delay before an unhealthy zone is checked again.
+const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
+
+/// The nodes of a zone.
+#[derive(Default)]
+struct Zone {
+    nodes: usize,
+    /// The unhealthy nodes: since when, and their names.
+    lost: Vec<(Timestamp, String)>,
+}
+
+/// Returns the earliest time to evict a node's pods, which is in the past if nothing delays it. `taints` are its
+/// NoExecute taints.
+pub(super) fn earliest(view: &dyn View, node: &Value, taints: &[&Value], now: Timestamp) -> Timestamp {
+    if !taints.iter().any(|taint| KEYS.contains(&text(taint, "/key"))) {
+        return Timestamp::MIN;
+    }
+    let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
+    for other in view.list(&NODE, "") {
+        let zone = zones.entry(zone_of(&other)).or_default();
+        zone.nodes += 1;
+        zone.lost.extend(lost_since(&other).map(|since| (since, meta::name(&other).to_owned())));
+    }
+    let (all, lost) = zones.values().fold((0, 0), |(all, lost), zone| (all + zone.nodes, lost + zone.lost.len()));
+    let not_before = match lost * 2 > all && lost > 1 {
+        true => lost_since(node).map_or(now, |since| after(since, MASS_FAILURE_DELAY)),
+        false => Timestamp::MIN,
+    };
+    let zone = zones.get(&zone_of(node));
+    let turn = zone.map_or(Timestamp::MIN, |zone| zone.turn(meta::name(node), lost == all, now));
+    turn.max(not_before)
+}
+
+impl Zone {
+    /// Returns this node's turn in the zone's eviction queue.
+    fn turn(&self, node: &str, all_lost: bool, now: Timestamp) -> Timestamp {
+        let is_unhealthy = self.lost.len() > 2 && self.lost.len() * 100 >= self.nodes * UNHEALTHY_PERCENT;
+        let whole = self.lost.len() == self.nodes;
+        let interval = match is_unhealthy {
+            _ if all_lost && self.nodes > 1 => return after(now, RECHECK_INTERVAL),
+            true if !whole && self.nodes <= LARGE => return after(now, RECHECK_INTERVAL),
+            true if !whole => SLOW_INTERVAL,
+            _ => INTERVAL,
+        };
+        let mut lost = self.lost.clone();
+        lost.sort();
+        let mut turn = Timestamp::MIN;
+        for (since, name) in lost {
+            turn = if turn == Timestamp::MIN { since } else { since.max(after(turn, interval)) };
+            if name == node {
+                break;
+            }
+        }
+        turn
+    }
+}
+
+fn zone_of(node: &Value) -> String {
+    meta::label(node, ZONE).unwrap_or_default().to_owned()
+}
+
+fn lost_since(node: &Value) -> Option<Timestamp> {
+    let lost = |taint: &&Value| KEYS.contains(&text(taint, "/key")) && text(taint, "/effect") == "NoExecute";
+    let taint = items(node, "/spec/taints").iter().find(lost)?;
+    Some(meta::parse_time(text(taint, "/timeAdded")).unwrap_or(Timestamp::UNIX_EPOCH))
+}
+
+fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
+    at.checked_add(wait).unwrap_or(Timestamp::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::world::World;
+
+    /// Checks when the last unhealthy node may be drained, in seconds after all of them failed together.
+    fn check(zones: &[(usize, usize)], expect: Option<i64>) {
+        let (mut world, mut last) = (World::default(), String::new());
+        for (zone, (nodes, lost)) in zones.iter().enumerate() {
+            for at in 0..*nodes {
+                let name = format!("z{zone}-{at:02}");
+                let taint = json!({ "key": KEYS[1], "effect": "NoExecute", "timeAdded": "1970-01-01T00:00:00Z" });
+                let taints = if at < *lost { vec![taint] } else { Vec::new() };
+                if at < *lost {
+                    last.clone_from(&name);
+                }
+                let labels = json!({ ZONE: format!("z{zone}") });
+                world = world.with(
+                    &NODE,
+                    "",
+                    &name,
+                    json!({ "metadata": { "labels": labels }, "spec": { "taints": taints } }),
+                );
+            }
+        }
+        let node = world.object(&NODE, "", &last);
+        let taints: Vec<&Value> = items(&node, "/spec/taints").iter().collect();
+        let now = Timestamp::from_second(10_000).unwrap();
+        let found = earliest(&world, &node, &taints, now);
+        assert_eq!((found < now).then_some(found.as_second()), expect, "{zones:?}");
+        assert_eq!(earliest(&world, &node, &[], now), Timestamp::MIN);
+    }
+
+    #[test]
+    fn rate_limits_evictions_per_zone() {
+        check(&[(3, 1)], Some(0));
+        check(&[(5, 2)], Some(10));
+        check(&[(3, 2)], Some(300));
+        check(&[(10, 6)], None);
+        check(&[(100, 60)], Some(5900));
+        check(&[(4, 4), (5, 0)], Some(30));
+        check(&[(4, 4), (5, 5)], None);
+        check(&[(1, 1)], Some(0));
+    }
+}

@@ -1,0 +1,54 @@
+//! Retries requests according to their rule's retry policy. See <https://gateway-api.sigs.k8s.io/geps/gep-1731/>.
+//!
+//! A body is buffered for retries if it is small and has a known length. Other requests are sent only once.
+
+use std::time::Duration;
+
+use http::{Method, Response};
+use http_body_util::BodyExt;
+use hyper::body::{Body as HttpBody, Incoming};
+use ingress_routes::Backend;
+use ingress_routes::source::Retry;
+use tokio::time::sleep;
+
+use super::exchange::{IDEMPOTENT, OutboundRequest, to_error_response};
+use super::{BackendRequest, ErrorResponse};
+use crate::body::text;
+
+/// Upper bound on a rule's retries. More would not help a failing backend.
+const ATTEMPTS_MAX: u64 = 10;
+
+/// Maximum buffered body size in bytes, the same as the header size limit.
+const MAX_BUFFERED_BODY: u64 = 64 << 10;
+
+type BackendResult = Result<Response<Incoming>, ErrorResponse>;
+
+impl BackendRequest<'_> {
+    /// Returns the first response that needs no retry, or the last one.
+    pub(super) async fn send_with_retries(&self, backend: &Backend, sent: OutboundRequest) -> BackendResult {
+        let is_small = sent.body.size_hint().exact().is_some_and(|length| length <= MAX_BUFFERED_BODY);
+        let Some(retry) = self.found.rule.retry.as_ref().filter(|_| is_small) else {
+            return self.exchange(backend, sent).await;
+        };
+        let OutboundRequest { head, body, host, trailers, upgrade } = sent;
+        let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
+        let mut left = retry.attempts.min(ATTEMPTS_MAX);
+        loop {
+            let (body, host, upgrade) = (text(buffered.clone()), host.clone(), upgrade.clone());
+            match self.exchange(backend, OutboundRequest { head: head.clone(), body, host, trailers, upgrade }).await {
+                result if left == 0 || !is_retried(retry, &head.method, &result) => return result,
+                _ => left -= 1,
+            }
+            sleep(Duration::from_millis(retry.backoff)).await;
+        }
+    }
+}
+
+/// A request without a response may have been processed. It is retried only if it is idempotent or the rule lists the
+/// status.
+fn is_retried(retry: &Retry, method: &Method, result: &BackendResult) -> bool {
+    match result {
+        Ok(response) => retry.codes.contains(&response.status().as_u16()),
+        Err(ErrorResponse(status, _)) => IDEMPOTENT.contains(method) || retry.codes.contains(&status.as_u16()),
+    }
+}

@@ -1,0 +1,116 @@
+//! The ingress proxy, which routes external HTTP requests to pods according to a [`ingress_routes::Table`].
+//!
+//! The caller supplies the table, each Service's endpoints and the certificates. Each is swapped atomically, and
+//! in-flight requests finish with the state that they started with. Caching and compression are not supported.
+
+mod body;
+mod certificates;
+mod handler;
+mod headers;
+mod listen;
+mod passthrough;
+mod pool;
+mod serve;
+#[cfg(test)]
+mod tests;
+mod upstreams;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+pub use certificates::{CertificateError, Certificates};
+use ingress_routes::Table;
+use ipnet::IpNet;
+use serve::Mode;
+use tokio::sync::Semaphore;
+pub use upstreams::{UpstreamEndpoint, Upstreams};
+
+/// Maximum concurrent client connections. Others wait in the listen backlog. Each may need a second file descriptor for
+/// a pod, and the process has 20,000.
+const CONNECTIONS_MAX: usize = 8192;
+
+/// Maximum concurrent mirrored requests. Further ones are skipped.
+const MIRRORS_MAX: usize = 256;
+
+/// The state shared by all requests.
+#[derive(Debug)]
+struct State {
+    table: ArcSwap<Table>,
+    upstreams: ArcSwap<Upstreams>,
+    certificates: ArcSwap<Certificates>,
+    connection_permits: Arc<Semaphore>,
+    /// Permits for mirrored requests.
+    mirror_permits: Arc<Semaphore>,
+}
+
+/// The ingress proxy.
+#[derive(Debug)]
+pub struct Proxy {
+    state: Arc<State>,
+    listeners: listen::Listeners,
+    /// The port that receives DNATed traffic for Gateways' dedicated addresses.
+    translated: Option<u16>,
+}
+
+impl Default for Proxy {
+    fn default() -> Self {
+        Self::marked(None)
+    }
+}
+
+impl Proxy {
+    /// Creates a proxy whose listening sockets have this `SO_MARK`, by which nftables rules recognize them.
+    #[must_use]
+    pub fn marked(mark: Option<u32>) -> Self {
+        let state = Arc::new(State {
+            table: ArcSwap::default(),
+            upstreams: ArcSwap::default(),
+            certificates: ArcSwap::default(),
+            connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
+            mirror_permits: Arc::new(Semaphore::new(MIRRORS_MAX)),
+        });
+        Self { listeners: listen::Listeners::new(state.clone(), mark), state, translated: None }
+    }
+
+    /// Also serves Gateways' dedicated addresses, which the kernel translates to this port (DNAT).
+    #[must_use]
+    pub fn translated_to(self, port: u16) -> Self {
+        Self { translated: Some(port), ..self }
+    }
+
+    /// Switches to a new table and listens on its ports, except those in `others`. Returns the ports that could not be
+    /// bound, with the errors. The next call retries them.
+    pub async fn set_table(&self, table: Table, others: &BTreeSet<u16>) -> BTreeMap<u16, io::Error> {
+        let own = table.ports().map(|(port, _)| (port, if table.is_secure(port) { Mode::Tls } else { Mode::Plain }));
+        let translated = self.translated.filter(|_| table.has_addresses()).map(|port| (port, Mode::Translated));
+        let ports = own.chain(translated).filter(|(port, _)| !others.contains(port)).collect();
+        self.state.table.store(Arc::new(table));
+        self.listeners.serve(ports).await
+    }
+
+    /// Switches to new endpoints. Unchanged endpoints keep their connections. Requests that are waiting for a removed
+    /// endpoint in the `dead` CIDRs are retried on other endpoints.
+    pub fn set_endpoints(
+        &self,
+        endpoints: BTreeMap<(ingress_routes::Name, ingress_routes::Port), Vec<UpstreamEndpoint>>,
+        dead: &[IpNet],
+    ) {
+        let before = self.state.upstreams.load_full();
+        let next = Arc::new(before.next(endpoints));
+        self.state.upstreams.store(next.clone());
+        before.cancel_dead(&next, dead);
+    }
+
+    /// Switches to new certificates.
+    pub fn set_certificates(&self, certificates: Certificates) {
+        self.state.certificates.store(Arc::new(certificates));
+    }
+
+    /// Stops accepting connections and waits up to `limit` for in-flight requests.
+    pub async fn drain(&self, limit: Duration) {
+        self.listeners.drain(limit).await;
+    }
+}

@@ -1,0 +1,125 @@
+//! Opens and closes listening sockets as the routing table changes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper_util::server::graceful::GracefulShutdown;
+use parking_lot::Mutex;
+use socket2::{Domain, Protocol, Socket, Type};
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tracing::info;
+
+use crate::serve::{Mode, Server};
+use crate::{State, certificates};
+
+/// The listen backlog.
+const BACKLOG: i32 = 1024;
+
+/// The proxy's listeners by port.
+#[derive(Debug)]
+pub(crate) struct Listeners {
+    state: Arc<State>,
+    mark: Option<u32>,
+    ports: Mutex<BTreeMap<u16, Listening>>,
+}
+
+#[derive(Debug)]
+struct Listening {
+    mode: Mode,
+    graceful: Arc<Mutex<Option<GracefulShutdown>>>,
+    /// Aborting this stops accepting but leaves connections open.
+    accepting: JoinSet<()>,
+}
+
+impl Listeners {
+    pub(crate) fn new(state: Arc<State>, mark: Option<u32>) -> Self {
+        Self { state, mark, ports: Mutex::default() }
+    }
+
+    /// Listens on exactly these ports. Returns those that could not be bound.
+    pub(crate) async fn serve(&self, desired: BTreeMap<u16, Mode>) -> BTreeMap<u16, io::Error> {
+        self.ports.lock().retain(|port, listening| {
+            let stays = desired.get(port) == Some(&listening.mode);
+            if !stays {
+                info!(port, "stopped listening");
+                listening.close();
+            }
+            stays
+        });
+        let mut failed = BTreeMap::new();
+        for (port, mode) in desired {
+            if self.ports.lock().contains_key(&port) {
+                continue;
+            }
+            match self.listen(port, mode) {
+                Ok(listening) => _ = self.ports.lock().insert(port, listening),
+                Err(error) => _ = failed.insert(port, error),
+            }
+        }
+        failed
+    }
+
+    fn listen(&self, port: u16, mode: Mode) -> io::Result<Listening> {
+        let listener = bind(port, self.mark)?;
+        let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
+        info!(port, ?mode, "listening for ingress traffic");
+        let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
+        let server = Arc::new(Server { state: self.state.clone(), port, mode, tls, graceful: graceful.clone() });
+        let mut accepting = JoinSet::new();
+        accepting.spawn(server.accept(listener));
+        Ok(Listening { mode, graceful, accepting })
+    }
+
+    /// Closes all listeners and waits up to `limit` for in-flight requests.
+    pub(crate) async fn drain(&self, limit: Duration) {
+        let ports = std::mem::take(&mut *self.ports.lock());
+        let mut ending = JoinSet::new();
+        for (_, mut listening) in ports {
+            listening.accepting.abort_all();
+            if let Some(graceful) = listening.graceful.lock().take() {
+                ending.spawn(graceful.shutdown());
+            }
+        }
+        // Requests that take longer are cut off.
+        let _ = timeout(limit, async { while ending.join_next().await.is_some() {} }).await;
+    }
+}
+
+impl Listening {
+    /// Stops accepting. Connections close after their current request.
+    fn close(&mut self) {
+        self.accepting.abort_all();
+        if let Some(graceful) = self.graceful.lock().take() {
+            tokio::spawn(graceful.shutdown());
+        }
+    }
+}
+
+/// Binds a port on all addresses. `SO_REUSEPORT` lets another data plane process listen too during a takeover.
+fn bind(port: u16, mark: Option<u32>) -> io::Result<TcpListener> {
+    let open = |domain, address: SocketAddr| {
+        let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
+        if domain == Domain::IPV6 {
+            socket.set_only_v6(false)?;
+        }
+        socket.set_reuse_address(true)?;
+        socket.set_reuse_port(true)?;
+        socket.set_nonblocking(true)?;
+        mark.map_or(Ok(()), |mark| socket.set_mark(mark))?;
+        socket.bind(&address.into())?;
+        socket.listen(BACKLOG)?;
+        TcpListener::from_std(socket.into())
+    };
+    match open(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {
+        // Any error other than "address in use" may mean that the kernel has no IPv6.
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
+            open(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, port).into())
+        }
+        other => other,
+    }
+}

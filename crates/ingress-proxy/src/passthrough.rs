@@ -1,0 +1,100 @@
+//! TLS passthrough: reads the SNI name from the ClientHello (RFC 6066, section 3) and forwards the whole stream to a
+//! backend.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use ingress_routes::{Rule, host};
+use rustls::server::Acceptor;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf, copy_bidirectional};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tracing::debug;
+
+use crate::State;
+
+/// Maximum bytes read to find the SNI name: one TLS record.
+const HELLO_BYTES: usize = 17 << 10;
+
+/// Backend connect timeout.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Maximum endpoints tried.
+const TRIES: usize = 4;
+
+/// A connection that replays the bytes that were already read.
+pub(crate) struct Replayed {
+    first: Bytes,
+    stream: TcpStream,
+}
+
+/// Reads the ClientHello and returns the SNI name, which is empty if there is none.
+pub(crate) async fn read_client_hello(mut stream: TcpStream) -> io::Result<(Replayed, String)> {
+    let (mut acceptor, mut read) = (Acceptor::default(), BytesMut::new());
+    loop {
+        let before = read.len();
+        if before >= HELLO_BYTES || stream.read_buf(&mut read).await? == 0 {
+            return Err(io::ErrorKind::InvalidData.into());
+        }
+        let mut new = &read[before..];
+        while !new.is_empty() {
+            acceptor.read_tls(&mut new)?;
+        }
+        match acceptor.accept() {
+            Ok(None) => {}
+            Ok(Some(accepted)) => {
+                let name = host::of_authority(accepted.client_hello().server_name().unwrap_or_default());
+                return Ok((Replayed { first: read.freeze(), stream }, name));
+            }
+            Err((error, _)) => return Err(io::Error::other(error)),
+        }
+    }
+}
+
+/// Relays bytes between the client and one of the rule's backends.
+pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) {
+    let Some(backend) = rule.choose(|total| rand::random_range(0..total)) else { return };
+    let mut tried = Vec::new();
+    while tried.len() < TRIES {
+        let upstreams = state.upstreams.load_full();
+        let next = upstreams.get(&backend.service, &backend.port).and_then(|known| known.choose(&tried));
+        let Some((endpoint, _)) = next else { return };
+        if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
+            if let Err(error) = copy_bidirectional(&mut client, &mut stream).await {
+                debug!(%error, "TLS passthrough connection failed");
+            }
+            return;
+        }
+        endpoint.mark_failed();
+        tried.push(endpoint.address);
+    }
+}
+
+impl AsyncRead for Replayed {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.first.has_remaining() {
+            let count = self.first.len().min(into.remaining());
+            into.put_slice(&self.first.split_to(count));
+            return Poll::Ready(Ok(()));
+        }
+        Pin::new(&mut self.stream).poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for Replayed {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}

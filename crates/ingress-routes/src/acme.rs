@@ -1,0 +1,165 @@
+//! Automatic certificates with ACME HTTP-01 (RFC 8555): which certificates are requested, when they are due, and the
+//! route that answers challenges. Does no I/O.
+//!
+//! A challenge response is the token plus the account's thumbprint. A node that knows the thumbprint can therefore
+//! answer any challenge without further coordination. DNS-01, which wildcards require, is not supported.
+
+pub mod settings;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::kinds::read::{items, text};
+use api::kinds::secret;
+use api::meta;
+use jiff::Timestamp;
+use serde_json::{Value, json};
+use x509_parser::pem::Pem;
+use x509_parser::prelude::{GeneralName, X509Certificate};
+
+use crate::claims::CONFIG_MAP;
+use crate::gateway;
+use crate::source::{Filter, LEVEL, Listener, Match, Name, PathMatch, Protocol, Route, Rule, Source};
+
+/// Set this annotation to `true` on an Ingress or Gateway to issue the certificates that it refers to.
+pub const ANNOTATION: &str = "kubernetes.io/tls-acme";
+
+/// Marks a Secret that mesh manages, with the ACME directory that issued it. Secrets without it are never modified.
+pub const DIRECTORY: &str = "mesh.dev/acme-directory";
+
+/// Maximum names that CAs allow in one certificate.
+pub const HOSTS_MAX: usize = 100;
+
+/// Matches the challenge path and captures the token (RFC 8555, section 8.3). It is deliberately long, so that it
+/// outranks other regular expressions in data planes of the first release. Another ACME solver uses an exact path.
+const CHALLENGE_PATH: &str = r"(?:/\.well-known/acme-challenge/([A-Za-z0-9_-]+)$)";
+
+/// A certificate to issue into a Secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DesiredCertificate {
+    /// The certificate's host names.
+    pub hosts: BTreeSet<String>,
+    /// References to the objects that request it.
+    pub requesters: Vec<Value>,
+    /// The hosts that belong to another namespace.
+    pub foreign: BTreeSet<String>,
+}
+
+/// The desired certificates by Secret name.
+pub type DesiredCertificates = BTreeMap<Name, DesiredCertificate>;
+
+/// Returns the certificates that an Ingress requests.
+#[must_use]
+pub fn of_ingress(ingress: &Value) -> DesiredCertificates {
+    let ruled = || items(ingress, "/spec/rules").iter().map(|rule| text(rule, "/host").to_owned()).collect();
+    let all = items(ingress, "/spec/tls").iter().map(|tls| {
+        let named: Vec<String> = items(tls, "/hosts").iter().filter_map(Value::as_str).map(str::to_owned).collect();
+        (text(tls, "/secretName"), if named.is_empty() { ruled() } else { named })
+    });
+    desired_certificates(ingress, all)
+}
+
+/// Returns the certificates that a Gateway requests, in its own namespace only.
+#[must_use]
+pub fn of_gateway(gateway: &Value) -> DesiredCertificates {
+    desired_certificates(gateway, gateway::own_certificates(gateway))
+}
+
+fn desired_certificates<'a>(
+    object: &'a Value,
+    all: impl Iterator<Item = (&'a str, Vec<String>)>,
+) -> DesiredCertificates {
+    let mut desired = DesiredCertificates::new();
+    if meta::annotation(object, ANNOTATION) != Some("true") || meta::is_being_deleted(object) {
+        return desired;
+    }
+    for (secret, hosts) in all.filter(|(secret, _)| !secret.is_empty()) {
+        let entry = desired.entry(Name::new(meta::namespace(object), secret)).or_default();
+        entry.hosts.extend(hosts.iter().filter(|host| !host.is_empty()).map(|host| host.to_ascii_lowercase()));
+    }
+    desired.retain(|_, entry| !entry.hosts.is_empty());
+    let metadata =
+        json!({ "name": meta::name(object), "namespace": meta::namespace(object), "uid": meta::uid(object) });
+    let about = json!({ "apiVersion": meta::api_version(object), "kind": meta::kind(object), "metadata": metadata });
+    desired.values_mut().for_each(|entry| entry.requesters = vec![about.clone()]);
+    desired
+}
+
+/// Merges `more` into `all`. A Secret that several objects name covers the hosts of all of them.
+pub fn merge(all: &mut DesiredCertificates, more: DesiredCertificates) {
+    for (secret, entry) in more {
+        let known = all.entry(secret).or_default();
+        known.hosts.extend(entry.hosts);
+        known.requesters.extend(entry.requesters);
+    }
+}
+
+impl DesiredCertificate {
+    /// Returns why the certificate cannot be requested, with a suggested fix.
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
+        let wildcard = self.hosts.iter().find(|host| host.starts_with('*'));
+        let wildcard = wildcard.map(|host| {
+            format!("wildcard certificates require a DNS-01 challenge, which cert-manager supports ({host})")
+        });
+        let local = self.hosts.iter().find(|host| !host.contains('.') || host.parse::<std::net::IpAddr>().is_ok());
+        let local = local.map(|host| format!("{host} is not a public DNS name: create the Secret yourself"));
+        let many = || {
+            format!("{} hosts exceed the limit of {HOSTS_MAX} per certificate: use several Secrets", self.hosts.len())
+        };
+        let foreign = self.foreign.first().map(|host| {
+            format!("{host} belongs to another namespace: an administrator can share it in ConfigMap kube-system/{CONFIG_MAP}")
+        });
+        wildcard.or(local).or(foreign).or_else(|| (self.hosts.len() > HOSTS_MAX).then(many))
+    }
+}
+
+/// When a Secret's certificate must be issued.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Due {
+    /// Issue it now.
+    Now,
+    /// Renew it at this time.
+    At(Timestamp),
+    /// Never, because mesh does not manage the Secret.
+    Foreign,
+}
+
+/// Returns when an existing Secret's certificate is due. It is renewed after two thirds of its lifetime.
+#[must_use]
+pub fn due(secret: &Value, hosts: &BTreeSet<String>, directory: &str, now: Timestamp) -> Due {
+    let Some(known) = meta::annotation(secret, DIRECTORY) else { return Due::Foreign };
+    let renewal =
+        certificate(secret).filter(|(named, _)| known == directory && hosts.is_subset(named)).map(|(_, at)| at);
+    renewal.filter(|at| *at > now).map_or(Due::Now, Due::At)
+}
+
+/// Returns the DNS names and renewal time of a Secret's certificate.
+fn certificate(secret: &Value) -> Option<(BTreeSet<String>, Timestamp)> {
+    let pem = secret::decoded(secret, "tls.crt")?;
+    let first = Pem::iter_from_buffer(&pem).next()?.ok()?;
+    let certificate: X509Certificate<'_> = first.parse_x509().ok()?;
+    let (from, until) = (certificate.validity().not_before.timestamp(), certificate.validity().not_after.timestamp());
+    let names = certificate.subject_alternative_name().ok()??.value.general_names.iter();
+    let names = names.filter_map(|name| match name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        _ => None,
+    });
+    Some((names.collect(), Timestamp::from_second(from + until.saturating_sub(from) / 3 * 2).ok()?))
+}
+
+/// Returns the route that answers challenges for these hosts, or `None` if there are no hosts.
+#[must_use]
+pub fn challenge_source(thumbprint: &str, hosts: BTreeSet<String>) -> Option<Source> {
+    let matches = vec![Match { path: PathMatch::Regex(CHALLENGE_PATH.into(), false), ..Match::default() }];
+    let rule = Rule { matches, filters: vec![Filter::Challenge(thumbprint.to_owned())], ..Rule::default() };
+    let route = Route { ports: vec![HTTP], hosts: hosts.into_iter().collect(), rules: vec![rule], ..Route::default() };
+    let listener = Listener { port: HTTP, protocol: Protocol::Http, ..Listener::default() };
+    let is_needed = !route.hosts.is_empty() && !thumbprint.is_empty();
+    is_needed.then(|| Source { needs: LEVEL, listeners: vec![listener], routes: vec![route], ..Source::default() })
+}
+
+/// The port on which CAs validate HTTP-01 challenges.
+pub const HTTP: u16 = 80;
+
+#[cfg(test)]
+mod tests;

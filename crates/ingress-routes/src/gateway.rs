@@ -1,0 +1,110 @@
+//! Translates Gateways and their routes into routing sources and status. One evaluation produces both, so a condition
+//! never describes something that is not served. See <https://gateway-api.sigs.k8s.io/reference/spec/>.
+//!
+//! Gateways share the nodes' addresses and ports unless their class gives each its own ([`service`]). Not supported:
+//! the `ExternalAuth` and `ExtensionRef` filters, TLS termination for TLSRoutes, ListenerSets and BackendTLSPolicies.
+
+mod attach;
+mod class;
+mod evaluator;
+mod grpc;
+mod http;
+mod listener;
+mod reference;
+pub mod service;
+
+use std::sync::Arc;
+
+use api::kinds::read::text;
+use api::{condition, meta};
+pub use evaluator::{GatewayEvaluator, Key};
+use jiff::Timestamp;
+pub(crate) use listener::own_certificates;
+use serde_json::{Value, json};
+
+use crate::source::Name;
+
+/// The Gateway API group.
+pub const GROUP: &str = "gateway.networking.k8s.io";
+
+/// The controller name of mesh's GatewayClasses.
+pub const CONTROLLER: &str = "mesh.dev/gateway";
+
+/// The resources that are read.
+pub const PLURALS: [&str; 6] =
+    ["gatewayclasses", "gateways", "httproutes", "grpcroutes", "tlsroutes", "referencegrants"];
+
+/// Read access to the cluster's objects.
+pub trait GatewayObjects {
+    /// Returns an object of one of [`PLURALS`], or of `namespaces`, `secrets` or `services`.
+    fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>>;
+    /// Returns the ReferenceGrants of a namespace.
+    fn grants(&self, namespace: &str) -> Vec<Arc<Value>>;
+}
+
+/// The status that an object should have.
+#[derive(Clone, Debug)]
+pub struct DesiredStatus {
+    /// The current object.
+    pub object: Arc<Value>,
+    /// The desired status. Its conditions have no timestamps.
+    pub status: Value,
+}
+
+/// Returns the name of a Gateway's class.
+#[must_use]
+pub fn class_of(gateway: &Value) -> Name {
+    Name::new("", text(gateway, "/spec/gatewayClassName"))
+}
+
+/// Builds a condition for the object's current generation.
+fn condition(kind: &str, is_true: bool, reason: &str, message: &str, object: &Value) -> Value {
+    json!({
+        "type": kind, "status": if is_true { "True" } else { "False" }, "reason": reason, "message": message,
+        "observedGeneration": meta::generation(object),
+    })
+}
+
+impl DesiredStatus {
+    /// Merges the desired status into the object's status. Returns `None` if nothing changes. Unchanged conditions keep
+    /// their transition times, and other controllers' entries are preserved.
+    #[must_use]
+    pub fn applied(&self, now: Timestamp) -> Option<Value> {
+        let before = self.object.get("status").cloned().unwrap_or_else(|| json!({}));
+        let mut status = self.status.clone();
+        merge_conditions(&mut status, &before, now);
+        for (field, key) in [("listeners", "name"), ("parents", "parentRef")] {
+            let known = before.get(field).and_then(Value::as_array).cloned().unwrap_or_default();
+            for one in status.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten() {
+                let own = |other: &&Value| {
+                    other.get(key) == one.get(key) && other.get("controllerName") == one.get("controllerName")
+                };
+                let own = known.iter().find(own).cloned().unwrap_or_default();
+                merge_conditions(one, &own, now);
+            }
+            if field == "parents"
+                && let Some(parents) = status.get_mut(field).and_then(Value::as_array_mut)
+            {
+                parents.extend(known.into_iter().filter(|one| text(one, "/controllerName") != CONTROLLER));
+            }
+        }
+        let mut after = before.clone();
+        for (field, value) in status.as_object().into_iter().flatten() {
+            after[field.as_str()] = value.clone();
+        }
+        (after != before).then_some(after)
+    }
+}
+
+/// Merges the conditions of `status` into those of `before`.
+fn merge_conditions(status: &mut Value, before: &Value, now: Timestamp) {
+    let Some(new) = status.get_mut("conditions").map(Value::take) else { return };
+    let mut list = json!({ "conditions": before.get("conditions").cloned().unwrap_or_else(|| json!([])) });
+    for one in new.as_array().into_iter().flatten() {
+        condition::set(&mut list, one.clone(), now);
+    }
+    status["conditions"] = list["conditions"].take();
+}
+
+#[cfg(test)]
+mod tests;

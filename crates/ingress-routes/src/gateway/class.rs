@@ -1,0 +1,105 @@
+//! The status and supported features of mesh's GatewayClasses. See <https://gateway-api.sigs.k8s.io/geps/gep-2162/>.
+
+use api::kinds::read::text;
+use api::meta;
+use serde_json::{Value, json};
+
+use super::{CONTROLLER, condition};
+
+/// If this annotation is `dedicated`, each Gateway of the class gets its own addresses.
+const ADDRESSES: &str = "mesh.dev/addresses";
+
+/// The values that select the nodes' addresses. Any other value counts as `dedicated`, so that a typo neither removes
+/// addresses nor exposes routes on the nodes.
+const SHARED: [&str; 2] = ["", "shared"];
+
+/// Feature names as the upstream conformance suite uses them.
+const FEATURES: &[&str] = &[
+    "GRPCRoute",
+    "GRPCRouteNamedRouteRule",
+    "Gateway",
+    "GatewayHTTPListenerIsolation",
+    "GatewayPort8080",
+    "HTTPRoute",
+    "HTTPRoute303RedirectStatusCode",
+    "HTTPRoute307RedirectStatusCode",
+    "HTTPRoute308RedirectStatusCode",
+    "HTTPRouteBackendProtocolH2C",
+    "HTTPRouteBackendProtocolWebSocket",
+    "HTTPRouteBackendRequestHeaderModification",
+    "HTTPRouteBackendTimeout",
+    "HTTPRouteCORS",
+    "HTTPRouteDestinationPortMatching",
+    "HTTPRouteHostRewrite",
+    "HTTPRouteMethodMatching",
+    "HTTPRouteNamedRouteRule",
+    "HTTPRouteParentRefPort",
+    "HTTPRoutePathRedirect",
+    "HTTPRoutePathRewrite",
+    "HTTPRoutePortRedirect",
+    "HTTPRouteQueryParamMatching",
+    "HTTPRouteRequestMirror",
+    "HTTPRouteRequestMultipleMirrors",
+    "HTTPRouteRequestPercentageMirror",
+    "HTTPRouteRequestTimeout",
+    "HTTPRouteResponseHeaderModification",
+    "HTTPRouteRetry",
+    "HTTPRouteRetryBackendTimeout",
+    "HTTPRouteRetryConnectionError",
+    "HTTPRouteSchemeRedirect",
+    "ReferenceGrant",
+    "TLSRoute",
+];
+
+/// Features that require dedicated addresses.
+const DEDICATED_FEATURES: &[&str] = &[
+    "GatewayAddressEmpty",
+    "GatewayHTTPSListenerDetectMisdirectedRequests",
+    "GatewayInfrastructurePropagation",
+    "GatewayStaticAddresses",
+];
+
+pub(super) fn is_ours(class: &Value) -> bool {
+    text(class, "/spec/controllerName") == CONTROLLER
+}
+
+/// Returns whether the class belongs to mesh and gives each Gateway its own addresses.
+pub(super) fn is_dedicated(class: &Value) -> bool {
+    is_ours(class) && !SHARED.contains(&addresses(class))
+}
+
+fn addresses(class: &Value) -> &str {
+    meta::annotation(class, ADDRESSES).unwrap_or_default()
+}
+
+fn message(class: &Value) -> String {
+    match addresses(class) {
+        value if value == "dedicated" || SHARED.contains(&value) => "Mesh serves Gateways of this class".to_owned(),
+        value => format!("{ADDRESSES}: {value:?} is treated as `dedicated`: use `dedicated` or `shared`"),
+    }
+}
+
+/// Returns the status of a mesh GatewayClass.
+pub(super) fn status(class: &Value) -> Value {
+    let mut features = [FEATURES, if is_dedicated(class) { DEDICATED_FEATURES } else { &[] }].concat();
+    // The API requires sorted features.
+    features.sort_unstable();
+    json!({
+        "conditions": [condition("Accepted", true, "Accepted", &message(class), class)],
+        "supportedFeatures": features.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn annotation_typo_is_reported_and_treated_as_dedicated() {
+        for (value, expect) in [("shared", (false, false)), ("dedicated", (true, false)), ("Dedicatd", (true, true))] {
+            let class = json!({ "metadata": { "annotations": { ADDRESSES: value } }, "spec": { "controllerName": CONTROLLER } });
+            let is_named = text(&status(&class), "/conditions/0/message").contains(value);
+            assert_eq!((is_dedicated(&class), is_named), expect, "{value}");
+        }
+    }
+}

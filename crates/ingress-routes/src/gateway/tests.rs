@@ -1,0 +1,404 @@
+//! Tests the conditions and routes produced from JSON objects, covering what the upstream conformance tests require.
+
+use std::collections::BTreeMap;
+
+use super::*;
+use crate::Table;
+use crate::ingress_address::IngressAddress;
+use crate::source::Source;
+use crate::table::RouteRequest;
+
+mod dedicated;
+mod tenants;
+
+/// Objects by plural, namespace and name.
+#[derive(Default)]
+struct Objects(Vec<(&'static str, Arc<Value>)>);
+
+impl Objects {
+    fn with(mut self, plural: &'static str, namespace: &str, name: &str, mut object: Value) -> Self {
+        let kind = match plural {
+            "httproutes" => "HTTPRoute",
+            "grpcroutes" => "GRPCRoute",
+            "tlsroutes" => "TLSRoute",
+            _ => "",
+        };
+        object["kind"] = kind.into();
+        object["metadata"]["namespace"] = namespace.into();
+        object["metadata"]["name"] = name.into();
+        object["metadata"]["generation"] = 3.into();
+        self.0.push((plural, Arc::new(object)));
+        self
+    }
+
+    fn keys(&self) -> Vec<Key> {
+        let key = |(plural, object): &(&str, Arc<Value>)| Key::new(plural, meta::namespace(object), meta::name(object));
+        self.0.iter().filter_map(key).collect()
+    }
+
+    fn ingress_addresses(&self) -> Vec<IngressAddress> {
+        let taken = self.0.iter().filter(|(plural, _)| *plural == "taken");
+        let taken =
+            taken.filter_map(|(_, one)| Some((one["port"].as_u64()?.try_into().ok()?, Name::new("d", "nginx"))));
+        vec![IngressAddress { ip: "192.0.2.1".into(), taken: taken.collect() }]
+    }
+}
+
+impl GatewayObjects for Objects {
+    fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>> {
+        let is = |object: &Value| Name::new(meta::namespace(object), meta::name(object)) == *name;
+        self.0.iter().find(|(of, object)| *of == plural && is(object)).map(|(_, object)| object.clone())
+    }
+    fn grants(&self, namespace: &str) -> Vec<Arc<Value>> {
+        let all = self.0.iter().filter(|(of, one)| *of == "referencegrants" && meta::namespace(one) == namespace);
+        all.map(|(_, object)| object.clone()).collect()
+    }
+}
+
+/// The result of evaluating all objects.
+struct Evaluation {
+    statuses: Vec<(&'static str, DesiredStatus)>,
+    sources: BTreeMap<Key, Source>,
+}
+
+fn evaluate(objects: &Objects) -> Evaluation {
+    let mut evaluator = GatewayEvaluator::default();
+    evaluator.update(objects, objects.keys());
+    evaluation(&evaluator, objects)
+}
+
+fn evaluation(evaluator: &GatewayEvaluator, objects: &Objects) -> Evaluation {
+    let addresses = objects.ingress_addresses();
+    let statuses = objects
+        .0
+        .iter()
+        .filter_map(|(plural, one)| Some((*plural, evaluator.desired_status(plural, one.clone(), &addresses)?)));
+    let sources = objects.keys().into_iter().filter_map(|key| Some((key.clone(), evaluator.source(&key)?)));
+    Evaluation { statuses: statuses.collect(), sources: sources.collect() }
+}
+
+fn world(listeners: Value) -> Objects {
+    let pem = "LS0tLS1CRUdJTiBD";
+    Objects::default()
+        .with("gatewayclasses", "", "mesh", json!({ "spec": { "controllerName": CONTROLLER } }))
+        .with("gateways", "infra", "gw", json!({ "spec": { "gatewayClassName": "mesh", "listeners": listeners } }))
+        .with("services", "infra", "v1", json!({}))
+        .with("services", "apps", "v2", json!({}))
+        .with("secrets", "infra", "tls", json!({ "data": { "tls.crt": pem, "tls.key": pem } }))
+        .with(
+            "secrets",
+            "infra",
+            "bad",
+            json!({ "data": { "tls.crt": "SGVsbG8gd29ybGQK", "tls.key": "SGVsbG8gd29ybGQK" } }),
+        )
+        .with("namespaces", "", "apps", json!({ "metadata": { "labels": { "team": "a" } } }))
+}
+
+fn route(parent: Value, hosts: Value, backends: Value) -> Value {
+    let rules = json!([{ "matches": [{ "path": { "type": "PathPrefix", "value": "/" } }], "backendRefs": backends }]);
+    json!({ "spec": { "parentRefs": [parent], "hostnames": hosts, "rules": rules } })
+}
+
+fn listener(name: &str, more: Value) -> Value {
+    let mut listener = json!({ "name": name, "port": 80, "protocol": "HTTP" });
+    more.as_object().into_iter().flatten().for_each(|(field, value)| listener[field.as_str()] = value.clone());
+    listener
+}
+
+/// Conditions as `Type=Status/Reason`.
+fn conditions(status: &Value) -> Vec<String> {
+    let all = status["conditions"].as_array().into_iter().flatten();
+    all.map(|one| format!("{}={}/{}", text(one, "/type"), text(one, "/status"), text(one, "/reason"))).collect()
+}
+
+fn status(evaluation: &Evaluation, plural: &str, name: &str) -> Value {
+    let found = evaluation.statuses.iter().find(|(of, said)| *of == plural && meta::name(&said.object) == name);
+    found.map(|(_, said)| said.status.clone()).unwrap_or_default()
+}
+
+#[test]
+fn listeners_are_validated_individually() {
+    let secret =
+        |name: &str| json!({ "protocol": "HTTPS", "port": 443, "tls": { "certificateRefs": [{ "name": name }] } });
+    let with = |mut one: Value, more: Value| {
+        more.as_object().into_iter().flatten().for_each(|(field, value)| one[field.as_str()] = value.clone());
+        one
+    };
+    for (more, accepted, resolved, kinds) in [
+        (json!({}), "True/Accepted", "True/ResolvedRefs", 2),
+        (json!({ "protocol": "UDP" }), "False/UnsupportedProtocol", "True/ResolvedRefs", 0),
+        (secret("tls"), "True/Accepted", "True/ResolvedRefs", 2),
+        (secret("none"), "True/Accepted", "False/InvalidCertificateRef", 2),
+        (secret("bad"), "True/Accepted", "False/InvalidCertificateRef", 2),
+        (
+            json!({ "protocol": "TLS", "tls": { "mode": "Terminate" } }),
+            "False/UnsupportedValue",
+            "True/ResolvedRefs",
+            0,
+        ),
+        (json!({ "protocol": "TLS", "tls": { "mode": "Passthrough" } }), "True/Accepted", "True/ResolvedRefs", 1),
+        (json!({ "allowedRoutes": { "kinds": [{ "kind": "Odd" }] } }), "True/Accepted", "False/InvalidRouteKinds", 0),
+        (
+            json!({ "allowedRoutes": { "kinds": [{ "kind": "HTTPRoute" }, { "kind": "Odd" }] } }),
+            "True/Accepted",
+            "False/InvalidRouteKinds",
+            1,
+        ),
+    ] {
+        let evaluation = evaluate(&world(json!([with(listener("one", json!({})), more.clone())])));
+        let actual = status(&evaluation, "gateways", "gw");
+        let one = &actual["listeners"][0];
+        let all = conditions(one);
+        assert!(
+            all.contains(&format!("Accepted={accepted}")) && all.contains(&format!("ResolvedRefs={resolved}")),
+            "{more}: {all:?}"
+        );
+        assert_eq!(one["supportedKinds"].as_array().map(Vec::len), Some(kinds), "{more}");
+        let programmed = accepted.starts_with("True") && resolved.starts_with("True");
+        assert!(
+            all.contains(&format!("Programmed={}", if programmed { "True/Programmed" } else { "False/Invalid" })),
+            "{all:?}"
+        );
+    }
+    let clash = json!([listener("a", json!({})), listener("b", json!({})), listener("c", json!({ "port": 81 }))]);
+    let actual = status(&evaluate(&world(clash)), "gateways", "gw");
+    assert!(conditions(&actual["listeners"][0]).contains(&"Conflicted=True/HostnameConflict".to_owned()));
+    assert_eq!(conditions(&actual), ["Accepted=True/ListenersNotValid", "Programmed=True/Programmed"]);
+    assert_eq!(actual["addresses"], json!([{ "type": "IPAddress", "value": "192.0.2.1" }]));
+}
+
+#[test]
+fn unsupported_features_fail_closed() {
+    let https =
+        |port: u16| json!({ "protocol": "HTTPS", "port": port, "tls": { "certificateRefs": [{ "name": "tls" }] } });
+    let mode = |mode: &str| json!({ "protocol": "TLS", "port": 444, "hostname": format!("{mode}.test"), "tls": { "mode": mode } });
+    let checked = json!({ "validation": { "caCertificateRefs": [{ "kind": "ConfigMap", "name": "ca" }] } });
+    let frontend = json!({ "default": checked, "perPort": [{ "port": 8443, "tls": {} }] });
+    let all = json!([
+        listener("checked", https(443)),
+        listener("open", https(8443)),
+        listener("ends", mode("Terminate")),
+        listener("passes", mode("Passthrough")),
+    ]);
+    let with = |more: Value| {
+        let mut objects = world(all.clone());
+        let mut gateway = Value::clone(&objects.get("gateways", &Name::new("infra", "gw")).expect("it"));
+        more.as_object()
+            .into_iter()
+            .flatten()
+            .for_each(|(field, value)| gateway["spec"][field.as_str()] = value.clone());
+        objects.0.retain(|(plural, _)| *plural != "gateways");
+        status(&evaluate(&objects.with("gateways", "infra", "gw", gateway)), "gateways", "gw")
+    };
+    let actual = with(json!({ "tls": { "frontend": frontend } }));
+    let reasons = actual["listeners"].as_array().expect("listeners").iter().map(|one| conditions(one)[0].clone());
+    let expect = ["False/UnsupportedValue", "True/Accepted", "False/ProtocolConflict", "False/ProtocolConflict"];
+    assert_eq!(reasons.collect::<Vec<_>>(), expect.map(|reason| format!("Accepted={reason}")));
+    let actual = with(json!({ "infrastructure": { "parametersRef": { "group": "x", "kind": "Y", "name": "z" } } }));
+    assert_eq!(conditions(&actual), ["Accepted=False/InvalidParameters", "Programmed=False/Invalid"]);
+}
+
+#[test]
+fn listener_reports_port_taken_by_service() {
+    let two = || json!([listener("a", json!({})), listener("b", json!({ "port": 81 }))]);
+    let programmed = |objects: &Objects| {
+        let actual = status(&evaluate(objects), "gateways", "gw");
+        let one = |status: &Value| conditions(status).into_iter().find(|one| one.starts_with("Programmed"));
+        let addresses = actual["addresses"].as_array().map_or(0, Vec::len);
+        (
+            [&actual, &actual["listeners"][0], &actual["listeners"][1]].map(|one_of| one(one_of).unwrap_or_default()),
+            addresses,
+        )
+    };
+    let (yes, no) = ("Programmed=True/Programmed".to_owned(), "Programmed=False/PortUnavailable".to_owned());
+    let taken = |objects: Objects, port: u16| objects.with("taken", "", "", json!({ "port": port }));
+    let one = taken(world(two()), 80);
+    assert_eq!(programmed(&one), ([yes.clone(), no.clone(), yes], 1));
+    assert_eq!(programmed(&taken(one, 81)), (["Programmed=False/AddressNotAssigned".into(), no.clone(), no], 0));
+}
+
+#[test]
+fn routes_are_accepted_only_by_matching_listeners() {
+    let selector = json!({ "namespaces": { "from": "Selector", "selector": { "matchLabels": { "team": "a" } } } });
+    let listeners = || {
+        json!([
+            listener("own", json!({ "hostname": "*.own.test" })),
+            listener("team", json!({ "hostname": "team.test", "allowedRoutes": selector.clone() })),
+            listener(
+                "tls",
+                json!({ "protocol": "HTTPS", "port": 443, "tls": { "certificateRefs": [{ "name": "none" }] } })
+            ),
+        ])
+    };
+    let good = || json!([{ "name": "v1", "port": 80 }]);
+    let to = |section: &str| json!({ "name": "gw", "namespace": "infra", "sectionName": section });
+    for (namespace, parent, hosts, backends, accepted, resolved) in [
+        ("infra", to("own"), json!([]), good(), "True/Accepted", "True/ResolvedRefs"),
+        ("infra", to("own"), json!(["a.own.test"]), good(), "True/Accepted", "True/ResolvedRefs"),
+        ("infra", to("own"), json!(["a.other.test"]), good(), "False/NoMatchingListenerHostname", "True/ResolvedRefs"),
+        ("infra", to("odd"), json!([]), good(), "False/NoMatchingParent", "True/ResolvedRefs"),
+        (
+            "infra",
+            json!({ "name": "gw", "port": 81 }),
+            json!([]),
+            good(),
+            "False/NoMatchingParent",
+            "True/ResolvedRefs",
+        ),
+        ("apps", to("own"), json!([]), json!([{ "name": "v2" }]), "False/NotAllowedByListeners", "True/ResolvedRefs"),
+        ("apps", to("team"), json!([]), json!([{ "name": "v2" }]), "True/Accepted", "True/ResolvedRefs"),
+        ("infra", to("own"), json!([]), json!([{ "name": "none" }]), "True/Accepted", "False/BackendNotFound"),
+        ("infra", to("own"), json!([]), json!([{ "name": "v1", "kind": "Odd" }]), "True/Accepted", "False/InvalidKind"),
+        (
+            "infra",
+            to("own"),
+            json!([]),
+            json!([{ "name": "v2", "namespace": "apps" }]),
+            "True/Accepted",
+            "False/RefNotPermitted",
+        ),
+        ("infra", to("tls"), json!([]), good(), "True/Accepted", "True/ResolvedRefs"),
+    ] {
+        let objects = world(listeners()).with(
+            "httproutes",
+            namespace,
+            "r",
+            route(parent.clone(), hosts.clone(), backends.clone()),
+        );
+        let evaluation = evaluate(&objects);
+        let actual = status(&evaluation, "httproutes", "r");
+        let expect = [format!("Accepted={accepted}"), format!("ResolvedRefs={resolved}")];
+        assert_eq!(conditions(&actual["parents"][0]), expect, "{parent} {hosts} {backends}");
+        let attached = status(&evaluation, "gateways", "gw")["listeners"]
+            .as_array()
+            .map(|all| all.iter().filter_map(|one| one["attachedRoutes"].as_u64()).sum::<u64>());
+        assert_eq!(attached, Some(u64::from(accepted.starts_with("True"))), "{parent}");
+    }
+}
+
+#[test]
+fn reference_grant_allows_one_kind_across_namespaces() {
+    let grant = |to: Value| json!({ "spec": { "from": [{ "group": GROUP, "kind": "HTTPRoute", "namespace": "infra" }], "to": [to] } });
+    for (to, expect) in [
+        (json!({ "group": "", "kind": "Service" }), "True"),
+        (json!({ "group": "", "kind": "Service", "name": "v2" }), "True"),
+        (json!({ "group": "", "kind": "Service", "name": "v3" }), "False"),
+        (json!({ "group": "", "kind": "Secret" }), "False"),
+    ] {
+        let foreign = route(json!({ "name": "gw" }), json!([]), json!([{ "name": "v2", "namespace": "apps" }]));
+        let objects = world(json!([listener("one", json!({}))])).with("httproutes", "infra", "r", foreign).with(
+            "referencegrants",
+            "apps",
+            "g",
+            grant(to.clone()),
+        );
+        let actual = status(&evaluate(&objects), "httproutes", "r");
+        assert!(conditions(&actual["parents"][0])[1].starts_with(&format!("ResolvedRefs={expect}")), "{to}");
+    }
+}
+
+#[test]
+fn each_listener_serves_only_its_own_hosts() {
+    let hosts = ["bar.com", "foo.bar.com", "*.bar.com", "*.foo.com"];
+    let listeners: Vec<Value> =
+        hosts.iter().enumerate().map(|(at, host)| listener(&format!("l{at}"), json!({ "hostname": host }))).collect();
+    let to = |section: &str| json!({ "name": "gw", "sectionName": section });
+    let mut objects = world(listeners.into());
+    for (at, name) in [(0, "v1"), (2, "v3"), (3, "v3")] {
+        objects = objects.with("services", "infra", name, json!({}));
+        let backends = json!([{ "name": name, "port": 80 }]);
+        let (name, parent) = (["r0", "r1", "r2", "r3"][at], to(&format!("l{at}")));
+        objects = objects.with("httproutes", "infra", name, route(parent, json!([]), backends));
+    }
+    let evaluation = evaluate(&objects);
+    let named: Vec<_> =
+        evaluation.sources.iter().map(|(key, source)| (format!("{}/{}", key.plural, key.name.name), source)).collect();
+    let table = Table::new(named.iter().map(|(name, source)| (name.as_str(), *source)));
+    let (method, headers) = (::http::Method::GET, ::http::HeaderMap::new());
+    for (host, expect) in [
+        ("bar.com", "v1"),
+        ("baz.bar.com", "v3"),
+        ("multiple.prefixes.bar.com", "v3"),
+        ("multiple.prefixes.foo.com", "v3"),
+        // This host has its own listener without routes. The routes of a wider listener must not get its requests.
+        ("foo.bar.com", ""),
+        ("foo.com", ""),
+        ("no.matching.host", ""),
+    ] {
+        let found =
+            table.find(&RouteRequest { port: 80, host, path: "/", query: "", method: &method, headers: &headers });
+        let name = found.map(|found| found.rule.backends[0].service.name.clone()).unwrap_or_default();
+        assert_eq!(name, expect, "{host}");
+    }
+}
+
+#[test]
+fn status_is_written_only_when_it_changes() {
+    let other = json!({ "parentRef": { "name": "x" }, "controllerName": "example.com/other", "conditions": [] });
+    let mut object = route(json!({ "name": "gw" }), json!([]), json!([]));
+    object["status"] = json!({ "parents": [other] });
+    let objects = world(json!([listener("one", json!({}))])).with("httproutes", "infra", "r", object);
+    let said =
+        |objects: &Objects| evaluate(objects).statuses.into_iter().find(|(of, _)| *of == "httproutes").expect("said").1;
+    let first = said(&objects).applied(Timestamp::UNIX_EPOCH).expect("a change");
+    assert_eq!(first["parents"].as_array().map(Vec::len), Some(2));
+    assert_eq!(first["parents"][0]["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:00Z");
+    let mut written = Value::clone(&said(&objects).object);
+    written["status"] = first;
+    let objects = world(json!([listener("one", json!({}))])).with("httproutes", "infra", "r", written);
+    assert_eq!(said(&objects).applied(Timestamp::from_second(9).expect("a time")), None);
+}
+
+/// Counts object lookups.
+struct Counting<'a>(&'a Objects, std::cell::Cell<usize>);
+
+impl GatewayObjects for Counting<'_> {
+    fn get(&self, plural: &str, name: &Name) -> Option<Arc<Value>> {
+        self.1.set(self.1.get() + 1);
+        self.0.get(plural, name)
+    }
+    fn grants(&self, namespace: &str) -> Vec<Arc<Value>> {
+        self.0.grants(namespace)
+    }
+}
+
+#[test]
+fn incremental_update_is_cheap_and_matches_full_evaluation() {
+    const GATEWAYS: usize = 5;
+    const ROUTES: usize = 100;
+    let listeners = || json!([listener("one", json!({}))]);
+    let with = |mut objects: Objects, plural, name: &str, object| {
+        objects.0.retain(|(of, one)| *of != plural || meta::name(one) != name);
+        objects.with(plural, "infra", name, object)
+    };
+    let mut objects = world(listeners());
+    for at in 0..GATEWAYS {
+        let spec = json!({ "spec": { "gatewayClassName": "mesh", "listeners": listeners() } });
+        objects = with(objects, "gateways", &format!("g{at}"), spec);
+    }
+    for at in 0..ROUTES {
+        let to = json!({ "name": format!("g{}", at % GATEWAYS) });
+        let backends = json!([{ "name": if at % 10 == 0 { "v1" } else { "none" }, "port": 80 }]);
+        objects = with(objects, "httproutes", &format!("r{at}"), route(to, json!([]), backends));
+    }
+    let mut incremental = GatewayEvaluator::default();
+    incremental.update(&objects, objects.keys());
+    let other = || route(json!({ "name": "g1" }), json!([]), json!([{ "name": "v1", "port": 80 }]));
+    // Each case is the change, the number of affected objects, and the maximum number of lookups.
+    for (plural, name, object, actual, max_lookups) in [
+        ("httproutes", "r7", other(), 3, 4),
+        ("httproutes", "r7", other(), 1, 4),
+        ("services", "none", json!({}), 89, 400),
+        ("gateways", "g3", json!({ "spec": { "gatewayClassName": "other" } }), 21, 100),
+    ] {
+        objects = with(objects, plural, name, object);
+        let counting = Counting(&objects, Default::default());
+        let affected = incremental.update(&counting, Key::new(plural, "infra", name));
+        assert_eq!(affected.len(), actual, "{plural} {name}: {affected:?}");
+        assert!(counting.1.get() <= max_lookups, "{plural} {name}: {} lookups", counting.1.get());
+        let (incremental, fresh) = (evaluation(&incremental, &objects), evaluate(&objects));
+        assert_eq!(incremental.sources, fresh.sources, "{plural} {name}");
+        let statuses = |all: &Evaluation| all.statuses.iter().map(|(_, said)| said.status.clone()).collect::<Vec<_>>();
+        assert_eq!(statuses(&incremental), statuses(&fresh), "{plural} {name}");
+    }
+}

@@ -1,0 +1,78 @@
+//! Host patterns: `a.test`, `*.a.test` (exactly one more label, as in Ingresses), `**.a.test` (one or more, as in
+//! Gateways), or empty for any host. Patterns are lower case and have no port.
+
+/// Returns whether `host` matches `pattern`.
+#[must_use]
+pub fn matches_pattern(pattern: &str, host: &str) -> bool {
+    if let Some(suffix) = pattern.strip_prefix("**") {
+        return host.len() > suffix.len() && host.ends_with(suffix);
+    }
+    if let Some(suffix) = pattern.strip_prefix('*') {
+        return host.strip_suffix(suffix).is_some_and(|label| !label.is_empty() && !label.contains('.'));
+    }
+    pattern.is_empty() || pattern == host
+}
+
+/// Returns the patterns that can match a host, most specific first.
+pub fn patterns(host: &str) -> impl Iterator<Item = String> + '_ {
+    let suffixes = host.match_indices('.').map(|(at, _)| &host[at..]).filter(|suffix| suffix.len() > 1);
+    let wildcards = suffixes.enumerate().flat_map(|(labels, suffix)| {
+        let one = (labels == 0).then(|| format!("*{suffix}"));
+        one.into_iter().chain([format!("**{suffix}")])
+    });
+    let exact = (!host.is_empty()).then(|| host.to_owned());
+    exact.into_iter().chain(wildcards).chain([String::new()])
+}
+
+/// Returns a pattern as users write it, with one asterisk.
+pub(crate) fn written(pattern: &str) -> &str {
+    if pattern.starts_with("**") { &pattern[1..] } else { pattern }
+}
+
+/// Extracts the host from a request's authority (RFC 9110, section 7.2), in lower case and without port or trailing
+/// dot.
+#[must_use]
+pub fn of_authority(authority: &str) -> String {
+    let host = match authority.strip_prefix('[') {
+        Some(six) => six.split(']').next().unwrap_or_default(),
+        None => authority.split(':').next().unwrap_or_default(),
+    };
+    host.strip_suffix('.').unwrap_or(host).to_ascii_lowercase()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wildcards_cover_one_label_or_several() {
+        for (pattern, host, expect) in [
+            ("a.test", "a.test", true),
+            ("a.test", "b.a.test", false),
+            ("*.a.test", "b.a.test", true),
+            ("*.a.test", "c.b.a.test", false),
+            ("*.a.test", "a.test", false),
+            ("**.a.test", "c.b.a.test", true),
+            ("**.a.test", "a.test", false),
+            ("**.a.test", "ba.test", false),
+            ("", "anything", true),
+        ] {
+            assert_eq!(matches_pattern(pattern, host), expect, "{pattern} {host}");
+        }
+    }
+
+    #[test]
+    fn the_most_specific_pattern_comes_first() {
+        let found: Vec<_> = patterns("a.b.test").collect();
+        assert_eq!(found, ["a.b.test", "*.b.test", "**.b.test", "**.test", ""]);
+        assert!(found.iter().all(|pattern| matches_pattern(pattern, "a.b.test")));
+        assert_eq!(patterns("").collect::<Vec<_>>(), [""]);
+    }
+
+    #[test]
+    fn authority_is_normalized() {
+        for (authority, expect) in [("A.Test:8080", "a.test"), ("a.test.", "a.test"), ("[::1]:80", "::1"), ("", "")] {
+            assert_eq!(of_authority(authority), expect);
+        }
+    }
+}

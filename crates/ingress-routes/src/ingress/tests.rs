@@ -1,0 +1,128 @@
+//! Tests request routing for typical Ingresses.
+
+use serde_json::json;
+
+use super::*;
+use crate::Table;
+use crate::table::RouteRequest;
+
+fn ingress(annotations: Value, spec: Value) -> Value {
+    json!({ "metadata": { "namespace": "d", "name": "web", "annotations": annotations }, "spec": spec })
+}
+
+fn backend(name: &str) -> Value {
+    json!({ "service": { "name": name, "port": { "number": 80 } } })
+}
+
+fn site() -> Value {
+    let path = |path: &str, kind: &str, to: &str| json!({ "path": path, "pathType": kind, "backend": backend(to) });
+    json!({
+        "defaultBackend": backend("rest"),
+        "tls": [{ "hosts": ["a.test", "*.w.test"], "secretName": "tls" }],
+        "rules": [
+            { "host": "a.test", "http": { "paths": [
+                path("/", "Exact", "root"), path("/api", "Prefix", "api"), path("/api/v2", "Prefix", "v2"),
+                path("/api/v2", "Exact", "exact"), path("/old/*", "ImplementationSpecific", "old"),
+            ] } },
+            { "host": "*.w.test", "http": { "paths": [path("/", "Prefix", "wild")] } },
+        ],
+    })
+}
+
+/// Checks which backend serves each `host/path`.
+fn check(table: &Table, cases: &[(&str, &str)]) {
+    for (url, expect) in cases {
+        let (host, path) = url.split_at(url.find('/').expect("a path"));
+        let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+        let request = RouteRequest { port: 80, host, path, query: "", method: &method, headers: &headers };
+        let found = table.find(&request).map(|found| found.rule.backends[0].service.name.clone());
+        assert_eq!(found.unwrap_or_default(), *expect, "{url}");
+    }
+}
+
+#[test]
+fn hosts_and_paths_lead_to_their_services() {
+    let reading = read(&ingress(json!({}), site()));
+    let table = Table::new([("web", &reading.source)]);
+    check(
+        &table,
+        &[
+            ("a.test/", "root"),
+            ("a.test/api", "api"),
+            ("a.test/api/x", "api"),
+            ("a.test/api/v2/", "v2"),
+            ("a.test/api/v2", "exact"),
+            ("a.test/apix", "rest"),
+            ("a.test/old/x", "old"),
+            ("x.w.test/y", "wild"),
+            ("y.x.w.test/", ""),
+            ("b.test/", ""),
+        ],
+    );
+    assert_eq!(table.ports().map(|(port, _)| port).collect::<Vec<_>>(), [80, 443]);
+    let shown = |host| table.certificates(443, host).map(|name| name.name.clone()).collect::<Vec<_>>();
+    assert_eq!((shown("a.test"), shown("x.w.test"), shown("b.test")), (vec!["tls".into()], vec!["tls".into()], vec![]));
+}
+
+#[test]
+fn ingress_without_rules_is_the_default_backend() {
+    let all = read(&ingress(json!({}), json!({ "defaultBackend": backend("all") }))).source;
+    let web = read(&ingress(json!({}), site())).source;
+    let table = Table::new([("all", &all), ("web", &web)]);
+    check(&table, &[("b.test/x", "all"), ("a.test/x", "rest"), ("a.test/api", "api")]);
+}
+
+#[test]
+fn acme_challenges_are_not_redirected() {
+    let path = json!({ "path": "/.well-known/acme-challenge/t", "pathType": "Exact", "backend": backend("solver") });
+    let spec = json!({ "rules": [{ "host": "a.test", "http": { "paths": [path] } }] });
+    let notes = json!({ "nginx.ingress.kubernetes.io/whitelist-source-range": "0.0.0.0/0,::/0" });
+    let (solver, web) = (read(&ingress(notes, spec)), read(&ingress(json!({}), site())));
+    let rule = &solver.source.routes[0].rules[0];
+    assert_eq!((rule.to_https, rule.clients.len()), (ToHttps::Never, 2));
+    let table = Table::new([("web", &web.source), ("solver", &solver.source)]);
+    check(&table, &[("a.test/.well-known/acme-challenge/t", "solver"), ("a.test/.well-known/x", "rest")]);
+}
+
+#[test]
+fn annotations_apply_or_are_reported() {
+    let check = |name: &str, value: &str, expect: Result<&dyn Fn(&Rule) -> bool, &str>| {
+        let reading = read(&ingress(json!({ name: value }), site()));
+        match expect {
+            Ok(test) => assert!(test(&reading.source.routes[0].rules[1]), "{name}: {reading:?}"),
+            Err(why) => {
+                assert!(reading.refused.as_ref().is_some_and(|reason| reason.contains(why)), "{name}: {reading:?}")
+            }
+        }
+    };
+    let nginx = |name: &str| format!("{NGINX}{name}");
+    const NGINX: &str = "nginx.ingress.kubernetes.io/";
+    check(&nginx("ssl-redirect"), "false", Ok(&|rule| rule.to_https == ToHttps::Never));
+    check(&nginx("force-ssl-redirect"), "true", Ok(&|rule| rule.to_https == ToHttps::Always));
+    check(&nginx("whitelist-source-range"), "10.0.0.0/8, 192.0.2.1", Ok(&|rule| rule.clients.len() == 2));
+    check(&nginx("proxy-body-size"), "8m", Ok(&|rule| rule.body_limit == Some(8 << 20)));
+    check(&nginx("proxy-read-timeout"), "3600", Ok(&|rule| rule.backend_timeout == Some(3_600_000)));
+    check(&nginx("backend-protocol"), "GRPC", Ok(&|rule| rule.backends[0].speaks == BackendProtocol::H2c));
+    check(&nginx("auth-url"), "http://auth", Err("auth-url"));
+    check(&nginx("whitelist-source-range"), "office", Err("office"));
+    check(&nginx("configuration-snippet"), "deny all;", Err("snippet"));
+    check("traefik.ingress.kubernetes.io/router.middlewares", "d-basic@kubernetescrd", Err("middlewares"));
+    let reading = read(&ingress(json!({ nginx("limit-rps"): "5", "helm.sh/authors": "x" }), site()));
+    assert_eq!((reading.refused, reading.ignored), (None, vec![nginx("limit-rps")]));
+}
+
+#[test]
+fn rewrite_uses_regex_captures() {
+    let path = json!({ "path": "/app(/|$)(.*)", "pathType": "ImplementationSpecific", "backend": backend("app") });
+    let spec = json!({ "rules": [{ "http": { "paths": [path] } }] });
+    let reading = read(&ingress(json!({ "nginx.ingress.kubernetes.io/rewrite-target": "/$2" }), spec));
+    let table = Table::new([("web", &reading.source)]);
+    let (method, headers) = (http::Method::GET, http::HeaderMap::new());
+    let request = RouteRequest { port: 80, host: "x", path: "/App/a/b", query: "", method: &method, headers: &headers };
+    let found = table.find(&request).expect("a rule");
+    assert_eq!(found.captures, ["/App/a/b", "/", "a/b"]);
+    assert_eq!(
+        found.rule.filters,
+        [Filter::Rewrite(Rewrite { host: None, path: Some(PathChange::Captures("/$2".into())) })]
+    );
+}

@@ -1,0 +1,452 @@
+//! The listeners and routes that one object contributes.
+//!
+//! **Wire format**: voters send sources to nodes as JSON, and the data plane persists them. Fields are only ever added.
+//! A new feature raises [`LEVEL`] if a node that ignored it would expose a protected path.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::claims::{Claim, Claimant, Grant};
+
+/// The feature level that this version supports. Data planes of the first release drop a source of a higher level,
+/// which hands its paths to other rules. Prefer to express a protection with level 1 features.
+pub const LEVEL: u32 = 1;
+
+/// Everything that one Ingress, Gateway or route contributes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Source {
+    /// The required [`LEVEL`]. A data plane that does not support it responds with 503 for the object's rules.
+    pub needs: u32,
+    /// The object's creation time (RFC 3339). The older object wins a conflict.
+    pub created: String,
+    /// The ports to listen on.
+    pub listeners: Vec<Listener>,
+    /// The routes.
+    pub routes: Vec<Route>,
+    /// Listeners and routes of Gateways with dedicated addresses. They are separate so that an older version does not
+    /// serve them on the nodes' addresses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub dedicated: Vec<Dedicated>,
+    /// The hosts that the object claims. [`crate::registry`] removes the denied ones and fills in the terms of the others.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub claims: Vec<(Claim, Grant)>,
+    /// The memory that its regular expressions take in a data plane, in bytes. Only voters use it.
+    #[serde(skip)]
+    pub regex_bytes: usize,
+}
+
+impl Source {
+    /// Decodes the wire form. If a newer version's rules cannot be parsed, their hosts and paths are kept so that they
+    /// respond with 503.
+    ///
+    /// # Errors
+    /// Fails if even those cannot be parsed.
+    pub fn decode(json: &[u8]) -> Result<Self, serde_json::Error> {
+        if let Ok(source) = serde_json::from_slice(json) {
+            return Ok(source);
+        }
+        fn each<'a>(value: &'a mut Value, field: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+            value.get_mut(field).and_then(Value::as_array_mut).into_iter().flatten()
+        }
+        let outline = |part: &mut Value| {
+            for rule in each(part, "routes").flat_map(|route| each(route, "rules")) {
+                *rule = json!({ "matches": Vec::<Match>::deserialize(&rule["matches"]).unwrap_or_default() });
+            }
+        };
+        let mut value: Value = serde_json::from_slice(json)?;
+        outline(&mut value);
+        each(&mut value, "dedicated").for_each(outline);
+        Ok(Self { needs: u32::MAX, ..serde_json::from_value(value)? })
+    }
+
+    pub(crate) fn rules_mut(&mut self) -> impl Iterator<Item = &mut Rule> {
+        let dedicated = self.dedicated.iter_mut().flat_map(|part| &mut part.routes);
+        self.routes.iter_mut().chain(dedicated).flat_map(|route| &mut route.rules)
+    }
+
+    /// Claims the hosts of its routes and listeners.
+    pub(crate) fn claim_hosts(&mut self) {
+        let routes = self.routes.iter().chain(self.dedicated.iter().flat_map(|part| &part.routes));
+        let routed = routes.flat_map(|route| route.hosts.iter().map(|host| (host, &route.claimant)));
+        let all = routed.chain(self.listeners.iter().map(|listener| (&listener.host, &listener.claimant)));
+        let claims = all.filter_map(|(host, claimant)| Some(Claim { host: host.clone(), claimant: claimant.clone()? }));
+        self.claims = claims.collect::<BTreeSet<_>>().into_iter().map(|claim| (claim, Grant::default())).collect();
+    }
+}
+
+/// An object's contribution to a Gateway with dedicated addresses.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Dedicated {
+    /// The Gateway.
+    pub gateway: Name,
+    /// The Gateway's addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The Gateway's listeners.
+    pub listeners: Vec<Listener>,
+    /// The routes served on those addresses.
+    pub routes: Vec<Route>,
+}
+
+/// A listener's protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Protocol {
+    /// Plain HTTP.
+    #[default]
+    Http,
+    /// HTTPS, terminated by the proxy.
+    Https,
+    /// TLS, terminated by the backend.
+    Passthrough,
+}
+
+/// A port to listen on, for the hosts of one pattern (see [`crate::host`]).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Listener {
+    /// The port on every node.
+    pub port: u16,
+    /// The protocol.
+    pub protocol: Protocol,
+    /// The host pattern. Empty matches all hosts.
+    pub host: String,
+    /// The Secrets with the certificates for these hosts.
+    pub certificates: Vec<Name>,
+    /// The claimant of the host, or `None` if the listener only opens the port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimant: Option<Claimant>,
+}
+
+/// The name of a namespaced object.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Name {
+    /// Its namespace.
+    pub namespace: String,
+    /// Its name.
+    pub name: String,
+}
+
+impl Name {
+    /// Creates a name.
+    #[must_use]
+    pub fn new(namespace: &str, name: &str) -> Self {
+        Self { namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+}
+
+/// Rules for requests to a set of ports and hosts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Route {
+    /// The ports.
+    pub ports: Vec<u16>,
+    /// The host patterns.
+    pub hosts: Vec<String>,
+    /// Excluded host patterns, which belong to other listeners of the same Gateway.
+    pub except: Vec<String>,
+    /// Whether this is a TLS passthrough route, which uses only hosts and backends.
+    pub passthrough: bool,
+    /// The rules.
+    pub rules: Vec<Rule>,
+    /// The claimant of the hosts, or `None` for the cluster's own routes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claimant: Option<Claimant>,
+}
+
+/// Request matches and how matching requests are handled.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Rule {
+    /// The rule applies if any of these matches. Empty matches all requests.
+    pub matches: Vec<Match>,
+    /// The allowed client CIDRs. Empty allows all.
+    pub clients: Vec<IpNet>,
+    /// The denied client CIDRs.
+    pub refused_clients: Vec<IpNet>,
+    /// Whether plain HTTP requests are redirected to HTTPS.
+    pub to_https: ToHttps,
+    /// Filters for the request and response, applied in order.
+    pub filters: Vec<Filter>,
+    /// The weighted backends.
+    pub backends: Vec<Backend>,
+    /// Timeout for the whole request in milliseconds, or `None` for no limit.
+    pub request_timeout: Option<u64>,
+    /// Timeout for one backend's response headers, in milliseconds.
+    pub backend_timeout: Option<u64>,
+    /// Maximum request body size in bytes.
+    pub body_limit: Option<u64>,
+    /// The retry policy for requests that reached a backend.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retry: Option<Retry>,
+}
+
+impl Rule {
+    /// Makes the rule respond with 503 to everything that it matches. Dropping it would hand its paths to a wider rule.
+    pub(crate) fn block(&mut self) {
+        let matches = std::mem::take(&mut self.matches);
+        *self = Self { matches, filters: vec![Filter::Answer(503)], ..Self::default() };
+    }
+
+    /// Returns whether the rule denies some or all clients.
+    pub(crate) fn is_restricted(&self) -> bool {
+        let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
+        !self.clients.is_empty()
+            || !self.refused_clients.is_empty()
+            || filters.any(|filter| matches!(filter, Filter::Answer(_)))
+    }
+}
+
+/// A retry policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Retry {
+    /// Status codes to retry, in addition to requests that got no response.
+    pub codes: Vec<u16>,
+    /// Maximum number of retries after the first attempt.
+    pub attempts: u64,
+    /// Minimum delay between attempts, in milliseconds.
+    pub backoff: u64,
+}
+
+/// When plain HTTP requests are redirected to HTTPS.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum ToHttps {
+    /// Never.
+    #[default]
+    Never,
+    /// If there is a certificate for the host.
+    WithCertificate,
+    /// Always.
+    Always,
+}
+
+/// A request match. All its conditions must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Match {
+    /// The path condition.
+    pub path: PathMatch,
+    /// The method. Empty matches any.
+    pub method: String,
+    /// Header conditions, with lower-case names.
+    pub headers: Vec<ValueMatch>,
+    /// Query parameter conditions.
+    pub query: Vec<ValueMatch>,
+    /// For an Ingress: the text by whose length ingress-nginx orders this path, whether it is a prefix or an expression.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub location: String,
+    /// Whether it takes precedence over all other paths of its host, except ACME challenges.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_host: bool,
+}
+
+/// A path condition, evaluated on the output of [`crate::path::canonical`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PathMatch {
+    /// Matches any path, with the lowest precedence.
+    Any,
+    /// Matches exactly this path.
+    Exact(String),
+    /// Matches whole leading segments: `/a` covers `/a` and `/a/b`, but not `/ab`.
+    Prefix(String),
+    /// Matches a regular expression anchored at the start. The flag makes it case-insensitive.
+    Regex(String, bool),
+}
+
+impl Default for PathMatch {
+    fn default() -> Self {
+        Self::Prefix("/".into())
+    }
+}
+
+/// A required header or query parameter.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ValueMatch {
+    /// The name.
+    pub name: String,
+    /// The expected value.
+    pub value: String,
+    /// Whether `value` is a regular expression that must match the whole value.
+    pub regex: bool,
+}
+
+/// An action on a request or its response.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Filter {
+    /// Modifies the request headers.
+    RequestHeaders(HeaderChange),
+    /// Modifies the response headers.
+    ResponseHeaders(HeaderChange),
+    /// Responds with a redirect.
+    Redirect(Redirect),
+    /// Rewrites the host or path sent to the backend.
+    Rewrite(Rewrite),
+    /// Sends a copy to another backend and ignores its response.
+    Mirror(Mirror),
+    /// Responds with this status without contacting a backend.
+    Answer(u16),
+    /// Responds to an ACME challenge with the captured token and this account thumbprint (RFC 8555, section 8.1).
+    Challenge(String),
+    /// Applies a CORS policy.
+    Cors(Cors),
+}
+
+/// A CORS policy. In each list, `*` matches everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Cors {
+    /// The allowed origins, as `scheme://host[:port]`. The host may start with a wildcard.
+    pub origins: Vec<String>,
+    /// The allowed methods.
+    pub methods: Vec<String>,
+    /// The allowed request headers.
+    pub headers: Vec<String>,
+    /// The exposed response headers.
+    pub exposed: Vec<String>,
+    /// Whether credentials are allowed.
+    pub credentials: bool,
+    /// How long a browser may cache a preflight response, in seconds.
+    pub max_age: u64,
+}
+
+/// Header modifications, applied in the order set, add, remove.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct HeaderChange {
+    /// Headers to replace.
+    pub set: Vec<(String, String)>,
+    /// Headers to append.
+    pub add: Vec<(String, String)>,
+    /// Headers to remove.
+    pub remove: Vec<String>,
+}
+
+/// A redirect target. Unset parts are taken from the request.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Redirect {
+    /// `http` or `https`.
+    pub scheme: Option<String>,
+    /// The host.
+    pub host: Option<String>,
+    /// The port.
+    pub port: Option<u16>,
+    /// The path.
+    pub path: Option<PathChange>,
+    /// The status code.
+    pub status: u16,
+}
+
+/// A rewrite of the request sent to the backend.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Rewrite {
+    /// The new host.
+    pub host: Option<String>,
+    /// The new path.
+    pub path: Option<PathChange>,
+}
+
+/// A path modification.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum PathChange {
+    /// Replaces the whole path.
+    Full(String),
+    /// Replaces the matched prefix.
+    Prefix(String),
+    /// Replaces the whole path, expanding `$1` and so on to the captures of the path's regular expression.
+    Captures(String),
+}
+
+/// Request mirroring.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Mirror {
+    /// The backend that receives the copies.
+    pub backend: Backend,
+    /// The number of requests per million to mirror.
+    pub per_million: u32,
+}
+
+/// A Service's port.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Backend {
+    /// The Service. An empty name means that it is missing or not permitted, and the proxy responds with 500.
+    pub service: Name,
+    /// The Service port.
+    pub port: Port,
+    /// The weight relative to the rule's other backends.
+    pub weight: u32,
+    /// The protocol to use if the Service does not specify one.
+    pub speaks: BackendProtocol,
+    /// Filters that apply only to this backend.
+    pub filters: Vec<Filter>,
+}
+
+/// A port of a Service, by number or name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Port {
+    /// The Service port's number.
+    Number(u16),
+    /// The Service port's name.
+    Name(String),
+}
+
+impl Default for Port {
+    fn default() -> Self {
+        Self::Number(0)
+    }
+}
+
+/// The protocol used to reach a backend.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum BackendProtocol {
+    /// HTTP/1.1.
+    #[default]
+    Http1,
+    /// Cleartext HTTP/2 with prior knowledge, as for gRPC.
+    H2c,
+    /// HTTPS without certificate verification.
+    Https,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn decodes_v1_sources() {
+        let sample = r#"{"needs":1,"created":"2026-01-01T00:00:00Z","listeners":[{"port":443,"protocol":"https","host":"a.test","certificates":[{"namespace":"d","name":"tls"}]}],"routes":[{"ports":[80,443],"hosts":["a.test"],"except":[],"passthrough":false,"rules":[{"matches":[{"path":{"exact":"/a"},"method":"GET","headers":[{"name":"x","value":"1","regex":false}],"query":[]}],"clients":["10.0.0.0/8"],"refusedClients":[],"toHttps":"withCertificate","filters":[{"redirect":{"scheme":"https","host":null,"port":null,"path":{"prefix":"/b"},"status":302}}],"backends":[{"service":{"namespace":"d","name":"web"},"port":{"number":80},"weight":1,"speaks":"h2c","filters":[]}],"requestTimeout":null,"backendTimeout":500,"bodyLimit":null}]}]}"#;
+        let read: Source = serde_json::from_str(sample).expect("the sample");
+        assert_eq!(serde_json::to_string(&read).expect("JSON"), sample);
+        let challenge = r#"{"challenge":"t"}"#;
+        assert_eq!(serde_json::from_str::<Filter>(challenge).expect("the sample"), Filter::Challenge("t".into()));
+        let retry = r#"{"codes":[503],"attempts":2,"backoff":25}"#;
+        let expect = Retry { codes: vec![503], attempts: 2, backoff: 25 };
+        assert_eq!(serde_json::from_str::<Retry>(retry).expect("the sample"), expect);
+        let cors = r#"{"cors":{"origins":["*"],"methods":[],"headers":[],"exposed":[],"credentials":true,"maxAge":5}}"#;
+        let read: Filter = serde_json::from_str(cors).expect("the sample");
+        assert_eq!(serde_json::to_string(&read).expect("JSON"), cors);
+        let own = r#"{"dedicated":[{"gateway":{"namespace":"d","name":"a"},"addresses":["192.0.2.1"],"listeners":[],"routes":[]}]}"#;
+        let read: Source = serde_json::from_str(own).expect("the sample");
+        assert!(serde_json::to_string(&read).expect("JSON").ends_with(&own[1..]));
+        let later: Source =
+            serde_json::from_str(r#"{"needs":9,"later":1,"routes":[{}]}"#).expect("a newer version's source");
+        assert!(later.needs > LEVEL);
+    }
+}

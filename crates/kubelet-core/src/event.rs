@@ -1,0 +1,67 @@
+//! Pod Events, with upstream's reasons and messages.
+
+use serde_json::{Value, json};
+
+use crate::model::{Kind, Pod};
+
+/// An Event to record. The recorder adds the time and source, and aggregates identical Events.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PodEvent {
+    /// Whether the type is `Warning` rather than `Normal`.
+    pub warning: bool,
+    /// The reason, such as `Pulled`.
+    pub reason: &'static str,
+    /// The human-readable message.
+    pub message: String,
+    /// `involvedObject.fieldPath`, such as `spec.containers{web}`. Empty for the pod itself.
+    pub field_path: String,
+}
+
+impl PodEvent {
+    /// Returns the Event's `type`.
+    #[must_use]
+    pub const fn kind(&self) -> &'static str {
+        if self.warning { "Warning" } else { "Normal" }
+    }
+
+    /// Creates a warning about the pod.
+    #[must_use]
+    pub fn warning(reason: &'static str, message: String) -> Self {
+        Self::of_pod(true, reason, message)
+    }
+
+    /// Creates an Event about the pod.
+    pub(crate) fn of_pod(warning: bool, reason: &'static str, message: impl Into<String>) -> Self {
+        Self { warning, reason, message: message.into(), field_path: String::new() }
+    }
+
+    /// Creates an Event about a container.
+    pub(crate) fn of_container(
+        warning: bool,
+        reason: &'static str,
+        (kind, name): (Kind, &str),
+        message: impl Into<String>,
+    ) -> Self {
+        Self { warning, reason, message: message.into(), field_path: field_path(kind, name) }
+    }
+
+    /// Returns the Event's `involvedObject`.
+    #[must_use]
+    pub fn involved_object(&self, pod: &Pod, resource_version: &str) -> Value {
+        let meta = &pod.metadata;
+        let mut object = json!({
+            "apiVersion": "v1", "kind": "Pod", "name": meta.name, "namespace": meta.namespace, "uid": meta.uid,
+            "resourceVersion": resource_version,
+        });
+        if !self.field_path.is_empty() {
+            object["fieldPath"] = self.field_path.as_str().into();
+        }
+        object
+    }
+}
+
+/// Returns a container's field path, such as `spec.containers{web}`.
+#[must_use]
+pub fn field_path(kind: Kind, name: &str) -> String {
+    format!("spec.{}{{{name}}}", kind.field())
+}

@@ -1,0 +1,106 @@
+//! Selects the pod to evict under node pressure.
+//!
+//! See
+//! <https://kubernetes.io/docs/concepts/scheduling-eviction/node-pressure-eviction/#pod-selection-for-kubelet-eviction>.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::{Eviction, GRACE_SECONDS, REASON, is_critical};
+use crate::eviction_thresholds::{Shortage, amount};
+use crate::model::{Container, Pod};
+use crate::resources::quantity;
+use crate::resources::total::total;
+
+/// A pod's usage of the starved resource.
+#[derive(Clone, Debug)]
+pub struct PodUsage {
+    /// A pod that has not terminated.
+    pub pod: Pod,
+    /// The pod's total usage.
+    pub used: i64,
+    /// Usage by container, where known.
+    pub containers: BTreeMap<String, i64>,
+}
+
+/// Returns the next pod to evict. Pods that exceed their request come first, then those with the lowest priority, then
+/// those furthest over their request.
+#[must_use]
+pub fn next(shortage: &Shortage, loads: &[PodUsage]) -> Option<Eviction> {
+    let excess = |load: &PodUsage| {
+        let requested = total(&load.pod, |one| &one.requests).remove(shortage.resource());
+        load.used.saturating_sub(requested.map_or(0, |requested| requested.value()))
+    };
+    let rank = |load: &&PodUsage| {
+        let priority = load.pod.spec.priority.unwrap_or_default();
+        (excess(load) <= 0, priority, Reverse(excess(load)))
+    };
+    let load = loads.iter().filter(|load| !is_critical(&load.pod)).min_by_key(rank)?;
+    let uid = load.pod.metadata.uid.clone();
+    Some(Eviction { uid, reason: REASON, message: message(shortage, load), grace_seconds: GRACE_SECONDS })
+}
+
+fn message(shortage: &Shortage, load: &PodUsage) -> String {
+    let resource = shortage.resource();
+    let (least, free) = (amount(shortage.threshold), amount(shortage.free));
+    let mut text =
+        format!("The node was low on resource: {resource}. Threshold quantity: {least}, available: {free}. ");
+    for container in &load.pod.spec.containers {
+        text += &consumer(container, load, resource).unwrap_or_default();
+    }
+    text
+}
+
+/// Returns the part of the message for a container that exceeds its request.
+fn consumer(container: &Container, load: &PodUsage, resource: &str) -> Option<String> {
+    let used = *load.containers.get(&container.name)?;
+    let requested = quantity(&container.resources.requests, resource);
+    let request = requested.as_ref().map_or_else(|| "0".to_owned(), ToString::to_string);
+    let (name, exceeds_request) = (&container.name, used > requested.map_or(0, |requested| requested.value()));
+    let used = amount(used);
+    exceeds_request.then(|| {
+        format!("Container {name} was using {used}, request is {request}, has larger consumption of {resource}. ")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::eviction_thresholds::Signal;
+
+    const MIB: i64 = 1 << 20;
+
+    fn load(name: &str, priority: i64, requested: &str, used: i64) -> PodUsage {
+        let container = json!({"name": "c", "resources": {"requests": {"memory": requested}}});
+        let pod = json!({"metadata": {"uid": name}, "spec": {"priority": priority, "containers": [container]}});
+        let pod = Pod::read(&pod).expect("a pod");
+        PodUsage { pod, used: used * MIB, containers: BTreeMap::from([("c".to_owned(), used * MIB)]) }
+    }
+
+    fn check(loads: &[PodUsage], expect: Option<&str>) {
+        let shortage = Shortage { signal: Signal::Memory, threshold: 100 * MIB, free: 50 * MIB };
+        let found = next(&shortage, loads);
+        assert_eq!(found.as_ref().map(|one| one.uid.as_str()), expect, "{loads:?}");
+    }
+
+    #[test]
+    fn evicts_pods_over_their_request_first() {
+        check(&[load("keeps", 0, "100Mi", 90), load("past", 1000, "10Mi", 11)], Some("past"));
+        check(&[load("important", 1000, "1Mi", 90), load("less", 0, "1Mi", 11)], Some("less"));
+        check(&[load("little", 0, "50Mi", 60), load("much", 0, "1Mi", 40)], Some("much"));
+        check(&[load("critical", 2_000_000_000, "1Mi", 90)], None);
+        check(&[load("keeps", 0, "100Mi", 90)], Some("keeps"));
+        check(&[], None);
+    }
+
+    #[test]
+    fn message_matches_upstream() {
+        let shortage = Shortage { signal: Signal::Memory, threshold: 100 * MIB, free: 50 * MIB };
+        let message = next(&shortage, &[load("a", 0, "10Mi", 500)]).expect("one").message;
+        let expect = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 50Mi. Container c was using 500Mi, \
+                      request is 10Mi, has larger consumption of memory. ";
+        assert_eq!(message, expect);
+    }
+}

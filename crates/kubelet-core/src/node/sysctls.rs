@@ -1,0 +1,147 @@
+//! The allowlist for pod sysctls.
+//!
+//! See <https://kubernetes.io/docs/tasks/administer-cluster/sysctl-cluster/>.
+
+use api::gotext::quote;
+
+use super::admission::REJECTED;
+use crate::model::Pod;
+use crate::pod_history::PodFailure;
+
+/// Upstream's safe sysctls, which are namespaced and cannot affect other pods.
+const SAFE: [&str; 12] = [
+    "kernel.shm_rmid_forced",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.tcp_syncookies",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_rmem",
+    "net.ipv4.tcp_wmem",
+];
+
+/// Prefixes of namespaced sysctls, with their namespace.
+const NAMESPACED: [(&str, &str); 5] =
+    [("kernel.shm", "ipc"), ("kernel.msg", "ipc"), ("kernel.sem", "ipc"), ("fs.mqueue.", "ipc"), ("net.", "net")];
+
+/// Maximum length of a sysctl name.
+const NAME_MAX: usize = 253;
+
+/// Normalizes a name to use dots as separators. A dot inside a component becomes a slash, as in
+/// `net.ipv4.conf.eth0/100.forwarding`.
+#[must_use]
+pub fn dotted(name: &str) -> String {
+    let swap = |letter| match letter {
+        '.' => '/',
+        '/' => '.',
+        other => other,
+    };
+    // The first separator determines the form.
+    match name.find(['.', '/']).is_some_and(|at| name[at..].starts_with('/')) {
+        true => name.chars().map(swap).collect(),
+        false => name.to_owned(),
+    }
+}
+
+/// Checks that all of a pod's sysctls are allowed. `allowed` lists the permitted unsafe sysctls, in the form that
+/// [`check`] accepts.
+///
+/// # Errors
+/// Returns the `status.reason` and `status.message` of the rejected pod.
+pub fn permit(pod: &Pod, allowed: &[String]) -> Result<(), PodFailure> {
+    let reject = |why: String| PodFailure {
+        reason: "SysctlForbidden".to_owned(),
+        message: format!("{REJECTED}forbidden sysctl: {why}"),
+    };
+    pod.spec
+        .security_context
+        .sysctls
+        .iter()
+        .try_for_each(|sysctl| permit_one(pod, &sysctl.name, allowed))
+        .map_err(reject)
+}
+
+fn permit_one(pod: &Pod, name: &str, allowed: &[String]) -> Result<(), String> {
+    let name = dotted(name);
+    let matches = |pattern: &str| pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start));
+    if !SAFE.into_iter().chain(allowed.iter().map(String::as_str)).any(matches) {
+        return Err(format!("{} not allowlisted", quote(&name)));
+    }
+    let host = [("net", pod.spec.host_network), ("ipc", pod.spec.host_ipc)];
+    match namespace(&name).filter(|of| host.contains(&(of, true))) {
+        Some(of) => Err(format!("{} not allowed with host {of} enabled", quote(&name))),
+        None => Ok(()),
+    }
+}
+
+fn namespace(name: &str) -> Option<&'static str> {
+    NAMESPACED.iter().find(|(start, _)| name.starts_with(start)).map(|(_, of)| *of)
+}
+
+/// Validates an allowlist entry: a name, or a prefix followed by `*`.
+///
+/// # Errors
+/// Fails if the entry is malformed or not namespaced.
+pub fn check(pattern: &str) -> Result<(), String> {
+    let start = pattern.strip_suffix('*').unwrap_or(pattern);
+    let letter = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || "-_./".contains(letter);
+    if pattern.len() > NAME_MAX || !start.chars().all(letter) {
+        return Err(format!("{} is not a valid sysctl name: use a name, or a prefix followed by *", quote(pattern)));
+    }
+    match namespace(start) {
+        Some(_) => Ok(()),
+        None => Err(format!("the sysctls {} are not known to be namespaced: set them on the nodes", quote(pattern))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn accepts_dots_and_slashes() {
+        let check = |name: &str, expect: &str| assert_eq!(dotted(name), expect);
+        check("net.ipv4.tcp_syncookies", "net.ipv4.tcp_syncookies");
+        check("net/ipv4/tcp_syncookies", "net.ipv4.tcp_syncookies");
+        check("net/ipv4/conf/eth0.100/forwarding", "net.ipv4.conf.eth0/100.forwarding");
+        check("net.ipv4.conf.eth0/100.forwarding", "net.ipv4.conf.eth0/100.forwarding");
+    }
+
+    #[test]
+    fn permits_only_safe_or_allowed_sysctls() {
+        let check = |name: &str, host: &str, expect: Option<&str>| {
+            let mut spec = json!({"securityContext": {"sysctls": [{"name": name, "value": "1"}]}});
+            spec[host] = true.into();
+            let pod = Pod::read(&json!({"spec": spec})).unwrap();
+            let allowed = ["kernel.msg*".to_owned(), "net.core.somaxconn".to_owned()];
+            let found = permit(&pod, &allowed).err().map(|verdict| (verdict.reason, verdict.message));
+            let message = |why| format!("Pod was rejected: forbidden sysctl: {why}");
+            assert_eq!(found, expect.map(|why| ("SysctlForbidden".to_owned(), message(why))), "{name}");
+        };
+        check("net.ipv4.tcp_syncookies", "hostIPC", None);
+        check("net/ipv4/tcp_syncookies", "hostIPC", None);
+        check("kernel.msgmax", "hostNetwork", None);
+        check("net.core.somaxconn", "hostIPC", None);
+        check("kernel.sem", "hostNetwork", Some("\"kernel.sem\" not allowlisted"));
+        check("net/core/rmem_max", "hostIPC", Some("\"net.core.rmem_max\" not allowlisted"));
+        check("kernel/msgmax", "hostIPC", Some("\"kernel.msgmax\" not allowed with host ipc enabled"));
+        let net = "\"net.ipv4.tcp_syncookies\" not allowed with host net enabled";
+        check("net.ipv4.tcp_syncookies", "hostNetwork", Some(net));
+    }
+
+    #[test]
+    fn host_sysctls_cannot_be_allowed() {
+        for good in ["kernel.sem", "kernel.msg*", "net.*", "fs.mqueue.msg_max"] {
+            assert_eq!(check(good), Ok(()));
+        }
+        for bad in ["vm.*", "*", "kernel.*", "", "net.Core", "net.*.x"] {
+            assert!(check(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The observed state of a pod on the node. The sandbox and container types mirror those of `container-runtime`.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+pub use container_types::{Container, ContainerState, Exit, Sandbox};
+use jiff::Timestamp;
+use serde_json::Value;
+
+use crate::Config;
+use crate::root_dir::Root;
+
+/// Everything that the planner needs to know about one pod's state on the node.
+#[derive(Clone, Debug, Default)]
+pub struct Observed {
+    /// The pod's sandboxes, all attempts.
+    pub sandboxes: Vec<Sandbox>,
+    /// The pod's containers, all attempts.
+    pub containers: Vec<Container>,
+    /// The pod's network, once attached. `None` for host networking.
+    pub network: Option<Network>,
+    /// The state of the pod's volumes.
+    pub volumes: Volumes,
+    /// Whether DRA drivers have devices prepared for the pod.
+    pub has_devices: bool,
+    /// The health (`Healthy`, `Unhealthy`, `Unknown`) of allocated device plugin devices, by container, resource and
+    /// device ID.
+    pub devices: BTreeMap<String, BTreeMap<String, BTreeMap<String, &'static str>>>,
+    /// The images that are present, keyed by the reference exactly as written in the spec.
+    pub images: BTreeMap<String, Image>,
+    /// Service account tokens in the pod's volumes, by [`crate::volume::TokenRequest::key`].
+    pub tokens: BTreeMap<String, Token>,
+}
+
+/// A pod's network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// The mount point of the network namespace.
+    pub namespace: PathBuf,
+    /// The pod's IP addresses, primary family first.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// The state of a pod's volumes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Volumes {
+    /// Not prepared by this process, or already torn down.
+    #[default]
+    Absent,
+    /// Prepared to match a volume set.
+    Ready {
+        /// The [`crate::volume::VolumeSet::fingerprint`] of the last completed step.
+        fingerprint: u64,
+    },
+}
+
+/// An image that is present.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Image {
+    /// The full reference, such as `docker.io/library/busybox:latest`.
+    pub reference: String,
+    /// The manifest digest, as `sha256:...`.
+    pub digest: String,
+    /// The stored size of its layers, in bytes.
+    pub size: u64,
+    /// `User` from the image configuration: `user` or `user:group`, by name or ID. Empty means root.
+    pub user: String,
+    /// Whether the image was pulled with credentials that this pod has not presented. If so, the pod must pull it
+    /// again.
+    pub withheld: bool,
+}
+
+// The kubelet has its own image type because `withheld` depends on the pod, and because a plan needs only the user
+// from the image configuration.
+impl From<container_types::Image> for Image {
+    fn from(image: container_types::Image) -> Self {
+        let container_types::Image { reference, digest, size, config } = image;
+        Self { reference, digest, size, user: config.user, withheld: false }
+    }
+}
+
+/// Rewords a start error to match upstream's runtimes.
+#[must_use]
+pub fn start_error(message: &str) -> String {
+    match message.starts_with("failed to create shim task") {
+        true => format!("failed to create containerd task: {message}"),
+        false => message.to_owned(),
+    }
+}
+
+/// The validity period of a service account token in a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Token {
+    /// When the token was issued.
+    pub issued_at: Timestamp,
+    /// When the token expires.
+    pub expires_at: Timestamp,
+}
+
+/// The lookup state of an object that a pod references.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub enum Reference {
+    /// Not fetched yet. The plan waits for it.
+    #[default]
+    Unknown,
+    /// The object does not exist.
+    Missing,
+    /// The stored object.
+    Found(Arc<Value>),
+}
+
+/// The objects that a pod references, as listed by [`crate::volume::references`].
+#[derive(Clone, Debug, Default)]
+pub struct References {
+    /// ConfigMaps of the pod's namespace, by name.
+    pub config_maps: BTreeMap<String, Reference>,
+    /// Secrets of the pod's namespace, by name.
+    pub secrets: BTreeMap<String, Reference>,
+    /// PersistentVolumeClaims of the pod's namespace, by name.
+    pub claims: BTreeMap<String, Reference>,
+    /// The PersistentVolumes that the claims are bound to, by name.
+    pub volumes: BTreeMap<String, Reference>,
+    /// The Services of the pod's namespace and `default/kubernetes`. `None` until they are fetched.
+    pub services: Option<Vec<Arc<Value>>>,
+}
+
+impl References {
+    /// Looks up a ConfigMap.
+    #[must_use]
+    pub fn config_map(&self, name: &str) -> &Reference {
+        self.config_maps.get(name).unwrap_or(&Reference::Unknown)
+    }
+
+    /// Looks up a PersistentVolumeClaim.
+    #[must_use]
+    pub fn claim(&self, name: &str) -> &Reference {
+        self.claims.get(name).unwrap_or(&Reference::Unknown)
+    }
+
+    /// Looks up a PersistentVolume.
+    #[must_use]
+    pub fn volume(&self, name: &str) -> &Reference {
+        self.volumes.get(name).unwrap_or(&Reference::Unknown)
+    }
+
+    /// Looks up a Secret.
+    #[must_use]
+    pub fn secret(&self, name: &str) -> &Reference {
+        self.secrets.get(name).unwrap_or(&Reference::Unknown)
+    }
+}
+
+/// Node settings that the planner needs. They are the same for all pods, and each pod's directories are derived from
+/// them.
+#[derive(Clone, Debug, Default)]
+pub struct NodeInfo {
+    /// Name of the Node object.
+    pub name: String,
+    /// The node's IP addresses, primary family first. Reported as `hostIPs`.
+    pub addresses: Vec<IpAddr>,
+    /// The parent of all pod directories. A pod's volumes and small files are in `<pods_dir>/<uid>`.
+    pub pods_dir: PathBuf,
+    /// The directory for volumes that outlive their pods: `<volumes_dir>/<handle>`.
+    pub volumes_dir: PathBuf,
+    /// The kubelet root directory that plugins and drivers expect.
+    pub root: Root,
+    /// The log directory. A container logs to `<logs_dir>/<namespace>_<name>_<uid>/<container>/<attempt>.log`.
+    pub logs_dir: PathBuf,
+    /// The absolute path of the parent of all pod cgroups, such as `/mesh/n1/kubepods`.
+    pub cgroup_root: PathBuf,
+    /// Total memory in bytes.
+    pub memory_bytes: i64,
+    /// The node's `allocatable` resources. The downward API uses them as default limits.
+    pub allocatable: BTreeMap<String, Value>,
+    /// The PID limit of each container. `None` means unlimited.
+    pub pids_max: Option<i64>,
+    /// The cluster DNS addresses.
+    pub cluster_dns: Vec<IpAddr>,
+    /// The cluster domain, such as `cluster.local`.
+    pub cluster_domain: String,
+    /// The contents of the host's `/etc/resolv.conf`.
+    pub resolv_conf: String,
+    /// The contents of the host's `/etc/hosts`.
+    pub hosts: String,
+    /// The node's hostname.
+    pub hostname: String,
+    /// The runtime name that prefixes container IDs, such as `containerd`.
+    pub runtime: String,
+    /// The cluster-wide kubelet configuration.
+    pub config: Config,
+}

@@ -1,0 +1,278 @@
+//! Starts one container: ensures its image, builds its configuration and plans the steps.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use container_types::{ContainerId, ContainerSpec, Seccomp};
+
+use super::restart;
+use super::results::{report_image_present, start_backoff_key};
+use super::run::PlanRun;
+use super::view::{AttemptState, IMAGE_LABEL, View};
+use crate::env::file::EnvFiles;
+use crate::env::{self, EnvError, Sources};
+use crate::event::PodEvent;
+use crate::image::{self, Decision};
+use crate::model::{Container, Kind};
+use crate::observed::{Image, Reference, Sandbox};
+use crate::step::{Hook, Outcome, Prepare, SequenceKey, Step, Target};
+use crate::text::{expand, later, seconds};
+use crate::{probe, resources, security, volume};
+
+/// The label that records a container's resources as JSON.
+pub(crate) const RESOURCES_LABEL: &str = "mesh/resources";
+
+/// Maximum size of that label, so that all labels together stay under 4 KiB.
+const RESOURCES_LABEL_MAX: usize = 2_048;
+
+/// Seconds for which a failed pull shows as `ErrImagePull` before it shows as `ImagePullBackOff`.
+const PULL_ERROR_SECONDS: i64 = 2;
+
+/// Starts a container that is not running, or records why it is waiting.
+pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) {
+    let key = SequenceKey::Container(view.name().to_owned());
+    if run.in_flight(&key) || run.must_wait(&format!("container/{}", view.name())) {
+        return;
+    }
+    if matches!(view.state, AttemptState::Created) && view.is_in(sandbox) {
+        if run.must_wait(&start_backoff_key(view.name())) {
+            return;
+        }
+        let mut steps = vec![Step::StartContainer(view.target())];
+        steps.extend(post_start(run, view, view.target()));
+        return run.add_steps(key, steps);
+    }
+    if restart::backoff(run, view) {
+        return;
+    }
+    let attempt = next_attempt(run, view);
+    let Some(image) = image_of(run, view, attempt) else { return };
+    let Some(files) = env_files(run, view, attempt) else { return };
+    match configure(run, view, sandbox, attempt, (image, &files)) {
+        Ok((prepare, spec)) => {
+            let target = Target { name: view.name().to_owned(), attempt, id: None };
+            let mut steps = vec![
+                Step::PrepareContainer { name: view.name().to_owned(), prepare },
+                Step::CreateContainer(Box::new(spec)),
+                Step::StartContainer(target.clone()),
+            ];
+            steps.extend(post_start(run, view, target));
+            run.add_steps(key, steps);
+        }
+        Err(EnvError::Waiting(_)) => {}
+        Err(EnvError::Config(message)) => {
+            if run.set_waiting(view, "CreateContainerConfigError", message.clone()) {
+                report_image_present(run, view.name(), attempt);
+                run.event(PodEvent::of_container(true, "Failed", view.event_ref(), format!("Error: {message}")));
+            }
+            if !files.0.is_empty() {
+                // Changes to env files trigger no sync, so retry with backoff.
+                run.failed(&format!("container/{}", view.name()), &message);
+            }
+        }
+    }
+}
+
+/// Returns the container's env files, or `None` while they are being read. They are read again for each attempt.
+fn env_files(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) -> Option<EnvFiles> {
+    let (input, ips) = (run.input, pod_ips(run));
+    let sources = Sources { pod: input.pod, pod_ips: &ips, references: input.references, node: input.node };
+    let files = env::file::referenced_files(&sources, view.spec);
+    if files.is_empty() {
+        return Some(EnvFiles::default());
+    }
+    let target = Target { name: view.name().to_owned(), attempt, id: None };
+    let read = input.results.iter().find_map(|result| match (&result.step, &result.outcome) {
+        (Step::ReadEnvFiles { target: of, .. }, Outcome::Files(read)) if *of == target => Some(read.clone()),
+        _ => None,
+    });
+    if read.is_none() {
+        run.add_steps(SequenceKey::Container(target.name.clone()), vec![Step::ReadEnvFiles { target, files }]);
+    }
+    read
+}
+
+fn next_attempt(run: &mut PlanRun<'_>, view: &View<'_>) -> u32 {
+    let after = view.attempt().map_or(0, |attempt| attempt.saturating_add(1));
+    run.container_history(view.name()).attempts.max(after)
+}
+
+/// Returns the pod's IP addresses, which are the node's for host networking.
+pub(super) fn pod_ips(run: &PlanRun<'_>) -> Vec<IpAddr> {
+    let own = run.input.observed.network.as_ref().map(|network| network.addresses.clone());
+    if run.input.pod.spec.host_network { run.input.node.addresses.clone() } else { own.unwrap_or_default() }
+}
+
+fn post_start(run: &PlanRun<'_>, view: &View<'_>, target: Target) -> Option<Step> {
+    let handler = view.spec.lifecycle.post_start.as_ref()?;
+    let action = probe::hook(handler, view.spec, pod_ips(run).first().copied());
+    Some(Step::RunHook { target, hook: Hook::PostStart, action, timeout: None })
+}
+
+/// Returns the image if it is usable. Otherwise plans a pull or records why the container is waiting.
+fn image_of<'a>(run: &mut PlanRun<'a>, view: &View<'_>, attempt: u32) -> Option<&'a Image> {
+    let (reference, now) = (&view.spec.image, run.input.now);
+    let present = run.input.observed.images.get(reference);
+    let pulled = run.container_history(view.name()).pulled_for == Some(attempt);
+    let backoff = run.history.images.get(reference).cloned();
+    match image::decide(view.spec, present, pulled, backoff.as_ref(), now) {
+        Decision::Present => return present,
+        Decision::Pull => pull(run, view, attempt),
+        Decision::Wait { reason, message, until } => {
+            let shown =
+                backoff.and_then(|backoff| backoff.last_at).map(|last| later(last, seconds(PULL_ERROR_SECONDS)));
+            let failed =
+                run.container_history(view.name()).waiting.as_ref().is_some_and(|(reason, _)| reason == "ErrImagePull");
+            match shown.filter(|shown| failed && reason == "ImagePullBackOff" && *shown > now) {
+                Some(shown) => run.wake(shown),
+                None => wait(run, view, reason, message),
+            }
+            if let Some(until) = until {
+                run.wake(until);
+            }
+        }
+    }
+    None
+}
+
+fn pull(run: &mut PlanRun<'_>, view: &View<'_>, attempt: u32) {
+    let reference = &view.spec.image;
+    warn_missing_secrets(run);
+    run.event(PodEvent::of_container(
+        false,
+        "Pulling",
+        view.event_ref(),
+        format!("Pulling image {}", api::gotext::quote(reference)),
+    ));
+    let secrets =
+        run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.clone()).filter(|name| !name.is_empty());
+    let step = Step::PullImage {
+        reference: reference.clone(),
+        container: view.name().to_owned(),
+        attempt,
+        secrets: secrets.collect(),
+        any: image::policy(view.spec) == "IfNotPresent" && !run.input.observed.images.contains_key(reference),
+    };
+    run.add_steps(SequenceKey::Container(view.name().to_owned()), vec![step]);
+}
+
+/// Warns about missing pull secrets in upstream's wording. The pull proceeds without them.
+fn warn_missing_secrets(run: &mut PlanRun<'_>) {
+    let named = run.input.pod.spec.image_pull_secrets.iter().map(|one| one.name.as_str());
+    let is_missing = |name: &&str| matches!(run.input.references.secret(name), Reference::Missing);
+    let mut missing: Vec<&str> = named.filter(is_missing).collect();
+    missing.sort_unstable();
+    if !missing.is_empty() {
+        let text = format!(
+            "Unable to retrieve some image pull secrets ({}); attempting to pull the image may not succeed.",
+            missing.join(", ")
+        );
+        run.event(PodEvent::of_pod(true, "FailedToRetrieveImagePullSecret", text));
+    }
+}
+
+fn wait(run: &mut PlanRun<'_>, view: &View<'_>, reason: &'static str, message: String) {
+    if !run.set_waiting(view, reason, message.clone()) {
+        return;
+    }
+    let first = match reason {
+        "ImagePullBackOff" => {
+            let text = format!("Back-off pulling image {}", api::gotext::quote(&view.spec.image));
+            PodEvent::of_container(false, "BackOff", view.event_ref(), text)
+        }
+        "InvalidImageName" => PodEvent::of_container(true, "InspectFailed", view.event_ref(), message),
+        other => PodEvent::of_container(true, other, view.event_ref(), message),
+    };
+    run.event(first);
+    run.event(PodEvent::of_container(true, "Failed", view.event_ref(), format!("Error: {reason}")));
+}
+
+type Configured = (Vec<Prepare>, ContainerSpec);
+
+fn configure(
+    run: &mut PlanRun<'_>,
+    view: &View<'_>,
+    sandbox: &Sandbox,
+    attempt: u32,
+    (image, files): (&Image, &EnvFiles),
+) -> Result<Configured, EnvError> {
+    let (input, ips) = (run.input, pod_ips(run));
+    let (pod, node, container) = (input.pod, input.node, view.spec);
+    let sources = Sources { pod, pod_ips: &ips, references: input.references, node };
+    let (mut env, events) = env::resolve(&sources, files, container)?;
+    let hostname = volume::hostname(pod, node).0;
+    if !hostname.is_empty() && !env.0.iter().any(|(name, _)| name == "HOSTNAME") {
+        // Every Kubernetes runtime sets `HOSTNAME`.
+        env.0.insert(0, ("HOSTNAME".to_owned(), hostname));
+    }
+    let seccomp = if node.config.seccomp_default { Seccomp::RuntimeDefault } else { Seccomp::Unconfined };
+    let security = security::resolve(pod, container, &image.user, seccomp);
+    let security = security.map_err(|error| EnvError::Config(error.to_string()))?;
+    let mounts = volume::mounts(&sources, (container, attempt), &env).map_err(EnvError::Config)?;
+    for event in events {
+        run.event(event);
+    }
+    let pid_target = pid_target(run, container).map_err(EnvError::Config)?;
+    let known = |name: &str| env.0.iter().find(|(one, _)| one == name).map(|(_, value)| value.as_str());
+    let expanded = |args: &[String]| args.iter().map(|arg| expand(arg, known)).collect();
+    let spec = ContainerSpec {
+        sandbox: sandbox.id.clone(),
+        name: container.name.clone(),
+        attempt,
+        image: image.reference.clone(),
+        command: expanded(&container.command),
+        args: expanded(&container.args),
+        working_dir: Some(PathBuf::from(&container.working_dir)).filter(|dir| !dir.as_os_str().is_empty()),
+        mounts: mounts.mounts,
+        devices: mounts.devices,
+        hooks: Vec::new(),
+        resources: resources::container_resources(pod, container, node.memory_bytes, node.pids_max),
+        security,
+        pid_target,
+        tty: container.tty,
+        stdin: container.stdin,
+        stdin_once: container.stdin_once,
+        log_path: Some(log_path(run, &container.name, attempt)),
+        log_limits: Some((node.config.container_logs.bytes_max, node.config.container_logs.files_max)),
+        labels: labels(view),
+        env,
+    };
+    Ok((mounts.prepare, spec))
+}
+
+/// Returns the ID of the container whose PID namespace an ephemeral container joins. The error matches upstream.
+fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<ContainerId>, String> {
+    let target = container.target_container_name.as_str();
+    let of_name = run.input.observed.containers.iter().filter(|one| one.name == target);
+    match of_name.max_by_key(|one| one.attempt) {
+        _ if target.is_empty() => Ok(None),
+        Some(found) => Ok(Some(found.id.clone())),
+        None => Err(format!("unable to find target container {target}")),
+    }
+}
+
+fn labels(view: &View<'_>) -> BTreeMap<String, String> {
+    let kind = match view.kind {
+        Kind::Init => "init",
+        Kind::Main => "main",
+        Kind::Ephemeral => "ephemeral",
+    };
+    let mut labels =
+        BTreeMap::from([(IMAGE_LABEL.to_owned(), view.spec.image.clone()), ("mesh/kind".to_owned(), kind.to_owned())]);
+    labels.extend(resources_label(view.spec));
+    labels
+}
+
+/// Returns the label that records a container's resources.
+pub(crate) fn resources_label(spec: &Container) -> Option<(String, String)> {
+    let resources = serde_json::to_string(&spec.resources).unwrap_or_default();
+    (resources.len() <= RESOURCES_LABEL_MAX).then(|| (RESOURCES_LABEL.to_owned(), resources))
+}
+
+/// Returns the log path of a container attempt.
+pub(super) fn log_path(run: &PlanRun<'_>, container: &str, attempt: u32) -> PathBuf {
+    let meta = &run.input.pod.metadata;
+    let dir = run.input.node.logs_dir.join(format!("{}_{}_{}", meta.namespace, meta.name, meta.uid));
+    dir.join(container).join(format!("{attempt}.log"))
+}

@@ -1,0 +1,94 @@
+//! Implements the `RestartAllContainers` restart rule.
+//!
+//! All containers are stopped immediately, without hooks, and then start in order, including init containers. The pod
+//! keeps its sandbox, IP addresses, volumes and ephemeral containers.
+//!
+//! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#restart-all-containers>.
+
+use std::time::Duration;
+
+use super::run::PlanRun;
+use super::view::{AttemptState, View};
+use super::{exited, restart};
+use crate::model::Kind;
+use crate::observed::Exit;
+use crate::status;
+use crate::step::SequenceKey;
+use crate::text::later;
+
+/// Minimum time between starts of the triggering container, so that one that exits immediately cannot keep the node
+/// busy. As upstream, there is no longer backoff, because some pods use this rule to work through a queue.
+const MIN_RESTART_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Marks the pod as restarting if a container's exit matches the rule.
+pub(super) fn detect(run: &mut PlanRun<'_>) {
+    let history = &run.history;
+    if !history.restarting
+        && history.ending.is_none()
+        && history.verdict.is_none()
+        && !status::is_reported_terminal(run)
+    {
+        run.history.restarting = run.views().iter().any(|view| triggering_exit(view).is_some());
+    }
+}
+
+/// Returns the container's exit if it triggers a restart of all containers.
+fn triggering_exit<'a>(view: &View<'a>) -> Option<&'a Exit> {
+    match view.state {
+        AttemptState::Exited(exit) if view.kind != Kind::Ephemeral && view.restarts_all(exit) => Some(exit),
+        _ => None,
+    }
+}
+
+/// Stops the running containers during a restart. Returns whether containers may start, which is only after all have
+/// exited.
+pub(super) fn advance(run: &mut PlanRun<'_>) -> bool {
+    if !run.history.restarting {
+        return true;
+    }
+    let views: Vec<View<'_>> = run.views().into_iter().filter(|view| view.kind != Kind::Ephemeral).collect();
+    let busy = views.iter().filter(|view| is_busy(run, view)).count();
+    if busy > 0 || must_pause(run, &views) {
+        return false;
+    }
+    for view in &views {
+        let history = run.container_history(view.name());
+        history.since = history.attempts;
+    }
+    (run.history.restarting, run.history.initialized) = (false, None);
+    true
+}
+
+/// Returns whether a container has yet to stop, and plans its next step toward stopping.
+fn is_busy(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
+    let (key, now) = (SequenceKey::Container(view.name().to_owned()), run.input.now);
+    match (view.state, view.newest) {
+        (AttemptState::Running(_), Some(newest)) => {
+            restart::stop(run, view.event_ref(), newest.attempt, Some(0), "killing");
+            if let Some(stop) = &mut run.container_history(view.name()).stop {
+                // An earlier stop may have granted a grace period.
+                stop.deadline = stop.deadline.min(now);
+            }
+        }
+        (AttemptState::Created, Some(newest)) => run.urgent(key, vec![exited::remove(newest, None)], now),
+        (AttemptState::Reading(_), _) => {}
+        // Cancel the steps in flight, which would create the container.
+        _ if run.in_flight(&key) => run.urgent(key, Vec::new(), now),
+        _ => return false,
+    }
+    true
+}
+
+fn must_pause(run: &mut PlanRun<'_>, views: &[View<'_>]) -> bool {
+    let now = run.input.now;
+    let since = views.iter().filter_map(triggering_exit).map(|exit| exit.started_at).max();
+    // A start time in the future means that the clock was set back.
+    let until = since
+        .filter(|since| *since <= now)
+        .map(|since| later(since, MIN_RESTART_INTERVAL))
+        .filter(|until| *until > now);
+    if let Some(until) = until {
+        run.wake(until);
+    }
+    until.is_some()
+}

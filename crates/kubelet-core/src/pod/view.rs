@@ -1,0 +1,214 @@
+//! Joins a container's spec with its observed state.
+
+use jiff::Timestamp;
+
+use super::Input;
+use crate::model::{Container, Kind, Pod, RestartPolicy, RestartRule};
+use crate::observed::{self, ContainerState, Exit};
+use crate::step::Target;
+use crate::{PodHistory, resize};
+
+/// The label that records the image from the spec. If the spec's image changes, the container is replaced.
+pub(super) const IMAGE_LABEL: &str = "mesh/image";
+
+/// The exit code for an unobserved exit, as in containerd.
+pub(crate) const EXIT_UNOBSERVED: i32 = 255;
+
+/// The exit code for a container that has disappeared, as upstream.
+pub(crate) const EXIT_LOST: i32 = 137;
+
+/// The state of a container's latest attempt.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum AttemptState<'a> {
+    /// No attempt was ever created.
+    Absent,
+    /// An attempt existed but has disappeared.
+    Lost,
+    /// Created but not started.
+    Created,
+    /// Running since the given time.
+    Running(Timestamp),
+    /// Exited, but the termination message has not been read. It still counts as running elsewhere.
+    Reading(&'a Exit),
+    /// Exited.
+    Exited(&'a Exit),
+}
+
+/// A container's spec together with its observed state.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct View<'a> {
+    pub(crate) kind: Kind,
+    pub(crate) spec: &'a Container,
+    pub(crate) newest: Option<&'a observed::Container>,
+    /// The latest exited attempt before `newest`.
+    pub(crate) previous: Option<(&'a observed::Container, &'a Exit)>,
+    pub(crate) state: AttemptState<'a>,
+    /// Whether the attempt was stopped because the spec changed.
+    replaced: bool,
+    /// The first attempt after the last restart of all containers.
+    since: u32,
+    /// Whether all containers are about to restart.
+    restarting: bool,
+}
+
+impl<'a> View<'a> {
+    pub(crate) fn of(input: &Input<'a>, history: &PodHistory, kind: Kind, spec: &'a Container) -> Self {
+        let remembered = history.containers.get(&spec.name);
+        let since = remembered.map_or(0, |one| one.since);
+        let all = input.observed.containers.iter().filter(|one| one.name == spec.name);
+        let newest = all.clone().filter(|one| one.attempt >= since).max_by_key(|one| one.attempt);
+        let older = all.filter(|one| newest.is_none_or(|newest| one.attempt < newest.attempt));
+        let ended = older.filter_map(|one| match &one.state {
+            ContainerState::Exited(exit) => Some((one, exit)),
+            _ => None,
+        });
+        let now = match newest.map(|one| (one.attempt, &one.state)) {
+            None if remembered.is_some_and(|one| one.attempts > since) => AttemptState::Lost,
+            None => AttemptState::Absent,
+            Some((_, ContainerState::Created)) => AttemptState::Created,
+            Some((_, ContainerState::Running { started_at, .. })) => AttemptState::Running(*started_at),
+            Some((attempt, ContainerState::Exited(exit))) => {
+                let read = exit.message.is_some() || remembered.is_some_and(|one| one.messages.contains_key(&attempt));
+                if read { AttemptState::Exited(exit) } else { AttemptState::Reading(exit) }
+            }
+        };
+        let stopped = remembered.and_then(|one| one.stop.as_ref()).map(|stop| stop.attempt);
+        let replaced = newest.is_some_and(|one| stopped == Some(one.attempt) && needs_replacement(one, spec));
+        let before = ended.max_by_key(|(one, _)| one.attempt);
+        let restarting = history.restarting && history.ending.is_none();
+        Self { kind, spec, newest, previous: before, state: now, replaced, since, restarting }
+    }
+
+    pub(crate) fn name(&self) -> &'a str {
+        &self.spec.name
+    }
+
+    pub(crate) fn is_sidecar(&self) -> bool {
+        self.kind == Kind::Init && self.spec.is_sidecar()
+    }
+
+    /// Returns the kind and name that identify the container in Events.
+    pub(crate) fn event_ref(&self) -> (Kind, &'a str) {
+        (self.kind, &self.spec.name)
+    }
+
+    /// Returns the latest attempt number.
+    pub(crate) fn attempt(&self) -> Option<u32> {
+        self.newest.map(|one| one.attempt)
+    }
+
+    pub(crate) fn target(&self) -> Target {
+        let id = self.newest.map(|one| one.id.clone());
+        Target { name: self.spec.name.clone(), attempt: self.attempt().unwrap_or_default(), id }
+    }
+
+    pub(crate) fn is_in(&self, sandbox: &observed::Sandbox) -> bool {
+        self.newest.is_some_and(|one| one.sandbox == sandbox.id)
+    }
+
+    /// Returns when the container started, if it is running or its termination message is being read.
+    pub(crate) fn running_since(&self) -> Option<Timestamp> {
+        match self.state {
+            AttemptState::Running(since) => Some(since),
+            AttemptState::Reading(exit) => Some(exit.started_at),
+            _ => None,
+        }
+    }
+
+    /// Returns the exit code, if the container has exited.
+    pub(crate) fn exit_code(&self) -> Option<i32> {
+        match self.state {
+            AttemptState::Exited(exit) => Some(exit.code.unwrap_or(EXIT_UNOBSERVED)),
+            AttemptState::Lost => Some(EXIT_LOST),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the container restarts after exiting with `code`.
+    pub(crate) fn restarts(&self, pod: &Pod, code: i32) -> bool {
+        let spec = self.spec;
+        if self.kind == Kind::Ephemeral {
+            return false;
+        }
+        if self.is_sidecar() || self.replaced || self.restarting || self.rule(code).is_some() {
+            return true;
+        }
+        match spec.restart_policy.unwrap_or(pod.spec.restart_policy) {
+            RestartPolicy::Never => false,
+            RestartPolicy::OnFailure => code != 0,
+            RestartPolicy::Always => self.kind == Kind::Main || code != 0,
+        }
+    }
+
+    /// Returns the first restart rule that matches `code`.
+    fn rule(&self, code: i32) -> Option<&'a RestartRule> {
+        self.spec.restart_policy_rules.iter().find(|rule| matches(&rule.exit_codes, code))
+    }
+
+    /// Returns whether this exit triggers a restart of all containers.
+    pub(crate) fn restarts_all(&self, exit: &Exit) -> bool {
+        self.rule(exit.code.unwrap_or(EXIT_UNOBSERVED)).is_some_and(RestartRule::restarts_all)
+    }
+
+    /// Returns whether an earlier attempt was stopped because another container triggered a restart of all.
+    pub(crate) fn was_restarted_by_other(&self, one: &observed::Container, exit: &Exit) -> bool {
+        one.attempt < self.since && !self.restarts_all(exit)
+    }
+
+    /// Returns whether the startup probe has succeeded and the postStart hook has finished.
+    pub(crate) fn started(&self, input: &Input<'_>, history: &PodHistory) -> bool {
+        let Some(attempt) = self.attempt().filter(|_| self.running_since().is_some()) else { return false };
+        let probed = crate::probe::ProbeKind::Startup.of(self.spec).is_none()
+            || result(history, self.name(), crate::probe::ProbeKind::Startup, attempt) == Some(true);
+        probed && !self.hook_runs(input, history)
+    }
+
+    /// Returns whether the postStart hook is running.
+    pub(crate) fn hook_runs(&self, input: &Input<'_>, history: &PodHistory) -> bool {
+        let key = crate::SequenceKey::Container(self.spec.name.clone());
+        let ended = history.containers.get(self.name()).is_some_and(|one| one.started_hook == self.attempt());
+        self.spec.lifecycle.post_start.is_some() && !ended && input.in_flight.contains(&key)
+    }
+
+    /// Returns whether the container is ready.
+    pub(crate) fn ready(&self, input: &Input<'_>, history: &PodHistory) -> bool {
+        let regular_init = self.kind == Kind::Init && !self.is_sidecar();
+        if regular_init {
+            return self.exit_code() == Some(0);
+        }
+        let probe_kind = crate::probe::ProbeKind::Readiness;
+        let probed = probe_kind.of(self.spec).is_none()
+            || self.attempt().is_some_and(|attempt| result(history, self.name(), probe_kind, attempt) == Some(true));
+        (self.kind == Kind::Main || self.is_sidecar()) && probed && self.started(input, history)
+    }
+}
+
+/// Returns whether a spec change requires a new container.
+pub(crate) fn needs_replacement(one: &observed::Container, spec: &Container) -> bool {
+    has_other_image(one, spec) || resize::restarts(one, spec)
+}
+
+/// Returns whether the spec's image differs from the container's.
+pub(crate) fn has_other_image(one: &observed::Container, spec: &Container) -> bool {
+    one.labels.get(IMAGE_LABEL).is_some_and(|image| *image != spec.image)
+}
+
+/// Returns the current result of a probe for an attempt.
+pub(crate) fn result(
+    history: &PodHistory,
+    name: &str,
+    probe_kind: crate::probe::ProbeKind,
+    attempt: u32,
+) -> Option<bool> {
+    let state = history.containers.get(name)?.probes.get(&probe_kind)?;
+    state.result.filter(|_| state.attempt == attempt)
+}
+
+fn matches(rule: &serde_json::Value, code: i32) -> bool {
+    let listed = api::kinds::read::items(rule, "/values").iter().any(|one| one.as_i64() == Some(code.into()));
+    match api::kinds::read::text(rule, "/operator") {
+        "In" => listed,
+        "NotIn" => !listed,
+        _ => false,
+    }
+}

@@ -1,0 +1,153 @@
+//! Per-pod state that survives kubelet restarts. [`PodHistory`] is checkpointed as a small JSON file next to the pod's
+//! volumes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::model::Resources;
+use crate::probe::{ProbeKind, State};
+use crate::text::later;
+
+/// Delay after a step's first failure. It doubles with each further failure.
+const RETRY_FIRST: Duration = Duration::from_secs(1);
+
+/// Maximum retry delay. It is short so that a pod recovers soon after the cause is fixed.
+pub(crate) const RETRY_MAX: Duration = Duration::from_secs(10);
+
+/// The checkpointed state of one pod. The default value describes a new pod.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodHistory {
+    /// When this node first saw the pod. Reported as `startTime`.
+    pub first_seen: Option<Timestamp>,
+    /// State by container name.
+    pub containers: BTreeMap<String, ContainerHistory>,
+    /// Pull backoff by image reference.
+    pub images: BTreeMap<String, Backoff>,
+    /// Backoff of other failed steps: `volumes`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
+    pub lanes: BTreeMap<String, Backoff>,
+    /// Set once the pod is terminating.
+    pub ending: Option<PodTermination>,
+    /// The lowest attempt number for the next sandbox.
+    pub sandboxes: u32,
+    /// Set if the kubelet has failed the pod permanently.
+    pub verdict: Option<PodFailure>,
+    /// The most recently computed status.
+    pub last_status: Option<Value>,
+    /// The sandbox attempt in which all init containers succeeded.
+    pub initialized: Option<u32>,
+    /// Whether the volumes have been torn down.
+    pub torn_down: bool,
+    /// Whether the pod's deletion has been confirmed to the API server.
+    pub confirmed: bool,
+    /// Resources allocated to each container, by name. See [`crate::resize`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub allocated: BTreeMap<String, Resources>,
+    /// The pod generation for which a resize has started.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub resizing: Option<i64>,
+    /// Whether all containers are being restarted (`RestartAllContainers`).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restarting: bool,
+}
+
+/// The checkpointed state of one container.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ContainerHistory {
+    /// The lowest number for the next attempt.
+    pub attempts: u32,
+    /// The first attempt after the last restart of all containers. Earlier attempts are ignored.
+    #[serde(skip_serializing_if = "is_first")]
+    pub since: u32,
+    /// The restart backoff.
+    pub restarts: Backoff,
+    /// The waiting reason and message, if the container cannot be created now.
+    pub waiting: Option<(String, String)>,
+    /// When an Event last reported the waiting reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub told_at: Option<Timestamp>,
+    /// The latest attempt for which the image was pulled under policy `Always`.
+    pub pulled_for: Option<u32>,
+    /// Termination messages of the latest attempts, by attempt.
+    pub messages: BTreeMap<u32, String>,
+    /// A pending stop of one attempt while the pod keeps running.
+    pub stop: Option<ContainerStop>,
+    /// The attempt whose preStop hook has finished.
+    pub hook_done: Option<u32>,
+    /// The attempt whose postStart hook has finished.
+    pub started_hook: Option<u32>,
+    /// The state of each probe.
+    pub probes: BTreeMap<ProbeKind, State>,
+    /// The attempt for which a `Killing` Event was recorded.
+    pub killing_told: Option<u32>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+const fn is_first(attempt: &u32) -> bool {
+    *attempt == 0
+}
+
+/// A request to stop a container while its pod keeps running.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ContainerStop {
+    /// The attempt to stop.
+    pub attempt: u32,
+    /// When the container is killed.
+    pub deadline: Timestamp,
+    /// The human-readable reason.
+    pub message: String,
+}
+
+/// Exponential backoff state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Backoff {
+    /// Consecutive failures.
+    pub failures: u32,
+    /// When the last failure happened.
+    pub last_at: Option<Timestamp>,
+    /// The earliest time for a retry.
+    pub until: Option<Timestamp>,
+    /// The last error message.
+    pub message: String,
+    /// Whether an Event has reported the backoff.
+    pub told: bool,
+}
+
+impl Backoff {
+    /// Records a failure and doubles the delay, up to `max_delay`.
+    pub(crate) fn record_failure(&mut self, message: &str, now: Timestamp, max_delay: Duration) {
+        let wait = RETRY_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_delay);
+        let failures = self.failures.saturating_add(1);
+        let (last_at, until) = (Some(now), Some(later(now, wait)));
+        *self = Self { failures, last_at, until, message: message.to_owned(), told: true };
+    }
+}
+
+/// The timing of a pod's termination.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodTermination {
+    /// When termination started.
+    pub since: Timestamp,
+    /// When the remaining containers are killed.
+    pub deadline: Timestamp,
+    /// The grace period behind the deadline, in seconds.
+    pub grace_seconds: i64,
+}
+
+/// A permanent pod failure that overrides the container states.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct PodFailure {
+    /// `status.reason`, such as `DeadlineExceeded`.
+    pub reason: String,
+    /// `status.message`.
+    pub message: String,
+}

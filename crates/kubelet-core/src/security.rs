@@ -1,0 +1,198 @@
+//! Merges the pod's and the container's `securityContext`. SELinux is not supported.
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/security-context/>.
+
+use api::gotext::quote;
+use container_types::{Seccomp, Security, User};
+
+use crate::model::{Container, Pod, Profile};
+use crate::node::app_armor;
+use crate::text::pod_name;
+
+/// A `runAsNonRoot` violation. It persists until the spec or the image changes.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SecurityError {
+    /// `runAsUser` is 0.
+    #[error("container's runAsUser breaks non-root policy (pod: {pod}, container: {container})")]
+    RunAsRoot {
+        /// The quoted pod name.
+        pod: String,
+        /// The container's name.
+        container: String,
+    },
+    /// The image runs as root.
+    #[error("container has runAsNonRoot and image will run as root (pod: {pod}, container: {container})")]
+    ImageIsRoot {
+        /// The quoted pod name.
+        pod: String,
+        /// The container's name.
+        container: String,
+    },
+    /// The image's user is not numeric.
+    #[error(
+        "container has runAsNonRoot and image has non-numeric user ({user}), cannot verify user is non-root (pod: {pod}, container: {container})"
+    )]
+    ImageUserIsName {
+        /// The user name.
+        user: String,
+        /// The quoted pod name.
+        pod: String,
+        /// The container's name.
+        container: String,
+    },
+}
+
+/// Returns a container's effective security settings. `image_user` is the image's `User`. `default` is the seccomp
+/// profile to use if the spec sets none.
+///
+/// # Errors
+/// Fails if the container would violate `runAsNonRoot`.
+pub fn resolve(
+    pod: &Pod,
+    container: &Container,
+    image_user: &str,
+    default: Seccomp,
+) -> Result<Security, SecurityError> {
+    let (own, all) = (&container.security_context, &pod.spec.security_context);
+    let user = own.run_as_user.or(all.run_as_user);
+    let group = own.run_as_group.or(all.run_as_group);
+    if own.run_as_non_root.or(all.run_as_non_root) == Some(true) {
+        verify_non_root(pod, container, user, image_user)?;
+    }
+    let id = |id: i64| u32::try_from(id).ok();
+    // If only a group is set, pair it with the image's user if that is numeric.
+    let user = user.and_then(id).or_else(|| group.and(image_uid(image_user)));
+    Ok(Security {
+        user: user.map(|uid| User { uid, gid: group.and_then(id) }),
+        groups: all.supplemental_groups.iter().copied().chain(all.fs_group).filter_map(id).collect(),
+        add_capabilities: own.capabilities.add.iter().map(|name| normalize_capability(name)).collect(),
+        drop_capabilities: own.capabilities.drop.iter().map(|name| normalize_capability(name)).collect(),
+        privileged: own.privileged,
+        unmasked_proc: own.proc_mount.as_deref() == Some("Unmasked"),
+        read_only_root: own.read_only_root_filesystem,
+        no_new_privileges: own.allow_privilege_escalation == Some(false),
+        rlimits: Vec::new(),
+        strict_groups: all.supplemental_groups_policy.as_deref() == Some("Strict"),
+        seccomp: match own.seccomp_profile.as_ref().or(all.seccomp_profile.as_ref()) {
+            _ if own.privileged => Seccomp::Unconfined,
+            Some(profile) => seccomp(profile),
+            None => default,
+        },
+        app_armor: app_armor::profile(pod, container).map(str::to_owned),
+    })
+}
+
+fn seccomp(profile: &Profile) -> Seccomp {
+    match (profile.kind.as_str(), &profile.localhost_profile) {
+        ("RuntimeDefault", _) => Seccomp::RuntimeDefault,
+        ("Localhost", Some(file)) => Seccomp::Localhost(file.into()),
+        _ => Seccomp::Unconfined,
+    }
+}
+
+fn normalize_capability(capability: &str) -> String {
+    let upper = capability.to_uppercase();
+    upper.strip_prefix("CAP_").map(str::to_owned).unwrap_or(upper)
+}
+
+/// Returns the user part of `user:group`.
+fn image_name(image_user: &str) -> &str {
+    image_user.split(':').next().unwrap_or_default()
+}
+
+fn image_uid(image_user: &str) -> Option<u32> {
+    let name = image_name(image_user);
+    if name.is_empty() { Some(0) } else { name.parse().ok() }
+}
+
+fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_user: &str) -> Result<(), SecurityError> {
+    let (pod, container) = (quote(&pod_name(pod)), container.name.clone());
+    match (user, image_uid(image_user)) {
+        (Some(0), _) => Err(SecurityError::RunAsRoot { pod, container }),
+        (None, Some(0)) => Err(SecurityError::ImageIsRoot { pod, container }),
+        (None, None) => Err(SecurityError::ImageUserIsName { user: image_name(image_user).to_owned(), pod, container }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn check(pod: Value, own: Value, image_user: &str, expect: Result<(Option<u32>, Option<u32>), &str>) {
+        let object = json!({
+            "metadata": {"name": "p", "namespace": "n", "uid": "u"},
+            "spec": {"securityContext": pod, "containers": [{"name": "c", "securityContext": own}]},
+        });
+        let pod = Pod::read(&object).unwrap();
+        let found = resolve(&pod, &pod.spec.containers[0], image_user, Seccomp::Unconfined);
+        let found = found.map(|found| (found.user.map(|user| user.uid), found.user.and_then(|user| user.gid)));
+        assert_eq!(found.map_err(|error| error.to_string()), expect.map_err(str::to_owned));
+    }
+
+    #[test]
+    fn container_settings_override_pod() {
+        check(json!({}), json!({}), "", Ok((None, None)));
+        check(json!({"runAsUser": 5, "runAsGroup": 6}), json!({}), "", Ok((Some(5), Some(6))));
+        check(json!({"runAsUser": 5}), json!({"runAsUser": 7, "runAsGroup": 8}), "", Ok((Some(7), Some(8))));
+        check(json!({"runAsGroup": 6}), json!({}), "33:44", Ok((Some(33), Some(6))));
+        check(json!({"runAsGroup": 6}), json!({}), "www", Ok((None, None)));
+    }
+
+    #[test]
+    fn non_root_check_matches_upstream() {
+        let must = json!({"runAsNonRoot": true});
+        check(must.clone(), json!({"runAsUser": 1}), "", Ok((Some(1), None)));
+        check(must.clone(), json!({"runAsNonRoot": false}), "", Ok((None, None)));
+        check(must.clone(), json!({}), "1000:0", Ok((None, None)));
+        let place = "(pod: \"p_n(u)\", container: c)";
+        let root = format!("container's runAsUser breaks non-root policy {place}");
+        check(must.clone(), json!({"runAsUser": 0}), "", Err(&root));
+        let image = format!("container has runAsNonRoot and image will run as root {place}");
+        check(must.clone(), json!({}), "", Err(&image));
+        check(must.clone(), json!({}), "0:5", Err(&image));
+        let name = "container has runAsNonRoot and image has non-numeric user (www), cannot verify user is non-root";
+        check(must, json!({}), "www:www", Err(&format!("{name} {place}")));
+    }
+
+    #[test]
+    fn container_profile_overrides_pod() {
+        let check = |pod: Value, own: Value, expect: Seccomp| {
+            let object = json!({"spec": {"securityContext": pod, "containers": [{"securityContext": own}]}});
+            let pod = Pod::read(&object).unwrap();
+            let found = |default| resolve(&pod, &pod.spec.containers[0], "", default).unwrap().seccomp;
+            assert_eq!(found(Seccomp::Unconfined), expect);
+            let names_none = pod.spec.security_context.seccomp_profile.is_none()
+                && pod.spec.containers[0].security_context.seccomp_profile.is_none();
+            assert_eq!(found(Seccomp::RuntimeDefault), if names_none { Seccomp::RuntimeDefault } else { expect });
+        };
+        let profile = |kind: &str| json!({"seccompProfile": {"type": kind}});
+        let local = json!({"seccompProfile": {"type": "Localhost", "localhostProfile": "profiles/a.json"}});
+        check(json!({}), json!({}), Seccomp::Unconfined);
+        check(profile("RuntimeDefault"), json!({}), Seccomp::RuntimeDefault);
+        check(profile("RuntimeDefault"), profile("Unconfined"), Seccomp::Unconfined);
+        check(profile("RuntimeDefault"), json!({"privileged": true}), Seccomp::Unconfined);
+        check(profile("Unconfined"), local, Seccomp::Localhost("profiles/a.json".into()));
+    }
+
+    #[test]
+    fn copies_capabilities_and_groups() {
+        let object = json!({"spec": {
+            "securityContext": {"supplementalGroups": [1, 2], "fsGroup": 3, "supplementalGroupsPolicy": "Strict"},
+            "containers": [{"securityContext": {
+                "capabilities": {"add": ["NET_ADMIN", "CAP_SYS_TIME"], "drop": ["all"]}, "allowPrivilegeEscalation": false,
+                "readOnlyRootFilesystem": true,
+            }}],
+        }});
+        let pod = Pod::read(&object).unwrap();
+        let found = resolve(&pod, &pod.spec.containers[0], "", Seccomp::Unconfined).unwrap();
+        assert_eq!(found.groups, [1, 2, 3]);
+        assert_eq!(
+            (found.add_capabilities, found.drop_capabilities),
+            (vec!["NET_ADMIN".into(), "SYS_TIME".into()], vec!["ALL".into()])
+        );
+        assert!(found.no_new_privileges && found.read_only_root && !found.privileged && found.strict_groups);
+    }
+}

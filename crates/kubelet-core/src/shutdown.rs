@@ -1,0 +1,236 @@
+//! Graceful node shutdown: pods terminate in priority groups, each within its grace period.
+//!
+//! Static pods are excluded, because nothing would replace them and a failed one would not run again after the reboot.
+//! They stop with the host's other processes.
+//!
+//! See <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use crate::config::read_duration;
+use crate::eviction::{CRITICAL, Eviction, is_static};
+use crate::model::Pod;
+
+/// The `status.reason` of a pod that was terminated by a node shutdown.
+pub const REASON: &str = "Terminated";
+
+const MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
+
+/// The default termination grace period, in seconds.
+const GRACE_SECONDS: i64 = 30;
+
+/// The default `shutdownGracePeriod`, which leaves regular pods their usual 30 s. Upstream's default is 0, which kills
+/// pods with the machine; setting 0 does the same here. The shutdown waits only as long as the pods need.
+const DEFAULT_TOTAL: Duration = Duration::from_secs(40);
+
+/// The default `shutdownGracePeriodCriticalPods`, used if neither field is set.
+const CRITICAL_PODS: Duration = Duration::from_secs(10);
+
+/// Extra seconds per group to report the last pod's status to the API.
+const SPARE: u32 = 1;
+
+/// Shutdown grace periods by pod priority. If empty, pods stop with the machine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GracePeriods(Vec<Period>);
+
+/// The grace period for pods from this priority up to the next period's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Period {
+    priority: i64,
+    seconds: u32,
+}
+
+/// Pods that terminate together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ShutdownGroup {
+    /// The maximum time that the next group waits for this one.
+    pub within: Duration,
+    /// The pods to terminate.
+    pub pods: Vec<Eviction>,
+}
+
+impl Default for GracePeriods {
+    fn default() -> Self {
+        Self::of(DEFAULT_TOTAL, CRITICAL_PODS)
+    }
+}
+
+impl GracePeriods {
+    /// Reads `shutdownGracePeriodByPodPriority`, or else `shutdownGracePeriod`, whose last part is
+    /// `shutdownGracePeriodCriticalPods`.
+    pub(crate) fn read(fields: &Value, errors: &mut Vec<String>) -> Self {
+        const TOTAL: &str = "shutdownGracePeriod";
+        const LAST: &str = "shutdownGracePeriodCriticalPods";
+        const BY_PRIORITY: &str = "shutdownGracePeriodByPodPriority";
+        let (mut all, mut critical) = (DEFAULT_TOTAL, CRITICAL_PODS);
+        if !fields[TOTAL].is_null() {
+            critical = Duration::ZERO;
+        }
+        read_duration(fields, TOTAL, &mut all, errors);
+        read_duration(fields, LAST, &mut critical, errors);
+        let why = match &fields[BY_PRIORITY] {
+            Value::Array(given) if !given.is_empty() => match given.iter().map(Period::read).collect() {
+                Some(_) if !fields[TOTAL].is_null() && !all.is_zero() => {
+                    format!("{BY_PRIORITY}: cannot be combined with {TOTAL}")
+                }
+                Some(periods) => return Self::sorted(periods),
+                None => format!("{BY_PRIORITY}: each entry needs a priority and shutdownGracePeriodSeconds"),
+            },
+            Value::Null | Value::Array(_) if critical > all => format!("{LAST}: must not be longer than {TOTAL}"),
+            Value::Null | Value::Array(_) => return Self::of(all, critical),
+            other => format!("{BY_PRIORITY}: {other} is not a list"),
+        };
+        errors.push(why);
+        Self::default()
+    }
+
+    fn of(all: Duration, critical: Duration) -> Self {
+        let period =
+            |priority, time: Duration| Period { priority, seconds: u32::try_from(time.as_secs()).unwrap_or(u32::MAX) };
+        if all.as_secs() == 0 {
+            Self(Vec::new())
+        } else {
+            Self(vec![period(0, all - critical), period(CRITICAL, critical)])
+        }
+    }
+
+    fn sorted(mut periods: Vec<Period>) -> Self {
+        periods.sort_unstable();
+        Self(periods)
+    }
+
+    /// Returns how long the shutdown must be delayed, or zero if graceful shutdown is disabled.
+    #[must_use]
+    pub fn total(&self) -> Duration {
+        self.0.iter().map(|one| one.whole()).sum()
+    }
+
+    /// Scales all periods down proportionally to fit in `longest`.
+    #[must_use]
+    pub fn within(&self, longest: Duration) -> Self {
+        if longest >= self.total() {
+            return self.clone();
+        }
+        let spare = self.0.iter().map(|_| u64::from(SPARE)).sum();
+        let (all, rest) = (self.total().as_secs().saturating_sub(spare), longest.as_secs().saturating_sub(spare));
+        let part = |one: &Period| {
+            let seconds = u64::from(one.seconds).saturating_mul(rest) / all.max(1);
+            Period { seconds: u32::try_from(seconds).unwrap_or(one.seconds), ..*one }
+        };
+        Self(self.0.iter().map(part).collect())
+    }
+
+    /// Groups pods by period, lowest priority first.
+    #[must_use]
+    pub fn groups(&self, pods: &[Arc<Pod>]) -> Vec<ShutdownGroup> {
+        let mut groups: Vec<ShutdownGroup> =
+            self.0.iter().map(|one| ShutdownGroup { within: one.whole(), pods: Vec::new() }).collect();
+        for pod in pods.iter().filter(|pod| !is_static(pod)) {
+            let priority = pod.spec.priority.unwrap_or_default();
+            // A pod below the lowest priority joins the lowest group.
+            let at = self.0.iter().rposition(|one| one.priority <= priority).unwrap_or_default();
+            let Some((group, period)) = groups.get_mut(at).zip(self.0.get(at)) else { continue };
+            let own = pod.spec.termination_grace_period_seconds.unwrap_or(GRACE_SECONDS);
+            group.pods.push(Eviction {
+                uid: pod.metadata.uid.clone(),
+                reason: REASON,
+                message: MESSAGE.to_owned(),
+                grace_seconds: own.min(period.seconds.into()),
+            });
+        }
+        groups.retain(|group| !group.pods.is_empty());
+        groups
+    }
+}
+
+impl Period {
+    fn read(one: &Value) -> Option<Self> {
+        let seconds = u32::try_from(one["shutdownGracePeriodSeconds"].as_u64()?).ok()?;
+        Some(Self { priority: one["priority"].as_i64()?, seconds })
+    }
+
+    /// Returns how long later groups wait for this one.
+    fn whole(self) -> Duration {
+        Duration::from_secs(self.seconds.saturating_add(SPARE).into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn pod(name: &str, priority: i64, grace: i64) -> Arc<Pod> {
+        let spec = json!({ "priority": priority, "terminationGracePeriodSeconds": grace, "containers": [] });
+        Arc::new(Pod::read(&json!({ "metadata": { "uid": name }, "spec": spec })).expect("a pod"))
+    }
+
+    fn periods(fields: &Value) -> GracePeriods {
+        let mut errors = Vec::new();
+        let periods = GracePeriods::read(fields, &mut errors);
+        assert_eq!(errors, Vec::<String>::new(), "{fields}");
+        periods
+    }
+
+    /// Checks the groups, formatted as `seconds: name grace, ...`.
+    fn check(periods: &GracePeriods, expect: &[&str], total: u64) {
+        let pods =
+            [pod("low", -5, 5), pod("usual", 0, 60), pod("high", 100_000, 60), pod("critical", CRITICAL + 1000, 60)];
+        let describe = |one: &Eviction| format!("{} {}", one.uid, one.grace_seconds);
+        let groups = periods.groups(&pods).into_iter().map(|group| {
+            format!("{}: {}", group.within.as_secs(), group.pods.iter().map(describe).collect::<Vec<_>>().join(", "))
+        });
+        assert_eq!(groups.collect::<Vec<_>>(), expect, "{periods:?}");
+        assert_eq!(periods.total(), Duration::from_secs(total), "{periods:?}");
+    }
+
+    #[test]
+    fn lowest_priority_terminates_first() {
+        check(&periods(&json!({})), &["31: low 5, usual 30, high 30", "11: critical 10"], 42);
+        // The values that kubeadm writes.
+        check(&periods(&json!({ "shutdownGracePeriod": "0s", "shutdownGracePeriodCriticalPods": "0s" })), &[], 0);
+        check(
+            &periods(&json!({ "shutdownGracePeriod": "20s" })),
+            &["21: low 5, usual 20, high 20", "1: critical 0"],
+            22,
+        );
+        let both = periods(&json!({ "shutdownGracePeriod": "30s", "shutdownGracePeriodCriticalPods": "10s" }));
+        check(&both, &["21: low 5, usual 20, high 20", "11: critical 10"], 32);
+        let rows = [(100_000, 10), (10_000, 180), (0, 60), (2_000_000, 0)];
+        let rows: Vec<Value> =
+            rows.iter().map(|(at, time)| json!({ "priority": at, "shutdownGracePeriodSeconds": time })).collect();
+        let expect = ["61: low 5, usual 60", "11: high 10", "1: critical 0"];
+        check(&periods(&json!({ "shutdownGracePeriodByPodPriority": rows })), &expect, 254);
+    }
+
+    #[test]
+    fn periods_shrink_proportionally_to_fit() {
+        let usual = GracePeriods::default();
+        check(&usual.within(Duration::from_secs(5)), &["3: low 2, usual 2, high 2", "1: critical 0"], 4);
+        assert_eq!(usual.within(Duration::from_secs(42)), usual);
+        let none = periods(&json!({ "shutdownGracePeriod": "0s" }));
+        assert_eq!(none.within(Duration::ZERO), none);
+    }
+
+    #[test]
+    fn reports_invalid_settings() {
+        let check = |fields: Value, expect: &str| {
+            let mut errors = Vec::new();
+            assert_eq!(GracePeriods::read(&fields, &mut errors), GracePeriods::default(), "{fields}");
+            assert!(errors.len() == 1 && errors[0].contains(expect), "{errors:?}");
+        };
+        check(
+            json!({ "shutdownGracePeriod": "5s", "shutdownGracePeriodCriticalPods": "6s" }),
+            "must not be longer than",
+        );
+        check(json!({ "shutdownGracePeriodByPodPriority": 5 }), "is not a list");
+        check(json!({ "shutdownGracePeriodByPodPriority": [{ "priority": 5 }] }), "each entry needs");
+        let both = json!({ "shutdownGracePeriod": "5s",
+            "shutdownGracePeriodByPodPriority": [{ "priority": 5, "shutdownGracePeriodSeconds": 5 }] });
+        check(both, "cannot be combined");
+    }
+}

@@ -1,0 +1,140 @@
+//! Resource usage of a node and its pods, and the endpoints that render it.
+//!
+//! A [`NodeStats`] snapshot is rendered by [`resource`] for metrics-server, [`usage()`] for the metrics API,
+//! [`cadvisor`] for dashboards, [`summary()`] for the Summary API, [`kubelet_metrics()`] for the kubelet's own metrics,
+//! and [`samples()`] for the monitoring history.
+
+use std::path::PathBuf;
+
+use jiff::Timestamp;
+
+use crate::env::Sources;
+use crate::node::Disk;
+use crate::volume;
+
+mod cadvisor;
+mod exposition;
+mod kubelet_metrics;
+mod resource;
+mod samples;
+mod summary;
+mod usage;
+
+pub use cadvisor::cadvisor;
+pub use container_types::GroupUsage as Usage;
+pub use kubelet_metrics::kubelet_metrics;
+pub use resource::resource;
+pub use samples::{Sample, samples};
+pub use summary::summary;
+pub use usage::usage;
+
+/// Traffic counters of a network interface in one direction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Bytes transferred.
+    pub bytes: u64,
+    /// Packets transferred.
+    pub packets: u64,
+    /// Packets with errors.
+    pub errors: u64,
+    /// Dropped packets.
+    pub dropped: u64,
+}
+
+/// Counters of a network interface.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Device {
+    /// The interface name inside its network namespace.
+    pub name: String,
+    /// Incoming traffic.
+    pub received: Traffic,
+    /// Outgoing traffic.
+    pub sent: Traffic,
+}
+
+/// Stats of a running container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Container {
+    /// The container's name in the pod spec.
+    pub name: String,
+    /// The container ID.
+    pub id: String,
+    /// The image reference.
+    pub image: String,
+    /// The cgroup path.
+    pub cgroup: String,
+    /// When the container started.
+    pub started_at: Timestamp,
+    /// CPU and memory usage.
+    pub usage: Usage,
+}
+
+/// Stats of a PersistentVolumeClaim that a pod has mounted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The volume's name in the pod spec.
+    pub volume: String,
+    /// The claim's name.
+    pub name: String,
+    /// The filesystem that holds the volume.
+    pub disk: Disk,
+}
+
+/// Stats of a running pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pod {
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The pod's name.
+    pub name: String,
+    /// The pod's UID.
+    pub uid: String,
+    /// The cgroup path.
+    pub cgroup: String,
+    /// When the pod started.
+    pub started_at: Timestamp,
+    /// CPU and memory usage of the whole pod.
+    pub usage: Usage,
+    /// Network interfaces, if the pod has its own network namespace.
+    pub devices: Vec<Device>,
+    /// The running containers.
+    pub containers: Vec<Container>,
+    /// The mounted claims.
+    pub claims: Vec<Claim>,
+}
+
+/// A snapshot of the resource usage of a node and its pods.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeStats {
+    /// When the snapshot was taken.
+    pub at: Timestamp,
+    /// The node's name.
+    pub node: String,
+    /// When the node started.
+    pub started_at: Timestamp,
+    /// CPU and memory usage of the whole node.
+    pub usage: Usage,
+    /// Number of CPUs.
+    pub cpus: i64,
+    /// Memory in bytes, as (total, available).
+    pub memory: (i64, i64),
+    /// Number of processes, as (current, limit).
+    pub processes: Option<(u64, u64)>,
+    /// The node's network interfaces.
+    pub devices: Vec<Device>,
+    /// The node filesystem, and the image filesystem if it is separate.
+    pub disks: (Disk, Option<Disk>),
+    /// The running pods.
+    pub pods: Vec<Pod>,
+}
+
+/// Returns (volume name, claim name, path) for each of the pod's claims that is available on this node.
+#[must_use]
+pub fn claims(sources: &Sources<'_>) -> Vec<(String, String, PathBuf)> {
+    let pod = sources.pod;
+    let named = pod.spec.volumes.iter().filter_map(|one| Some((one, one.claim(&pod.metadata.name)?.0)));
+    named.filter_map(|(one, claim)| Some((one.name.clone(), claim, volume::path(sources, one)?))).collect()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! The `/stats/usage` endpoint: CPU rate and memory working set in the shape of `metrics.k8s.io`. API servers query it
+//! on each node.
+//!
+//! See `NodeMetrics` and `PodMetrics` in
+//! <https://github.com/kubernetes/metrics/blob/master/pkg/apis/metrics/v1beta1/types.go>.
+
+use api::meta;
+use api::quantity::{Format, Quantity};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use super::{Container, NodeStats, Pod, Usage};
+
+/// Shortest window that gives a meaningful rate, in nanoseconds.
+const WINDOW_MIN: i128 = 900_000_000;
+
+/// Time units, in nanoseconds.
+const SECOND: i128 = 1_000_000_000;
+const MINUTE: i128 = 60 * SECOND;
+
+/// Returns the usage of the node and its pods since the snapshot `before`. A pod is omitted if any of its containers
+/// has no rate yet.
+#[must_use]
+pub fn usage(now: &NodeStats, before: &NodeStats) -> Value {
+    let nanos = since(now.at, before.at);
+    let node =
+        rate(&now.usage, before.usage.cpu_nanos, nanos).map(|usage| metrics_object(now.at, nanos, "usage", usage));
+    let pods: Vec<Value> = now.pods.iter().filter_map(|one| pod(one, now.at, before)).collect();
+    json!({ "node": node, "pods": pods })
+}
+
+fn pod(pod: &Pod, at: Timestamp, before: &NodeStats) -> Option<Value> {
+    let old = before.pods.iter().find(|one| one.uid == pod.uid);
+    let mut window = 0;
+    let mut containers = Vec::new();
+    for one in &pod.containers {
+        let old = old.and_then(|old| old.containers.iter().find(|other| other.id == one.id));
+        let (usage, nanos) = container(one, old, at, before.at)?;
+        window = window.max(nanos);
+        containers.push(json!({ "name": one.name, "usage": usage }));
+    }
+    let mut metrics = metrics_object(at, window, "containers", containers.into());
+    metrics["metadata"] = json!({ "name": pod.name, "namespace": pod.namespace });
+    Some(metrics)
+}
+
+/// Returns a container's usage and its window. A container that is missing from the earlier snapshot is measured from
+/// its start.
+fn container(one: &Container, old: Option<&Container>, at: Timestamp, before: Timestamp) -> Option<(Value, i128)> {
+    let (used, then) = old.map_or((0, one.started_at), |old| (old.usage.cpu_nanos, before));
+    let nanos = since(at, then);
+    // An empty working set means that the container has exited.
+    (one.usage.working_set > 0).then_some(())?;
+    Some((rate(&one.usage, used, nanos)?, nanos))
+}
+
+fn since(at: Timestamp, then: Timestamp) -> i128 {
+    at.duration_since(then).as_nanos()
+}
+
+fn rate(usage: &Usage, used: u64, nanos: i128) -> Option<Value> {
+    let grown = usage.cpu_nanos.checked_sub(used).filter(|_| nanos >= WINDOW_MIN)?;
+    let cpu = Quantity::from_nanos(i128::from(grown) * SECOND / nanos, Format::DecimalSi);
+    let memory = Quantity::from_nanos(i128::from(usage.working_set) * SECOND, Format::BinarySi);
+    Some(json!({ "cpu": cpu.to_string(), "memory": memory.to_string() }))
+}
+
+fn metrics_object(at: Timestamp, window: i128, field: &str, what: Value) -> Value {
+    json!({ "timestamp": meta::time(at), "window": duration(window), field: what })
+}
+
+/// Formats a duration like Go, with millisecond precision.
+fn duration(nanos: i128) -> String {
+    let (minutes, rest) = (nanos / MINUTE, nanos % MINUTE);
+    let (seconds, millis) = (rest / SECOND, rest % SECOND / 1_000_000);
+    let fraction = format!(".{millis:03}");
+    let seconds = format!("{seconds}{}s", fraction.trim_end_matches('0').trim_end_matches('.'));
+    if minutes == 0 { seconds } else { format!("{minutes}m{seconds}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_windows_like_go() {
+        let cases = [(10_000_000_000, "10s"), (1_062_900_000, "1.062s"), (75_500_000_000, "1m15.5s"), (0, "0s")];
+        cases.into_iter().for_each(|(nanos, expect)| assert_eq!(duration(nanos), expect));
+    }
+}

@@ -1,0 +1,157 @@
+//! Allocates host UID and GID ranges for pods with user namespaces (`hostUsers: false`).
+//!
+//! See <https://kubernetes.io/docs/tasks/configure-pod-container/user-namespaces/>.
+
+use serde::{Deserialize, Serialize};
+
+/// The default number of IDs per pod. `userNamespaces.idsPerPod` must be a multiple of it.
+pub const IDS: u32 = 1 << 16;
+
+/// The user whose ranges in subuid(5) and subgid(5) are used for pods.
+const KUBELET: &str = "kubelet";
+
+/// A contiguous range of IDs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IdRange {
+    /// The first ID.
+    pub first: u32,
+    /// The number of IDs.
+    pub count: u32,
+}
+
+/// All blocks except the first, which the host uses, and the last, which contains the invalid ID.
+const ALL: IdRange = IdRange { first: IDS, count: u32::MAX - 2 * IDS + 1 };
+
+impl IdRange {
+    fn end(self) -> u64 {
+        u64::from(self.first) + u64::from(self.count)
+    }
+
+    fn overlaps(self, other: Self) -> bool {
+        u64::from(self.first) < other.end() && u64::from(other.first) < self.end()
+    }
+}
+
+/// Returns the IDs available to pods, given the contents of `/etc/subuid` and `/etc/subgid`.
+///
+/// # Errors
+/// Fails if the files give `kubelet` an unusable range.
+pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, String> {
+    let given = |text: &str| -> Vec<String> {
+        let of_kubelet = text.lines().filter_map(|line| line.trim().strip_prefix(KUBELET)?.strip_prefix(':'));
+        of_kubelet.map(str::to_owned).collect()
+    };
+    let (users, groups) = (given(subuid), given(subgid));
+    let parsed = match (users.as_slice(), groups.as_slice()) {
+        ([], []) => return Ok(ALL),
+        ([user], [group]) if user == group => user.split_once(':'),
+        _ => None,
+    };
+    let range =
+        parsed.and_then(|(first, count)| Some(IdRange { first: first.parse().ok()?, count: count.parse().ok()? }));
+    let is_whole =
+        |range: &IdRange| range.first >= IDS && range.first.is_multiple_of(IDS) && range.count.is_multiple_of(IDS);
+    range.filter(|range| is_whole(range) && range.end() <= ALL.end()).ok_or_else(|| {
+        format!(
+            "/etc/subuid and /etc/subgid must give {KUBELET} the same single range, whose start and length \
+             are multiples of {IDS}"
+        )
+    })
+}
+
+/// Returns the lowest free range of `count` IDs.
+#[must_use]
+pub fn allocate(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
+    let mut used = used.to_vec();
+    used.sort_unstable_by_key(|range| range.first);
+    let mut free = IdRange { first: node.first, count };
+    for range in used {
+        if free.overlaps(range) {
+            // That pod may have started with a different `idsPerPod`.
+            free.first = u32::try_from(range.end().next_multiple_of(u64::from(IDS))).ok()?;
+        }
+    }
+    (free.end() <= node.end()).then_some(free)
+}
+
+/// The on-disk record of a pod's IDs, in upstream's format.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct MappingsFile {
+    uid_mappings: Vec<Mapping>,
+    gid_mappings: Vec<Mapping>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Mapping {
+    host_id: u32,
+    container_id: u32,
+    length: u32,
+}
+
+/// Serializes a pod's ID range.
+#[must_use]
+pub fn write(range: IdRange) -> String {
+    let all = vec![Mapping { host_id: range.first, container_id: 0, length: range.count }];
+    let file = MappingsFile { uid_mappings: all.clone(), gid_mappings: all };
+    serde_json::to_string(&file).expect("numbers always serialize")
+}
+
+/// Parses a serialized ID range.
+#[must_use]
+pub fn read(text: &str) -> Option<IdRange> {
+    let file: MappingsFile = serde_json::from_str(text).ok()?;
+    file.uid_mappings.first().map(|one| IdRange { first: one.host_id, count: one.length })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(first: u32, count: u32) -> IdRange {
+        IdRange { first: first * IDS, count: count * IDS }
+    }
+
+    #[test]
+    fn ranges_do_not_overlap() {
+        let check = |count: u32, used: &[IdRange], expect: Option<IdRange>| {
+            assert_eq!(allocate(range(2, 4), count * IDS, used), expect, "{count} {used:?}");
+        };
+        check(1, &[], Some(range(2, 1)));
+        check(1, &[range(3, 1), range(2, 1)], Some(range(4, 1)));
+        check(1, &[range(3, 1)], Some(range(2, 1)));
+        check(2, &[range(3, 1)], Some(range(4, 2)));
+        check(2, &[range(4, 1)], Some(range(2, 2)));
+        check(2, &[range(3, 2)], None);
+        check(1, &[range(2, 4)], None);
+        check(5, &[], None);
+        assert_eq!(allocate(ALL, IDS, &[]), Some(range(1, 1)));
+        assert_eq!(allocate(ALL, ALL.count, &[range(1, 1)]), None);
+    }
+
+    #[test]
+    fn reads_node_range_from_subuid_and_subgid() {
+        let check = |users: &str, groups: &str, expect: Option<IdRange>| {
+            assert_eq!(of_node(users, groups).ok(), expect, "{users:?} {groups:?}");
+        };
+        check("", "", Some(ALL));
+        check("me:100000:65536\nkubelets:1:1\n", "me:100000:65536\n", Some(ALL));
+        let (one, other) = ("me:1:1\nkubelet:131072:7208960\n", "kubelet:131072:65536\n");
+        check(one, one, Some(range(2, 110)));
+        check(one, other, None);
+        check(one, "", None);
+        for wrong in
+            ["kubelet:0:65536", "kubelet:100000:65536", "kubelet:65536:1", "kubelet:x", "kubelet:65536:4294901760"]
+        {
+            check(wrong, wrong, None);
+        }
+    }
+
+    #[test]
+    fn range_round_trips() {
+        let text = r#"{"uidMappings":[{"hostId":65536,"containerId":0,"length":65536}],"gidMappings":[{"hostId":65536,"containerId":0,"length":65536}]}"#;
+        assert_eq!((read(text), write(range(1, 1)).as_str()), (Some(range(1, 1)), text));
+        assert_eq!(read("{}"), None);
+    }
+}

@@ -1,0 +1,180 @@
+//! Describes the directories, files and tokens that a pod's volumes need, and what each container mounts.
+//!
+//! Volumes live in `<pods_dir>/<uid>/volumes/<name>`. The files of a [`Source::Files`] volume are written like
+//! upstream's atomic writer: they go into a new directory `..<time>`, and then the symlink `..data` is switched to it.
+//! Each top-level path is a symlink to `..data/<element>`.
+//!
+//! See <https://kubernetes.io/docs/concepts/storage/volumes/>.
+
+use std::path::PathBuf;
+
+mod content;
+mod csi;
+mod csi_driver;
+mod etc_files;
+mod location;
+mod mount;
+mod plan;
+mod referenced_objects;
+
+pub use csi::{CsiVolume, EXPANSION_FAILED, Expansion, Secrets};
+pub use csi_driver::CsiDriverSpec;
+pub use etc_files::{hostname, hosts, resolv_conf};
+pub use location::{IMAGES, is_plain, path};
+pub(crate) use mount::termination_log;
+pub use mount::{Mounts, mounts};
+pub use plan::{RefreshAt, VolumeError, csi_volumes, plan, refresh_at};
+pub use referenced_objects::{ReferencedNames, references};
+
+/// All volumes of a pod.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct VolumeSet {
+    /// The volumes.
+    pub volumes: Vec<Volume>,
+    /// A hash that changes when any volume changes. Never 0.
+    pub fingerprint: u64,
+}
+
+/// The desired state of one volume.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Volume {
+    /// The volume's name in the pod spec.
+    pub name: String,
+    /// The path on the host.
+    pub path: PathBuf,
+    /// The volume's source.
+    pub source: Source,
+    /// `fsGroup`: the volume is owned by this group, group-writable and setgid. Ignored for [`Source::Host`].
+    pub fs_group: Option<u32>,
+}
+
+/// The source of a volume.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Source {
+    /// An `emptyDir`, with mode 0777.
+    Empty {
+        /// The storage medium.
+        medium: Medium,
+        /// The size in bytes of a memory-backed volume. `None` means the pod's memory limit, or half of the host's
+        /// memory.
+        size_bytes_max: Option<i64>,
+    },
+    /// A `hostPath`.
+    Host {
+        /// What must exist at the path, or is created there.
+        check: HostCheck,
+    },
+    /// A directory on the node whose contents outlive the pod.
+    Persistent {
+        /// Create the directory with mode 0777 if it is missing.
+        create: bool,
+        /// `OnRootMismatch`: apply `fsGroup` only if the top directory does not have it yet.
+        on_root_mismatch: bool,
+    },
+    /// A volume that a CSI driver mounts.
+    Csi(Box<CsiVolume>),
+    /// An NFS export.
+    Nfs {
+        /// The source, as `server:/path`.
+        from: String,
+        /// Mount options.
+        options: Vec<String>,
+    },
+    /// The read-only contents of an image.
+    Image {
+        /// The image reference.
+        reference: String,
+        /// `Always`, `Never` or `IfNotPresent`.
+        policy: String,
+        /// Names of the pull secrets.
+        secrets: Vec<String>,
+    },
+    /// Files that are kept up to date. They are on a tmpfs if any is secret.
+    Files {
+        /// The files.
+        files: Vec<File>,
+        /// Whether to use a tmpfs.
+        memory: bool,
+    },
+}
+
+/// `emptyDir.medium`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Medium {
+    /// The node's disk.
+    Disk,
+    /// Memory (tmpfs).
+    Memory,
+    /// Huge pages of the given size in bytes (hugetlbfs).
+    HugePages(u64),
+}
+
+/// `hostPath.type`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostCheck {
+    /// No check.
+    Unset,
+    /// A directory must exist.
+    Directory,
+    /// A directory must exist or is created with mode 0755.
+    DirectoryOrCreate,
+    /// A file must exist.
+    File,
+    /// A file must exist or is created with mode 0644. Its parent directory is not created.
+    FileOrCreate,
+    /// A Unix socket must exist.
+    Socket,
+    /// A character device must exist.
+    CharDevice,
+    /// A block device must exist.
+    BlockDevice,
+}
+
+/// A file in a volume.
+#[derive(Clone, Debug, PartialEq)]
+pub struct File {
+    /// The relative path, without `..`.
+    pub path: String,
+    /// The file mode.
+    pub mode: u32,
+    /// The owner's UID. `None` means root.
+    pub owner: Option<u32>,
+    /// The contents.
+    pub content: Content,
+}
+
+/// The contents of a file. `Debug` omits the bytes, because they may be secret.
+#[derive(Clone, PartialEq)]
+pub enum Content {
+    /// Literal bytes.
+    Bytes(Vec<u8>),
+    /// A service account token. An existing one is reused until it is due for renewal.
+    Token(TokenRequest),
+}
+
+impl std::fmt::Debug for Content {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Bytes(bytes) => write!(f, "{} bytes", bytes.len()),
+            Self::Token(request) => request.fmt(f),
+        }
+    }
+}
+
+/// A request for a service account token that is bound to the pod and node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenRequest {
+    /// A key that is unique in the pod: `<volume>/<path>`.
+    pub key: String,
+    /// The service account's name.
+    pub service_account: String,
+    /// The audience. `None` means the API server.
+    pub audience: Option<String>,
+    /// The requested lifetime in seconds.
+    pub expiration_seconds: i64,
+    /// Whether an existing token must be replaced.
+    pub renew: bool,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,151 @@
+//! Describes persistent and inline CSI volumes.
+//!
+//! See <https://github.com/container-storage-interface/spec/blob/master/spec.md>.
+
+use std::collections::BTreeMap;
+
+use api::kinds::read::{entries, items, text};
+use api::quantity::Quantity;
+use api::{condition, meta};
+use serde_json::Value;
+
+use crate::model::CsiSource;
+
+/// A volume that a CSI driver mounts. Driver-wide settings are read from the CSIDriver object at mount time.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct CsiVolume {
+    /// The driver's name.
+    pub driver: String,
+    /// The volume handle. Empty for an inline volume.
+    pub handle: String,
+    /// The name of the PersistentVolume, or of the inline volume.
+    pub name: String,
+    /// `readOnly` of the pod's volume.
+    pub read_only: bool,
+    /// The filesystem type, if any.
+    pub fs_type: String,
+    /// The volume attributes passed to the driver.
+    pub attributes: BTreeMap<String, String>,
+    /// The access modes, such as `ReadWriteOnce`.
+    pub access_modes: Vec<String>,
+    /// Mount options.
+    pub options: Vec<String>,
+    /// Whether this is a raw block volume.
+    pub is_device: bool,
+    /// `OnRootMismatch`: apply `fsGroup` only if the top directory does not have it yet.
+    pub on_root_mismatch: bool,
+    /// The Secrets for staging, publishing and expanding.
+    pub secrets: Secrets,
+    /// Set if the volume was expanded but its filesystem was not yet.
+    pub expansion: Option<Expansion>,
+}
+
+/// References to Secrets, as (namespace, name).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Secrets {
+    /// `nodeStageSecretRef`.
+    pub stage: Option<(String, String)>,
+    /// `nodePublishSecretRef`.
+    pub publish: Option<(String, String)>,
+    /// `nodeExpandSecretRef`.
+    pub expand: Option<(String, String)>,
+}
+
+/// A pending node-side volume expansion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Expansion {
+    /// Namespace and name of the claim.
+    pub claim: (String, String),
+    /// The volume's new size in bytes.
+    pub bytes: i64,
+    /// Whether the claim tracks progress in `allocatedResourceStatuses`. Older controllers use only conditions.
+    pub tracks_status: bool,
+    /// Whether expansion failed before and the claim now requests another size. If it fails again, that size is tried.
+    pub is_outdated: bool,
+    /// Whether another node that shares the volume already completed the claim's resize. This node only needs to pick
+    /// up the new size.
+    pub is_reported: bool,
+}
+
+/// The prefix of the error when expansion fails for a running pod.
+pub const EXPANSION_FAILED: &str = "NodeExpandVolume.NodeExpandVolume failed";
+
+impl CsiVolume {
+    /// Returns whether this is an inline volume, which is deleted with its pod.
+    #[must_use]
+    pub fn is_ephemeral(&self) -> bool {
+        self.handle.is_empty()
+    }
+
+    /// Describes an inline volume.
+    pub(super) fn inline(name: &str, source: &CsiSource, namespace: &str) -> Self {
+        let secret = source.node_publish_secret_ref.as_ref().filter(|secret| !secret.name.is_empty());
+        Self {
+            driver: source.driver.clone(),
+            name: name.to_owned(),
+            read_only: source.read_only,
+            fs_type: source.fs_type.clone(),
+            attributes: source.volume_attributes.clone(),
+            secrets: Secrets {
+                publish: secret.map(|secret| (namespace.to_owned(), secret.name.clone())),
+                ..Secrets::default()
+            },
+            ..Self::default()
+        }
+    }
+
+    /// Describes the PersistentVolume of a claim.
+    pub(super) fn of(volume: &Value, claim: &Value, read_only: bool) -> Self {
+        let strings = |pointer: &str| items(volume, pointer).iter().filter_map(|one| one.as_str().map(str::to_owned));
+        let attributes = entries(volume, "/spec/csi/volumeAttributes");
+        let secret = |field: &str| {
+            let secret = volume.pointer(&format!("/spec/csi/{field}")).filter(|one| one.is_object())?;
+            Some((text(secret, "/namespace").to_owned(), text(secret, "/name").to_owned()))
+        };
+        Self {
+            driver: text(volume, "/spec/csi/driver").to_owned(),
+            handle: text(volume, "/spec/csi/volumeHandle").to_owned(),
+            name: meta::name(volume).to_owned(),
+            read_only,
+            fs_type: text(volume, "/spec/csi/fsType").to_owned(),
+            attributes: attributes.filter_map(|(key, value)| Some((key.into(), value.as_str()?.into()))).collect(),
+            access_modes: strings("/spec/accessModes").collect(),
+            options: strings("/spec/mountOptions").collect(),
+            is_device: text(volume, "/spec/volumeMode") == "Block",
+            on_root_mismatch: false,
+            secrets: Secrets {
+                stage: secret("nodeStageSecretRef"),
+                publish: secret("nodePublishSecretRef"),
+                expand: secret("nodeExpandSecretRef"),
+            },
+            expansion: expansion(volume, claim),
+        }
+    }
+}
+
+/// Returns the expansion that is left to the node: the claim reports less than the volume's capacity, and the
+/// controller has finished its part.
+fn expansion(volume: &Value, claim: &Value) -> Option<Expansion> {
+    let size = |object: &Value, pointer: &str| Some(Quantity::from_json(object.pointer(pointer)?).ok()?.value());
+    let (has, reported) = (size(volume, "/spec/capacity/storage")?, size(claim, "/status/capacity/storage")?);
+    let tracks_status = claim.pointer("/status/allocatedResources/storage").is_some();
+    let resize_status = text(claim, "/status/allocatedResourceStatuses/storage");
+    let is_reported = has <= reported;
+    let is_ours = match is_reported {
+        true => {
+            resize_status.is_empty() && items(claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteMany")
+        }
+        false => !tracks_status || ["NodeResizePending", "NodeResizeInProgress"].contains(&resize_status),
+    };
+    if !is_ours {
+        return None;
+    }
+    let has_failed = condition::holds(claim, "NodeResizeError");
+    Some(Expansion {
+        claim: (meta::namespace(claim).to_owned(), meta::name(claim).to_owned()),
+        bytes: has,
+        tracks_status: tracks_status && !is_reported,
+        is_reported,
+        is_outdated: has_failed && size(claim, "/spec/resources/requests/storage") != Some(has),
+    })
+}

@@ -1,0 +1,233 @@
+//! State shared by all parts of the kubelet.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use api::kinds::read::text;
+use api::meta;
+use api_client::Api;
+use container_runtime::{ContainerRuntime, Features, RuntimeError};
+use kubelet_core::eviction::Eviction;
+use kubelet_core::model::Pod;
+use kubelet_core::node::HostInfo;
+use kubelet_core::observed::{Network as PodAddresses, NodeInfo, Observed};
+use parking_lot::{Mutex, RwLock};
+use serde_json::Value;
+use supervisor::Handle;
+use tokio::sync::{Notify, OnceCell, watch};
+
+use super::credential_providers::CredentialProviders;
+use super::csi::Csi;
+use super::devices::DeviceManager;
+use super::dra::DraManager;
+use super::events::Recorder;
+use super::network::Network;
+use super::node_status::Registration;
+use super::pod_manager::PodManager;
+use super::pod_store::PodStore;
+use super::pull_records::{FetchImage, PullRecords};
+use super::references::ReferenceCache;
+use super::runtime_cache::RuntimeCache;
+use super::user_namespaces::UserRanges;
+use super::{Uid, host_info};
+
+/// What the kubelet needs from the replicated membership and cluster settings.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Membership {
+    /// The data published in the Node object.
+    pub registration: Registration,
+    /// The number of nodes in the cluster.
+    pub nodes: usize,
+    /// The cluster DNS domain.
+    pub domain: String,
+    /// The cluster DNS addresses.
+    pub dns: Vec<IpAddr>,
+    /// The pod and Service CIDRs.
+    pub ranges: Vec<ipnet::IpNet>,
+    /// The unparsed cluster-wide kubelet configuration.
+    pub kubelet_config: Option<String>,
+    /// ServiceAccount tokens issued before this Unix time must be renewed, because the signing key was rotated.
+    pub tokens_since: Option<i64>,
+}
+
+/// The kubelet's directories on this machine.
+#[derive(Clone, Debug)]
+pub struct KubeletPaths {
+    /// Pod directories: `<dataDir>/pods`.
+    pub pods: PathBuf,
+    /// Container logs: `<dataDir>/logs/pods`.
+    pub logs: PathBuf,
+    /// Where log collectors look: `/var/log`.
+    pub collected: PathBuf,
+    /// Volumes that outlive their pods: `<dataDir>/volumes`.
+    pub volumes: PathBuf,
+    /// Profiles for `seccompProfile.localhostProfile`: `<dataDir>/seccomp`.
+    pub seccomp: PathBuf,
+}
+
+impl KubeletPaths {
+    /// Derives the paths from the data directory and the log collection directory.
+    #[must_use]
+    pub fn within(data: &Path, collected: &Path) -> Self {
+        let at = |name: &str| data.join(name);
+        Self {
+            pods: at("pods"),
+            logs: at("logs/pods"),
+            collected: collected.to_owned(),
+            volumes: at("volumes"),
+            seccomp: at("seccomp"),
+        }
+    }
+}
+
+/// State shared by all parts of the kubelet.
+pub struct KubeletContext {
+    /// Name of this node.
+    pub name: String,
+    /// This node's membership and the cluster-wide settings.
+    pub membership: watch::Receiver<Option<Arc<Membership>>>,
+    /// The kubelet's directories.
+    pub paths: KubeletPaths,
+    /// An API client with this node's identity.
+    pub api: Api,
+    /// The container runtime.
+    pub runtime: Arc<dyn ContainerRuntime>,
+    /// The pod network. `None` until it is opened.
+    pub network: watch::Sender<Option<Arc<dyn Network>>>,
+    /// The error, if the pod network could not be opened.
+    pub network_error: RwLock<Option<String>>,
+    /// The cached state of the runtime.
+    pub cache: RuntimeCache,
+    /// Records of which credentials pulled each image.
+    pub pulled: Arc<PullRecords>,
+    /// Fetches images from other nodes. `None` if there are no peers.
+    pub peer_images: Option<Arc<dyn FetchImage>>,
+    /// The pods bound to this node.
+    pub pods: PodManager,
+    /// The pods checkpointed by the previous run.
+    pub last_known: Arc<PodStore>,
+    /// The objects that pods reference.
+    pub references: ReferenceCache,
+    /// The Event recorder.
+    pub recorder: Recorder,
+    /// The Node object, once it is known.
+    pub node: watch::Sender<Option<Arc<Value>>>,
+    /// Node settings for the planner.
+    pub node_info: RwLock<Arc<NodeInfo>>,
+    /// Image credential provider plugins.
+    pub providers: CredentialProviders,
+    /// The device plugin manager.
+    pub devices: Arc<DeviceManager>,
+    /// DRA drivers and prepared claims.
+    pub claims: DraManager,
+    /// CSI drivers and mounted volumes.
+    pub csi: Csi,
+    /// The port of the kubelet API, if it is served.
+    pub port: Option<u16>,
+    /// The ID ranges allocated to pods with user namespaces.
+    pub users: UserRanges,
+    /// The runtime's features, queried once.
+    pub features: OnceCell<Features>,
+    /// The runtime's image directory, queried once.
+    pub images_dir: OnceCell<Option<PathBuf>>,
+    /// Pods that must be evicted.
+    pub evictions: Mutex<BTreeMap<Uid, Eviction>>,
+    /// Whether the node is shutting down.
+    pub shutting_down: watch::Sender<bool>,
+    /// Notified after every pod sync, which follows every change to a pod.
+    pub planned: Notify,
+    /// Queues pod syncs.
+    pub handle: OnceLock<Handle<Uid>>,
+    /// Set when the node is leaving the cluster. All of its pods then count as deleted.
+    pub leaving: AtomicBool,
+}
+
+impl std::fmt::Debug for KubeletContext {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("KubeletContext").field("name", &self.name).field("paths", &self.paths).finish_non_exhaustive()
+    }
+}
+
+impl KubeletContext {
+    /// Marks tokens signed by a rotated key as expired, so that they are renewed.
+    pub fn expire_rotated_tokens(&self, observed: &mut Observed) {
+        let since = self.membership.borrow().as_ref().and_then(|known| known.tokens_since);
+        let Some(since) = since.filter(|since| clock::unix_seconds() >= *since) else { return };
+        for token in observed.tokens.values_mut().filter(|token| token.issued_at.as_second() < since) {
+            token.expires_at = token.issued_at;
+        }
+    }
+
+    /// Returns whether pods can be synced: the runtime's state and the pod list are known, and the network is open.
+    pub fn is_ready(&self) -> bool {
+        self.cache.is_known() && self.network.borrow().is_some() && (self.pods.synced() || self.last_known.is_loaded())
+    }
+
+    /// Returns whether the pod list is authoritative, so that a missing pod is really deleted.
+    pub fn knows_pods(&self) -> bool {
+        self.pods.synced() || self.leaving.load(Ordering::Relaxed)
+    }
+
+    /// Returns a pod by UID from the API, or from the checkpoint until the pod list has synced.
+    pub fn pod(&self, uid: &str) -> Option<Arc<Value>> {
+        if self.leaving.load(Ordering::Relaxed) {
+            return None;
+        }
+        let found = self.pods.find(|pod| meta::uid(pod) == uid);
+        found.or_else(|| if self.pods.synced() { None } else { self.last_known.get(uid) })
+    }
+
+    /// Returns the pods that are not in a terminal phase.
+    pub fn running(&self) -> Vec<Arc<Pod>> {
+        let is_terminal = |pod: &Value| ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
+        let all = self.pods.list();
+        all.iter().filter(|pod| !is_terminal(pod)).filter_map(|pod| self.pods.read(pod).ok()).collect()
+    }
+
+    /// Returns the host's current resources and health, with the eviction thresholds.
+    pub async fn host_info(&self) -> HostInfo {
+        let images = self.images_dir.get_or_try_init(|| self.runtime.images_dir()).await.ok().cloned().flatten();
+        let network_error = self.network_error.read().clone();
+        let own = &self.paths.pods;
+        HostInfo {
+            image_disk: images.and_then(|dir| host_info::other_disk(&dir, own)),
+            eviction_thresholds: self.node_info().config.eviction_thresholds.clone(),
+            shutting_down: *self.shutting_down.borrow(),
+            ..host_info::collect(own, self.cache.outage(), network_error)
+        }
+    }
+
+    /// Returns the runtime's features.
+    ///
+    /// # Errors
+    /// Fails if the runtime does not respond.
+    pub async fn features(&self) -> Result<&Features, RuntimeError> {
+        self.features.get_or_try_init(|| self.runtime.features()).await
+    }
+
+    /// Returns the node settings for the planner.
+    pub fn node_info(&self) -> Arc<NodeInfo> {
+        self.node_info.read().clone()
+    }
+
+    /// Returns a pod's network, if it is attached.
+    pub fn attachment(&self, uid: &str) -> Option<PodAddresses> {
+        let network = self.network.borrow().clone()?;
+        network.attachment(uid).map(|found| PodAddresses { namespace: found.netns, addresses: found.addresses })
+    }
+
+    /// Returns a pod's directory.
+    pub fn pod_dir(&self, uid: &str) -> PathBuf {
+        self.paths.pods.join(uid)
+    }
+
+    /// Queues a sync of a pod.
+    pub fn wake(&self, uid: &str) {
+        if let Some(handle) = self.handle.get() {
+            handle.refresh(uid.to_owned());
+        }
+    }
+}

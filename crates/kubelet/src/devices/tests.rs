@@ -1,0 +1,96 @@
+//! Tests of device allocation, and a fake plugin with two devices ([`offer`]).
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::path::Path;
+
+use futures::stream::{self, StreamExt};
+use hyper::body::Incoming;
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use tokio::net::{UnixListener, UnixStream};
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Endpoint;
+use tonic::{Request, Response, Status, client, server};
+use tonic_prost::ProstCodec;
+
+use super::wire::{
+    AllocateRequest, AllocateResponse, ContainerResponse, Device, Empty, HEALTHY, ListAndWatchResponse,
+    RegisterRequest, VERSION,
+};
+use super::*;
+
+/// Starts a plugin with two devices and registers it with the kubelet. It serves until dropped.
+pub(crate) async fn offer(dir: &Path, resource: &str) -> tokio::task::JoinSet<()> {
+    let listener = UnixListener::bind(dir.join("twin.sock")).unwrap();
+    let mut serving = tokio::task::JoinSet::new();
+    serving.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(
+                http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service_fn(handle)),
+            );
+        }
+    });
+    let socket = dir.join("kubelet.sock");
+    let channel = Endpoint::from_static("http://node").connect_with_connector_lazy(tower::service_fn(move |_| {
+        let socket = socket.clone();
+        async move { UnixStream::connect(socket).await.map(TokioIo::new) }
+    }));
+    let mut client = client::Grpc::new(channel);
+    client.ready().await.unwrap();
+    let message = RegisterRequest {
+        version: VERSION.into(),
+        endpoint: "twin.sock".into(),
+        resource: resource.into(),
+        options: None,
+    };
+    let codec: ProstCodec<RegisterRequest, Empty> = ProstCodec::default();
+    client
+        .unary(Request::new(message), PathAndQuery::from_static("/v1beta1.Registration/Register"), codec)
+        .await
+        .unwrap();
+    serving
+}
+
+async fn handle(request: hyper::Request<Incoming>) -> Result<hyper::Response<tonic::body::Body>, Infallible> {
+    if request.uri().path().ends_with("/ListAndWatch") {
+        let listed = tower::service_fn(|_: Request<Empty>| async {
+            let devices = ["one", "two"].map(|id| Device { id: id.into(), health: HEALTHY.into() });
+            let first = stream::iter([Ok::<_, Status>(ListAndWatchResponse { devices: devices.into() })]);
+            Ok(Response::new(first.chain(stream::pending())))
+        });
+        let codec: ProstCodec<ListAndWatchResponse, Empty> = ProstCodec::default();
+        return Ok(server::Grpc::new(codec).server_streaming(listed, request).await);
+    }
+    let allocated = tower::service_fn(|message: Request<AllocateRequest>| async {
+        let container_response = |ids: Vec<String>| ContainerResponse {
+            env: HashMap::from([("DEVICES".into(), ids.join(","))]),
+            ..ContainerResponse::default()
+        };
+        Ok(Response::new(AllocateResponse {
+            containers: message.into_inner().containers.into_iter().map(|one| container_response(one.ids)).collect(),
+        }))
+    });
+    let codec: ProstCodec<AllocateResponse, AllocateRequest> = ProstCodec::default();
+    Ok(server::Grpc::new(codec).unary(allocated, request).await)
+}
+
+fn held(ids: &[&str]) -> Allocation {
+    BTreeMap::from([("r".to_owned(), ids.iter().map(|id| (*id).to_owned()).collect())])
+}
+
+#[test]
+fn container_gets_only_free_devices() {
+    let own = BTreeMap::from([
+        ("setup".to_owned(), (held(&["1"]), true)),
+        ("main".to_owned(), (held(&["2"]), false)),
+        ("side".to_owned(), (held(&["3"]), false)),
+    ]);
+    let known = NodeAllocations { others: vec![held(&["4"]), held(&["5", "6"])], own };
+    let taken = |container: &str| known.taken(container, "r").into_iter().collect::<Vec<_>>().concat();
+    assert_eq!(taken("main"), "3456");
+    assert_eq!(taken("new"), "23456");
+    assert_eq!(known.own("main", "r").map(BTreeSet::len), Some(1));
+    assert!(known.taken("main", "other").is_empty());
+}

@@ -1,0 +1,55 @@
+//! A gRPC client for plugins on Unix sockets.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use prost::Message;
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+use tonic::client::Grpc;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+use tonic_prost::ProstCodec;
+
+/// The timeout of a call, as upstream.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A lazily connected client for one socket. Clones share the connection.
+#[derive(Clone, Debug)]
+pub struct PluginClient(Channel);
+
+impl PluginClient {
+    /// Creates a client for the socket at `path`.
+    pub fn at(path: PathBuf) -> Self {
+        // The URI is ignored. Every connection goes to the socket.
+        Self(Endpoint::from_static("http://plugin").connect_with_connector_lazy(tower::service_fn(move |_| {
+            let path = path.clone();
+            async move { UnixStream::connect(path).await.map(TokioIo::new) }
+        })))
+    }
+
+    /// Calls a unary method by its path, such as `/csi.v1.Node/NodeGetInfo`.
+    ///
+    /// # Errors
+    /// Returns the plugin's error, or fails if it is unreachable or times out.
+    pub async fn call<Q, A>(&self, method: &'static str, request: Q) -> Result<A, Status>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let exchange = async {
+            let mut client = Grpc::new(self.0.clone());
+            client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+            let codec: ProstCodec<Q, A> = ProstCodec::default();
+            Ok(client.unary(Request::new(request), PathAndQuery::from_static(method), codec).await?.into_inner())
+        };
+        timeout(TIMEOUT, exchange).await.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))?
+    }
+}
+
+/// Formats a gRPC error like Go.
+pub fn format_status(status: &Status) -> String {
+    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}

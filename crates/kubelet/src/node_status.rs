@@ -1,0 +1,329 @@
+//! Registers this node and maintains its Node object and Lease. The status is written when it changes, and every five
+//! minutes. Labels, taints and annotations that users set are preserved.
+//!
+//! [`NodeStatusManager`] is a singleton [`Work`]. Heartbeats cause no status writes, because gossip detects node
+//! failures. The Lease is renewed only for external tools.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::lease::LEASE;
+use api::kinds::node::{MEMBER_ID, NODE};
+use api::kinds::read::{items, text};
+use api::{condition, meta};
+use api_client::Informer;
+use api_common::ApiError;
+use api_common::client::PatchType;
+use container_runtime::Features;
+use futures::future::BoxFuture;
+use jiff::Timestamp;
+use kubelet_core::node;
+use parking_lot::Mutex;
+use registration::{addresses, lease, node_patch, object, pod_cidrs, ranges, renewal};
+use serde_json::{Value, json};
+use supervisor::{Error, Next, Rules, Work};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::context::KubeletContext;
+use super::host_info;
+
+mod registration;
+
+pub use registration::{CloudSettings, Registration};
+
+/// How often the status is computed. Upstream's `nodeStatusUpdateFrequency`.
+const PERIOD: Duration = Duration::from_secs(10);
+
+/// How often an unchanged status is written, with up to 20% jitter. Upstream's `nodeStatusReportFrequency`.
+const HEARTBEAT: Duration = Duration::from_secs(300);
+
+/// The `declaredFeatures` that upstream's scheduler requires for pods that use them.
+const DECLARED: &[&str] = &["RestartAllContainersOnContainerExits"];
+
+/// Maximum number of reported images. Upstream's `nodeStatusMaxImages`.
+const IMAGES_MAX: usize = 50;
+
+/// Returns the supervision rules for [`NodeStatusManager`].
+pub fn rules() -> Rules<()> {
+    Rules { name: "node", deadline: Duration::from_secs(60), resync: Some((PERIOD, vec![()])) }
+}
+
+/// Keeps this node's Node object and Lease up to date.
+pub struct NodeStatusManager {
+    kubelet: Arc<KubeletContext>,
+    registration: watch::Receiver<Option<Registration>>,
+    /// Watches this node's Node object.
+    informer: Informer,
+    written: Mutex<Option<LastWrite>>,
+    leased: Mutex<Option<Instant>>,
+}
+
+/// The last written status, without heartbeat times.
+#[derive(Debug)]
+struct LastWrite {
+    at: Instant,
+    computed: Value,
+    /// The status as the API server stored it, which may omit empty fields.
+    stored: Value,
+}
+
+impl LastWrite {
+    /// Returns whether writing `computed` would change nothing, because it produced `stored` before.
+    fn has(&self, computed: &Value, stored: &Value) -> bool {
+        self.computed == *computed && self.stored == *stored
+    }
+}
+
+impl NodeStatusManager {
+    /// Creates the manager for this node.
+    pub fn new(
+        kubelet: Arc<KubeletContext>,
+        registration: watch::Receiver<Option<Registration>>,
+        informer: Informer,
+    ) -> Self {
+        Self { kubelet, registration, informer, written: Mutex::default(), leased: Mutex::default() }
+    }
+
+    async fn refresh(&self) -> Result<Next, Error> {
+        let Some(registration) = self.registration.borrow().clone() else { return Ok(Next::Done) };
+        if !self.informer.synced() {
+            return Ok(Next::Done);
+        }
+        let node = match self.informer.get("", &self.kubelet.name) {
+            Some(node) => self.reconcile_metadata(&registration, &node).await?,
+            None => self.create(&registration).await?,
+        };
+        self.kubelet.node.send_replace(Some(node.clone()));
+        let wake_at = self.write_status(&registration, &node).await?;
+        self.lease(&node).await?;
+        Ok(wake_at.map_or(Next::Done, |at| Next::After(super::until(at).max(super::MIN_SYNC_DELAY))))
+    }
+
+    async fn create(&self, registration: &Registration) -> Result<Arc<Value>, Error> {
+        let api = &self.kubelet.api;
+        let made = match api.create(&NODE, "", &object(&self.kubelet.name, registration)).await {
+            // A label that kubelets may not set must not prevent registration.
+            Err(error) if error.code() == 403 && !registration.labels.is_empty() => {
+                warn!(%error, "registering the node without its labels; an administrator must set them");
+                let bare = Registration { labels: BTreeMap::new(), ..registration.clone() };
+                api.create(&NODE, "", &object(&self.kubelet.name, &bare)).await
+            }
+            // The Node exists, but the informer has not seen it yet.
+            Err(error) if error.code() == 409 => api.get(&NODE, "", &self.kubelet.name).await,
+            result => result,
+        };
+        let made = made.map_err(|error| failed("cannot create the Node object", &error))?;
+        info!(node = self.kubelet.name, "registered the node");
+        self.kubelet.recorder.node(&self.kubelet.name, "Normal", "Starting", "Starting kubelet.");
+        Ok(Arc::new(made))
+    }
+
+    /// Reconciles the labels, annotations and spec fields that the kubelet owns, and leaves all others alone.
+    async fn reconcile_metadata(&self, registration: &Registration, node: &Arc<Value>) -> Result<Arc<Value>, Error> {
+        let of = meta::annotation(node, MEMBER_ID);
+        if of.is_some_and(|id| id != registration.id) && pod_cidrs(node) != ranges(registration) {
+            // A Node's pod CIDRs are immutable, so the old Node must be deleted first.
+            let why = "a Node object with this name belongs to a former member; waiting for it to be deleted";
+            return Err(why.into());
+        }
+        let patch = node_patch(&self.kubelet.name, registration, node);
+        if patch.is_null() {
+            return Ok(node.clone());
+        }
+        let patched = self.kubelet.api.patch(&NODE, "", &self.kubelet.name, "", &patch, PatchType::MergePatch).await;
+        Ok(Arc::new(patched.map_err(|error| failed("cannot update the Node's labels", &error))?))
+    }
+
+    async fn write_status(&self, registration: &Registration, node: &Value) -> Result<Option<Timestamp>, Error> {
+        let (status, wake_at) = self.status(registration, node).await;
+        let old = node.get("status").cloned().unwrap_or_default();
+        let (computed, stored) = (without_heartbeats(&status), without_heartbeats(&old));
+        let rest = HEARTBEAT.mul_f64(0.8 + rand::random::<f64>() / 5.0);
+        let is_current =
+            |last: &LastWrite| last.at.elapsed() <= rest && (computed == stored || last.has(&computed, &stored));
+        if self.written.lock().as_ref().is_some_and(is_current) {
+            return Ok(wake_at);
+        }
+        let patch = json!([
+            { "op": "test", "path": "/metadata/uid", "value": meta::uid(node) },
+            { "op": "test", "path": "/metadata/resourceVersion", "value": meta::resource_version(node) },
+            { "op": "add", "path": "/status", "value": status },
+        ]);
+        let name = &self.kubelet.name;
+        let patched = self.kubelet.api.patch(&NODE, "", name, "status", &patch, PatchType::JsonPatch).await;
+        let patched = patched.map_err(|error| failed("cannot write the Node's status", &error))?;
+        let stored = without_heartbeats(patched.get("status").unwrap_or(&Value::Null));
+        *self.written.lock() = Some(LastWrite { at: Instant::now(), computed, stored });
+        self.record_condition_events(&old, &patched);
+        self.kubelet.node.send_replace(Some(Arc::new(patched)));
+        Ok(wake_at)
+    }
+
+    async fn status(&self, registration: &Registration, node: &Value) -> (Value, Option<Timestamp>) {
+        let kubelet = &self.kubelet;
+        let info = kubelet.host_info().await;
+        let mut plan = node::plan(&info, node.get("status").unwrap_or(&Value::Null), clock::now());
+        for (resource, (all, healthy)) in kubelet.devices.counts() {
+            all.into_iter().for_each(|all| _ = plan.capacity.insert(resource.clone(), all.to_string().into()));
+            plan.allocatable.insert(resource, healthy.to_string().into());
+        }
+        let runtime = match kubelet.runtime.version().await {
+            Ok(version) => format!("{}://{}", version.name, version.version),
+            Err(_) => text(node, "/status/nodeInfo/containerRuntimeVersion").to_owned(),
+        };
+        // Preserve the status fields that other components own.
+        let mut status = node.get("status").and_then(Value::as_object).cloned().unwrap_or_default();
+        let mut set = |name: &str, value: Value| _ = status.insert(name.to_owned(), value);
+        set("capacity", json!(plan.capacity));
+        set("allocatable", json!(plan.allocatable));
+        set("conditions", json!(plan.conditions));
+        set("addresses", addresses(&kubelet.name, registration, node));
+        set("nodeInfo", host_info::node_info(&runtime));
+        set("declaredFeatures", json!(DECLARED));
+        set("daemonEndpoints", json!({ "kubeletEndpoint": { "Port": kubelet.port.unwrap_or_default() } }));
+        match kubelet.csi.in_use() {
+            none if none.is_empty() => _ = status.remove("volumesInUse"),
+            names => _ = status.insert("volumesInUse".to_owned(), json!(names)),
+        }
+        let mut set = |name: &str, value: Value| _ = status.insert(name.to_owned(), value);
+        if let Ok(features) = kubelet.features().await {
+            set("features", json!({ "supplementalGroupsPolicy": true }));
+            if let Ok(handlers) = kubelet.runtime.handlers().await {
+                set("runtimeHandlers", runtime_handlers(&handlers, features));
+            }
+        }
+        if let Some(images) = self.images().await {
+            set("images", images);
+        }
+        self.publish_allocatable(&plan.allocatable, info.memory_bytes);
+        (Value::Object(status), plan.wake_at)
+    }
+
+    /// Publishes the allocatable resources to the pod planner.
+    fn publish_allocatable(&self, allocatable: &node::ResourceList, memory_bytes: i64) {
+        let mut info = self.kubelet.node_info.write();
+        if info.allocatable != *allocatable || info.memory_bytes != memory_bytes {
+            let mut changed = (**info).clone();
+            (changed.allocatable, changed.memory_bytes) = (allocatable.clone(), memory_bytes);
+            *info = Arc::new(changed);
+        }
+    }
+
+    /// Returns the node's images, largest first, as upstream.
+    async fn images(&self) -> Option<Value> {
+        let mut images = self.kubelet.runtime.images().await.ok()?;
+        images.sort_by(|a, b| b.size.cmp(&a.size).then_with(|| a.reference.cmp(&b.reference)));
+        let entries = images.iter().take(IMAGES_MAX).map(|image| {
+            let repository = image.reference.rsplit_once(':').map_or(image.reference.as_str(), |(name, _)| name);
+            json!({ "names": [format!("{repository}@{}", image.digest), image.reference], "sizeBytes": image.size })
+        });
+        Some(entries.collect())
+    }
+
+    /// Records Events for the conditions that changed.
+    fn record_condition_events(&self, old: &Value, new: &Value) {
+        let recorder = &self.kubelet.recorder;
+        let name = &self.kubelet.name;
+        for condition in items(new, "/status/conditions") {
+            let (condition_type, status) = (text(condition, "/type"), text(condition, "/status"));
+            let before = condition::find(items(old, "/conditions"), condition_type);
+            if before.is_some_and(|before| text(before, "/status") == status) {
+                continue;
+            }
+            if let Some((_, _, reason)) = REASONS.iter().find(|(of, is, _)| *of == condition_type && *is == status) {
+                recorder.node(name, "Normal", reason, &format!("Node {name} status is now: {reason}"));
+            }
+        }
+    }
+
+    /// Renews the Lease when it is due. If renewal fails, for example without quorum, the Lease correctly goes stale.
+    async fn lease(&self, node: &Value) -> Result<(), Error> {
+        const NAMESPACE: &str = "kube-node-lease";
+        let nodes = self.kubelet.membership.borrow().as_ref().map_or(1, |known| known.nodes);
+        let period = node::lease::period(self.kubelet.node_info().config.lease, nodes);
+        // Prefer renewing half a period early to half a period late.
+        if self.leased.lock().is_some_and(|at| at.elapsed() + PERIOD / 2 < period) {
+            return Ok(());
+        }
+        let (api, name) = (&self.kubelet.api, &self.kubelet.name);
+        let renewal = renewal(name, period * node::lease::RENEWALS, clock::now());
+        let patch = json!({ "spec": renewal });
+        let renewed = match api.patch(&LEASE, NAMESPACE, name, "", &patch, PatchType::MergePatch).await {
+            Err(error) if error.code() == 404 => {
+                api.create(&LEASE, NAMESPACE, &lease(name, meta::uid(node), &renewal)).await
+            }
+            result => result,
+        };
+        match renewed {
+            Ok(_) => *self.leased.lock() = Some(Instant::now()),
+            Err(error) => debug!(%error, "cannot renew the node Lease"),
+        }
+        Ok(())
+    }
+}
+
+/// Returns `status.runtimeHandlers`, the features of each runtime handler.
+fn runtime_handlers(handlers: &BTreeMap<String, bool>, features: &Features) -> Value {
+    let can = |users: bool| json!({ "recursiveReadOnlyMounts": false, "userNamespaces": users && features.userns_error.is_none() });
+    handlers.iter().map(|(name, users)| json!({ "name": name, "features": can(*users) })).collect()
+}
+
+/// Event reasons by condition type and status.
+const REASONS: &[(&str, &str, &str)] = &[
+    ("Ready", "True", "NodeReady"),
+    ("Ready", "False", "NodeNotReady"),
+    ("MemoryPressure", "False", "NodeHasSufficientMemory"),
+    ("MemoryPressure", "True", "NodeHasInsufficientMemory"),
+    ("DiskPressure", "False", "NodeHasNoDiskPressure"),
+    ("DiskPressure", "True", "NodeHasDiskPressure"),
+    ("PIDPressure", "False", "NodeHasSufficientPID"),
+    ("PIDPressure", "True", "NodeHasInsufficientPID"),
+];
+
+fn failed(what: &str, error: &ApiError) -> Error {
+    format!("{what}: {error}").into()
+}
+
+/// Returns a status without `lastHeartbeatTime`.
+fn without_heartbeats(status: &Value) -> Value {
+    let mut status = status.clone();
+    for condition in status.get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
+        if let Some(condition) = condition.as_object_mut() {
+            condition.remove("lastHeartbeatTime");
+        }
+    }
+    status
+}
+
+impl Work for NodeStatusManager {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.refresh())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeat_times_are_not_a_change() {
+        let status = |beat: &str, ready: &str| json!({ "conditions": [{ "type": "Ready", "status": ready, "lastHeartbeatTime": beat }] });
+        assert_eq!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("2", "True")));
+        assert_ne!(without_heartbeats(&status("1", "True")), without_heartbeats(&status("1", "False")));
+    }
+
+    #[test]
+    fn fields_omitted_by_the_api_are_not_a_change() {
+        let last = LastWrite { at: Instant::now(), computed: json!({ "name": "" }), stored: json!({}) };
+        assert!(last.has(&json!({ "name": "" }), &json!({})));
+        assert!(!last.has(&json!({ "name": "a" }), &json!({})));
+        assert!(!last.has(&json!({ "name": "" }), &json!({ "name": "b" })), "another writer changed the status");
+    }
+}

@@ -1,0 +1,252 @@
+//! Builds the Node object and Lease of a member.
+//!
+//! See <https://kubernetes.io/docs/concepts/architecture/nodes/>.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID};
+use api::kinds::read::{items, text};
+use api::meta;
+use ipnet::IpNet;
+use jiff::Timestamp;
+use serde_json::{Map, Value, json};
+
+use super::super::host_info;
+
+/// The annotation that passes the configured node IPs to the cloud-controller-manager.
+const PROVIDED: &str = "alpha.kubernetes.io/provided-node-ip";
+
+/// The taint that keeps pods off the node until a cloud-controller-manager has initialized it.
+const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
+
+const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// The member's data that the Node object publishes.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Registration {
+    /// The member ID.
+    pub id: String,
+    /// The labels given when the node joined.
+    pub labels: BTreeMap<String, String>,
+    /// Failure zone, or empty.
+    pub zone: String,
+    /// The pod CIDRs, one per IP family.
+    pub pod_ranges: Vec<IpNet>,
+    /// The node's IP addresses.
+    pub addresses: Vec<IpAddr>,
+    /// Cloud provider settings.
+    pub cloud: CloudSettings,
+}
+
+/// The node's cloud provider settings. They correspond to upstream's `--cloud-provider`, `--provider-id` and
+/// `--node-ip`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct CloudSettings {
+    /// Whether a cloud-controller-manager sets the node's addresses and labels.
+    pub is_external: bool,
+    /// The provider ID. May be empty.
+    pub provider_id: String,
+    /// The configured node IPs. Empty if they were detected automatically.
+    pub node_ips: Vec<IpAddr>,
+}
+
+impl CloudSettings {
+    fn annotations(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let ips: Vec<String> = self.node_ips.iter().map(ToString::to_string).collect();
+        let provided = (!ips.is_empty()).then(|| (PROVIDED, ips.join(",")));
+        [(CLOUD_PROVIDER, "external".to_owned())].into_iter().chain(provided).filter(|_| self.is_external)
+    }
+}
+
+/// Returns the labels that the kubelet owns.
+pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String, String> {
+    let mut labels = registration.labels.clone();
+    let mut set = |key: &str, value: &str| labels.insert(key.to_owned(), value.to_owned());
+    set("kubernetes.io/hostname", name);
+    set("kubernetes.io/os", "linux");
+    set("kubernetes.io/arch", host_info::architecture());
+    set("beta.kubernetes.io/os", "linux");
+    set("beta.kubernetes.io/arch", host_info::architecture());
+    if !registration.zone.is_empty() {
+        set(ZONE, &registration.zone);
+    }
+    labels
+}
+
+pub(super) fn ranges(registration: &Registration) -> Vec<String> {
+    registration.pod_ranges.iter().map(ToString::to_string).collect()
+}
+
+pub(super) fn pod_cidrs(node: &Value) -> Vec<String> {
+    items(node, "/spec/podCIDRs").iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+/// Builds the Node object for registration.
+pub(super) fn object(name: &str, registration: &Registration) -> Value {
+    let cloud = &registration.cloud;
+    let annotations = cloud.annotations().chain([(MEMBER_ID, registration.id.clone())]);
+    let mut spec = json!({ "podCIDR": ranges(registration).first(), "podCIDRs": ranges(registration) });
+    if cloud.is_external {
+        spec["taints"] = json!([{ "key": UNINITIALIZED, "value": "true", "effect": "NoSchedule" }]);
+    }
+    if !cloud.provider_id.is_empty() {
+        spec["providerID"] = cloud.provider_id.clone().into();
+    }
+    json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {
+            "name": name,
+            "labels": labels(name, registration),
+            "annotations": annotations.collect::<BTreeMap<_, _>>(),
+        },
+        "spec": spec,
+    })
+}
+
+/// Returns a merge patch for the fields that the kubelet owns, or null if nothing differs.
+pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) -> Value {
+    let desired = labels(name, registration);
+    let labels: Map<String, Value> = desired
+        .into_iter()
+        // An external cloud provider owns the zone label.
+        .filter(|(key, _)| !(registration.cloud.is_external && key == ZONE))
+        .filter(|(key, value)| meta::label(node, key) != Some(value.as_str()))
+        .map(|(key, value)| (key, value.into()))
+        .collect();
+    let mut patch = Map::new();
+    let mut metadata = Map::new();
+    if !labels.is_empty() {
+        metadata.insert("labels".into(), labels.into());
+    }
+    let mut annotations: Map<String, Value> = registration
+        .cloud
+        .annotations()
+        .chain([(MEMBER_ID, registration.id.clone())])
+        .filter(|(key, value)| meta::annotation(node, key) != Some(value.as_str()))
+        .map(|(key, value)| (key.to_owned(), value.into()))
+        .collect();
+    if !registration.cloud.is_external && meta::annotation(node, CLOUD_PROVIDER).is_some() {
+        annotations.insert(CLOUD_PROVIDER.to_owned(), Value::Null);
+    }
+    if !annotations.is_empty() {
+        metadata.insert("annotations".into(), annotations.into());
+    }
+    if !metadata.is_empty() {
+        patch.insert("metadata".into(), metadata.into());
+    }
+    let mut spec = Map::new();
+    let (known, ranges) = (pod_cidrs(node), ranges(registration));
+    // Existing CIDRs are immutable, but a second family can be added for dual-stack.
+    if known.len() < ranges.len() && ranges.starts_with(&known) {
+        spec.insert("podCIDR".into(), json!(ranges.first()));
+        spec.insert("podCIDRs".into(), json!(ranges));
+    }
+    // `providerID` is immutable once set.
+    if !registration.cloud.provider_id.is_empty() && text(node, "/spec/providerID").is_empty() {
+        spec.insert("providerID".into(), registration.cloud.provider_id.clone().into());
+    }
+    if !spec.is_empty() {
+        patch.insert("spec".into(), spec.into());
+    }
+    if patch.is_empty() { Value::Null } else { patch.into() }
+}
+
+/// Returns the node's addresses. With an external cloud provider, its addresses are kept; until it sets any, the
+/// configured node IPs are used.
+pub(super) fn addresses(name: &str, registration: &Registration, node: &Value) -> Value {
+    let (cloud, current) = (&registration.cloud, items(node, "/status/addresses"));
+    if cloud.is_external && (!current.is_empty() || cloud.node_ips.is_empty()) {
+        return current.to_vec().into();
+    }
+    let internal = registration.addresses.iter().map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
+    internal.chain([json!({ "type": "Hostname", "address": name })]).collect()
+}
+
+/// Returns the Lease spec for a renewal.
+pub(super) fn renewal(name: &str, duration: Duration, now: Timestamp) -> Value {
+    json!({
+        "holderIdentity": name,
+        "leaseDurationSeconds": duration.as_secs(),
+        "renewTime": now.strftime("%Y-%m-%dT%H:%M:%S.%6fZ").to_string(),
+    })
+}
+
+pub(super) fn lease(name: &str, uid: &str, renewal: &Value) -> Value {
+    json!({
+        "apiVersion": "coordination.k8s.io/v1",
+        "kind": "Lease",
+        "metadata": {
+            "name": name,
+            "ownerReferences": [{ "apiVersion": "v1", "kind": "Node", "name": name, "uid": uid }],
+        },
+        "spec": renewal,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn registration() -> Registration {
+        Registration {
+            id: "id-1".into(),
+            labels: BTreeMap::from([("disk".to_owned(), "ssd".to_owned())]),
+            zone: "z1".into(),
+            pod_ranges: vec!["10.42.3.0/24".parse().unwrap()],
+            addresses: vec!["10.0.0.1".parse().unwrap()],
+            cloud: CloudSettings::default(),
+        }
+    }
+
+    #[test]
+    fn external_cloud_provider_owns_addresses_and_zone() {
+        let cloud = CloudSettings {
+            is_external: true,
+            provider_id: "c://1".into(),
+            node_ips: vec!["10.0.0.1".parse().unwrap()],
+        };
+        let of_cloud = Registration { cloud, ..registration() };
+        let mut node = object("n1", &of_cloud);
+        assert_eq!(node["spec"]["taints"][0]["key"], UNINITIALIZED);
+        assert_eq!(
+            (&node["spec"]["providerID"], meta::annotation(&node, PROVIDED)),
+            (&json!("c://1"), Some("10.0.0.1"))
+        );
+        assert_eq!(addresses("n1", &of_cloud, &node)[0]["address"], "10.0.0.1");
+        node["status"]["addresses"] = json!([{ "type": "ExternalIP", "address": "192.0.2.1" }]);
+        node["metadata"]["labels"][ZONE] = "eu-1".into();
+        assert_eq!(addresses("n1", &of_cloud, &node), node["status"]["addresses"]);
+        assert_eq!(node_patch("n1", &of_cloud, &node), Value::Null);
+        let found = Registration { cloud: CloudSettings { node_ips: Vec::new(), ..of_cloud.cloud }, ..registration() };
+        assert_eq!(
+            addresses("n1", &found, &object("n1", &found)),
+            json!([]),
+            "the cloud provider must set the addresses"
+        );
+        // Without an external cloud provider, the annotation is removed.
+        assert_eq!(
+            node_patch("n1", &registration(), &node)["metadata"]["annotations"],
+            json!({ CLOUD_PROVIDER: null })
+        );
+    }
+
+    #[test]
+    fn keeps_user_labels_and_restores_owned_ones() {
+        let mut node = object("n1", &registration());
+        assert_eq!(node_patch("n1", &registration(), &node), Value::Null);
+        node["metadata"]["labels"]["mine"] = "x".into();
+        let both = Registration {
+            pod_ranges: vec!["10.42.3.0/24".parse().unwrap(), "fd00:42::/64".parse().unwrap()],
+            ..registration()
+        };
+        let ranges = json!({ "podCIDR": "10.42.3.0/24", "podCIDRs": ["10.42.3.0/24", "fd00:42::/64"] });
+        assert_eq!(node_patch("n1", &both, &node), json!({ "spec": ranges }));
+        node["metadata"]["labels"]["disk"] = "hdd".into();
+        node["spec"]["taints"] = json!([{ "key": "a", "effect": "NoSchedule" }]);
+        let patch = node_patch("n1", &registration(), &node);
+        assert_eq!(patch, json!({ "metadata": { "labels": { "disk": "ssd" } } }));
+    }
+}

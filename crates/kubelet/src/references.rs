@@ -1,0 +1,266 @@
+//! A watch-based cache of the objects that this node's pods reference: ConfigMaps, Secrets, claims, PersistentVolumes
+//! and Services. Each object is watched while a pod uses it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use api::kinds::Kind;
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::read::text;
+use api::kinds::secret::SECRET;
+use api::meta;
+use api_client::{Api, Informer};
+use base64::Engine;
+use container_runtime::{Credentials, PullSecrets};
+use kubelet_core::model::Pod;
+use kubelet_core::observed::{Reference, References};
+use kubelet_core::volume;
+use parking_lot::Mutex;
+use serde_json::Value;
+use supervisor::Handle;
+use tokio::sync::Notify;
+use tokio::task::AbortHandle;
+use tracing::warn;
+
+use super::Uid;
+use super::pod_store::PodStore;
+
+/// A watched object's resource, namespace and name, and the pod's UID if the watch is for that pod alone.
+type WatchKey = (&'static str, String, String, Uid);
+
+/// The watch of one object.
+struct ObjectWatch {
+    informer: Informer,
+    users: Arc<Mutex<BTreeSet<Uid>>>,
+    task: AbortHandle,
+}
+
+impl Drop for ObjectWatch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Caches the objects that pods reference.
+pub struct ReferenceCache {
+    api: Api,
+    services: Informer,
+    last_known: Arc<PodStore>,
+    /// Pods from before this process started, which may use checkpointed objects.
+    old: BTreeSet<Uid>,
+    /// Notified when an object is first fetched or changes.
+    changed: Arc<Notify>,
+    followed: Mutex<BTreeMap<WatchKey, ObjectWatch>>,
+    handle: Arc<OnceLock<Handle<Uid>>>,
+}
+
+impl std::fmt::Debug for ReferenceCache {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("ReferenceCache").field("followed", &self.followed.lock().len()).finish_non_exhaustive()
+    }
+}
+
+impl ReferenceCache {
+    /// Creates a cache that initially watches only Services.
+    pub fn new(api: Api, services: Informer, last_known: Arc<PodStore>) -> Self {
+        let old = last_known.uids().into_iter().collect();
+        Self {
+            api,
+            services,
+            last_known,
+            old,
+            changed: Arc::default(),
+            followed: Mutex::default(),
+            handle: Arc::default(),
+        }
+    }
+
+    /// Sets the handle that syncs pods when an object changes.
+    pub fn wake_by(&self, handle: Handle<Uid>) {
+        // This is called only once, at startup.
+        let _ = self.handle.set(handle);
+    }
+
+    /// Returns the current state of the objects that a pod references, and starts watching them.
+    pub fn of(&self, pod: &Pod) -> References {
+        let (needs, namespace) = (volume::references(pod), &pod.metadata.namespace);
+        let mut used = BTreeSet::new();
+        let mut fetch = |kind: &'static Kind, namespace: &str, names: &BTreeSet<String>| {
+            let mut found = BTreeMap::new();
+            for name in names {
+                let key = self.key(kind, namespace, name, &pod.metadata.uid);
+                found.insert(name.clone(), self.one(kind, &key, pod));
+                used.insert(key);
+            }
+            found
+        };
+        let config_maps = fetch(&CONFIG_MAP, namespace, &needs.config_maps);
+        let secrets = fetch(&SECRET, namespace, &needs.secrets);
+        let claims = fetch(&PERSISTENT_VOLUME_CLAIM, namespace, &needs.claims);
+        let volumes = fetch(&PERSISTENT_VOLUME, "", &bound_to(&claims));
+        self.drop_unused(&pod.metadata.uid, &used);
+        References { config_maps, secrets, claims, volumes, services: self.services_of(pod) }
+    }
+
+    /// Stops the watches that only this pod used.
+    pub fn release(&self, uid: &str) {
+        self.followed.lock().retain(|_, followed| {
+            let mut users = followed.users.lock();
+            users.remove(uid);
+            !users.is_empty()
+        });
+    }
+
+    /// Returns the informer for all Services in the cluster.
+    pub fn services(&self) -> &Informer {
+        &self.services
+    }
+
+    /// Returns all cached objects that the node's `pods` need in order to start.
+    pub fn objects(&self, pods: &[Arc<Value>]) -> Vec<Arc<Value>> {
+        let services = self.services_in(&pods.iter().map(|pod| meta::namespace(pod)).collect());
+        let followed = self.followed.lock();
+        let objects = followed.iter().filter_map(|((_, namespace, name, _), one)| one.informer.get(namespace, name));
+        objects.chain(services).collect()
+    }
+
+    /// Waits until an object has been fetched or changed since the last call.
+    pub async fn changed(&self) {
+        self.changed.notified().await;
+    }
+
+    /// Returns a pod's Services. The checkpoint has only those of checkpointed pods, so a newer pod waits for the
+    /// informer to sync.
+    fn services_of(&self, pod: &Pod) -> Option<Vec<Arc<Value>>> {
+        let cannot_wait = self.old.contains(&pod.metadata.uid) || pod.metadata.resource_version.is_empty();
+        let are_known = self.services.synced() || (cannot_wait && self.last_known.is_loaded());
+        are_known.then(|| self.services_in(&BTreeSet::from([&*pod.metadata.namespace])))
+    }
+
+    /// Returns the Services in these namespaces, plus `default/kubernetes`.
+    fn services_in(&self, namespaces: &BTreeSet<&str>) -> Vec<Arc<Value>> {
+        let (home, name) = ("default", "kubernetes");
+        if self.services.synced() {
+            let api = self.services.get(home, name).filter(|_| !namespaces.contains(home));
+            return namespaces.iter().flat_map(|namespace| self.services.within(namespace)).chain(api).collect();
+        }
+        let is_api = |service: &Value| (meta::namespace(service), meta::name(service)) == (home, name);
+        let known = self.last_known.objects("Service").into_iter();
+        known.filter(|service| namespaces.contains(meta::namespace(service)) || is_api(service)).collect()
+    }
+
+    /// Returns the watch key. Claims and volumes are watched per pod, because a name may refer to a different claim by
+    /// the time the next pod arrives.
+    fn key(&self, kind: &Kind, namespace: &str, name: &str, uid: &str) -> WatchKey {
+        let shared = ![PERSISTENT_VOLUME_CLAIM.plural, PERSISTENT_VOLUME.plural].contains(&kind.plural);
+        let pod = if shared { String::new() } else { uid.to_owned() };
+        (kind.plural, namespace.to_owned(), name.to_owned(), pod)
+    }
+
+    fn one(&self, kind: &'static Kind, key: &WatchKey, pod: &Pod) -> Reference {
+        let ((_, namespace, name, own), uid) = (key, &pod.metadata.uid);
+        let mut followed = self.followed.lock();
+        let entry = followed.entry(key.clone()).or_insert_with(|| self.follow(kind, key, pod));
+        entry.users.lock().insert(uid.to_owned());
+        match (entry.informer.get(namespace, name), entry.informer.synced()) {
+            (Some(object), _) => Reference::Found(object),
+            (None, true) => Reference::Missing,
+            (None, false) if !own.is_empty() && !self.old.contains(uid) => Reference::Unknown,
+            (None, false) => match self.last_known.object(kind.kind, namespace, name) {
+                Some(object) => Reference::Found(object),
+                None => Reference::Unknown,
+            },
+        }
+    }
+
+    /// Starts a watch. A per-pod watch is at least as fresh as the pod, whose claims were bound before it was
+    /// scheduled.
+    fn follow(&self, kind: &'static Kind, (_, namespace, name, own): &WatchKey, pod: &Pod) -> ObjectWatch {
+        let selector = format!("metadata.name={name}");
+        let since = pod.metadata.resource_version.parse().ok().filter(|_| !own.is_empty());
+        let parameters = [("fieldSelector", selector.as_str())];
+        let informer = Informer::start_from(self.api.clone(), kind, namespace, &parameters, since);
+        let users = Arc::new(Mutex::new(BTreeSet::new()));
+        let task =
+            tokio::spawn(notify_users(informer.clone(), users.clone(), self.handle.clone(), self.changed.clone()))
+                .abort_handle();
+        ObjectWatch { informer, users, task }
+    }
+
+    /// Removes a pod from the watches that it no longer uses. Its references rarely change, except when ephemeral
+    /// containers are added.
+    fn drop_unused(&self, uid: &str, used: &BTreeSet<WatchKey>) {
+        self.followed.lock().retain(|name, followed| {
+            let mut users = followed.users.lock();
+            if !used.contains(name) {
+                users.remove(uid);
+            }
+            !users.is_empty()
+        });
+    }
+
+    /// Returns the credentials in these Secrets that match an image, most specific first.
+    pub async fn credentials(&self, namespace: &str, secrets: &[String], reference: &str) -> Vec<Credentials> {
+        let mut known = PullSecrets::default();
+        for name in secrets {
+            // As upstream, the pull proceeds without a Secret that is missing or unreadable.
+            let Ok(secret) = self.api.get(&SECRET, namespace, name).await else { continue };
+            if let Err(error) = add_pull_secret(&mut known, &secret) {
+                warn!(namespace, secret = name, error, "invalid image pull secret");
+            }
+        }
+        known.find(reference)
+    }
+}
+
+/// Returns the names of the volumes that claims are bound to.
+fn bound_to(claims: &BTreeMap<String, Reference>) -> BTreeSet<String> {
+    let name = |claim: &Reference| match claim {
+        Reference::Found(claim) => Some(text(claim, "/spec/volumeName").to_owned()).filter(|name| !name.is_empty()),
+        _ => None,
+    };
+    claims.values().filter_map(name).collect()
+}
+
+/// Adds the credentials from a pull secret. Errors never include its contents.
+///
+/// # Errors
+/// Fails if the Secret is not a valid pull secret.
+pub fn add_pull_secret(known: &mut PullSecrets, secret: &Value) -> Result<(), String> {
+    let decode = |key: &str| {
+        let encoded = text(secret, &format!("/data/{key}"));
+        base64::engine::general_purpose::STANDARD.decode(encoded).map_err(|error| error.to_string())
+    };
+    let added = match text(secret, "/type") {
+        "kubernetes.io/dockercfg" => known.add_legacy(&decode(".dockercfg")?),
+        _ => known.add_config(&decode(".dockerconfigjson")?),
+    };
+    added.map_err(|error| error.to_string())
+}
+
+/// Syncs an object's pods when it is first fetched and whenever it changes.
+async fn notify_users(
+    informer: Informer,
+    users: Arc<Mutex<BTreeSet<Uid>>>,
+    handle: Arc<OnceLock<Handle<Uid>>>,
+    changed: Arc<Notify>,
+) {
+    let wake = || {
+        changed.notify_one();
+        if let Some(handle) = handle.get() {
+            users.lock().iter().for_each(|uid| handle.refresh(uid.clone()));
+        }
+    };
+    let mut changes = informer.changes();
+    informer.wait_synced().await;
+    wake();
+    loop {
+        changes.next().await;
+        wake();
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,92 @@
+//! Tests of referenced objects while no voter is reachable, and of pull secrets.
+
+use api_client_testing::{Cluster, FakeVoters};
+use net_cluster::seal::SealKey;
+use serde_json::json;
+
+use super::*;
+
+/// Returns a pod with this UID that uses the claim `c` and the ConfigMap `m`.
+fn pod(uid: &str) -> Value {
+    let container = json!({ "name": "c", "image": "i", "envFrom": [{ "configMapRef": { "name": "m" } }] });
+    let volume = json!({ "name": "v", "persistentVolumeClaim": { "claimName": "c" } });
+    json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": { "name": "p", "namespace": "n", "uid": uid, "resourceVersion": "7" },
+        "spec": { "containers": [container], "volumes": [volume] },
+    })
+}
+
+#[tokio::test]
+async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
+    let dir = tempfile::tempdir().unwrap();
+    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let object = |kind: &str, more: Value| {
+        let mut object = json!({ "kind": kind, "metadata": { "name": "c", "namespace": "n" } });
+        api::patch::merge(&mut object, more.to_string().as_bytes()).unwrap();
+        Arc::new(object)
+    };
+    let known = vec![
+        object("PersistentVolumeClaim", json!({ "spec": { "volumeName": "w" } })),
+        object("PersistentVolume", json!({ "metadata": { "name": "w", "namespace": null } })),
+        object("ConfigMap", json!({ "metadata": { "name": "m" } })),
+    ];
+    last_known.save(vec![Arc::new(pod("old"))], known).unwrap();
+    let unreachable_api = FakeVoters::new(vec![None]).api();
+    let services = Informer::start(unreachable_api.clone(), &api::kinds::service::SERVICE, "", &[]);
+    let watched = ReferenceCache::new(unreachable_api, services, last_known);
+    let lookup = |uid: &str| {
+        let found = watched.of(&serde_json::from_value(pod(uid)).unwrap());
+        [found.config_maps.get("m"), found.claims.get("c"), found.volumes.get("w")]
+            .map(|one| one.map(|one| matches!(one, Reference::Found(_))))
+    };
+    assert_eq!(lookup("old"), [Some(true), Some(true), Some(true)]);
+    assert_eq!(
+        lookup("new"),
+        [Some(true), Some(false), None],
+        "the checkpointed claim may be a different one with the same name"
+    );
+}
+
+#[tokio::test]
+async fn checkpoints_only_services_that_local_pods_need() {
+    let (cluster, dir, kind) = (Cluster::start().await, tempfile::tempdir().unwrap(), &api::kinds::service::SERVICE);
+    for name in ["n", "n2"] {
+        let metadata = json!({ "name": name });
+        let namespace = json!({ "apiVersion": "v1", "kind": "Namespace", "metadata": metadata });
+        cluster.create(&api::kinds::namespace::NAMESPACE, "", &namespace).await;
+        let spec = json!({ "ports": [{ "port": 80 }] });
+        cluster
+            .create(kind, name, &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }))
+            .await;
+    }
+    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let watched = |api: Api| ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone());
+    let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
+    online.services().wait_synced().await;
+    last_known.save(pods.clone(), online.objects(&pods)).unwrap();
+    assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
+    let offline = watched(FakeVoters::new(vec![None]).api());
+    let knows = |uid| {
+        let services = offline.of(&serde_json::from_value(pod(uid)).unwrap()).services?;
+        Some(services.iter().any(|service| meta::name(service) == "n"))
+    };
+    assert_eq!([knows("old"), knows("new")], [Some(true), None]);
+}
+
+#[test]
+fn reads_both_pull_secret_types() {
+    let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
+    let auths = json!({ "ghcr.io": { "username": "you", "password": "p" } });
+    let whole = encode(&json!({ "auths": auths }).to_string());
+    let config = json!({ "type": "kubernetes.io/dockerconfigjson", "data": { ".dockerconfigjson": whole } });
+    let legacy = json!({ "type": "kubernetes.io/dockercfg", "data": { ".dockercfg": encode(&auths.to_string()) } });
+    for secret in [config, legacy] {
+        let mut known = PullSecrets::default();
+        add_pull_secret(&mut known, &secret).unwrap();
+        let found: Vec<String> = known.find("ghcr.io/a/b").into_iter().map(|one| one.username).collect();
+        assert_eq!(found, ["you"]);
+        assert!(known.find("quay.io/a/b").is_empty());
+    }
+    assert!(add_pull_secret(&mut PullSecrets::default(), &json!({ "data": { ".dockerconfigjson": "!" } })).is_err());
+}

@@ -1,0 +1,394 @@
+//! Starts a node's kubelet and connects its components.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use api::kinds::node::NODE;
+use api::kinds::pod::POD;
+use api::kinds::service::SERVICE;
+use api_client::{Api, ApiIdentity, Informer};
+use container_runtime::ContainerRuntime;
+use ipnet::IpNet;
+use kubelet_core::observed::NodeInfo;
+use kubelet_core::root_dir::Root;
+use kubelet_core::{Config, config};
+use net_cluster::seal::SealKey;
+use net_pod::pod::{Congestion, PodNetwork, PodNetworkConfig, pod_mtu};
+use parking_lot::{Mutex, RwLock};
+use supervisor::{ActorSystem, Handle};
+use tokio::sync::{Notify, OnceCell, watch};
+use tokio::task::JoinSet;
+use tracing::{info, warn};
+
+use super::context::{KubeletContext, KubeletPaths, Membership};
+use super::credential_providers::CredentialProviders;
+use super::csi::Csi;
+use super::devices::{self, DeviceManager};
+use super::dra::{self, DraManager};
+use super::events::Recorder;
+use super::eviction::{self, EvictionManager};
+use super::network::{Network, error_chain};
+use super::node_status::{self, NodeStatusManager, Registration};
+use super::pod_manager::PodManager;
+use super::pod_store::{self, PodStore};
+use super::pull_records::{FetchImage, PullRecords};
+use super::references::ReferenceCache;
+use super::runtime_cache::RuntimeCache;
+use super::user_namespaces::UserRanges;
+use super::{Kubelet, RULES, Uid, csi, node_shutdown, plugin_watcher, pod_resources, static_pods, sync_triggers};
+
+/// The retry delay after the pod network fails to open.
+const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// The PID limit per container, so that one container cannot exhaust the host's PIDs.
+const PIDS_MAX: i64 = 32_768;
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
+
+/// The file in which systemd-resolved lists its upstream servers.
+const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
+
+/// The parameters for starting a kubelet.
+pub struct Setup {
+    /// The node's name.
+    pub name: String,
+    /// The node's IP addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The absolute path of the data directory, which survives reboots.
+    pub data_dir: PathBuf,
+    /// The absolute path of the runtime state directory, which a reboot clears.
+    pub state_dir: PathBuf,
+    /// The absolute path where log collectors look.
+    pub logs: PathBuf,
+    /// The absolute path of the credential provider directory.
+    pub providers: PathBuf,
+    /// The absolute path of the static pod manifest directory.
+    pub static_pods: PathBuf,
+    /// The absolute path where device plugins register. Its parent is the kubelet root directory, which CSI drivers
+    /// use.
+    pub device_plugins: PathBuf,
+    /// The port of the kubelet API, if it is served.
+    pub port: Option<u16>,
+    /// The key that encrypts the pod checkpoint.
+    pub disk_key: [u8; 32],
+    /// An API client with this node's identity.
+    pub api: Api,
+    /// The container runtime.
+    pub runtime: Arc<dyn ContainerRuntime>,
+    /// The pod network. With `None`, the host's pod network is opened once the node's CIDRs are known.
+    pub network: Option<Arc<dyn Network>>,
+    /// The image pull records.
+    pub pulled: Arc<PullRecords>,
+    /// Fetches images from other nodes.
+    pub peer_images: Arc<dyn FetchImage>,
+    /// This node's membership and the cluster-wide settings. `None` until they are known.
+    pub membership: watch::Receiver<Option<Arc<Membership>>>,
+}
+
+impl std::fmt::Debug for Setup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Setup").field("name", &self.name).field("data_dir", &self.data_dir).finish_non_exhaustive()
+    }
+}
+
+/// A running kubelet.
+#[derive(Debug)]
+pub struct Running {
+    /// The shared state.
+    pub context: Arc<KubeletContext>,
+    /// Queues pod syncs.
+    pub pods: Handle<Uid>,
+    /// Queues Node status updates.
+    pub node: Handle<()>,
+    /// Queues runs of the eviction manager.
+    pub evictor: Handle<()>,
+}
+
+impl Running {
+    /// Stops the kubelet's components. Containers keep running.
+    pub async fn stop(&self) {
+        self.evictor.stop().await;
+        self.pods.stop().await;
+        self.node.stop().await;
+    }
+}
+
+/// Starts a kubelet. Its components stop with `tasks` and `system`.
+pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Running {
+    let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
+    let dir = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
+    let kubelet = Arc::new(kubelet_context(setup));
+    let made = kubelet.clone();
+    let pods = system.host(RULES, move || Kubelet::new(made.clone()));
+    // This cannot fail, because nothing else has set the handle yet.
+    let _ = kubelet.handle.set(pods.clone());
+    kubelet.references.wake_by(pods.clone());
+    let (registered, registration) = watch::channel(None);
+    let selector = format!("metadata.name={}", kubelet.name);
+    let own = Informer::start(kubelet.api.clone(), &NODE, "", &[("fieldSelector", &selector)]);
+    let (made, informer) = (kubelet.clone(), own.clone());
+    let node = system.host(node_status::rules(), move || {
+        NodeStatusManager::new(made.clone(), registration.clone(), informer.clone())
+    });
+    let made = kubelet.clone();
+    let evictor = system.host(eviction::rules(), move || EvictionManager::new(made.clone()));
+    tasks.spawn(sync_triggers::run(kubelet.clone()));
+    tasks.spawn(static_pods::run(kubelet.clone(), static_pods));
+    tasks.spawn(devices::serve(kubelet.devices.clone()));
+    tasks.spawn(plugin_watcher::run(kubelet.clone()));
+    tasks.spawn(csi::csi_node::run(kubelet.clone()));
+    tasks.spawn(csi::republish::run(kubelet.clone()));
+    tasks.spawn(csi::limits::run(kubelet.clone()));
+    tasks.spawn(csi::volume_stats::run(kubelet.clone()));
+    tasks.spawn(dra::resource_slices::run(kubelet.clone()));
+    tasks.spawn(node_shutdown::run(kubelet.clone()));
+    let context = kubelet.clone();
+    tasks.spawn(async move { pod_resources::serve(context, &dir).await });
+    tasks.spawn(follow_membership(state_dir, kubelet.clone(), registered, node.clone()));
+    tasks.spawn(wake_node(kubelet.clone(), own, node.clone()));
+    Running { context: kubelet, pods, node, evictor }
+}
+
+fn kubelet_context(setup: Setup) -> KubeletContext {
+    let paths = KubeletPaths::within(&setup.data_dir, &setup.logs);
+    let node_info = node_info(&setup, &paths);
+    let csi = Csi::new(node_info.root.clone());
+    let Setup { name, api, runtime, .. } = setup;
+    let selector = format!("spec.nodeName={name}");
+    let services = Informer::start(api.as_identity(ApiIdentity::Proxy), &SERVICE, "", &[]);
+    let pods = PodManager::new(Informer::start(api.clone(), &POD, "", &[("fieldSelector", &selector)]));
+    let last_known = PodStore::open(setup.data_dir.join(pod_store::NAME), SealKey::from_bytes(setup.disk_key));
+    let last_known = Arc::new(last_known);
+    KubeletContext {
+        membership: setup.membership,
+        cache: RuntimeCache::new(runtime.clone()),
+        pulled: setup.pulled,
+        peer_images: Some(setup.peer_images),
+        providers: CredentialProviders::new(setup.providers),
+        port: setup.port,
+        csi,
+        claims: DraManager::new(setup.data_dir.join("claims.json")),
+        devices: Arc::new(DeviceManager::new(setup.device_plugins, setup.data_dir.join("device-resources"))),
+        runtime,
+        network: watch::Sender::new(setup.network),
+        network_error: RwLock::default(),
+        pods,
+        references: ReferenceCache::new(api.clone(), services, last_known.clone()),
+        last_known,
+        recorder: Recorder::start(api.clone(), &name),
+        node: watch::Sender::new(None),
+        node_info: RwLock::new(Arc::new(node_info)),
+        users: UserRanges::new(paths.pods.clone()),
+        features: OnceCell::new(),
+        paths,
+        images_dir: OnceCell::new(),
+        evictions: Mutex::default(),
+        shutting_down: watch::Sender::new(false),
+        planned: Notify::new(),
+        handle: OnceLock::new(),
+        leaving: AtomicBool::new(false),
+        api,
+        name,
+    }
+}
+
+fn node_info(setup: &Setup, paths: &KubeletPaths) -> NodeInfo {
+    let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+    let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    NodeInfo {
+        name: setup.name.clone(),
+        addresses: setup.addresses.clone(),
+        pods_dir: paths.pods.clone(),
+        volumes_dir: paths.volumes.clone(),
+        root: Root::new(setup.device_plugins.parent().unwrap_or(&setup.device_plugins)),
+        logs_dir: paths.logs.clone(),
+        cgroup_root: PathBuf::from("/mesh").join(&setup.name).join("pods"),
+        pids_max: Some(PIDS_MAX),
+        resolv_conf: resolv_conf(text),
+        hosts: text("/etc/hosts"),
+        hostname,
+        runtime: "containerd".to_owned(),
+        ..NodeInfo::default()
+    }
+}
+
+/// Returns the host's resolver configuration. A loopback stub resolver is unreachable from pods, so its upstream
+/// servers are used instead.
+fn resolv_conf(read: impl Fn(&str) -> String) -> String {
+    let own = read(RESOLV_CONF);
+    let servers = own.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
+    let mut servers = servers.filter_map(|server| server.trim().parse::<IpAddr>().ok()).peekable();
+    let is_stub = servers.peek().is_some() && servers.all(|server| server.is_loopback());
+    let behind = if is_stub { read(RESOLVED_UPSTREAM_CONF) } else { String::new() };
+    if behind.is_empty() { own } else { behind }
+}
+
+/// Applies membership changes for this node. Opens the pod network once its CIDRs are known, and adds CIDRs that appear
+/// later.
+async fn follow_membership(
+    state_dir: PathBuf,
+    kubelet: Arc<KubeletContext>,
+    registered: watch::Sender<Option<Registration>>,
+    node: Handle<()>,
+) {
+    let mut membership = kubelet.membership.clone();
+    let is_given = kubelet.network.borrow().is_some();
+    let mut own: Option<(PodNetwork, Vec<IpNet>)> = None;
+    loop {
+        let known = membership.borrow_and_update().clone();
+        if let Some(known) = known {
+            apply_cluster_settings(&kubelet, &known);
+            registered.send_replace(Some(known.registration.clone()));
+            let ranges = &known.registration.pod_ranges;
+            own = match own {
+                _ if is_given => None,
+                Some((network, before)) if before == *ranges => Some((network, before)),
+                before => Some((open_network(&state_dir, &kubelet, before, ranges, &node).await, ranges.clone())),
+            };
+            own.iter().for_each(|(network, _)| set_congestion(network, &kubelet));
+            node.refresh(());
+        }
+        if membership.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+fn apply_cluster_settings(kubelet: &KubeletContext, cluster: &Membership) {
+    let (config, errors) = Config::read(cluster.kubelet_config.as_deref().unwrap_or_default());
+    let mut node_info = kubelet.node_info.write();
+    let mut changed = (**node_info).clone();
+    (changed.cluster_domain, changed.cluster_dns) = (cluster.domain.clone(), cluster.dns.clone());
+    let mut addresses: Vec<IpAddr> = Vec::new();
+    for address in cluster.registration.addresses.iter().chain(&changed.addresses) {
+        if addresses.iter().all(|known| known.is_ipv4() != address.is_ipv4()) {
+            addresses.push(*address);
+        }
+    }
+    let moved = std::mem::replace(&mut changed.addresses, addresses) != changed.addresses;
+    if changed.config != config {
+        info!(?config, "the kubelet configuration changed");
+        changed.config = config;
+    }
+    *node_info = Arc::new(changed);
+    drop(node_info);
+    if moved {
+        // Pod statuses contain the node's address as `hostIP`, and as `podIP` with host networking.
+        kubelet.pods.list().iter().for_each(|pod| kubelet.wake(api::meta::uid(pod)));
+    }
+    for why in errors {
+        let message = format!("ConfigMap kube-system/{}: {why}", config::NAME);
+        warn!(message, "ignoring an invalid kubelet setting");
+        kubelet.recorder.node(&kubelet.name, "Warning", "InvalidKubeletConfig", &message);
+    }
+}
+
+fn set_congestion(network: &PodNetwork, kubelet: &KubeletContext) {
+    let within = kubelet.membership.borrow().as_ref().map(|known| known.ranges.clone()).unwrap_or_default();
+    let congestion = Congestion { control: kubelet.node_info().config.congestion.clone(), within };
+    if let (Err(error), Some(control)) = (network.set_congestion(&congestion), &congestion.control) {
+        let message =
+            format!("podCongestionControl: the kernel rejected {control} ({error}); pods use the host's default");
+        warn!(message, "ignoring an unsupported kubelet setting");
+        kubelet.recorder.node(&kubelet.name, "Warning", "CongestionControlUnavailable", &message);
+    }
+}
+
+/// Opens the pod network or adds CIDRs to the open one, retrying until it succeeds.
+async fn open_network(
+    state_dir: &Path,
+    kubelet: &KubeletContext,
+    before: Option<(PodNetwork, Vec<IpNet>)>,
+    ranges: &[IpNet],
+    node: &Handle<()>,
+) -> PodNetwork {
+    let mtu = u32::from(pod_mtu(&kubelet.node_info.read().addresses));
+    loop {
+        let config = PodNetworkConfig { ranges: ranges.to_vec(), state_dir: state_dir.to_owned(), mtu };
+        let opened = match &before {
+            Some((network, _)) => Ok(network.add_ranges(config.ranges).await.map(|()| network.clone())),
+            None => tokio::task::spawn_blocking(move || PodNetwork::open(config)).await,
+        };
+        let why = match opened {
+            Ok(Ok(network)) => {
+                set_congestion(&network, kubelet);
+                *kubelet.network_error.write() = None;
+                kubelet.network.send_replace(Some(Arc::new(network.clone()) as Arc<dyn Network>));
+                return network;
+            }
+            Ok(Err(error)) => error_chain(&error),
+            Err(panic) => panic.to_string(),
+        };
+        if kubelet.network_error.write().replace(why.clone()).is_none() {
+            warn!(error = why, "the pod network is not ready; retrying");
+        }
+        node.refresh(());
+        tokio::time::sleep(NETWORK_RETRY_DELAY).await;
+    }
+}
+
+/// Triggers a Node status update whenever the Node object or anything that it reports changes.
+async fn wake_node(kubelet: Arc<KubeletContext>, own: Informer, node: Handle<()>) {
+    let synced = async {
+        own.wait_synced().await;
+        node.refresh(());
+    };
+    let changes = async {
+        let mut changes = own.changes();
+        loop {
+            changes.next().await;
+            node.refresh(());
+        }
+    };
+    let network = async {
+        let mut network = kubelet.network.subscribe();
+        while network.changed().await.is_ok() {
+            node.refresh(());
+        }
+    };
+    let runtime = async {
+        let mut updates = kubelet.cache.watch_outage();
+        while updates.changed().await.is_ok() {
+            node.refresh(());
+        }
+    };
+    let devices = async {
+        let mut offered = kubelet.devices.changes();
+        while offered.changed().await.is_ok() {
+            node.refresh(());
+        }
+    };
+    let volumes = async {
+        let mut mounted = kubelet.csi.changes();
+        while mounted.changed().await.is_ok() {
+            node.refresh(());
+        }
+    };
+    let shutdown = async {
+        let mut updates = kubelet.shutting_down.subscribe();
+        while updates.changed().await.is_ok() {
+            node.refresh(());
+        }
+    };
+    tokio::join!(synced, changes, network, runtime, devices, volumes, shutdown);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pods_bypass_loopback_stub_resolver() {
+        let check = |own: &str, behind: &str, expect: &str| {
+            let read = |path: &str| if path == RESOLV_CONF { own.to_owned() } else { behind.to_owned() };
+            assert_eq!(resolv_conf(read), expect);
+        };
+        check("nameserver 127.0.0.53\n", "nameserver 192.0.2.1\n", "nameserver 192.0.2.1\n");
+        check("nameserver 192.0.2.2\n", "nameserver 192.0.2.1\n", "nameserver 192.0.2.2\n");
+        check("nameserver 127.0.0.1\n", "", "nameserver 127.0.0.1\n");
+        check("", "nameserver 192.0.2.1\n", "");
+    }
+}

@@ -1,0 +1,339 @@
+//! Executes the individual steps of a plan. It makes no decisions.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::pod::POD;
+use api::kinds::read::text;
+use api::kinds::runtime_class::RUNTIME_CLASS;
+use container_runtime::{ContainerId, Credentials, Propagation, PullError, RuntimeError};
+use kubelet_core::model::Pod;
+use kubelet_core::observed::{Image, Network, Volumes, start_error};
+use kubelet_core::step::{HookAction, Outcome, Step, Target};
+use kubelet_core::volume::VolumeSet;
+use serde_json::json;
+use termination_message::{read_termination_message, remove_log};
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::context::KubeletContext;
+use super::credential_providers::PullIdentity;
+use super::csi::Csi;
+use super::network::error_chain;
+use super::pod_worker::PodWorker;
+use super::prober::Prober;
+use super::pull_records::ImageSource;
+use super::{log_archive, log_links, security_profiles, until, volumes};
+
+mod env_files;
+mod image_volumes;
+mod termination_message;
+mod user_namespaces;
+
+/// Executes the steps of one sequence.
+pub struct StepExecutor<'a> {
+    kubelet: &'a Arc<KubeletContext>,
+    worker: &'a Arc<PodWorker>,
+    /// The container that an earlier step of this sequence created.
+    created: Option<ContainerId>,
+}
+
+impl std::fmt::Debug for StepExecutor<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StepExecutor").field("pod", &self.worker.uid).finish_non_exhaustive()
+    }
+}
+
+/// A step failure, with the message that users see.
+struct Failure(String);
+
+impl From<RuntimeError> for Failure {
+    fn from(error: RuntimeError) -> Self {
+        match &error {
+            RuntimeError::Start { message } => Self(start_error(message)),
+            other => Self(error_chain(other)),
+        }
+    }
+}
+
+impl From<String> for Failure {
+    fn from(message: String) -> Self {
+        Self(message)
+    }
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl<'a> StepExecutor<'a> {
+    /// Creates an executor for one sequence.
+    pub fn new(kubelet: &'a Arc<KubeletContext>, worker: &'a Arc<PodWorker>) -> Self {
+        Self { kubelet, worker, created: None }
+    }
+
+    /// Executes a step.
+    pub async fn run(&mut self, step: &Step) -> Outcome {
+        let done = match step {
+            Step::PullImage { reference, secrets, any, .. } => return self.pull(reference, secrets, *any).await,
+            Step::Probe { target, check, timeout, .. } => {
+                return Outcome::Probed(self.prober(target).probe(check, *timeout).await);
+            }
+            Step::ReadTerminationMessage { file, bytes_max, log, .. } => {
+                return read_termination_message(file.clone(), *bytes_max, log.clone()).await;
+            }
+            Step::ReadEnvFiles { files, .. } => return Outcome::Files(env_files::read(files.clone()).await),
+            Step::PrepareVolumes(set) => self.prepare_volumes(set).await,
+            Step::RemoveVolumes => self.remove_volumes().await,
+            Step::PrepareContainer { prepare, .. } => volumes::prepare::all(prepare.clone()).await.map_err(Failure),
+            Step::PrepareClaims => match self.kubelet.pod(&self.worker.uid) {
+                Some(pod) => self.kubelet.claims.prepare(self.kubelet, &pod).await.map_err(Failure),
+                None => Err(Failure("the pod is gone".to_owned())),
+            },
+            Step::ReleaseClaims => self.kubelet.claims.release(&self.worker.uid).await.map_err(Failure),
+            Step::AttachNetwork => self.attach().await,
+            Step::DetachNetwork => self.detach().await,
+            Step::RunHook { target, action, timeout, .. } => self.hook(target, action, *timeout).await,
+            Step::ConfirmDeletion { uid } => self.confirm_deletion(uid).await,
+            runtime => self.call_runtime(runtime).await,
+        };
+        match done {
+            Ok(()) => Outcome::Done,
+            Err(Failure(message)) => Outcome::Failed { message },
+        }
+    }
+
+    /// Returns the runtime handler of a RuntimeClass.
+    async fn handler(&self, class: &str) -> Result<String, Failure> {
+        if class.is_empty() {
+            return Ok(String::new());
+        }
+        let found = self.kubelet.api.get(&RUNTIME_CLASS, "", class).await;
+        let found = found.map_err(|error| Failure(format!("failed to get runtime class {class:?}: {error}")))?;
+        Ok(text(&found, "/handler").to_owned())
+    }
+
+    async fn call_runtime(&mut self, step: &Step) -> Result<(), Failure> {
+        let runtime = &self.kubelet.runtime;
+        match step {
+            Step::RunSandbox { spec, runtime_class } => {
+                let mut spec = spec.clone();
+                spec.handler = self.handler(runtime_class).await?;
+                spec.namespaces.users = self.users().await?;
+                drop(runtime.run_sandbox(&spec).await?);
+            }
+            Step::CreateContainer(spec) => {
+                if let Some(log_path) = &spec.log_path {
+                    log_links::prepare(&self.kubelet.paths.collected, log_path)?;
+                }
+                let mut runtime_spec = spec.clone();
+                runtime_spec.security.seccomp =
+                    security_profiles::seccomp(&self.kubelet.paths.seccomp, &spec.security.seccomp).await?;
+                if let Some(object) = self.kubelet.pod(&self.worker.uid)
+                    && let Ok(pod) = Pod::read(&object)
+                {
+                    self.kubelet.devices.allocate(self.kubelet, &pod, &mut runtime_spec).await?;
+                    self.kubelet.claims.apply_devices(&object, &mut runtime_spec)?;
+                }
+                if runtime_spec.mounts.iter().any(|mount| mount.propagation == Propagation::Both) {
+                    let root = self.kubelet.node_info().root.join("");
+                    volumes::mounts::blocking(move || volumes::mounts::share(&root)).await?;
+                }
+                let created = runtime.create(&runtime_spec).await;
+                if matches!(created, Err(RuntimeError::ImageMissing(_))) {
+                    self.kubelet.cache.forget_images();
+                }
+                let id = created?;
+                let pod = self.worker.pod_ref();
+                let of = [&pod.name, &pod.namespace, &spec.name, id.as_str()];
+                if let Some(log_path) = &spec.log_path
+                    && let Err(error) = log_links::link(&self.kubelet.paths.collected, log_path, of)
+                {
+                    warn!(%error, "cannot link the container log; log collectors will not find it");
+                }
+                self.created = Some(id);
+            }
+            Step::StartContainer(target) => runtime.start(&self.id(target)?).await?,
+            Step::StopContainer { target, deadline, grace_min } => {
+                runtime.stop(&self.id(target)?, until(*deadline).max(*grace_min)).await?;
+            }
+            Step::ResizeContainer { target, resources, label } => {
+                let labels = label.iter().cloned().collect();
+                runtime.update(&self.id(target)?, resources, &labels).await?;
+                // A resize produces no runtime event, so relist explicitly.
+                super::sync_triggers::list(self.kubelet, super::runtime_cache::Scope::Pod(&self.worker.uid)).await?;
+            }
+            Step::SetPodResources { cgroup, resources } => runtime.set_cgroup_limits(cgroup, resources).await?,
+            Step::RemoveContainer { target, log } => {
+                runtime.remove(&self.id(target)?).await?;
+                if let Some(log) = log {
+                    log_archive::archive_attempt(self.kubelet, log).await;
+                    remove_log(log)?;
+                }
+            }
+            Step::StopSandbox { id } => runtime.stop_sandbox(id).await?,
+            Step::RemoveSandbox { id } => runtime.remove_sandbox(id).await?,
+            other => return Err(Failure(format!("not a runtime step: {other:?}"))),
+        }
+        Ok(())
+    }
+
+    fn id(&self, target: &Target) -> Result<ContainerId, Failure> {
+        let created = || self.created.clone();
+        let id = target.id.clone().or_else(created);
+        id.ok_or_else(|| Failure(format!("container {:?} has not been created", target.name)))
+    }
+
+    fn prober(&self, target: &Target) -> Prober<'_> {
+        let id = target.id.clone().or_else(|| self.created.clone()).unwrap_or_default();
+        Prober { runtime: &*self.kubelet.runtime, container: id }
+    }
+
+    async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Outcome {
+        if any && let Some(image) = self.fetch(reference, ImageSource::Imported).await {
+            return Outcome::Pulled(image);
+        }
+        let known = self.credentials(secrets, reference).await;
+        // Without credentials, pull anonymously.
+        let mut tries: Vec<Option<Credentials>> = known.into_iter().map(Some).collect();
+        if tries.is_empty() {
+            tries.push(None);
+        }
+        let (mut errors, mut all_unreachable) = (Vec::new(), true);
+        for credentials in tries {
+            match self.pull_as(reference, credentials.as_ref()).await {
+                Ok(image) => return Outcome::Pulled(image),
+                Err(error) => {
+                    all_unreachable &= matches!(error, PullError::Unreachable { .. });
+                    errors.push(error_chain(&error));
+                }
+            }
+        }
+        if any
+            && all_unreachable
+            && let Some(image) = self.fetch(reference, ImageSource::Public).await
+        {
+            return Outcome::Pulled(image);
+        }
+        errors.dedup();
+        let message = errors.join(", ");
+        Outcome::Failed { message: if errors.len() > 1 { format!("[{message}]") } else { message } }
+    }
+
+    /// Returns the credentials for an image, those from the pod's pull secrets first.
+    async fn credentials(&self, secrets: &[String], reference: &str) -> Vec<Credentials> {
+        let (kubelet, pod) = (self.kubelet, self.worker.pod_ref());
+        let mut known = kubelet.references.credentials(&pod.namespace, secrets, reference).await;
+        let object = kubelet.pod(&self.worker.uid).unwrap_or_default();
+        let service_account = text(&object, "/spec/serviceAccountName");
+        let pull_identity = PullIdentity { api: &kubelet.api, pod: &pod, service_account };
+        known.extend(kubelet.providers.credentials(reference, &pull_identity).await);
+        known
+    }
+
+    /// Fetches an unrestricted image from another node, if one has it.
+    async fn fetch(&self, reference: &str, image_source: ImageSource) -> Option<Image> {
+        let image = Image::from(self.kubelet.peer_images.as_ref()?.fetch(reference, image_source).await?);
+        self.kubelet.cache.forget_images();
+        if image_source == ImageSource::Public
+            && let Err(error) = self.kubelet.pulled.record_pull(reference, &image, None)
+        {
+            warn!(image = reference, %error, "cannot write the image pull record");
+        }
+        Some(image)
+    }
+
+    async fn pull_as(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError> {
+        let pulled = &self.kubelet.pulled;
+        let unwritten = PullError::record_failed(reference);
+        if credentials.is_some() {
+            pulled.record_start(reference).map_err(&unwritten)?;
+        }
+        match self.kubelet.runtime.pull(reference, credentials).await {
+            Ok(image) => {
+                self.kubelet.cache.forget_images();
+                let image = Image::from(image);
+                pulled.record_pull(reference, &image, credentials).map_err(&unwritten)?;
+                Ok(image)
+            }
+            Err(error) => {
+                pulled.record_failure(reference).map_err(&unwritten)?;
+                Err(error)
+            }
+        }
+    }
+
+    async fn prepare_volumes(&self, set: &VolumeSet) -> Result<(), Failure> {
+        let pod = self.worker.pod_ref();
+        self.mount_images(set).await?;
+        let before = self.worker.inner.lock().tokens.clone();
+        let mut writer = volumes::VolumeWriter { kubelet: self.kubelet, pod: &pod, tokens: before };
+        writer.prepare(set).await?;
+        let mut inner = self.worker.inner.lock();
+        inner.tokens = writer.tokens;
+        inner.volumes = Volumes::Ready { fingerprint: set.fingerprint };
+        Ok(())
+    }
+
+    async fn remove_volumes(&self) -> Result<(), Failure> {
+        let dir = self.kubelet.pod_dir(&self.worker.uid);
+        self.release_images(&dir).await?;
+        if self.kubelet.csi.has(&self.worker.uid) {
+            // Keep the volumes marked as present, so that teardown is retried if a driver fails.
+            self.worker.inner.lock().volumes = Volumes::Ready { fingerprint: 0 };
+        }
+        volumes::mounts::blocking(move || volumes::remove(&dir)).await?;
+        Csi::unmount(self.kubelet, &self.worker.uid).await?;
+        self.worker.inner.lock().volumes = Volumes::Absent;
+        Ok(())
+    }
+
+    fn network(&self) -> Result<Arc<dyn super::network::Network>, Failure> {
+        let network = self.kubelet.network.borrow().clone();
+        network.ok_or_else(|| Failure("the pod network is not ready".to_owned()))
+    }
+
+    async fn attach(&self) -> Result<(), Failure> {
+        let attachment = self.attach_network().await?;
+        let network = Network { namespace: attachment.netns, addresses: attachment.addresses };
+        self.worker.inner.lock().network = Some(network);
+        Ok(())
+    }
+
+    async fn detach(&self) -> Result<(), Failure> {
+        self.network()?.detach(&self.worker.uid).await?;
+        self.worker.inner.lock().network = None;
+        Ok(())
+    }
+
+    async fn hook(&self, target: &Target, action: &HookAction, limit: Option<Duration>) -> Result<(), Failure> {
+        let run = async {
+            match action {
+                HookAction::Sleep(duration) => {
+                    tokio::time::sleep(*duration).await;
+                    Ok(())
+                }
+                HookAction::Check(check) => self.prober(target).hook(check).await,
+            }
+        };
+        let ended = match limit {
+            Some(limit) => timeout(limit, run).await.map_err(|_| format!("timed out after {limit:?}"))?,
+            None => run.await,
+        };
+        Ok(ended?)
+    }
+
+    async fn confirm_deletion(&self, uid: &str) -> Result<(), Failure> {
+        let pod = self.worker.pod_ref();
+        let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": uid } });
+        match self.kubelet.api.delete(&POD, &pod.namespace, &pod.name, &options).await {
+            Ok(_) => Ok(()),
+            // The pod is already gone, or was replaced by another with the same name.
+            Err(error) if [404, 409].contains(&error.code()) => Ok(()),
+            Err(error) => Err(Failure(error.to_string())),
+        }
+    }
+}

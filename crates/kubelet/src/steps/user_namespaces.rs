@@ -1,0 +1,42 @@
+//! User namespace support (`hostUsers: false`) for the steps that need it.
+
+use container_runtime::Users;
+use kubelet_core::model::Pod;
+
+use super::{Failure, StepExecutor};
+use crate::volumes::mounts::blocking;
+
+/// Upstream's error for a runtime without user namespace support.
+const NO_USERS: &str = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
+
+impl StepExecutor<'_> {
+    /// Returns the pod's user namespace, or `None` if it uses the host's.
+    pub(super) async fn users(&self) -> Result<Option<Users>, Failure> {
+        let pod = self.kubelet.pod(&self.worker.uid).and_then(|pod| Pod::read(&pod).ok());
+        if pod.is_none_or(|pod| pod.spec.host_users != Some(false)) {
+            return Ok(None);
+        }
+        if let Some(why) = &self.kubelet.features().await?.userns_error {
+            return Err(Failure(format!("{NO_USERS}: {why}")));
+        }
+        let (kubelet, uid) = (self.kubelet.clone(), self.worker.uid.clone());
+        let count = kubelet.node_info().config.ids_per_pod;
+        Ok(Some(blocking(move || kubelet.users.get_or_allocate(&uid, count)).await?))
+    }
+
+    /// Attaches the pod's network. If the pod has a user namespace, that owns the network namespace, so the pod can
+    /// change its settings.
+    pub(super) async fn attach_network(&self) -> Result<net_pod::pod::Attachment, Failure> {
+        let (network, uid) = (self.network()?, &self.worker.uid);
+        let Some(users) = self.users().await? else { return Ok(network.attach(uid, None).await?) };
+        let held = self.kubelet.runtime.create_userns_network(&users).await?;
+        let attached = network.attach(uid, Some(&held.namespace("net"))).await;
+        // Dropping waits for a process to exit.
+        blocking(move || {
+            drop(held);
+            Ok(())
+        })
+        .await?;
+        Ok(attached?)
+    }
+}

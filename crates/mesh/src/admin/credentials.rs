@@ -1,0 +1,99 @@
+//! The server side of `mesh kubeconfig`, `mesh ui`, `mesh revoke` and `mesh rotate`. These need the cluster's secrets,
+//! so they work only on voters.
+
+use std::time::Duration;
+
+use actors::context::Context;
+use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
+use actors::pki::{dashboard_token, revocation, rotation};
+use anyhow::{Result, anyhow, ensure};
+use membership::{Member, Role};
+use serde_json::{Value, json};
+
+use super::ping;
+use super::secrets::voter_secrets;
+
+/// How many other nodes a kubeconfig lists. With this node, that equals the maximum number of voters.
+const OTHER_SERVERS_MAX: usize = 4;
+
+/// Returns the identity for a kubeconfig. Without `user`, that is the administrator with the administrator's groups.
+pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Option<i64>) -> Result<KubeconfigUser> {
+    let administrator = KubeconfigUser::administrator();
+    let validity = match ttl_seconds {
+        Some(seconds) => Duration::from_secs(seconds.try_into()?),
+        None => CERTIFICATE_VALIDITY,
+    };
+    ensure!(validity <= CERTIFICATE_VALIDITY, "--ttl must be at most 365d");
+    Ok(match user {
+        Some(user) => KubeconfigUser { user, groups, validity },
+        None => KubeconfigUser { validity, ..administrator },
+    })
+}
+
+/// Issues a kubeconfig for this identity.
+pub(super) async fn kubeconfig(context: &Context, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
+    let secrets = voter_secrets(context).await?;
+    let (server, others) = match server {
+        Some(server) => (server, Vec::new()),
+        None => (local_api_url(context), others(context)),
+    };
+    let view = context.view().await.map_err(|error| anyhow!(error))?;
+    let now = revocation::valid_from(&view, &holder.user, clock::system());
+    Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
+}
+
+/// Returns the names and API URLs of other members. Voters come first, because they serve requests without forwarding.
+fn others(context: &Context) -> Vec<(String, String)> {
+    let mut members = ping::members(context);
+    members.retain(|member| member.id != context.id());
+    members.sort_by_key(|member| (member.role != Role::Voter, member.name.clone()));
+    let server = |member: Member| Some((member.name, format!("https://{}", member.api_addresses.first()?)));
+    members.into_iter().filter_map(server).take(OTHER_SERVERS_MAX).collect()
+}
+
+/// Returns this node's API URL.
+fn local_api_url(context: &Context) -> String {
+    let address = context.config.api_addresses().first().map(ToString::to_string).unwrap_or_default();
+    format!("https://{address}")
+}
+
+/// Returns the dashboard URL. The token is in the fragment, which browsers do not send to the server.
+pub(super) async fn dashboard(context: &Context, server: Option<String>, ttl_seconds: i64) -> Result<Value> {
+    voter_secrets(context).await?;
+    let token = dashboard_token::token(context, ttl_seconds).await?;
+    let server = server.unwrap_or_else(|| local_api_url(context));
+    Ok(json!(format!("{}/ui/#token={token}", server.trim_end_matches('/'))))
+}
+
+/// Revokes all client certificates of a user.
+pub(super) async fn revoke_user(context: &Context, user: &str) -> Result<Value> {
+    voter_secrets(context).await?;
+    revocation::user(context, user).await.map_err(|error| anyhow!(error))?;
+    Ok(Value::Null)
+}
+
+/// Revokes one certificate and returns its user name.
+pub(super) async fn revoke_certificate(context: &Context, der: &[u8]) -> Result<Value> {
+    voter_secrets(context).await?;
+    Ok(json!(revocation::certificate(context, der).await.map_err(|error| anyhow!(error))?))
+}
+
+/// Starts a rotation by adding new CAs next to the old ones.
+pub(super) async fn begin(context: &Context) -> Result<Value> {
+    voter_secrets(context).await?;
+    rotation::begin(context).await?;
+    Ok(Value::Null)
+}
+
+/// Returns what still depends on the old CAs.
+pub(super) async fn rotation_blockers(context: &Context) -> Result<Value> {
+    voter_secrets(context).await?;
+    Ok(json!(rotation::blockers(context).await.map_err(|error| anyhow!(error))?))
+}
+
+/// Finishes a rotation by removing the old CAs.
+pub(super) async fn finish(context: &Context, force: bool) -> Result<Value> {
+    voter_secrets(context).await?;
+    rotation::finish(context, force).await?;
+    Ok(Value::Null)
+}

@@ -1,0 +1,188 @@
+//! Checks of consensus: quorum, replication, member reachability, clocks and certificates.
+
+use membership::Role;
+
+use super::diagnostics::Diagnostics;
+use super::{Check, State, Verdict, bytes, fail, high, ok, warn};
+use crate::admin::status::Status;
+use crate::text::age;
+
+/// Thresholds for a linearizable read, in milliseconds. A read takes one round trip and one sync; an election takes
+/// about a second.
+const READ_LIMITS: (u64, u64) = (1_000, 5_000);
+
+/// Thresholds for replication lag, in entries. A busy cluster writes 5,000 entries per second, so ten times that means
+/// the follower cannot keep up.
+const LAG_LIMITS: (u64, u64) = (5_000, 50_000);
+
+/// Thresholds for stored data, in percent of the limit. At the limit, creating objects is rejected.
+const STORED_LIMITS: (u64, u64) = (80, 100);
+
+/// Thresholds for clock skew, in milliseconds. Raft does not use wall clocks, but tokens, certificates and log
+/// timestamps do. kube-apiserver allows a few seconds of skew for tokens.
+const SKEW_LIMITS: (u64, u64) = (1_000, 60_000);
+
+/// How long before a certificate expires to start warning, in seconds.
+const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
+
+/// The checks, in output order.
+pub(super) const CHECKS: &[Check<Diagnostics>] = &[
+    Check { name: "ready", evaluate: |facts| ready(&facts.status) },
+    Check { name: "quorum", evaluate: quorum },
+    Check { name: "voters", evaluate: |facts| voters(&facts.status) },
+    Check { name: "replication", evaluate: replication },
+    Check { name: "state", evaluate: state },
+    Check { name: "stored objects", evaluate: stored },
+    Check { name: "members", evaluate: members },
+    Check { name: "clock", evaluate: clock },
+    Check { name: "certificates", evaluate: certificates },
+];
+
+/// The suggested fix for a node that is not ready while some voters are unreachable.
+const START_VOTERS_FIX: &str =
+    "start the voters that are down, or repair the network to them; `mesh status` lists them";
+const OVERLOAD_FIX: &str = "all voters are reachable, so this should resolve by itself; if it persists, check each voter's load and the \
+ disk latency that `mesh check` reports there";
+
+pub(super) fn ready(status: &Status) -> Option<Verdict> {
+    match &status.why_not_ready {
+        None => ok(format!("{} is ready", status.name)),
+        Some(why) => {
+            let unreachable = status.members.iter().any(|member| member.role == Role::Voter && !member.heard);
+            fail(why.clone(), if unreachable { START_VOTERS_FIX } else { OVERLOAD_FIX })
+        }
+    }
+}
+
+fn quorum(facts: &Diagnostics) -> Option<Verdict> {
+    let leader = facts.status.leader.as_deref().unwrap_or("no node");
+    let remedy = "a majority of the voters must be running and able to reach each other: start the voters that `mesh \
+     status` shows as unreachable";
+    match facts.quorum_read.as_ref()? {
+        Ok(millis) => {
+            high(*millis, READ_LIMITS, format!("{leader} is the leader; a linearizable read took {millis} ms"), remedy)
+        }
+        Err(why) => fail(format!("linearizable read failed: {why}"), remedy),
+    }
+}
+
+pub(super) fn voters(status: &Status) -> Option<Verdict> {
+    let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
+    let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.heard).map(|voter| voter.name.as_str()).collect();
+    let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
+    let message = format!(
+        "{} of {} reachable, can tolerate {spare} more failing",
+        voters.len() - unreachable.len(),
+        voters.len()
+    );
+    match (unreachable.is_empty(), voters.len()) {
+        (true, 1) if status.members.len() > 1 => {
+            warn(message, "a two-member cluster has one voter, and writes stop if it fails: add a third member")
+        }
+        (true, _) => ok(message),
+        (false, _) => {
+            warn(format!("{message}; unreachable: {}", unreachable.join(", ")), unreachable_fix(&unreachable))
+        }
+    }
+}
+
+/// Returns the suggested fix for unreachable members.
+pub(super) fn unreachable_fix(unreachable: &[&str]) -> String {
+    let (all, first) = (unreachable.join(", "), unreachable.first().unwrap_or(&""));
+    format!(
+        "start {all} with `mesh up`, or open UDP port 7443; to remove a permanently lost node, run `mesh remove \
+     {first}`"
+    )
+}
+
+/// Measures lag from each member's applied index. On the leader, also uses the index that each member has persisted.
+fn replication(facts: &Diagnostics) -> Option<Verdict> {
+    let here = (facts.status.applied, facts.status.name.as_str());
+    let applied = facts.peers.iter().filter_map(|peer| Some((peer.applied?, peer.name.as_str()))).chain([here]);
+    let newest = applied.clone().map(|(entry, _)| entry).max()?;
+    let persisted = facts.status.members.iter().filter_map(|member| Some((member.lag?, member.name.as_str())));
+    let (lag, name) = applied.map(|(entry, name)| (newest - entry, name)).chain(persisted).max()?;
+    let message = match lag {
+        0 => format!("all responding members are at entry {newest}"),
+        _ => format!("largest replication lag: {lag} entries ({name})"),
+    };
+    high(
+        lag,
+        LAG_LIMITS,
+        message,
+        "check for a slow disk or network: run `mesh check` on that node and `mesh ping NODE` on this one",
+    )
+}
+
+/// Reports the latest consistency check, which the voters run every few minutes.
+fn state(facts: &Diagnostics) -> Option<Verdict> {
+    let audit = facts.audit.as_ref()?;
+    if audit.others.is_empty() {
+        return ok(format!("{} voters have identical state at revision {}", audit.same, audit.revision));
+    }
+    let others = audit.others.join(", ");
+    fail(
+        format!(
+            "the state of {others} differs from that of {} other voters at revision {}",
+            audit.same, audit.revision
+        ),
+        format!(
+            "on {others}, one node at a time: stop mesh, rename `raft` in the data directory, and start mesh \
+             to copy the state again; then report this as a bug"
+        ),
+    )
+}
+
+fn stored(facts: &Diagnostics) -> Option<Verdict> {
+    let (stored, limit) = facts.stored?;
+    let percent = stored.saturating_mul(100).checked_div(limit)?;
+    let remedy = "delete unused objects, or raise consensus.stateLimitBytes on every voter (each voter holds all \
+         objects in memory)";
+    high(percent, STORED_LIMITS, format!("{} of {}", bytes(stored), bytes(limit)), remedy)
+}
+
+fn members(facts: &Diagnostics) -> Option<Verdict> {
+    if facts.peers.is_empty() {
+        return ok("no other members");
+    }
+    let unreachable: Vec<_> =
+        facts.peers.iter().filter(|peer| peer.control.is_err()).map(|peer| peer.name.as_str()).collect();
+    let slowest = facts.peers.iter().filter_map(|peer| peer.control.as_ref().ok()).max().copied().unwrap_or(0);
+    let message = format!("{} of {} other members respond", facts.peers.len() - unreachable.len(), facts.peers.len());
+    if unreachable.is_empty() {
+        return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
+    }
+    let remedy = "check that mesh is running on those nodes and that UDP port 7443 is open in both directions; test with \
+     `mesh ping NODE`";
+    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), remedy)
+}
+
+fn clock(facts: &Diagnostics) -> Option<Verdict> {
+    let farthest = facts.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
+    let (ahead, peer) = farthest.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
+    // The measured offset is only accurate to half the round-trip time.
+    let uncertainty = peer.control.as_ref().map_or(0, |micros| micros / 2000);
+    let message = format!("{} is {ahead:+} ms from this node, the largest offset", peer.name);
+    let remedy = "run a time service (chrony or systemd-timesyncd) on both nodes; tokens and certificates depend on \
+         the clock";
+    high(ahead.unsigned_abs().saturating_sub(uncertainty), SKEW_LIMITS, message, remedy)
+}
+
+fn certificates(facts: &Diagnostics) -> Option<Verdict> {
+    let (name, end) = facts.certificates.iter().min_by_key(|(_, end)| *end)?;
+    let left = end - facts.now;
+    let message = format!("{name} is the first to expire, in {}", age(left));
+    match left {
+        // Members ignore validity dates between each other (ADR 011), so the cluster keeps running. API clients do
+        // check them.
+        ..0 => Some(Verdict {
+            state: State::Fail,
+            figure: format!("{name} expired {} ago", age(-left)),
+            remedy: "check this machine's clock; if it is correct, restart mesh on this node to renew the \
+             certificates"
+                .into(),
+        }),
+        0..EXPIRY_WARNING_SECONDS => warn(message, "restart mesh on this node before then to renew the certificates"),
+        _ => ok(message),
+    }
+}

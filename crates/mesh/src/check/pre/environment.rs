@@ -1,0 +1,87 @@
+//! Preflight checks of ports, clock, disk, memory and open files.
+
+use super::{Check, Host};
+use crate::check::{State, Verdict, bytes, fail, ok, resources, sync, warn};
+use crate::text::age;
+
+/// Recommended free disk space in bytes: with pods, enough for some images; without, enough for the Raft log and two
+/// snapshots.
+const DISK_RECOMMENDED: (u64, u64) = (4 << 30, 512 << 20);
+
+/// How far in the future the binary's build time may be, in seconds. Build machines' clocks differ.
+const CLOCK_LEEWAY: i64 = 600;
+
+/// Recommended limit on open files. Covers the probes and logs of 110 pods, watches and Raft log segments.
+const FILES_RECOMMENDED: u64 = 16_384;
+
+/// The checks, in output order.
+pub(super) const CHECKS: &[Check<Host>] = &[
+    Check { name: "ports", evaluate: ports },
+    Check { name: "clock", evaluate: clock },
+    Check { name: "disk latency", evaluate: latency },
+    Check { name: "disk space", evaluate: space },
+    Check { name: "memory", evaluate: |host| resources::memory(&host.machine) },
+    Check { name: "open files", evaluate: files },
+];
+
+fn ports(host: &Host) -> Option<Verdict> {
+    let taken: Vec<_> =
+        host.ports.iter().filter_map(|(port, why)| Some(format!("{port}: {}", why.as_ref()?))).collect();
+    if taken.is_empty() {
+        let ports: Vec<_> = host.ports.iter().map(|(port, _)| port.as_str()).collect();
+        return ok(format!("{} are free; they must be open between all nodes", ports.join(", ")));
+    }
+    fail(
+        taken.join("; "),
+        "a node may already be running here (see `mesh status`); find the listener with `ss -lntup`, or \
+         choose other ports with --listen, --api-listen and --pods-listen",
+    )
+}
+
+fn clock(host: &Host) -> Option<Verdict> {
+    let remedy = "tokens and certificates depend on the clock: apt-get install -y chrony";
+    if host.program_age < -CLOCK_LEEWAY {
+        let message = format!("the clock is {} earlier than this binary's build time", age(-host.program_age));
+        return fail(message, "set the clock with `date -s`, and keep it synchronized: apt-get install -y chrony");
+    }
+    match host.clock_synced {
+        Some(true) => ok("synchronized"),
+        Some(false) => warn("not synchronized", remedy),
+        None => warn("cannot determine from timedatectl or chronyc whether the clock is synchronized", remedy),
+    }
+}
+
+fn latency(host: &Host) -> Option<Verdict> {
+    match &host.syncs {
+        Err(why) if !host.root => {
+            fail(why.clone(), "run mesh as root, or set --data-dir to a directory that you can write to")
+        }
+        syncs => sync::evaluate(syncs),
+    }
+}
+
+/// Also requires an absolute amount of free space, because a small empty disk fills quickly.
+fn space(host: &Host) -> Option<Verdict> {
+    let (verdict, least) =
+        (resources::space(&host.machine)?, if host.runs_pods { DISK_RECOMMENDED.0 } else { DISK_RECOMMENDED.1 });
+    match verdict.state {
+        State::Ok if host.machine.disk_free < least => warn(
+            verdict.figure,
+            format!("a node needs at least {}: set --data-dir to a directory on a larger disk", bytes(least)),
+        ),
+        _ => Some(verdict),
+    }
+}
+
+fn files(host: &Host) -> Option<Verdict> {
+    let limit = host.machine.files_limit;
+    match limit >= FILES_RECOMMENDED {
+        true => ok(format!("the limit is {limit}")),
+        false => warn(
+            format!("the limit is {limit}"),
+            format!(
+                "pods and watches need more: run `ulimit -n {FILES_RECOMMENDED}`, or set LimitNOFILE in mesh.service"
+            ),
+        ),
+    }
+}

@@ -1,0 +1,173 @@
+//! Inspects the machine for the preflight checks. The only side effects are briefly binding the node's ports, and
+//! writing and removing a temporary file near the data directory.
+
+use std::fs;
+use std::net::{TcpListener, UdpSocket};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use actors::Config;
+
+use super::Host;
+use crate::check::firewall::Firewall;
+use crate::check::machine::{self, Machine};
+use crate::check::program::output_of;
+use crate::check::sync;
+
+/// A table that uses the nftables features the data plane needs. `nft -c` has the kernel validate it without applying
+/// it.
+const TABLE: &str = "table inet mesh-check { map m { type ipv4_addr . inet_service : verdict; }; chain c { type nat hook \
+                     prerouting priority -100; numgen random mod 2 0 counter; }; }";
+
+impl Host {
+    /// Inspects this machine.
+    pub(super) fn inspect(config: &Config) -> Self {
+        let number = |path| fs::read_to_string(path).ok().and_then(|text| text.trim().parse().ok());
+        let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
+        let own = fs::read_to_string("/proc/self/status").unwrap_or_default();
+        Self {
+            runs_pods: config.pods,
+            root: nix::unistd::geteuid().is_root(),
+            kernel: fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default().trim().to_owned(),
+            controllers: ["memory", "cpu", "pids"].map(|name| (name, controller(&mounts, name))).to_vec(),
+            filter: output_of("nft", &["-c", TABLE]).map(drop),
+            tun: opens(Path::new("/dev/net/tun")),
+            overlay: fs::read_to_string("/proc/filesystems").is_ok_and(|text| text.contains("\toverlay\n"))
+                || output_of("modinfo", &["overlay"]).is_ok(),
+            sys_resource: has_sys_resource(&own),
+            inotify: number("/proc/sys/fs/inotify/max_user_instances").unwrap_or(0),
+            forward_drops: output_of("nft", &["list", "chain", "ip", "filter", "FORWARD"])
+                .is_ok_and(|text| text.contains("policy drop")),
+            firewall: Firewall::detect(config, &config.pod_ranges),
+            device: device(&fs::read_to_string("/proc/net/route").unwrap_or_default()),
+            programs: ["runc", "containerd", "nft"].map(|name| (name, first_line(name))).to_vec(),
+            containerd: UnixStream::connect(&config.containerd.socket)
+                .map(drop)
+                .map_err(|error| format!("{}: {error}", config.containerd.socket.display())),
+            ports: ports(config),
+            clock_synced: clock_synced(),
+            program_age: program_age().unwrap_or(0),
+            syncs: sync::measure(machine::nearest(&config.data_dir)),
+            machine: Machine::read(&config.data_dir),
+        }
+    }
+
+    /// Returns the version line of a binary, if it is installed.
+    pub(super) fn program(&self, name: &str) -> Option<&str> {
+        self.programs.iter().find(|(program, _)| *program == name)?.1.as_deref()
+    }
+}
+
+fn first_line(program: &str) -> Option<String> {
+    output_of(program, &["--version"]).ok()?.lines().next().map(str::to_owned)
+}
+
+/// Returns the cgroup version that provides this controller, according to `/proc/mounts`.
+fn controller(mounts: &str, name: &str) -> Option<u8> {
+    mounts.lines().find_map(|mount| {
+        let fields: Vec<&str> = mount.split(' ').collect();
+        let [_, point, kind, options, ..] = fields.as_slice() else { return None };
+        let offered = || fs::read_to_string(PathBuf::from(point).join("cgroup.controllers")).unwrap_or_default();
+        match *kind {
+            "cgroup" => options.split(',').any(|option| option == name).then_some(1),
+            "cgroup2" => offered().split_whitespace().any(|word| word == name).then_some(2),
+            _ => None,
+        }
+    })
+}
+
+fn opens(device: &Path) -> Result<(), String> {
+    let opened = fs::OpenOptions::new().read(true).write(true).open(device);
+    opened.map(drop).map_err(|error| format!("{}: {error}", device.display()))
+}
+
+/// `CAP_SYS_RESOURCE` is bit 24 of the effective capabilities. See capabilities(7).
+fn has_sys_resource(status: &str) -> bool {
+    let line = status.lines().find_map(|line| line.strip_prefix("CapEff:")).unwrap_or_default();
+    u64::from_str_radix(line.trim(), 16).is_ok_and(|set| set >> 24 & 1 == 1)
+}
+
+/// Returns the interface and MTU of the default route, whose destination in `/proc/net/route` is all zeros.
+fn device(routes: &str) -> Option<(String, u32)> {
+    let found = routes.lines().skip(1).find_map(|line| {
+        let mut fields = line.split_whitespace();
+        Some((fields.next()?, fields.next()?)).filter(|(_, destination)| *destination == "00000000")
+    });
+    let (name, _) = found?;
+    let mtu = fs::read_to_string(format!("/sys/class/net/{name}/mtu")).ok()?;
+    Some((name.to_owned(), mtu.trim().parse().ok()?))
+}
+
+/// Tries to bind each port and returns the error, if any.
+fn ports(config: &Config) -> Vec<(String, Option<String>)> {
+    let describe = |error: std::io::Error| error.to_string();
+    let udp = |address| UdpSocket::bind(address).err().map(describe);
+    let mut ports = vec![
+        (format!("TCP {}", config.api_listen.port()), TcpListener::bind(config.api_listen).err().map(describe)),
+        (format!("UDP {}", config.listen.port()), udp(config.listen)),
+    ];
+    if config.pods {
+        ports.push((format!("UDP {}", config.pods_listen.port()), udp(config.pods_listen)));
+    }
+    ports
+}
+
+/// Returns whether the clock is synchronized. `timedatectl` reports the kernel's flag, which other time services also
+/// set.
+fn clock_synced() -> Option<bool> {
+    let systemd = output_of("timedatectl", &["show", "--property=NTPSynchronized", "--value"]).ok();
+    let chrony = || output_of("chronyc", &["-n", "tracking"]).ok();
+    match systemd.as_deref().map(str::trim) {
+        Some("yes") => Some(true),
+        Some("no") => Some(false),
+        _ => chrony().map(|text| text.lines().any(|line| line.starts_with("Leap status") && line.ends_with("Normal"))),
+    }
+}
+
+/// Returns the binary's age from its modification time, which packages set to the release date.
+fn program_age() -> Option<i64> {
+    let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).ok()?.as_secs().try_into().ok();
+    let made: i64 = seconds(fs::metadata(std::env::current_exe().ok()?).ok()?.modified().ok()?)?;
+    Some(seconds(clock::system())? - made)
+}
+
+/// Parses the first major and minor version in a text, such as `1.6` from `containerd github.com/... 1.6.20~ds1`.
+pub(super) fn version(text: &str) -> Option<(u64, u64)> {
+    text.split([' ', 'v']).find_map(|word| {
+        let mut numbers = word.split('.').map_while(|part| {
+            let digits: String = part.chars().take_while(char::is_ascii_digit).collect();
+            digits.parse().ok()
+        });
+        Some((numbers.next()?, numbers.next()?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_version_output() {
+        for (text, expect) in [
+            ("containerd github.com/containerd/containerd 1.6.20~ds1 1.6.20~ds1-1+deb12u3", Some((1, 6))),
+            ("containerd containerd.io v2.0.1 88aa2f", Some((2, 0))),
+            ("6.18.5-generic", Some((6, 18))),
+            ("nftables", None),
+            ("", None),
+        ] {
+            assert_eq!(version(text), expect, "{text}");
+        }
+    }
+
+    #[test]
+    fn parses_capabilities_controllers_and_routes() {
+        assert!(has_sys_resource("CapEff:\t000001ffffffffff\n") && !has_sys_resource("CapEff:\t000001fffeffffff\n"));
+        assert!(!has_sys_resource(""));
+        let mounts = "cgroup /sys/fs/cgroup/memory cgroup rw,nosuid,memory 0 0\nx /y ext4 rw,cpu 0 0\n";
+        assert_eq!([controller(mounts, "memory"), controller(mounts, "cpu")], [Some(1), None]);
+        let routes = "Iface\tDestination\tGateway\nother\t000011AC\t0\nlo\t00000000\t010200C0\n";
+        assert_eq!(device(routes).map(|(name, mtu)| (name, mtu > 0)), Some(("lo".into(), true)));
+        assert_eq!(device("Iface\tDestination\nlo\t000011AC\t0\n"), None);
+    }
+}

@@ -1,0 +1,43 @@
+//! Checks that every command that prints a result supports `-o json`. `tests/cluster/tests/json.rs` checks the output
+//! itself.
+
+use clap::{Command, CommandFactory};
+
+use super::Cli;
+
+/// Commands without `-o json`, each with the reason.
+const EXEMPT: &[(&str, &str)] = &[
+    ("mesh backup", "-o is the output file; `mesh backup verify` describes a backup"),
+    ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
+    ("mesh completion", "prints a shell script"),
+    ("mesh manual", "writes files"),
+    ("mesh dataplane", "a long-running process that only logs"),
+];
+
+/// Collects the full name of each runnable command, and whether it supports `-o json`.
+fn leaves(command: &Command, before: &str, found: &mut Vec<(String, bool)>) {
+    let name = format!("{before}{}", command.get_name());
+    if !command.has_subcommands() || !command.is_subcommand_required_set() && !before.is_empty() {
+        let output = command.get_arguments().find(|argument| argument.get_long() == Some("output"));
+        let values = output.map(clap::Arg::get_possible_values).unwrap_or_default();
+        found.push((name.clone(), values.iter().any(|value| value.get_name() == "json")));
+    }
+    command
+        .get_subcommands()
+        .filter(|one| one.get_name() != "help")
+        .for_each(|one| leaves(one, &format!("{name} "), found));
+}
+
+#[test]
+fn every_command_supports_json_or_is_exempt() {
+    let (mut found, mut cli) = (Vec::new(), Cli::command());
+    cli.build();
+    leaves(&cli, "", &mut found);
+    assert!(found.len() > 40, "only {} commands: {found:?}", found.len());
+    for (name, has_json) in &found {
+        let reason = EXEMPT.iter().find(|(other, _)| other == name);
+        assert_eq!(*has_json, reason.is_none(), "{name}: add -o json, or add an exemption to the table");
+    }
+    let gone = EXEMPT.iter().find(|(other, _)| found.iter().all(|(name, _)| name != other));
+    assert_eq!(gone, None, "no such command");
+}

@@ -1,0 +1,50 @@
+//! Reports what `mesh uninstall` did: line by line as text, or at the end as JSON.
+
+use anyhow::Result;
+use serde::Serialize;
+
+use crate::legacy::json::{self as fields, with_both_names};
+use crate::text::Output;
+
+/// One kind of resource that was removed.
+#[derive(Debug, Serialize)]
+struct RemovedResource {
+    what: String,
+    figure: String,
+}
+
+/// What was removed, and notes for the user.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct UninstallReport {
+    removed: Vec<RemovedResource>,
+    notes: Vec<String>,
+    #[serde(skip)]
+    for_programs: bool,
+}
+
+impl UninstallReport {
+    pub(super) fn new(output: Output) -> Self {
+        Self { for_programs: output == Output::Json, ..Self::default() }
+    }
+
+    /// Records that a resource was removed.
+    pub(super) fn removed(&mut self, what: &str, figure: String) {
+        if !self.for_programs {
+            println!("removed {what}: {figure}");
+        }
+        self.removed.push(RemovedResource { what: what.to_owned(), figure });
+    }
+
+    /// Records a note for the user.
+    pub(super) fn note(&mut self, message: String) {
+        if !self.for_programs {
+            println!("{message}");
+        }
+        self.notes.push(message);
+    }
+
+    /// Prints the JSON document, if JSON was requested.
+    pub(super) fn finish(&self) -> Result<()> {
+        if self.for_programs { Output::Json.print(&with_both_names(self, fields::UNINSTALL)?, "") } else { Ok(()) }
+    }
+}

@@ -1,0 +1,322 @@
+//! Removes each kind of resource that a node creates on its machine. Resources that are already gone are skipped.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use actors::Config;
+use actors::context::feed::Feed;
+use actors::data_dir::marker::NodeMarker;
+use actors::data_dir::{DataDir, FEED, MEMBERSHIP};
+use actors::dataplane::persist;
+use actors::kubelet::LOGIND;
+use anyhow::{Context, Result, anyhow, ensure};
+use container_runtime::{Containerd, ContainerdConfig, PurgeSummary};
+use ipnet::IpNet;
+use net_pod::cleanup;
+use net_pod::dataplane::DataplaneNode;
+use net_pod::pod::ADDRESSES;
+
+use super::report::UninstallReport;
+use crate::dev::{cgroups, mounts};
+use crate::host_paths::{HostPaths, stop_forwarding};
+use crate::telemetry::chain;
+
+/// The directory that systemd creates for notes about former data directories.
+const NOTES: &str = "/var/lib/mesh-nodes";
+
+/// The subdirectory of the state directory for containers.
+const CONTAINERS: &str = "containers";
+
+/// The directories below `podLogs` that the kubelet creates for log collectors.
+const COLLECTED: [&str; 2] = ["containers", "pods"];
+
+/// The subdirectory of the data directory that holds container logs, or links to them.
+const LOGS: &str = "logs/pods";
+
+/// The kubelet's plugin and monitoring sockets, relative to the kubelet directory (the parent of `devicePlugins`).
+const SOCKETS: [&str; 2] = ["device-plugins/kubelet.sock", "pod-resources/kubelet.sock"];
+
+/// Where CSI drivers mount volumes, relative to the kubelet directory.
+const VOLUMES: [&str; 2] = ["pods", "plugins/kubernetes.io/csi"];
+const DIRS: [&str; 3] = ["pods", "plugins", "plugins_registry"];
+
+/// Every data directory that a node has used contains at least one of these.
+const DATA_MARKERS: [&str; 2] = ["identity", MEMBERSHIP];
+
+/// What a node creates in its state directory, besides the files whose names start with `dataplane.`.
+const STATE_ENTRIES: [&str; 4] = ["netns", CONTAINERS, ADDRESSES, net_pod::dataplane::handover::SOCKET];
+const DATAPLANE_PREFIX: &str = "dataplane.";
+
+/// Reads the node's pod CIDRs from the persisted membership feed.
+fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
+    let feed: Feed = serde_json::from_slice(&fs::read(data_dir.join(FEED)).ok()?).ok()?;
+    Some(feed.members.into_iter().find(|member| member.name == name)?.pod_ranges.clone())
+}
+
+/// The locations of a node's resources, read before anything is removed.
+pub(super) struct NodeResources {
+    data_dir: PathBuf,
+    places: HostPaths,
+    /// The node information that the data plane last received.
+    node: Option<DataplaneNode>,
+    /// The node's pod CIDRs.
+    ranges: Vec<IpNet>,
+}
+
+impl NodeResources {
+    /// Reads the locations. Must be called while the data directory still exists.
+    pub(super) fn find(data_dir: &Path, places: HostPaths) -> Self {
+        let ranges = pod_ranges(data_dir, &places.name).unwrap_or_default();
+        Self { node: persist::node(data_dir), ranges, data_dir: data_dir.to_owned(), places }
+    }
+
+    /// Returns the state directory. A node without pods does not use it, so its contents then belong to another node.
+    pub(super) fn state_dir(&self) -> Option<&Path> {
+        self.places.containerd.as_ref().map(|_| self.places.state_dir.as_path())
+    }
+
+    /// Returns whether there is anything to remove.
+    pub(super) fn any(&self) -> bool {
+        let filled = |dir: &Path| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
+        filled(&self.data_dir) || self.state_dir().is_some_and(filled)
+    }
+
+    /// Rejects directories that do not belong to a node, because they would be emptied and another node's containers
+    /// removed. The default directories are always accepted.
+    pub(super) fn check(&self) -> Result<()> {
+        let (defaults, data, state) = (Config::default(), &self.data_dir, &self.places.state_dir);
+        let is_data = DATA_MARKERS.iter().any(|name| data.join(name).exists());
+        ensure!(
+            *data == defaults.data_dir || is_data,
+            "{} is not a node's data directory, so nothing was removed: set --data-dir to the correct \
+             directory",
+            data.display()
+        );
+        ensure!(
+            self.state_dir().is_none()
+                || *state == defaults.state_dir
+                || !state.exists()
+                || entries(state).iter().any(|entry| is_state(entry)),
+            "{} is not a node's state directory, so nothing was removed: set --state-dir to the correct \
+             directory",
+            state.display()
+        );
+        Ok(())
+    }
+
+    /// Removes all resources and reports each. Returns a message for each kind that could not be removed.
+    pub(super) async fn remove(&self, report: &mut UninstallReport) -> Vec<String> {
+        let mut failed = Vec::new();
+        let mut note = |what: &str, removed: Result<Option<String>>| match removed {
+            Ok(Some(detail)) => report.removed(what, detail),
+            Ok(None) => {}
+            Err(error) => failed.push(format!("{what} ({})", chain(&error))),
+        };
+        note("containers", self.containers().await);
+        note("network", self.network().await);
+        note("control groups", self.groups());
+        note("mounts", self.mounts());
+        note("logs", self.logs());
+        note("sockets", self.sockets());
+        note("state", self.state());
+        note("data", self.data());
+        failed
+    }
+
+    async fn containers(&self) -> Result<Option<String>> {
+        let Some(socket) = self.places.containerd.as_ref().filter(|socket| socket.exists()) else { return Ok(None) };
+        let containerd = Containerd::open(ContainerdConfig {
+            socket: socket.clone(),
+            namespace: self.places.namespace.clone(),
+            snapshotter: self.places.snapshotter.clone(),
+            registries: Vec::new(),
+            config: PathBuf::new(),
+            state: self.places.state_dir.join(CONTAINERS),
+            helper: std::env::current_exe()?,
+        })?;
+        let PurgeSummary { pods, images } = containerd.purge().await?;
+        Ok((pods + images > 0).then(|| format!("{pods} pods, {images} images")))
+    }
+
+    async fn network(&self) -> Result<Option<String>> {
+        if self.places.containerd.is_none() {
+            return Ok(None);
+        }
+        cleanup::remove(self.node.clone(), self.ranges.clone(), &self.places.state_dir).await?;
+        let forwarding = match stop_forwarding(&self.places)? {
+            true => "; IP forwarding is disabled again",
+            false => "",
+        };
+        Ok(Some(format!("links, routes, addresses, nftables tables{forwarding}")))
+    }
+
+    fn groups(&self) -> Result<Option<String>> {
+        let removed = match self.places.name.as_str() {
+            "" => 0,
+            name => cgroups::remove_node(name),
+        };
+        Ok((removed > 0).then(|| format!("mesh/{} in {removed} hierarchies", self.places.name)))
+    }
+
+    fn mounts(&self) -> Result<Option<String>> {
+        // The data directory may itself be a mount point, which must stay mounted.
+        let mut found = mounts::below(&self.data_dir)?;
+        found.retain(|path| *path != self.data_dir);
+        if let Some(dir) = self.state_dir() {
+            found.extend(mounts::below(dir)?);
+        }
+        found.extend(self.volumes()?);
+        found.iter().rev().try_for_each(|path| mounts::unmount(path))?;
+        Ok((!found.is_empty()).then(|| found.len().to_string()))
+    }
+
+    /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
+    /// disk.
+    fn volumes(&self) -> Result<Vec<PathBuf>> {
+        let Some(dir) = self.places.device_plugins.parent() else { return Ok(Vec::new()) };
+        let ours = |path: &Path| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
+        let below = mounts::below(dir)?.into_iter().filter(|path| ours(path));
+        // Another kubelet may be using the same directory.
+        let is_free = std::os::unix::net::UnixStream::connect(dir.join(SOCKETS[0])).is_err();
+        Ok(below.filter(|_| is_free).collect())
+    }
+
+    /// Removes this node's container logs. They live under `podLogs`, and the data directory links to the ones that
+    /// belong to this node.
+    fn logs(&self) -> Result<Option<String>> {
+        let [containers, pods] = COLLECTED.map(|name| self.places.pod_logs.join(name));
+        let mut removed = 0;
+        for link in entries(&self.data_dir.join(LOGS)) {
+            if let Ok(dir) = fs::read_link(&link)
+                && dir.parent() == Some(&pods)
+            {
+                removed += usize::from(remove_tree(&dir)?.is_some());
+            }
+        }
+        // Remove the links that now dangle.
+        for link in entries(&containers).into_iter().filter(|link| link.is_symlink() && !link.exists()) {
+            fs::remove_file(&link).with_context(|| link.display().to_string())?;
+        }
+        [containers, pods].iter().for_each(|dir| remove_if_empty(dir));
+        Ok((removed > 0).then(|| format!("{removed} directories in {}", self.places.pod_logs.display())))
+    }
+
+    fn sockets(&self) -> Result<Option<String>> {
+        let Some(dir) = self.places.device_plugins.parent() else { return Ok(None) };
+        let mut removed = Vec::new();
+        for socket in SOCKETS.map(|name| dir.join(name)) {
+            // A socket that accepts connections belongs to another kubelet.
+            if socket.exists() && std::os::unix::net::UnixStream::connect(&socket).is_err() {
+                fs::remove_file(&socket).with_context(|| socket.display().to_string())?;
+                removed.push(socket.display().to_string());
+            }
+            socket.parent().into_iter().for_each(remove_if_empty);
+        }
+        DIRS.iter().for_each(|name| remove_if_empty(&dir.join(name)));
+        remove_if_empty(dir);
+        Ok((!removed.is_empty()).then(|| removed.join(", ")))
+    }
+
+    /// Removes the default state directory completely. From any other directory, removes only the node's own files.
+    fn state(&self) -> Result<Option<String>> {
+        let Some(dir) = self.state_dir() else { return Ok(None) };
+        if *dir == Config::default().state_dir {
+            // A reboot would remove this file anyway, so ignore errors.
+            let _ = fs::remove_file(LOGIND);
+            return remove_tree(dir);
+        }
+        let (ours, others): (Vec<_>, Vec<_>) = entries(dir).into_iter().partition(|entry| is_state(entry));
+        for path in &ours {
+            let gone = if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+            gone.with_context(|| path.display().to_string())?;
+        }
+        remove_if_empty(dir);
+        let names: Vec<_> = others.iter().filter_map(|path| Some(path.file_name()?.to_string_lossy())).collect();
+        Ok(match (ours.is_empty(), names.is_empty()) {
+            (true, _) => None,
+            (false, true) => Some(dir.display().to_string()),
+            (false, false) => Some(format!(
+                "mesh's files in {} (kept the directory, which also contains {})",
+                dir.display(),
+                names.join(", ")
+            )),
+        })
+    }
+
+    fn data(&self) -> Result<Option<String>> {
+        NodeMarker::remove(&self.data_dir);
+        if !self.data_dir.exists() {
+            return Ok(None);
+        }
+        DataDir::open(&self.data_dir)?.clear().map_err(|error| anyhow!(error))?;
+        // If the directory is a mount point, it stays behind, empty.
+        remove_if_empty(&self.data_dir);
+        remove_if_empty(Path::new(NOTES));
+        Ok(Some(self.data_dir.display().to_string()))
+    }
+}
+
+fn entries(dir: &Path) -> Vec<PathBuf> {
+    fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}
+
+/// Returns whether a node created this entry of its state directory.
+fn is_state(entry: &Path) -> bool {
+    let name = entry.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(DATAPLANE_PREFIX) || STATE_ENTRIES.contains(&&*name)
+}
+
+fn remove_tree(dir: &Path) -> Result<Option<String>> {
+    match fs::remove_dir_all(dir) {
+        Ok(()) => Ok(Some(dir.display().to_string())),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error).with_context(|| dir.display().to_string()),
+    }
+}
+
+/// Removes a directory unless something else still has files in it.
+fn remove_if_empty(dir: &Path) {
+    let _ = fs::remove_dir(dir);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_directories_that_do_not_belong_to_a_node() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let [data, state] = ["data", "state"].map(|name| dir.path().join(name));
+        let check =
+            || NodeResources::find(&data, HostPaths { state_dir: state.clone(), ..HostPaths::default() }).check();
+        let refuses = |dir: &Path| check().is_err_and(|error| error.to_string().contains(&*dir.to_string_lossy()));
+        assert!(refuses(&data), "a missing directory");
+        fs::create_dir_all(data.join("photos")).expect("made");
+        assert!(refuses(&data));
+        fs::create_dir(data.join("identity")).expect("made");
+        check().expect("a node's directory");
+        fs::create_dir_all(state.join("letters")).expect("made");
+        assert!(refuses(&state));
+        fs::write(state.join("dataplane.lock"), "").expect("made");
+        check().expect("a node's directory");
+    }
+
+    #[test]
+    fn keeps_foreign_files_in_state_directory() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let state = dir.path().join("state");
+        for name in ["netns", "containers/a", "letters"] {
+            fs::create_dir_all(state.join(name)).expect("made");
+        }
+        fs::write(state.join("dataplane.lock"), "").expect("made");
+        let traces = NodeResources::find(dir.path(), HostPaths { state_dir: state.clone(), ..HostPaths::default() });
+        let detail = traces.state().expect("removed").expect("something");
+        assert!(detail.ends_with("which also contains letters)"), "{detail}");
+        assert_eq!(entries(&state), [state.join("letters")]);
+        fs::remove_dir(state.join("letters")).expect("removed");
+        fs::create_dir(state.join("netns")).expect("made");
+        assert_eq!(traces.state().expect("removed"), Some(state.display().to_string()));
+        assert!(!state.exists());
+    }
+}

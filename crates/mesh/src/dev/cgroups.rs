@@ -1,0 +1,57 @@
+//! Removes the cgroups of pods that were killed together with their shims, as a reboot would.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+/// The cgroup mount point, for both v1 and v2.
+const ROOT: &str = "/sys/fs/cgroup";
+
+/// Maximum search depth. Covers the controller (in v1), `mesh`, the node, `pods` and the QoS class above a pod's
+/// cgroup.
+const DEPTH: usize = 7;
+
+/// Removes the cgroups of these pods. A cgroup that still contains a process stays.
+pub(super) fn remove(pods: &[String]) {
+    if !pods.is_empty() {
+        remove_matching(Path::new(ROOT), pods, DEPTH);
+    }
+}
+
+/// Removes a node's cgroup tree. Returns the number of hierarchies that had one.
+pub(crate) fn remove_node(name: &str) -> usize {
+    // cgroup v2 has one hierarchy, and v1 has one per controller.
+    let roots = dirs(Path::new(ROOT)).into_iter().chain([PathBuf::from(ROOT)]);
+    let found: Vec<PathBuf> = roots.map(|root| root.join("mesh")).filter(|group| group.join(name).is_dir()).collect();
+    for group in &found {
+        remove_tree(&group.join(name), DEPTH);
+        // This fails harmlessly while another node's cgroups exist.
+        let _ = fs::remove_dir(group);
+    }
+    found.len()
+}
+
+fn remove_matching(group: &Path, pods: &[String], depth: usize) {
+    for child in dirs(group) {
+        let name = child.file_name().unwrap_or_default().to_string_lossy();
+        let ours = name.strip_prefix("pod").is_some_and(|uid| pods.iter().any(|pod| pod == uid));
+        match ours {
+            true => remove_tree(&child, DEPTH),
+            false if depth > 0 && !name.starts_with("pod") => remove_matching(&child, pods, depth - 1),
+            false => {}
+        }
+    }
+}
+
+fn remove_tree(group: &Path, depth: usize) {
+    if depth > 0 {
+        dirs(group).iter().for_each(|child| remove_tree(child, depth - 1));
+    }
+    // A cgroup with a process that is still exiting stays behind. It is empty afterwards and harmless.
+    let _ = fs::remove_dir(group);
+}
+
+fn dirs(path: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(path).into_iter().flatten().flatten();
+    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    dirs.map(|entry| entry.path()).collect()
+}

@@ -1,0 +1,240 @@
+//! Counts log lines on the node that has them, so that only the counts are sent between nodes.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use jiff::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::files::sources;
+use crate::search::{Span, each_line};
+use crate::{LogMatcher, LogQuery, LogQueryError, SearchResult, Source, level};
+
+/// Maximum number of values in one result.
+pub const NUMBERS_MAX: usize = 2_000_000;
+
+/// A count query. Times are in Unix nanoseconds. Fields may be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct CountQuery {
+    /// Selects the lines. Its time range is ignored.
+    pub lines: LogQuery,
+    /// The time of the first step.
+    pub start: i64,
+    /// The interval between steps.
+    pub step: i64,
+    /// The number of steps.
+    pub steps: usize,
+    /// Each step counts the lines in this duration before it, including its own instant.
+    pub range: i64,
+    /// Count bytes instead of lines.
+    pub bytes: bool,
+    /// Also group by log level.
+    pub levels: bool,
+}
+
+/// The counts of one source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct SourceCounts {
+    /// The source.
+    pub source: Source,
+    /// Whether the lines were written to stderr.
+    pub is_error: bool,
+    /// The log level, or empty if not grouped by level.
+    pub level: String,
+    /// Step indexes with their line or byte counts. Empty steps are omitted.
+    pub values: Vec<(usize, u64)>,
+}
+
+/// The result of a count query. A large one is sent in several parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Counts {
+    /// The counts by source.
+    pub series: Vec<SourceCounts>,
+    /// The count timed out before reading everything.
+    pub late: bool,
+}
+
+impl Counts {
+    /// Appends the next part of the same result.
+    pub fn extend(&mut self, part: Self) {
+        self.series.extend(part.series);
+        self.late |= part.late;
+    }
+
+    /// Splits the result into parts of at least about `numbers` values.
+    #[must_use]
+    pub fn parts(self, numbers: usize) -> Vec<Self> {
+        let (mut parts, mut size) = (vec![Self { late: self.late, ..Self::default() }], 0);
+        for one in self.series {
+            if size > numbers {
+                parts.push(Self::default());
+                size = 0;
+            }
+            size += one.values.len() + 20;
+            parts.last_mut().into_iter().for_each(|part| part.series.push(one.clone()));
+        }
+        parts
+    }
+}
+
+/// Accumulates counts. A line counts for every step whose range contains it, so only the first and last such step are
+/// recorded.
+#[derive(Debug)]
+pub struct Tally<'a> {
+    count: &'a CountQuery,
+    series: BTreeMap<(usize, bool, &'static str), BTreeMap<usize, i64>>,
+}
+
+impl<'a> Tally<'a> {
+    /// Creates an empty tally.
+    #[must_use]
+    pub fn new(count: &'a CountQuery) -> Self {
+        Self { count, series: BTreeMap::new() }
+    }
+
+    /// Returns the time range of the lines that count for any step.
+    #[must_use]
+    pub fn span(count: &CountQuery) -> Option<(Timestamp, Timestamp)> {
+        let last = i128::from(count.start) + i128::from(count.step) * count.steps.saturating_sub(1) as i128;
+        let from = Timestamp::from_nanosecond(i128::from(count.start) - i128::from(count.range) + 1).ok()?;
+        Some((from, Timestamp::from_nanosecond(last + 1).ok()?))
+    }
+
+    /// Counts a line.
+    pub fn add(&mut self, source: usize, is_error: bool, time: &[u8], text: &[u8]) {
+        let time = std::str::from_utf8(time).ok().and_then(|time| time.parse::<Timestamp>().ok());
+        let Some(at) = time.and_then(|time| i64::try_from(time.as_nanosecond()).ok()) else { return };
+        let CountQuery { start, step, range, steps, .. } = *self.count;
+        // The first step at or after the line, and the first step whose range starts after it.
+        let step_index =
+            |at: i64| usize::try_from(at.saturating_sub(start).saturating_add(step - 1).div_euclid(step)).unwrap_or(0);
+        let (first, end) = (step_index(at), step_index(at.saturating_add(range)).min(steps));
+        if first >= end {
+            return;
+        }
+        let level = if self.count.levels { level::of(text) } else { "" };
+        let weight = if self.count.bytes { i64::try_from(text.len()).unwrap_or(i64::MAX) } else { 1 };
+        let changes = self.series.entry((source, is_error, level)).or_default();
+        *changes.entry(first).or_default() += weight;
+        *changes.entry(end).or_default() -= weight;
+    }
+
+    fn check_size(&self) -> Result<(), LogQueryError> {
+        let numbers = self.series.len().saturating_mul(self.count.steps);
+        if numbers > NUMBERS_MAX { Err(LogQueryError::TooMuch) } else { Ok(()) }
+    }
+
+    /// Returns the counts. `sources` resolves the indexes passed to `add`.
+    ///
+    /// # Errors
+    /// Fails if there could be more than [`NUMBERS_MAX`] values.
+    pub fn counts(self, sources: &[Source], late: bool) -> Result<Counts, LogQueryError> {
+        self.check_size()?;
+        let steps = self.count.steps;
+        let one = |((source, is_error, level), changes): ((usize, bool, &str), BTreeMap<usize, i64>)| {
+            let (mut values, mut now) = (Vec::new(), 0_i64);
+            let mut changes = changes.into_iter().peekable();
+            while let Some((at, change)) = changes.next() {
+                now += change;
+                let next = changes.peek().map_or(steps, |(next, _)| *next);
+                let there = u64::try_from(now).unwrap_or_default();
+                values.extend((at..next).filter(|_| there > 0).map(|step| (step, there)));
+            }
+            SourceCounts { source: sources[source].clone(), is_error, level: level.to_owned(), values }
+        };
+        Ok(Counts { series: self.series.into_iter().map(one).collect(), late })
+    }
+}
+
+/// Counts lines in `root`. Polls `is_late`, and returns a partial result once it is true.
+///
+/// # Errors
+/// Fails if the query is invalid or there would be too many values.
+pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> bool) -> Result<Counts, LogQueryError> {
+    let matcher = LogMatcher::new(&count.lines)?;
+    let (Some((since, until)), 1..) = (Tally::span(count), count.step) else { return Ok(Counts::default()) };
+    let query = LogQuery { since: Some(since), until: Some(until), ..LogQuery::default() };
+    let (from, to) = query.span();
+    let (found, span) = (sources(root, node, &matcher), Span::of(&query));
+    let (mut tally, mut late) = (Tally::new(count), false);
+    for (index, (source, logs)) in found.iter().enumerate() {
+        let span = span.of_source(source, &matcher);
+        for log in logs.iter().filter(|log| log.overlaps(from, to)) {
+            let add = |time: &[u8], is_error: bool, text: &[u8]| tally.add(index, is_error, time, text);
+            late = late || is_late() || !each_line(&log.read().unwrap_or_default(), &span, &matcher, &is_late, add);
+            tally.check_size()?;
+        }
+    }
+    tally.counts(&found.into_iter().map(|(source, _)| source).collect::<Vec<_>>(), late)
+}
+
+/// Counts the lines of a search result.
+///
+/// # Errors
+/// Fails if there would be too many values.
+pub fn of(result: &SearchResult, count: &CountQuery) -> Result<Counts, LogQueryError> {
+    let mut tally = Tally::new(count);
+    result
+        .lines
+        .iter()
+        .for_each(|line| tally.add(line.source, line.is_error, line.time.as_bytes(), line.text.as_bytes()));
+    tally.counts(&result.sources, result.late)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: i64 = 1_000_000_000;
+
+    /// Checks the counts at steps 10, 20 and 30 for lines at these seconds.
+    fn check(range: i64, bytes: bool, seconds: &[i64], expect: &[(usize, u64)]) {
+        let count = CountQuery {
+            start: 10 * SECOND,
+            step: 10 * SECOND,
+            steps: 3,
+            range: range * SECOND,
+            bytes,
+            ..CountQuery::default()
+        };
+        let mut tally = Tally::new(&count);
+        for second in seconds {
+            let time = Timestamp::from_second(*second).expect("a time").to_string();
+            tally.add(0, false, time.as_bytes(), b"abc");
+        }
+        let counts = tally.counts(&[Source::default()], false).expect("within the limit");
+        assert_eq!(counts.series.first().map_or(&[][..], |one| &one.values), expect, "{range} {seconds:?}");
+    }
+
+    #[test]
+    fn line_counts_for_each_step_in_range() {
+        check(10, false, &[1, 10, 11, 35], &[(0, 2), (1, 1)]);
+        check(10, false, &[0, 31], &[]);
+        check(20, false, &[5, 25], &[(0, 1), (1, 1), (2, 1)]);
+        check(5, true, &[16, 20, 21], &[(1, 6)]);
+        check(100, false, &[1, 1], &[(0, 2), (1, 2), (2, 2)]);
+    }
+
+    #[test]
+    fn stored_sample_round_trips() {
+        const SAMPLE: &str = r#"{"series":[{"source":{"node":"n","namespace":"d","pod":"p","uid":"u","container":"c","labels":{}},"isError":true,"level":"error","values":[[0,5]]}],"late":false}"#;
+        let counts: Counts = serde_json::from_str(SAMPLE).expect("counts");
+        assert_eq!(serde_json::to_string(&counts).expect("JSON"), SAMPLE);
+        assert_eq!(counts.clone().parts(9), [counts]);
+    }
+
+    #[test]
+    fn size_is_limited_before_allocating() {
+        let line = |source| crate::Line { time: "1970-01-01T00:00:00Z".into(), source, ..crate::Line::default() };
+        let result = SearchResult {
+            sources: vec![Source::default(); 200],
+            lines: (0..200).map(line).collect(),
+            ..SearchResult::default()
+        };
+        let count = CountQuery { step: 1, steps: 11_000, range: SECOND, ..CountQuery::default() };
+        assert_eq!(of(&result, &count), Err(LogQueryError::TooMuch));
+    }
+}

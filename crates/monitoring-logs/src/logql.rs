@@ -1,0 +1,296 @@
+//! A LogQL parser for log queries such as `{app="web"} |= "error"` ([`parse`]), and for metric queries, whose outer
+//! expressions are PromQL ([`parse_metric_query`]). See <https://grafana.com/docs/loki/latest/query/>.
+//!
+//! Parser stages, formatting stages and `unwrap` are not supported, and the error names the stage.
+
+mod metric_query;
+
+use api::matcher::{MATCHERS_MAX, VALUE_BYTES_MAX};
+use jiff::SignedDuration;
+pub use metric_query::{RangeAggregation, is_metric_query, parse_metric_query, placeholder};
+
+use crate::{Filter, Matcher, Operator};
+
+/// Maximum query length.
+const QUERY_BYTES_MAX: usize = 16 << 10;
+
+/// Prefix of the labels that only parser stages produce. `drop` may name them.
+const ERRORS: &str = "__error";
+
+/// An invalid or unsupported query.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("parse error at col {column}: {why}")]
+pub struct ParseError {
+    /// The column, starting at 1.
+    pub column: usize,
+    /// The reason.
+    pub why: String,
+}
+
+/// Parses a log query into label matchers and line filters.
+///
+/// # Errors
+/// Fails if the query is invalid or uses an unsupported stage.
+pub fn parse(query: &str) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
+    let mut rest = Parser::new(query)?;
+    let lines = rest.lines()?;
+    if rest.is_at_end() { Ok(lines) } else { Err(rest.unknown_stage()) }
+}
+
+struct Parser<'a> {
+    query: &'a str,
+    at: usize,
+}
+
+impl<'a> Parser<'a> {
+    fn new(query: &'a str) -> Result<Self, ParseError> {
+        let rest = Self { query, at: 0 };
+        if query.len() > QUERY_BYTES_MAX {
+            return Err(rest.error(&format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
+        }
+        Ok(rest)
+    }
+
+    /// Parses a stream selector and the supported stages after it.
+    fn lines(&mut self) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
+        self.skip_whitespace();
+        if !self.take("{") {
+            return Err(self.error("a selector such as {namespace=\"default\"} is expected"));
+        }
+        let mut matchers = Vec::new();
+        while !self.take("}") {
+            if !matchers.is_empty() && !self.take(",") {
+                return Err(self.error("expected \",\" or \"}\""));
+            }
+            if self.take("}") {
+                break;
+            }
+            matchers.push(self.matcher()?);
+            self.check_count(matchers.len())?;
+        }
+        let mut filters = Vec::new();
+        loop {
+            let operators = [
+                ("|=", Operator::Is),
+                ("|~", Operator::Matches),
+                ("!=", Operator::IsNot),
+                ("!~", Operator::MatchesNot),
+            ];
+            if let Some(operator) = self.one_of(&operators) {
+                filters.push(self.filter(operator)?);
+            } else if !self.stage(&mut matchers)? {
+                break;
+            }
+            self.check_count(filters.len().max(matchers.len()))?;
+        }
+        // Grafana adds an empty filter to every query that has none yet.
+        filters.retain(|filter| !(filter.pattern.is_empty() && filter.operator == Operator::Is));
+        Ok((matchers, filters))
+    }
+
+    /// Parses a line filter's operand: `"a"`, or alternatives such as `"a" or "b"`. A line must contain one of them, or
+    /// none for a negated operator.
+    fn filter(&mut self, operator: Operator) -> Result<Filter, ParseError> {
+        let mut patterns = vec![self.text()?];
+        while self.take("or") {
+            patterns.push(self.text()?);
+            self.check_count(patterns.len())?;
+        }
+        Ok(any_of(operator, patterns))
+    }
+
+    /// Parses a label matcher such as `app="web"`.
+    fn matcher(&mut self) -> Result<Matcher, ParseError> {
+        let label = self.word();
+        if label.is_empty() {
+            return Err(self.error("a label is expected"));
+        }
+        let operators =
+            [("=~", Operator::Matches), ("!~", Operator::MatchesNot), ("!=", Operator::IsNot), ("=", Operator::Is)];
+        let operator = self.one_of(&operators).ok_or_else(|| self.error("expected =, !=, =~ or !~"))?;
+        Ok(Matcher { label: label.to_owned(), operator, value: self.text()? })
+    }
+
+    /// Parses a stage that the selector can express: a label filter, or a `drop` of parser labels.
+    fn stage(&mut self, matchers: &mut Vec<Matcher>) -> Result<bool, ParseError> {
+        let before = self.at;
+        if !self.take("|") {
+            return Ok(false);
+        }
+        if self.take("drop ") {
+            while self.word().starts_with(ERRORS) {
+                if !self.take(",") {
+                    return Ok(true);
+                }
+            }
+        } else if let Ok(matcher) = self.matcher() {
+            // A label that only a parser could produce is absent, so nothing matches, as in Loki.
+            matchers.push(matcher);
+            return Ok(true);
+        }
+        self.at = before;
+        Ok(false)
+    }
+
+    /// Parses a duration and the `end` delimiter after it.
+    fn duration(&mut self, end: &str) -> Result<SignedDuration, ParseError> {
+        self.skip_whitespace();
+        let left = self.left();
+        let (text, _) = left.split_once(end).unwrap_or((left, ""));
+        let span: Option<jiff::Span> = text.trim().parse().ok();
+        let found = span.and_then(|span| span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok());
+        let found = found.filter(|found| found.is_positive());
+        let found =
+            found.ok_or_else(|| self.error(&format!("a duration such as 5m is expected, not {:?}", text.trim())))?;
+        self.at += text.len();
+        self.take(end);
+        Ok(found)
+    }
+
+    fn left(&self) -> &'a str {
+        &self.query[self.at..]
+    }
+
+    /// Skips whitespace and comments.
+    fn skip_whitespace(&mut self) {
+        let mut left = self.left().trim_start();
+        while left.starts_with('#') {
+            left = left.split_once('\n').map_or("", |(_, next)| next.trim_start());
+        }
+        self.at = self.query.len() - left.len();
+    }
+
+    fn is_at_end(&mut self) -> bool {
+        self.skip_whitespace();
+        self.left().is_empty()
+    }
+
+    fn take(&mut self, word: &str) -> bool {
+        self.skip_whitespace();
+        let is_next = self.left().starts_with(word);
+        self.at += if is_next { word.len() } else { 0 };
+        is_next
+    }
+
+    fn one_of(&mut self, operators: &[(&str, Operator)]) -> Option<Operator> {
+        operators.iter().find(|(word, _)| self.take(word)).map(|(_, operator)| *operator)
+    }
+
+    fn word(&mut self) -> &'a str {
+        self.skip_whitespace();
+        let left = self.left();
+        let end = left.find(|one: char| !one.is_ascii_alphanumeric() && one != '_').unwrap_or(left.len());
+        self.at += end;
+        &left[..end]
+    }
+
+    /// Parses a quoted string with Go's escapes, or a raw string in backticks.
+    fn text(&mut self) -> Result<String, ParseError> {
+        if self.take("`") {
+            let left = self.left();
+            let end = left.find('`').ok_or_else(|| self.error("text without its end"))?;
+            self.at += end + 1;
+            return Ok(left[..end].to_owned());
+        }
+        if !self.take("\"") {
+            return Err(self.error("text in quotes is expected"));
+        }
+        let (mut text, mut all) = (String::new(), self.left().char_indices());
+        while let Some((at, one)) = all.next() {
+            match one {
+                '"' => {
+                    self.at += at + 1;
+                    return Ok(text);
+                }
+                '\\' => text.push(match all.next() {
+                    Some((_, 'n')) => '\n',
+                    Some((_, 't')) => '\t',
+                    Some((_, 'r')) => '\r',
+                    Some((_, same @ ('"' | '\\'))) => same,
+                    _ => {
+                        self.at += at;
+                        return Err(self.error("an escape that is none of \\n, \\t, \\r, \\\" and \\\\"));
+                    }
+                }),
+                other => text.push(other),
+            }
+            if text.len() > VALUE_BYTES_MAX {
+                break;
+            }
+        }
+        Err(self.error(&format!("text without its end, or of more than {VALUE_BYTES_MAX} bytes")))
+    }
+
+    fn check_count(&self, count: usize) -> Result<(), ParseError> {
+        if count > MATCHERS_MAX { Err(self.error(&format!("more than {MATCHERS_MAX} conditions"))) } else { Ok(()) }
+    }
+
+    fn unknown_stage(&mut self) -> ParseError {
+        if !self.take("|") {
+            return self.error("a filter such as |= \"text\" is expected");
+        }
+        let word = self.word();
+        self.error(&format!("the stage {word:?} is not supported: only the filters |=, !=, |~ and !~ are"))
+    }
+
+    fn error(&self, why: &str) -> ParseError {
+        ParseError { column: self.query[..self.at].chars().count() + 1, why: why.to_owned() }
+    }
+}
+
+/// Combines alternatives into one filter, using a regex if there are several.
+fn any_of(operator: Operator, patterns: Vec<String>) -> Filter {
+    let patterns = match <[String; 1]>::try_from(patterns) {
+        Ok([pattern]) => return Filter { operator, pattern },
+        Err(patterns) => patterns,
+    };
+    let is_text = matches!(operator, Operator::Is | Operator::IsNot);
+    let part = |one: &String| if is_text { regex::escape(one) } else { format!("(?:{one})") };
+    let is_positive = matches!(operator, Operator::Is | Operator::Matches);
+    let operator = if is_positive { Operator::Matches } else { Operator::MatchesNot };
+    Filter { operator, pattern: patterns.iter().map(part).collect::<Vec<_>>().join("|") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(query: &str, expect: &str) {
+        let actual = match parse(query) {
+            Ok((matchers, filters)) => {
+                let matchers = matchers.iter().map(|one| format!("{}{:?}{}", one.label, one.operator, one.value));
+                let filters = filters.iter().map(|one| format!("{:?}{}", one.operator, one.pattern));
+                matchers.chain(filters).collect::<Vec<_>>().join(" ")
+            }
+            Err(error) => error.to_string(),
+        };
+        assert_eq!(actual, expect, "{query}");
+    }
+
+    #[test]
+    fn parses_selectors_and_filters() {
+        check(r#"{app="web"}"#, "appIsweb");
+        check(r#" { app = "web" , pod=~`w.+\d`, a!="b",c!~"d", } "#, r"appIsweb podMatchesw.+\d aIsNotb cMatchesNotd");
+        check(r#"{a="b"} |= "x y" != `z` |~ "a\\d\"" !~ "q""#, r#"aIsb Isx y IsNotz Matchesa\d" MatchesNotq"#);
+        check(r#"{a="b"} |= """#, "aIsb");
+        check("{}", "");
+        check("# {c}\n{a=\"b\"} # d\n# e\n|= `#` #", "aIsb Is#");
+        check("{} |= `a.` or `b` !~ `(?i)c` or `d.`", r"Matchesa\.|b MatchesNot(?:(?i)c)|(?:d.)");
+    }
+
+    #[test]
+    fn errors_name_what_is_unsupported() {
+        check(r#"{a="b"}[5m]"#, "parse error at col 8: a filter such as |= \"text\" is expected");
+        check(
+            r#"{a="b"} | json"#,
+            "parse error at col 15: the stage \"json\" is not supported: only the filters |=, !=, |~ and !~ are",
+        );
+        check("", "parse error at col 1: a selector such as {namespace=\"default\"} is expected");
+        check(&format!("{{}}{}", " ".repeat(16_383)), "parse error at col 1: the query is longer than 16384 bytes");
+        check("{a", "parse error at col 3: expected =, !=, =~ or !~");
+        check("{a=\"b", "parse error at col 5: text without its end, or of more than 4096 bytes");
+        check("{a=\"\\q\"}", "parse error at col 5: an escape that is none of \\n, \\t, \\r, \\\" and \\\\");
+        check("{a=\"b\" c=\"d\"}", "parse error at col 8: expected \",\" or \"}\"");
+        check("{a=\"b\"} x", "parse error at col 9: a filter such as |= \"text\" is expected");
+    }
+}

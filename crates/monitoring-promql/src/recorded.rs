@@ -1,0 +1,190 @@
+//! Expands recording rules: a recorded name such as `a:b:sum` is replaced with the expressions of its rules, which are
+//! evaluated at query time. Spec: <https://prometheus.io/docs/prometheus/latest/configuration/recording_rules/>.
+//!
+//! A rule is cluster-wide or belongs to a namespace. A namespaced rule reads and produces only series of its namespace.
+//! It cannot add to a name that a cluster-wide rule records, and cluster-wide rules never see its results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::matcher::{Matcher, Matchers, Operator, Regexes};
+
+use crate::ast::{ExpandedRule, Expr, Recorded, Selector, Subquery};
+use crate::{Budget, Labels, NAME, QueryError, labels_bytes, parse};
+
+/// The label that holds a series' namespace.
+const NAMESPACE: &str = "namespace";
+
+/// Maximum length of a chain of rules that refer to other rules.
+const NESTING_MAX: usize = 8;
+
+/// Depth of the expanded expression, which bounds the stack of every recursive pass over it.
+const DEPTH_MAX: usize = 256;
+
+/// Rule expansions in one query. Cluster-wide rules and the rules of each namespace are counted separately.
+const RULES_MAX: usize = 500;
+
+/// Total length of the expanded expressions, counted in the same way.
+const TEXT_BYTES_MAX: usize = 256 << 10;
+
+/// Upper estimate of the memory of a parsed expression, for each byte of its text.
+const PARSED_BYTES_PER_BYTE: usize = 128;
+
+/// A rule's expression and the labels that it adds.
+pub type Rule = (String, Labels);
+
+/// A source of recording rules.
+pub trait Rules {
+    /// The cluster-wide rules that record `name`.
+    fn cluster_wide(&self, name: &str) -> Vec<Rule>;
+
+    /// The rules that record `name` in the namespaces that `is_selected` accepts, each with its namespace.
+    ///
+    /// # Errors
+    /// If reading the rules exceeds the query's budget.
+    fn namespaced(&self, name: &str, is_selected: &dyn Fn(&str) -> bool) -> Result<Vec<(String, Rule)>, QueryError>;
+}
+
+/// The metric name of a selector, if it can be a recorded name. By convention only those contain a colon.
+pub(crate) fn name(selector: &Selector) -> Option<&str> {
+    let name = selector.matchers.iter().find(|one| one.label == NAME && one.operator == Operator::Is);
+    name.map(|one| one.value.as_str()).filter(|name| name.contains(':'))
+}
+
+/// Whether an expression selects any recorded name.
+pub(crate) fn has_names(expr: &Expr) -> bool {
+    match expr {
+        Expr::Selector(selector) | Expr::Range(selector, _) => name(selector).is_some(),
+        other => other.children().into_iter().any(has_names),
+    }
+}
+
+/// The warning for a namespaced rule that was left out of a result.
+pub(crate) fn skipped(name: &str, namespace: &str, error: &QueryError) -> String {
+    format!("recording rule {name:?} in namespace {namespace:?} was skipped: {error}")
+}
+
+/// See [`crate::Query::expand_rules`].
+pub(crate) fn expand(expr: &mut Expr, rules: &dyn Rules, budget: &Budget) -> Result<Vec<String>, QueryError> {
+    let (regexes, usage, warnings) = (Regexes::default(), BTreeMap::new(), BTreeSet::new());
+    let mut expander = Expander { rules, budget, regexes, usage, warnings };
+    expander.visit(expr, Position { depth: 0, nesting: 0, charged_to: None, in_cluster_rule: false })?;
+    Ok(expander.warnings.into_iter().collect())
+}
+
+struct Expander<'a> {
+    rules: &'a dyn Rules,
+    budget: &'a Budget,
+    regexes: Regexes,
+    /// Rules and bytes expanded so far, by [`Position::charged_to`].
+    usage: BTreeMap<Option<String>, (usize, usize)>,
+    warnings: BTreeSet<String>,
+}
+
+/// Where in the expanded expression a node is.
+#[derive(Clone, Copy)]
+struct Position<'a> {
+    depth: usize,
+    /// How many rules enclose it.
+    nesting: usize,
+    /// The namespace of the outermost enclosing rule, if that rule has one.
+    charged_to: Option<&'a str>,
+    in_cluster_rule: bool,
+}
+
+impl Expander<'_> {
+    fn visit(&mut self, expr: &mut Expr, at: Position<'_>) -> Result<(), QueryError> {
+        if at.depth > DEPTH_MAX {
+            let why = format!("recording rules expand to an expression more than {DEPTH_MAX} levels deep");
+            return Err(QueryError::Failed(why));
+        }
+        let at = Position { depth: at.depth + 1, ..at };
+        let (selector, range) = match expr {
+            Expr::Selector(selector) => (selector, None),
+            Expr::Range(selector, range) => (selector, Some(*range)),
+            other => return other.children_mut().into_iter().try_for_each(|part| self.visit(part, at)),
+        };
+        let rules = self.rules_of(selector, at)?;
+        if rules.is_empty() {
+            return Ok(());
+        }
+        let mut selector = std::mem::take(selector);
+        let offset = if range.is_some() { std::mem::take(&mut selector.offset) } else { 0 };
+        let recorded = Expr::Recorded(Box::new(Recorded { rules, selector }));
+        *expr = match range {
+            // As if the rule had been evaluated every minute.
+            Some(range) => Expr::Subquery(Box::new(Subquery { expr: recorded, range, step: None, offset })),
+            None => recorded,
+        };
+        Ok(())
+    }
+
+    fn rules_of(&mut self, selector: &Selector, at: Position<'_>) -> Result<Vec<ExpandedRule>, QueryError> {
+        let Some(name) = name(selector) else { return Ok(Vec::new()) };
+        let cluster_wide = self.rules.cluster_wide(name);
+        if !cluster_wide.is_empty() || at.in_cluster_rule {
+            let at = Position { in_cluster_rule: true, ..at };
+            return cluster_wide.into_iter().map(|rule| self.expand_rule(name, rule, None, at)).collect();
+        }
+        // A query for one namespace must not even parse the rules of another.
+        let on_namespace: Vec<Matcher> =
+            selector.matchers.iter().filter(|one| one.label == NAMESPACE).cloned().collect();
+        let on_namespace = Matchers::within(&on_namespace, &mut self.regexes)?;
+        let mut expanded = Vec::new();
+        for (namespace, rule) in self.rules.namespaced(name, &|namespace| on_namespace.matches(|_| Some(namespace)))? {
+            let (held, inner) = (self.budget.held(), Position { charged_to: Some(&namespace), ..at });
+            match self.expand_rule(name, rule, Some(&namespace), inner) {
+                Ok(rule) => expanded.push(rule),
+                Err(error) if at.nesting > 0 || error.is_over_budget() => return Err(error),
+                Err(error) => {
+                    self.budget.release_to(held);
+                    self.warnings.insert(skipped(name, &namespace, &error));
+                }
+            }
+        }
+        Ok(expanded)
+    }
+
+    fn expand_rule(
+        &mut self,
+        name: &str,
+        (text, mut labels): Rule,
+        namespace: Option<&str>,
+        at: Position<'_>,
+    ) -> Result<ExpandedRule, QueryError> {
+        let (count, bytes) = self.usage.entry(at.charged_to.map(str::to_owned)).or_default();
+        *count += 1;
+        if at.nesting >= NESTING_MAX || *count > RULES_MAX {
+            let why = format!(
+                "the query expands more than {RULES_MAX} rules, or more than {NESTING_MAX} levels of nested rules"
+            );
+            return Err(QueryError::Failed(format!("{name}: {why}")));
+        }
+        if *bytes + text.len() > TEXT_BYTES_MAX {
+            return Err(QueryError::Failed(format!("{name}: rules expand to more than {TEXT_BYTES_MAX} bytes")));
+        }
+        *bytes += text.len();
+        self.budget.reserve(text.len() * PARSED_BYTES_PER_BYTE + labels_bytes(&labels))?;
+        let mut expr = parse::parse(&text)?;
+        if let Some(namespace) = namespace {
+            self.confine(&mut expr, namespace)?;
+            labels.insert(NAMESPACE.to_owned(), namespace.to_owned());
+        }
+        self.visit(&mut expr, Position { nesting: at.nesting + 1, ..at })?;
+        Ok(ExpandedRule { expr, labels, namespace: namespace.map(str::to_owned) })
+    }
+
+    /// Restricts every selector to one namespace. Also validates the selectors: later, an invalid one would fail the
+    /// whole query instead of this rule.
+    fn confine(&mut self, expr: &mut Expr, namespace: &str) -> Result<(), QueryError> {
+        match expr {
+            Expr::Selector(selector) | Expr::Range(selector, _) => {
+                let (label, value) = (NAMESPACE.to_owned(), namespace.to_owned());
+                selector.matchers.push(Matcher { label, operator: Operator::Is, value });
+                self.budget.poll()?;
+                Matchers::within(&selector.matchers, &mut self.regexes)?;
+                Ok(())
+            }
+            other => other.children_mut().into_iter().try_for_each(|part| self.confine(part, namespace)),
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! Samples on disk, in one file per hour. These functions block.
+//!
+//! `<hour>.log` gets one synced block per tick. When the hour ends, it is compacted into a single block,
+//! `<hour>.figures`. A crash loses only the tick being written, and a corrupt file loses only its own hour.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+
+use crate::block::encode_tick;
+use crate::journal::{self, JOURNAL};
+use crate::{Block, Sample, SeriesSelector};
+
+/// The time span of one file, in milliseconds.
+pub(crate) const HOUR: i64 = 3_600_000;
+
+/// File extensions.
+const OPEN: &str = "log";
+const CLOSED: &str = "figures";
+const UNFINISHED: &str = "new";
+
+/// Maximum number of bytes to read from a file.
+pub(crate) const FILE_BYTES_MAX: u64 = 256 << 20;
+
+/// Retention limits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// Hours that ended before this time (Unix milliseconds) are deleted.
+    pub since: i64,
+    /// Maximum bytes on disk. The oldest hours are deleted first.
+    pub bytes: u64,
+}
+
+/// The on-disk sample store of one node.
+#[derive(Debug)]
+pub struct Store {
+    dir: PathBuf,
+    /// The hour being written.
+    head: Option<Head>,
+}
+
+#[derive(Debug)]
+struct Head {
+    hour: i64,
+    block: Block,
+    /// The run index of each sample of the last tick.
+    order: Vec<usize>,
+    log: File,
+}
+
+impl Store {
+    /// Opens the store in a directory, and compacts any hours that a crash left as logs.
+    ///
+    /// # Errors
+    /// An I/O error.
+    pub fn open(dir: PathBuf) -> io::Result<Self> {
+        fs::create_dir_all(&dir)?;
+        let mut store = Self { dir, head: None };
+        for (hour, path) in store.files(OPEN) {
+            store.close()?;
+            let mut log = OpenOptions::new().read(true).append(true).open(path)?;
+            let (block, length) = replay(&mut log)?;
+            log.set_len(length)?;
+            store.head = Some(Head { hour, block, order: Vec::new(), log });
+        }
+        Ok(store)
+    }
+
+    /// Appends the samples of a tick later than the last one. The first tick of an hour compacts the previous hour.
+    ///
+    /// # Errors
+    /// An I/O error. Earlier data is not affected.
+    pub fn append(&mut self, at: i64, samples: &[Sample<'_>]) -> io::Result<()> {
+        let hour = at.div_euclid(HOUR);
+        if self.head.as_ref().is_some_and(|head| head.hour != hour) {
+            self.close()?;
+        }
+        let head = match &mut self.head {
+            Some(head) => head,
+            none => {
+                let log = OpenOptions::new().create(true).append(true).open(self.dir.join(format!("{hour}.{OPEN}")))?;
+                none.insert(Head { hour, block: Block::default(), order: Vec::new(), log })
+            }
+        };
+        if head.block.ticks.last().is_some_and(|last| *last >= at) {
+            // The clock jumped backwards. Samples are dropped until it catches up or enters another hour.
+            return Ok(());
+        }
+        let length = head.log.metadata()?.len();
+        let written = head.log.write_all(&encode_tick(at, samples)).and_then(|()| head.log.sync_data());
+        if written.is_err() {
+            // A partial block would hide the blocks after it.
+            head.log.set_len(length)?;
+        }
+        head.order = head.block.push(at, samples, &head.order);
+        written
+    }
+
+    /// Compacts the finished hour into one block.
+    fn close(&mut self) -> io::Result<()> {
+        let Some(head) = &self.head else { return Ok(()) };
+        let path = |end: &str| self.dir.join(format!("{}.{end}", head.hour));
+        // If the clock jumped backwards, this hour may have been compacted before.
+        let mut block =
+            read(&path(CLOSED)).and_then(|bytes| Some(Block::decode(&bytes, None).ok()?.0)).unwrap_or_default();
+        block.extend(head.block.clone());
+        let mut file = File::create(path(UNFINISHED))?;
+        file.write_all(&block.encode())?;
+        file.sync_data()?;
+        fs::rename(path(UNFINISHED), path(CLOSED))?;
+        fs::remove_file(path(OPEN))?;
+        self.head = None;
+        Ok(())
+    }
+
+    /// Returns the hours that overlap the query. They can be read without holding the store.
+    #[must_use]
+    pub fn find(&self, selector: &SeriesSelector) -> Vec<Part> {
+        let hours = selector.query.from.div_euclid(HOUR)..=selector.query.to.div_euclid(HOUR);
+        let closed = self.files(CLOSED).into_iter().filter(|(hour, _)| hours.contains(hour));
+        let closed = closed.map(|(_, path)| Part { path, head: None });
+        let open = self.head.as_ref().filter(|head| hours.contains(&head.hour)).map(|head| Part {
+            path: self.dir.join(format!("{}.{OPEN}", head.hour)),
+            head: Some(head.block.select(selector)),
+        });
+        closed.chain(open).collect()
+    }
+
+    /// Deletes the hours that exceed the limits. Returns the bytes remaining on disk.
+    #[must_use]
+    pub fn trim(&self, limits: Limits) -> u64 {
+        let mut hours: BTreeMap<i64, Vec<PathBuf>> = BTreeMap::new();
+        for (hour, path) in self.files(CLOSED).into_iter().chain(self.files(JOURNAL)) {
+            hours.entry(hour).or_default().push(path);
+        }
+        let open = self.head.as_ref().map(|head| head.hour);
+        let mut total = 0;
+        for (hour, paths) in hours.into_iter().rev() {
+            let size: u64 = paths.iter().map(|path| fs::metadata(path).map_or(0, |known| known.len())).sum();
+            let is_expired = Some(hour) != open && ((hour + 1) * HOUR <= limits.since || total + size > limits.bytes);
+            if !is_expired || !paths.iter().all(|path| fs::remove_file(path).is_ok()) {
+                total += size;
+            }
+        }
+        total
+    }
+
+    /// Returns the files with this extension, ordered by hour.
+    fn files(&self, end: &str) -> Vec<(i64, PathBuf)> {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.path());
+        let of = |path: PathBuf| {
+            let hour = path.file_stem()?.to_str()?.parse().ok()?;
+            (path.extension()? == end).then_some((hour, path))
+        };
+        let mut files: Vec<(i64, PathBuf)> = entries.filter_map(of).collect();
+        files.sort();
+        files
+    }
+}
+
+/// One hour of data that has not been read yet.
+#[derive(Debug)]
+pub struct Part {
+    path: PathBuf,
+    /// The matching samples of the current hour, which are still in memory.
+    head: Option<Block>,
+}
+
+impl Part {
+    /// Returns the matching samples, or `None` if the file is corrupt or missing.
+    #[must_use]
+    pub fn read(self, selector: &SeriesSelector) -> Option<Block> {
+        let mut block = match self.head {
+            Some(head) => head,
+            None => Block::decode(&read(&self.path)?, Some(selector)).ok()?.0,
+        };
+        block.runs.extend(journal::read(&self.path.with_extension(JOURNAL), &block.ticks, selector));
+        Some(block)
+    }
+}
+
+fn read(path: &Path) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(FILE_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}
+
+/// Reads a log up to its first incomplete block. Returns the samples and the valid length.
+fn replay(log: &mut File) -> io::Result<(Block, u64)> {
+    let (mut bytes, mut all, mut at) = (Vec::new(), Block::default(), 0);
+    log.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    while let Ok((block, length)) = Block::decode(&bytes[at..], None) {
+        all.extend(block);
+        at += length;
+    }
+    Ok((all, at as u64))
+}
+
+#[cfg(test)]
+mod tests {
+    use api::matcher::{Matcher, Operator};
+
+    use super::*;
+    use crate::{Journal, SampleQuery, SubjectUpdate};
+
+    fn fill(store: &mut Store, minutes: std::ops::Range<i64>) {
+        for minute in minutes {
+            store.append(minute * 60_000, &[(vec![("__name__", "a")], minute as f64)]).expect("writes");
+        }
+    }
+
+    /// Returns the stored values of the first 1,000 minutes.
+    fn values(store: &Store) -> Vec<f64> {
+        let matcher = Matcher { label: "__name__".into(), operator: Operator::Is, value: "a".into() };
+        let query = SampleQuery { any_of: vec![vec![matcher]], to: 60_000_000, ..SampleQuery::default() };
+        let selector = SeriesSelector::new(&query).expect("a valid query");
+        let blocks = store.find(&selector).into_iter().filter_map(|part| part.read(&selector));
+        blocks.flat_map(|block| block.runs).flat_map(|run| run.values).collect()
+    }
+
+    fn numbers(range: std::ops::Range<i64>) -> Vec<f64> {
+        range.map(|minute| minute as f64).collect()
+    }
+
+    #[test]
+    fn samples_survive_a_crash() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = || Store::open(dir.path().to_owned()).expect("opens");
+        let mut store = open();
+        fill(&mut store, 0..130);
+        assert_eq!(values(&store), numbers(0..130));
+        let mut store = open();
+        fill(&mut store, 130..140);
+        assert_eq!(values(&store), numbers(0..140));
+        // A partial write.
+        let log = dir.path().join("2.log");
+        let length = fs::metadata(&log).expect("a log").len();
+        OpenOptions::new().write(true).open(&log).and_then(|log| log.set_len(length - 3)).expect("cuts");
+        let mut store = open();
+        assert_eq!(values(&store), numbers(0..139));
+        fill(&mut store, 139..200);
+        assert_eq!(values(&store), numbers(0..200));
+        // A corrupt file loses only its own hour.
+        fs::write(dir.path().join("1.figures"), "nonsense").expect("writes");
+        assert_eq!(values(&open()), [numbers(0..60), numbers(120..200)].concat());
+    }
+
+    #[test]
+    fn trims_by_age_and_size() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(dir.path().to_owned()).expect("opens");
+        fill(&mut store, 0..250);
+        let size = store.trim(Limits { since: HOUR, bytes: u64::MAX });
+        assert_eq!(values(&store), numbers(60..250));
+        assert!(store.trim(Limits { since: 0, bytes: size - 1 }) < size);
+        assert_eq!(values(&store), numbers(120..250));
+    }
+
+    #[test]
+    fn journal_series_appear_at_every_tick() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(dir.path().to_owned()).expect("opens");
+        let mut journal = Journal::new(dir.path().to_owned());
+        let samples = vec![(vec![("__name__".into(), "a".into()), ("of".into(), "x".into())], 7.0)];
+        for hour in 0..2 {
+            journal
+                .append(hour * HOUR, true, &[SubjectUpdate { subject: "x".into(), samples: samples.clone() }])
+                .expect("tells");
+            for minute in hour * 60..hour * 60 + 5 {
+                store.append(minute * 60_000, &[]).expect("writes");
+            }
+        }
+        assert_eq!(values(&store), [7.0; 10]);
+        let left = store.trim(Limits { since: HOUR, bytes: u64::MAX });
+        assert_eq!((values(&store).len(), left > 0), (5, true), "the journal is deleted with its hour");
+    }
+
+    #[test]
+    fn backwards_clock_loses_no_earlier_samples() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(dir.path().to_owned()).expect("opens");
+        fill(&mut store, 0..70);
+        fill(&mut store, 30..130);
+        assert_eq!(values(&store), numbers(0..130));
+    }
+
+    #[test]
+    fn samples_from_before_a_namespace_was_created_are_left_out() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut store = Store::open(dir.path().to_owned()).expect("opens");
+        let mut journal = Journal::new(dir.path().to_owned());
+        for minute in 0..90 {
+            // `old` ends before the namespace is re-created in minute 30; `both` has the same labels before and after.
+            let pods: &[&str] = if minute < 20 { &["both", "old"] } else { &["both"] };
+            let labels =
+                |name: &'static str, pod: &'static str| vec![("__name__", name), ("namespace", "a"), ("pod", pod)];
+            let owned = |pod| labels("state", pod).into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+            let samples = pods.iter().map(|pod| (owned(*pod).collect(), 1.0)).collect();
+            journal.append(minute * 60_000, false, &[SubjectUpdate { subject: "x".into(), samples }]).expect("writes");
+            let samples: Vec<Sample<'_>> = pods.iter().map(|pod| (labels("usage", pod), 1.0)).collect();
+            store.append(minute * 60_000, &samples).expect("writes");
+        }
+        for (only_labels, samples) in [(false, 2 * 60), (true, 0)] {
+            let created = [("a".to_owned(), 30 * 60_000)].into();
+            let query =
+                SampleQuery { any_of: vec![Vec::new()], to: 2 * HOUR, only_labels, created, ..SampleQuery::default() };
+            let selector = SeriesSelector::new(&query).expect("a valid query");
+            let blocks = store.find(&selector).into_iter().filter_map(|part| part.read(&selector));
+            let runs: Vec<_> = blocks.flat_map(|block| block.runs).collect();
+            assert_eq!(runs.iter().map(|run| run.labels[2].1.as_str()).collect::<Vec<_>>(), ["both"; 4]);
+            assert_eq!(runs.iter().map(|run| run.values.len()).sum::<usize>(), samples);
+        }
+    }
+}

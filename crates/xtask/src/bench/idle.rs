@@ -1,0 +1,82 @@
+//! Measures the resource usage of an idle node: both processes of one of three voters. It has pods and all features in
+//! use: probes, Services, a load balancer, a network policy, an Ingress, and metric and log history.
+
+use std::collections::BTreeMap;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::lab::Lab;
+use super::pods::CHILDREN;
+use super::row::Measurement;
+use super::sample::{cpu_microseconds, ticks};
+use super::sandbox::Sandbox;
+
+/// The workload, which runs on the first node.
+const OBJECTS: &str = include_str!("rest.yaml");
+
+/// The replica count in each of the five Deployments.
+const REPLICAS: &str = "replicas: 10";
+
+/// Time for startup work to finish.
+const SETTLE: Duration = Duration::from_secs(60);
+
+/// A multiple of all periodic timers (10 s and 30 s).
+const MEASURED: Duration = Duration::from_secs(60);
+
+/// Measures memory and CPU time with this many pods, including child processes. The note has the breakdown by process.
+pub(crate) fn run(lab: &mut Lab, pods: u32) -> Result<Measurement> {
+    let dir = &lab.programs.dir;
+    let sandbox = Sandbox::up(&lab.programs.mesh, dir, "bench-rest", 3)?;
+    let measured = measure(&sandbox, pods);
+    sandbox.down()?;
+    measured
+}
+
+fn measure(sandbox: &Sandbox, pods: u32) -> Result<Measurement> {
+    let first = OBJECTS.replacen(REPLICAS, &format!("replicas:  {}", pods / 5 + pods % 5), 1);
+    sandbox.deploy(&first.replace(REPLICAS, &format!("replicas: {}", pods / 5)))?;
+    let pids = [sandbox.pid(1, "mesh")?, sandbox.pid(1, "dataplane")?];
+    // measured: resource usage over time is the subject of this benchmark
+    sleep(SETTLE);
+    let of = |pid: u32| anyhow::Ok(cpu_microseconds(&[pid])? + ticks(&pid.to_string(), CHILDREN)?);
+    let taken = || anyhow::Ok([of(pids[0])?, of(pids[1])?]);
+    let before = taken()?;
+    sleep(MEASURED);
+    let after = taken()?;
+    let cpu = [0, 1].map(|at| (after[at] - before[at]) as f64 / 1e3 / MEASURED.as_secs_f64());
+    let (control, data) = (Memory::of(pids[0])?, Memory::of(pids[1])?);
+    // Both processes run the same binary, so its pages are counted once.
+    let program = control.files.max(data.files);
+    let note = format!(
+        "control {:.1} MiB and {:.1} ms/s, data plane {:.1} and {:.1}, binary {program:.1} MiB",
+        control.own, cpu[0], data.own, cpu[1]
+    );
+    Ok(Measurement { value: control.own + data.own + program, cpu: cpu.iter().sum(), note, ..Measurement::default() })
+}
+
+/// Resident memory of a process, in MiB.
+struct Memory {
+    /// Anonymous memory.
+    own: f64,
+    /// File-backed memory, mostly the binary.
+    files: f64,
+}
+
+impl Memory {
+    fn of(pid: u32) -> Result<Self> {
+        let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).context("the process has exited")?;
+        let all: BTreeMap<&str, f64> = text.lines().filter_map(parse_line).collect();
+        let find = |name: &str| all.get(name).copied().with_context(|| format!("the kernel does not report {name}"));
+        let own = find("Anonymous")?;
+        Ok(Self { own, files: find("Rss")? - own })
+    }
+}
+
+/// Parses a line such as `Rss:   1024 kB`.
+fn parse_line(line: &str) -> Option<(&str, f64)> {
+    let (name, size) = line.split_once(':')?;
+    let kib: f64 = size.trim().strip_suffix("kB")?.trim().parse().ok()?;
+    Some((name, kib / 1024.0))
+}

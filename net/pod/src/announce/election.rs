@@ -1,0 +1,121 @@
+//! Chooses the node that announces an address, by rendezvous hashing: the live node with the highest hash of node name
+//! and address wins. All nodes agree without communicating, and a node failure moves only that node's addresses. Does
+//! no I/O.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use net_cluster::key::sha256;
+
+use super::Link;
+
+/// A Service's load balancer address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServiceAddress {
+    /// The IP address.
+    pub address: IpAddr,
+    /// Names of the nodes that can serve the address, or `None` if all can.
+    pub nodes: Option<BTreeSet<String>>,
+}
+
+/// Another live node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    /// The node's name.
+    pub name: String,
+    /// The node's addresses, which show which links it is on.
+    pub addresses: Vec<IpAddr>,
+}
+
+/// An address to announce and the link to announce it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Assignment {
+    /// Index of the link.
+    pub link: u32,
+    /// The address to announce.
+    pub address: IpAddr,
+}
+
+/// Returns the addresses that the node named `own` must announce.
+pub fn assignments(
+    service_addresses: &[ServiceAddress],
+    links: &[Link],
+    own: &str,
+    others: &[Candidate],
+) -> BTreeSet<Assignment> {
+    let is_own = |one: &&ServiceAddress| {
+        let is_eligible = |name: &str| one.nodes.as_ref().is_none_or(|nodes| nodes.contains(name));
+        let Some(link) = links.iter().find(|link| link.is_on_link(one.address)) else { return false };
+        let mut candidates =
+            others.iter().filter(|other| is_eligible(&other.name) && link.contains_any(&other.addresses));
+        let score = rank(own, one.address);
+        is_eligible(own) && candidates.all(|other| rank(&other.name, one.address) < score)
+    };
+    let link = |one: &ServiceAddress| links.iter().find(|link| link.is_on_link(one.address));
+    let assignment = |one: &ServiceAddress| Some(Assignment { link: link(one)?.index, address: one.address });
+    service_addresses.iter().filter(is_own).filter_map(assignment).collect()
+}
+
+/// Must never change, because nodes of different versions have to agree.
+fn rank(node: &str, address: IpAddr) -> [u8; 32] {
+    sha256(&[node.as_bytes(), b" ", address.to_string().as_bytes()])
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    const NODES: [(&str, &str); 4] = [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3"), ("far", "10.9.0.1")];
+
+    /// Returns the announcing nodes for each address, given the live nodes. Each node decides independently.
+    fn holders(alive: &[&str], service_addresses: &[ServiceAddress]) -> BTreeMap<String, Vec<String>> {
+        let links = |ip: &str| [Link::fake(1, &[&format!("{ip}/24")]), Link::fake(2, &["fd00::1/64"])];
+        let mut holders: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for (own, ip) in NODES.into_iter().filter(|(name, _)| alive.contains(name)) {
+            let others = NODES.into_iter().filter(|(name, _)| *name != own && alive.contains(name));
+            let others: Vec<Candidate> = others
+                .map(|(name, ip)| Candidate { name: name.into(), addresses: vec![ip.parse().unwrap()] })
+                .collect();
+            for assignment in assignments(service_addresses, &links(ip), own, &others) {
+                holders.entry(assignment.address.to_string()).or_default().push(own.to_owned());
+            }
+        }
+        holders
+    }
+
+    fn service_addresses(hosts: std::ops::Range<u8>, nodes: Option<&[&str]>) -> Vec<ServiceAddress> {
+        let nodes = nodes.map(|nodes| nodes.iter().map(|&name| name.to_owned()).collect::<BTreeSet<_>>());
+        hosts.map(|host| ServiceAddress { address: IpAddr::from([10, 0, 0, host]), nodes: nodes.clone() }).collect()
+    }
+
+    #[test]
+    fn one_node_announces_and_failure_moves_only_its_addresses() {
+        let all = service_addresses(100..200, None);
+        let before = holders(&["a", "b", "c", "far"], &all);
+        assert_eq!(before.len(), 100);
+        assert!(before.values().all(|nodes| nodes.len() == 1 && nodes[0] != "far"), "{before:?}");
+        let of = |name: &str| before.values().filter(|nodes| nodes[0] == name).count();
+        assert!(["a", "b", "c"].into_iter().all(|name| (20..50).contains(&of(name))), "{before:?}");
+        let after = holders(&["a", "c"], &all);
+        for (address, nodes) in &before {
+            assert!(nodes[0] == "b" || after[address] == *nodes, "{address}");
+        }
+        assert_eq!(after.len(), 100);
+    }
+
+    #[test]
+    fn only_nodes_with_endpoints_announce_local_services() {
+        let some = holders(&["a", "b", "c"], &service_addresses(100..110, Some(&["b"])));
+        assert!(some.len() == 10 && some.values().all(|nodes| *nodes == ["b"]), "{some:?}");
+        assert!(holders(&["a", "b", "c"], &service_addresses(100..110, Some(&[]))).is_empty());
+        assert!(holders(&["a"], &service_addresses(1..2, None)).is_empty(), "a node's own address is not announced");
+    }
+
+    #[test]
+    fn ranking_is_stable_across_versions() {
+        let first = |name: &str| rank(name, IpAddr::from([10, 0, 0, 240]))[..4].to_vec();
+        assert_eq!([first("node-1"), first("node-2")], [[0x24, 0x1e, 0x3c, 0x4f], [0x49, 0x70, 0xcf, 0xe2]]);
+    }
+}

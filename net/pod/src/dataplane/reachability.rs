@@ -1,0 +1,152 @@
+//! Decides which nodes' Service endpoints to withdraw, based on overlay path state. Does no I/O.
+//!
+//! Flapping paths are damped, and decisions are frozen while this node itself appears to be partitioned. The overlay
+//! declares a path dead within 2 s of the last packet.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use net_cluster::NodeId;
+
+use crate::overlay::PathState;
+
+/// How long a recovered path must stay up before it is used again. Doubles with each further failure.
+const HOLD_DOWN: Duration = Duration::from_secs(5);
+
+/// Maximum hold-down time.
+const MAX_HOLD_DOWN: Duration = Duration::from_secs(60);
+
+/// A path's failure count is reset after it has been up this long.
+const RESET_FAILURES_AFTER: Duration = Duration::from_secs(600);
+
+/// Minimum number of dead peers for this node to suspect that it is partitioned. With one dead peer, either side could
+/// be the isolated one. Withdrawing is then harmless, because a Service with no other endpoints keeps its list.
+const MIN_DEAD_TO_FREEZE: usize = 2;
+
+/// Tracks which peers' endpoints are withdrawn. Times are monotonic durations since an arbitrary fixed instant.
+#[derive(Clone, Debug, Default)]
+pub struct PeerReachability {
+    peers: BTreeMap<NodeId, Peer>,
+    frozen: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Peer {
+    withdrawn: bool,
+    alive_since: Option<Duration>,
+    failures: u32,
+}
+
+impl Peer {
+    fn hold_down(&self) -> Duration {
+        HOLD_DOWN.saturating_mul(1 << self.failures.saturating_sub(1).min(8)).min(MAX_HOLD_DOWN)
+    }
+
+    /// Applies the latest path state. Returns the remaining hold-down time, if any.
+    fn update(&mut self, state: PathState, now: Duration) -> Option<Duration> {
+        match state {
+            PathState::Dead => {
+                if !self.withdrawn {
+                    self.failures = self.failures.saturating_add(1);
+                }
+                self.withdrawn = true;
+                self.alive_since = None;
+                None
+            }
+            PathState::Unknown => None,
+            PathState::Alive => {
+                let held = now.saturating_sub(*self.alive_since.get_or_insert(now));
+                if held >= RESET_FAILURES_AFTER {
+                    self.failures = 0;
+                }
+                if !self.withdrawn {
+                    return None;
+                }
+                self.withdrawn = held < self.hold_down();
+                self.withdrawn.then(|| self.hold_down().saturating_sub(held))
+            }
+        }
+    }
+}
+
+impl PeerReachability {
+    /// Applies the latest path states of all peers. Returns the delay after which to call again even if nothing
+    /// changes.
+    pub fn observe(&mut self, states: &BTreeMap<NodeId, PathState>, now: Duration) -> Option<Duration> {
+        let dead = states.values().filter(|state| **state == PathState::Dead).count();
+        self.frozen = dead >= MIN_DEAD_TO_FREEZE && dead * 2 > states.len();
+        self.peers.retain(|id, _| states.contains_key(id));
+        if self.frozen {
+            return None;
+        }
+        let delays = states.iter().filter_map(|(id, state)| self.peers.entry(*id).or_default().update(*state, now));
+        delays.min()
+    }
+
+    /// Returns the nodes whose endpoints must not be used.
+    pub fn withdrawn(&self) -> BTreeSet<NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.withdrawn).map(|(id, _)| *id).collect()
+    }
+
+    /// Returns whether more than half of the peers are unreachable. This node then assumes that it is partitioned and
+    /// changes nothing.
+    pub fn is_frozen(&self) -> bool {
+        self.frozen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step is a time in seconds and one letter per peer: `a` (alive), `d` (dead) or `u` (unknown). `expect` lists
+    /// the indexes of the peers withdrawn at the end.
+    fn check(steps: &[(u64, &str)], expect: &[u64], again: Option<u64>) {
+        let mut reach = PeerReachability::default();
+        let mut next = None;
+        for (second, letters) in steps {
+            let states = letters.chars().zip(0..).map(|(letter, id)| {
+                let state = match letter {
+                    'a' => PathState::Alive,
+                    'd' => PathState::Dead,
+                    _ => PathState::Unknown,
+                };
+                (NodeId(id), state)
+            });
+            next = reach.observe(&states.collect(), Duration::from_secs(*second));
+        }
+        let withdrawn: Vec<_> = reach.withdrawn().into_iter().map(|id| id.0).collect();
+        assert_eq!((withdrawn.as_slice(), next.map(|time| time.as_secs())), (expect, again), "{steps:?}");
+    }
+
+    #[test]
+    fn withdraws_dead_but_not_unknown_paths() {
+        check(&[(0, "aua")], &[], None);
+        check(&[(0, "aaa"), (9, "ada")], &[1], None);
+        check(&[(0, "a"), (9, "d")], &[0], None);
+    }
+
+    #[test]
+    fn hold_down_grows_with_each_failure() {
+        check(&[(0, "aaa"), (9, "ada"), (10, "aaa")], &[1], Some(5));
+        check(&[(0, "aaa"), (9, "ada"), (10, "aaa"), (14, "aaa")], &[1], Some(1));
+        check(&[(0, "aaa"), (9, "ada"), (10, "aaa"), (15, "aaa")], &[], None);
+        let twice = [(0, "aaa"), (9, "ada"), (10, "aaa"), (15, "aaa"), (16, "ada"), (17, "aaa"), (22, "aaa")];
+        check(&twice, &[1], Some(5));
+        let forgiven = [(0, "aaa"), (9, "ada"), (10, "aaa"), (15, "aaa"), (700, "aaa"), (701, "ada"), (702, "aaa")];
+        check(&forgiven, &[1], Some(5));
+    }
+
+    #[test]
+    fn freezes_when_most_peers_are_dead() {
+        check(&[(0, "aaaa"), (9, "daaa"), (10, "ddda")], &[0], None);
+        check(&[(0, "aaaa"), (10, "ddaa")], &[0, 1], None);
+        check(&[(0, "aa"), (10, "dd")], &[], None);
+        check(&[(0, "aa"), (10, "dd"), (20, "da")], &[0], None);
+    }
+
+    #[test]
+    fn forgets_removed_peers() {
+        check(&[(0, "aad"), (1, "aa")], &[], None);
+    }
+}

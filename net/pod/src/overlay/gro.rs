@@ -1,0 +1,182 @@
+//! Generic receive offload: coalesces consecutive packets of one flow into a GSO packet for the kernel. This is the
+//! inverse of segmentation. Does no I/O.
+
+use super::offload::{Kind, Offload};
+use super::packet::{TCP, Transport, UDP, V4_HEADER, V6_HEADER, be16, fold, pseudo, put16, set_v4_checksum, sum};
+
+/// Maximum segments per coalesced packet, matching the kernel's `UDP_GRO_CNT_MAX`.
+pub(super) const MAX_SEGMENTS: usize = 64;
+
+/// Maximum size of any packet, in bytes.
+const MAX_PACKET_SIZE: usize = 65_535;
+
+/// The only TCP flags that a coalesced segment may have. In a GSO packet, PSH applies to the last segment.
+const ACK: u8 = 0x10;
+const PSH: u8 = 0x08;
+
+/// The position of a packet in a buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Piece {
+    /// The offset of its first byte.
+    pub(super) at: usize,
+    /// Its length in bytes.
+    pub(super) length: usize,
+    /// Whether its checksum covers only the pseudo header.
+    pub(super) is_partial: bool,
+}
+
+impl Piece {
+    /// Returns the packet's bytes.
+    pub(super) fn of<'a>(&self, buffer: &'a [u8]) -> &'a [u8] {
+        &buffer[self.at..self.at + self.length]
+    }
+}
+
+/// The result of coalescing the first packets of a list.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Coalesced {
+    /// The number of packets. After the first, only their payloads are used.
+    pub(super) count: usize,
+    /// The virtio header for the kernel.
+    pub(super) offload: Offload,
+}
+
+/// A packet that can be coalesced.
+#[derive(Debug)]
+struct Flow<'a> {
+    packet: &'a [u8],
+    transport: Transport,
+    head: usize,
+    sequence: u32,
+}
+
+impl<'a> Flow<'a> {
+    fn of(packet: &'a [u8]) -> Option<Self> {
+        let transport = Transport::of(packet)?;
+        let Transport { protocol, start, .. } = transport;
+        let is_plain = match packet[0] >> 4 {
+            4 => start == V4_HEADER && usize::from(be16(packet, 2)) == packet.len(),
+            _ => usize::from(be16(packet, 4)) + V6_HEADER == packet.len(),
+        };
+        let (head, sequence) = match protocol {
+            TCP if packet.len() > start + 20 && packet[start + 13] & !PSH == ACK => {
+                let number = [packet[start + 4], packet[start + 5], packet[start + 6], packet[start + 7]];
+                (start + usize::from(packet[start + 12] >> 4) * 4, u32::from_be_bytes(number))
+            }
+            UDP if usize::from(be16(packet, start + 4)) == packet.len() - start => (start + 8, 0),
+            _ => return None,
+        };
+        (is_plain && head > transport.checksum + 1 && head < packet.len()).then_some(Self {
+            packet,
+            transport,
+            head,
+            sequence,
+        })
+    }
+
+    fn payload(&self) -> usize {
+        self.packet.len() - self.head
+    }
+
+    fn is_tcp(&self) -> bool {
+        self.transport.protocol == TCP
+    }
+
+    fn has_push(&self) -> bool {
+        self.is_tcp() && self.packet[self.transport.start + 13] & PSH != 0
+    }
+
+    /// Returns whether the headers are equal except for the fields that vary per segment.
+    fn same_flow(&self, other: &Self) -> bool {
+        let (one, two, start) = (self.packet, other.packet, self.transport.start);
+        let same = |from: usize, to: usize| one[from..to] == two[from..to];
+        let network = match one[0] >> 4 {
+            4 => same(0, 2) && same(6, 10) && same(12, 20),
+            _ => same(0, 4) && same(6, 40),
+        };
+        let transport = || match self.is_tcp() {
+            true => same(start, start + 4) && same(start + 8, start + 13) && same(start + 14, start + 16),
+            false => same(start, start + 4),
+        };
+        self.transport == other.transport
+            && self.head == other.head
+            && network
+            && transport()
+            && (!self.is_tcp() || same(start + 18, self.head))
+    }
+
+    /// Returns whether the transport checksum is valid.
+    fn has_valid_checksum(&self) -> bool {
+        let Transport { protocol, start, .. } = self.transport;
+        fold(pseudo(self.packet, protocol, self.packet.len() - start) + sum(&self.packet[start..])) == 0
+    }
+}
+
+/// Coalesces the first packet with those that follow it, and rewrites its headers to cover them all. `udp` is whether
+/// the kernel supports UDP GSO.
+pub(super) fn coalesce(buffer: &mut [u8], pieces: &[Piece], udp: bool) -> Coalesced {
+    let Some(first) = pieces.first() else { return Coalesced { count: 0, offload: Offload::default() } };
+    let packet = first.of(buffer);
+    let checksum = Transport::of(packet).map(|found| (found.start as u16, found.checksum as u16));
+    let alone = Coalesced {
+        count: 1,
+        offload: Offload { checksum: checksum.filter(|_| first.is_partial), ..Offload::default() },
+    };
+    let Some(flow) = Flow::of(packet).filter(|flow| pieces.len() > 1 && (udp || flow.is_tcp())) else { return alone };
+    let (count, length, has_push) = coalescible_run(&flow, buffer, pieces);
+    if count == 1 {
+        return alone;
+    }
+    let kind = match (flow.is_tcp(), packet[0] >> 4) {
+        (false, _) => Kind::Udp,
+        (true, 4) => Kind::TcpV4,
+        _ => Kind::TcpV6,
+    };
+    let offload = Offload { kind, head: flow.head as u16, step: flow.payload() as u16, checksum };
+    let transport = flow.transport;
+    rewrite_headers(&mut buffer[first.at..first.at + first.length], transport, length, has_push);
+    Coalesced { count, offload }
+}
+
+/// Returns the number of packets that can be coalesced, their combined length, and whether one has the PSH flag.
+fn coalescible_run(flow: &Flow<'_>, buffer: &[u8], pieces: &[Piece]) -> (usize, usize, bool) {
+    let (mut count, mut length, mut has_push) = (1, flow.packet.len(), flow.has_push());
+    let mut is_open = true;
+    for piece in &pieces[1..pieces.len().min(MAX_SEGMENTS)] {
+        let Some(next) = Flow::of(piece.of(buffer)).filter(|next| is_open && flow.same_flow(next)) else { break };
+        let expected = flow.sequence.wrapping_add((length - flow.head) as u32);
+        let follows = !flow.is_tcp() || next.sequence == expected;
+        if !follows || next.payload() > flow.payload() || length + next.payload() > MAX_PACKET_SIZE {
+            break;
+        }
+        // The kernel does not verify the checksums of a GSO packet.
+        if !piece.is_partial && !next.has_valid_checksum()
+            || count == 1 && !pieces[0].is_partial && !flow.has_valid_checksum()
+        {
+            break;
+        }
+        (count, length, has_push) = (count + 1, length + next.payload(), has_push || next.has_push());
+        is_open = next.payload() == flow.payload();
+    }
+    (count, length, has_push)
+}
+
+/// Rewrites a packet's headers for the given total length.
+fn rewrite_headers(packet: &mut [u8], transport: Transport, length: usize, has_push: bool) {
+    let Transport { protocol, start, checksum } = transport;
+    if packet[0] >> 4 == 4 {
+        put16(packet, 2, length as u16);
+        set_v4_checksum(&mut packet[..start]);
+    } else {
+        put16(packet, 4, (length - V6_HEADER) as u16);
+    }
+    match protocol {
+        UDP => put16(packet, start + 4, (length - start) as u16),
+        _ => packet[start + 13] |= if has_push { PSH } else { 0 },
+    }
+    let sum = !fold(pseudo(packet, protocol, length - start));
+    put16(packet, checksum, sum);
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,86 @@
+//! Chooses the packet size for a connection: the outgoing device's MTU, or less if large packets were lost further
+//! along the path.
+//!
+//! A healthy path uses a fixed size, because continuous discovery mistakes a burst of losses for a black hole. A path
+//! that lost large packets starts at QUIC's minimum and runs path MTU discovery.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nix::sys::socket::{getsockopt, sockopt};
+use parking_lot::Mutex;
+use quinn::TransportConfig;
+
+use super::transport;
+
+/// How long new connections use MTU discovery after large packets were lost.
+const REDUCED_MTU_TTL: Duration = Duration::from_secs(600);
+
+/// Size of the IPv4 and UDP headers.
+const HEADERS_V4: u16 = 28;
+
+/// Tracks which peer addresses have a reduced path MTU.
+#[derive(Debug)]
+pub(super) struct PathMtus {
+    /// The pod MTU.
+    mtu: u16,
+    /// When large packets were last lost, by address.
+    reduced: Mutex<HashMap<IpAddr, Instant>>,
+}
+
+impl PathMtus {
+    pub(super) fn new(mtu: u16) -> Self {
+        Self { mtu, reduced: Mutex::default() }
+    }
+
+    /// Returns the transport settings for a connection to one of these addresses.
+    pub(super) fn transport(&self, addresses: &[SocketAddr], discover_mtu: bool) -> Arc<TransportConfig> {
+        let first = addresses.iter().filter_map(|address| route_payload_limit(*address)).min().unwrap_or(u16::MAX);
+        let discover_mtu = discover_mtu || addresses.iter().any(|one| self.is_reduced(one.ip()));
+        transport::config(transport::udp_payload_size(self.mtu).min(first), discover_mtu)
+    }
+
+    /// Returns whether full-size pod packets fit in `limit`.
+    pub(super) fn fit(&self, limit: usize) -> bool {
+        usize::from(self.mtu) <= limit
+    }
+
+    /// Records that large packets to this address were lost.
+    pub(super) fn record_loss(&self, address: IpAddr) {
+        self.reduced.lock().insert(address.to_canonical(), Instant::now());
+    }
+
+    fn is_reduced(&self, address: IpAddr) -> bool {
+        let mut reduced = self.reduced.lock();
+        reduced.retain(|_, at| at.elapsed() < REDUCED_MTU_TTL);
+        reduced.contains_key(&address.to_canonical())
+    }
+}
+
+/// Returns the largest UDP payload that the kernel's route allows, or `None` for IPv6. Connecting a UDP socket sends
+/// nothing.
+fn route_payload_limit(address: SocketAddr) -> Option<u16> {
+    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
+    let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok().filter(|_| address.is_ipv4())?;
+    socket.connect(address).ok()?;
+    let packet = u16::try_from(getsockopt(&socket, sockopt::IpMtu).ok()?).unwrap_or(u16::MAX);
+    Some(packet.saturating_sub(HEADERS_V4).max(transport::MIN_UDP_PAYLOAD))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn loss_marks_path_mtu_as_reduced() {
+        let widths = PathMtus::new(1280);
+        let [one, other] = ["192.0.2.1", "192.0.2.2"].map(|address| address.parse().expect("an address"));
+        widths.record_loss("::ffff:192.0.2.1".parse().expect("an address"));
+        assert_eq!([widths.is_reduced(one), widths.is_reduced(other)], [true, false]);
+        assert!(
+            route_payload_limit(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), 9)).is_some_and(|payload| payload > 1400)
+        );
+    }
+}

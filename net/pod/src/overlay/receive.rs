@@ -1,0 +1,200 @@
+//! The overlay's receive path. One thread decrypts packets in place and writes them to the kernel. QUIC packets are
+//! passed to quinn.
+
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use net_cluster::cipher::{HEADER, Header, Kind, OVERHEAD, is_quic};
+use quinn::udp::RecvMeta;
+use tokio::task::yield_now;
+use tracing::debug;
+
+use super::Counters;
+use super::engine::Engine;
+use super::gro::Piece;
+use super::packet::source_and_destination;
+use super::peers::Slot;
+use super::port::UdpPath;
+use super::sealed::{OpenError, Opener};
+
+/// Buffers per receive call. Each holds up to 64 KiB of datagrams from one peer, coalesced by GRO.
+const BUFFERS: usize = 8;
+
+/// Maximum size of a datagram or a coalesced batch, in bytes.
+const DATAGRAM_MAX: usize = 65_535;
+
+/// After a buffer this large, read one buffer at a time. It is then decrypted while still in the CPU cache, and system
+/// calls are infrequent anyway.
+const LARGE_BUFFER: usize = 16 << 10;
+
+/// Receive calls before yielding to other tasks on this thread.
+const CALLS_PER_YIELD: usize = 16;
+
+/// GRO is considered broken after this many consecutive coalesced buffers in which nothing decrypts despite a known
+/// key.
+const BAD_GRO_LIMIT: u32 = 64;
+
+/// A peer's packets that are waiting to be written to the kernel.
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    pieces: Vec<Piece>,
+    /// Source and destination of the last admitted packet. Most packets follow one of the same flow.
+    admitted: Option<(IpAddr, IpAddr)>,
+    /// The key ID and decryptor of the last packet.
+    opener: Option<(u32, Arc<Opener>)>,
+    bad_gro_count: u32,
+}
+
+impl Engine {
+    /// Runs until the socket fails.
+    pub(super) async fn receive_loop(self: Arc<Self>) -> io::Error {
+        let readable = match self.port.readable() {
+            Ok(readable) => readable,
+            Err(error) => return error,
+        };
+        let (mut memory, mut meta) = (vec![vec![0; DATAGRAM_MAX]; BUFFERS], [RecvMeta::default(); BUFFERS]);
+        let (mut inbox, mut batch_size) = (Inbox::default(), BUFFERS);
+        loop {
+            let mut ready = match readable.readable().await {
+                Ok(ready) => ready,
+                Err(error) => return error,
+            };
+            for _ in 0..CALLS_PER_YIELD {
+                let mut buffers: [IoSliceMut<'_>; BUFFERS] = {
+                    let mut memory = memory.iter_mut();
+                    std::array::from_fn(|_| IoSliceMut::new(memory.next().map_or(&mut [], Vec::as_mut_slice)))
+                };
+                match self.port.receive(&mut buffers[..batch_size], &mut meta) {
+                    Ok(count) => {
+                        batch_size =
+                            if meta[..count].iter().any(|meta| meta.len >= LARGE_BUFFER) { 1 } else { BUFFERS };
+                        let arrived = memory.iter_mut().zip(&meta).take(count);
+                        arrived
+                            .for_each(|(buffer, meta)| self.handle_buffer(&mut inbox, &mut buffer[..meta.len], meta));
+                    }
+                    Err(error) => {
+                        if error.kind() != ErrorKind::WouldBlock {
+                            debug!(%error, "cannot read from the overlay socket");
+                        }
+                        ready.clear_ready();
+                        break;
+                    }
+                }
+            }
+            yield_now().await;
+        }
+    }
+
+    /// Handles one receive buffer: datagrams from one peer, all of the same size except the last.
+    fn handle_buffer(&self, inbox: &mut Inbox, buffer: &mut [u8], meta: &RecvMeta) {
+        let step = meta.stride.max(1);
+        if buffer.chunks(step).all(is_quic) {
+            return self.port.forward_to_quic(buffer, *meta);
+        }
+        // The cached key and route may be stale.
+        (inbox.opener, inbox.admitted) = (None, None);
+        inbox.pieces.clear();
+        let (udp_path, count) = (UdpPath { to: meta.addr, from: meta.dst_ip }, buffer.len().div_ceil(step));
+        let mut forged = 0;
+        for (index, datagram) in buffer.chunks_mut(step).enumerate() {
+            if is_quic(datagram) {
+                self.port.forward_to_quic(datagram, RecvMeta { len: datagram.len(), stride: datagram.len(), ..*meta });
+                continue;
+            }
+            match self.unseal(inbox, datagram, udp_path) {
+                Ok(piece) => inbox.pieces.extend(piece.map(|piece| Piece { at: piece.at + index * step, ..piece })),
+                Err(OpenError::Replayed) => Counters::add(&self.counters.replayed, 1),
+                Err(why) => {
+                    Counters::add(&self.counters.unsealed, 1);
+                    forged += usize::from(why == OpenError::Forged);
+                }
+            }
+        }
+        self.deliver(buffer, &inbox.pieces);
+        Counters::add(&self.counters.forged, forged);
+        if count > 1 {
+            self.check_gro(inbox, forged > 0 && inbox.opener.is_none());
+        }
+    }
+
+    /// Disables GRO if the kernel coalesces datagrams incorrectly.
+    fn check_gro(&self, inbox: &mut Inbox, is_bad: bool) {
+        inbox.bad_gro_count = if is_bad { inbox.bad_gro_count + 1 } else { 0 };
+        if inbox.bad_gro_count == BAD_GRO_LIMIT {
+            self.port.disable_gro();
+        }
+    }
+
+    /// Decrypts a datagram in place and returns the packet's position if it is admitted.
+    fn unseal(&self, inbox: &mut Inbox, datagram: &mut [u8], udp_path: UdpPath) -> Result<Option<Piece>, OpenError> {
+        let header = Header::read(datagram).ok_or(OpenError::UnknownKey)?;
+        let (opener, length) = match &mut inbox.opener {
+            Some((id, opener)) if *id == header.id => (&*opener, opener.open(header, datagram)?),
+            other => {
+                let opener = self.openers.get(header.id).ok_or(OpenError::UnknownKey)?;
+                let length = opener.open(header, datagram)?;
+                opener.on_authenticated(header, udp_path);
+                inbox.admitted = None;
+                (&other.insert((header.id, opener)).1, length)
+            }
+        };
+        let packet = &datagram[HEADER..HEADER + length];
+        match header.kind {
+            Kind::Packet | Kind::Partial => {
+                let is_partial = header.kind == Kind::Partial;
+                let is_good = self.admits(&opener.slot, packet, &mut inbox.admitted);
+                return Ok(is_good.then_some(Piece { at: HEADER, length, is_partial }));
+            }
+            Kind::Probe => self.ack_probe(opener, length),
+            Kind::ProbeAck => {
+                let acked = packet.first_chunk().map_or(0, |bytes| u16::from_be_bytes(*bytes));
+                let tunnel = opener.tunnel.upgrade();
+                if let Some(sealed) = tunnel.as_ref().and_then(|tunnel| tunnel.sealer()) {
+                    sealed.probe(|probe| probe.acked(acked.into()));
+                }
+            }
+            Kind::Heartbeat => {}
+        }
+        Ok(None)
+    }
+
+    /// Acknowledges a probe of this length.
+    fn ack_probe(&self, opener: &Opener, length: usize) {
+        let Some(tunnel) = opener.tunnel.upgrade() else { return };
+        let Some(sealed) = tunnel.sealer() else { return };
+        let mut ack = [0; OVERHEAD + 2];
+        ack[HEADER..HEADER + 2].copy_from_slice(&(length as u16).to_be_bytes());
+        sealed.seal(Kind::ProbeAck, &mut ack);
+        self.port.post(sealed.path(), &ack);
+    }
+
+    /// Admits a packet only if its source is in the peer's CIDRs and its destination is in ours. `admitted` caches the
+    /// last accepted pair.
+    pub(super) fn admits(&self, slot: &Arc<Slot>, packet: &[u8], admitted: &mut Option<(IpAddr, IpAddr)>) -> bool {
+        let addresses = source_and_destination(packet);
+        if addresses.is_some() && addresses == *admitted {
+            return true;
+        }
+        let is_good = addresses.is_some_and(|(source, to)| {
+            let routes = self.directory.routes.load();
+            routes.find(source).is_some_and(|owner| Arc::ptr_eq(owner, slot)) && self.directory.is_own(to)
+        });
+        if is_good {
+            *admitted = addresses;
+        } else {
+            Counters::add(&self.counters.refused, 1);
+        }
+        is_good
+    }
+
+    /// Writes admitted packets to the kernel.
+    pub(super) fn deliver(&self, buffer: &mut [u8], pieces: &[Piece]) {
+        let (taken, why) = self.device.write(buffer, pieces);
+        Counters::add(&self.counters.received, taken);
+        if let Some(error) = why {
+            debug!(%error, "the kernel rejected packets");
+            Counters::add(&self.counters.malformed, pieces.len() - taken);
+        }
+    }
+}

@@ -1,0 +1,277 @@
+//! The kernel objects of one frontend: elements in a few maps, and a chain that all frontends with the same endpoint
+//! count share. Does no I/O.
+//!
+//! An endpoint keeps its slot while it serves, and the last endpoint fills a freed slot. Adding or removing one
+//! endpoint therefore changes two or three elements, however many endpoints there are.
+
+use std::net::{IpAddr, SocketAddr};
+
+use ipnet::IpNet;
+
+use super::chain::{Chain, Serve, SourceFilter, base, digit, tracks_affinity};
+use super::frontend::{Family, Frontend, Verdict};
+
+/// Offset basis and prime of FNV-1a, 32 bits (draft-eastlake-fnv).
+const FNV: (u32, u32) = (0x811c_9dc5, 0x0100_0193);
+
+/// An element of a set, or of a map if it has data. Ordered by set, then key.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Element {
+    /// The set's name.
+    pub(crate) set: String,
+    /// The key, as `nft -nn` prints it.
+    pub(crate) key: String,
+    /// The value, in the same syntax. Empty for sets.
+    pub(crate) data: String,
+}
+
+impl Element {
+    /// Creates an element in this IP family's variant of `set`.
+    pub(crate) fn new(set: &str, family: Family, key: String, data: String) -> Self {
+        Self { set: format!("{set}{}", digit(family)), key, data }
+    }
+}
+
+/// The installed state of a frontend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct FrontendState {
+    /// The endpoints by slot. Empty if there are none.
+    slots: Vec<Slot>,
+    /// As in [`Verdict::Serve`].
+    affinity_seconds: Option<u32>,
+    masquerade: bool,
+    /// Restricts the allowed clients.
+    source_filter: Option<SourceFilter>,
+    /// Without endpoints, drop packets instead of rejecting them.
+    drops: bool,
+    /// Whether the address is a load balancer address.
+    balanced: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Slot {
+    endpoint: SocketAddr,
+    /// The ID stored for session affinity. It is stable while the endpoint serves, and usually the same after a
+    /// restart.
+    id: u16,
+}
+
+impl FrontendState {
+    /// Computes the next state from the installed one.
+    pub(super) fn next(before: Option<&Self>, verdict: &Verdict, balanced: bool) -> Self {
+        let (endpoints, affinity_seconds, masquerade, clients) = match verdict {
+            Verdict::Serve { endpoints, affinity_seconds, masquerade, clients } => {
+                (endpoints.as_slice(), *affinity_seconds, *masquerade, clients.as_slice())
+            }
+            Verdict::Refuse | Verdict::Drop => (&[][..], None, false, &[][..]),
+        };
+        let mut slots = before.map(|program| program.slots.clone()).unwrap_or_default();
+        let mut at = 0;
+        while at < slots.len() {
+            // Endpoint selection returns `endpoints` sorted.
+            match endpoints.binary_search(&slots[at].endpoint) {
+                Ok(_) => at += 1,
+                Err(_) => drop(slots.swap_remove(at)),
+            }
+        }
+        let known: std::collections::BTreeSet<_> = slots.iter().map(|slot| slot.endpoint).collect();
+        for endpoint in endpoints.iter().filter(|one| !known.contains(one)) {
+            let id = free_id(&slots, endpoint);
+            slots.push(Slot { endpoint: *endpoint, id });
+        }
+        let fence = endpoints.first().filter(|_| !clients.is_empty()).map(|one| fence(Family::of(&one.ip()), clients));
+        Self { slots, affinity_seconds, masquerade, source_filter: fence, drops: *verdict == Verdict::Drop, balanced }
+    }
+
+    /// Iterates over the endpoints in slot order.
+    pub(super) fn endpoints(&self) -> impl Iterator<Item = SocketAddr> {
+        self.slots.iter().map(|slot| slot.endpoint)
+    }
+
+    /// Returns the chains that the frontend needs.
+    pub(super) fn chains(&self, frontend: &Frontend) -> impl Iterator<Item = Chain> {
+        self.serve(frontend).map(Chain::Serve).into_iter().chain(self.source_filter.clone().map(Chain::SourceFilter))
+    }
+
+    /// Returns the chain that selects an endpoint, or `None` without endpoints.
+    fn serve(&self, frontend: &Frontend) -> Option<Serve> {
+        (!self.slots.is_empty()).then(|| Serve {
+            family: Family::of(&frontend.address),
+            node_port: frontend.is_node_port(),
+            masquerade: self.masquerade,
+            inside: frontend.inside,
+            affinity_seconds: self.affinity_seconds,
+            endpoints: self.slots.len(),
+        })
+    }
+
+    /// Returns the frontend's set and map elements.
+    pub(super) fn elements(&self, frontend: &Frontend) -> Vec<Element> {
+        let family = Family::of(&frontend.address);
+        let key = format!("{} . {} . {}", frontend.address, frontend.protocol.number(), frontend.port);
+        let element = |set: &str, key: String, data: String| Element::new(set, family, key, data);
+        let balanced = self.is_listed(frontend).then(|| element("balanced", key.clone(), String::new()));
+        let Some(chain) = self.serve(frontend).map(Chain::Serve) else {
+            let verdict = if self.drops { "drop" } else { "goto refuse" };
+            return balanced.into_iter().chain([element("refused", key, verdict.into())]).collect();
+        };
+        let map = if frontend.inside { "inside" } else { "services" };
+        let mut all = vec![element(map, key.clone(), format!("goto {}", chain.name()))];
+        if frontend.inside {
+            all.push(element("spared", key.clone(), "accept".into()));
+        }
+        all.extend(balanced);
+        all.extend(
+            self.source_filter.iter().map(|fence| element("fenced", key.clone(), format!("jump {}", fence.name()))),
+        );
+        let base = base(self.masquerade, frontend.inside);
+        for (slot, number) in self.slots.iter().zip(0u32..) {
+            let slot_key = format!("{key} . {}", base | number);
+            let target = format!("{} . {}", slot.endpoint.ip(), slot.endpoint.port());
+            if self.affinity_seconds.is_some() && tracks_affinity(family) {
+                let id = base | u32::from(slot.id);
+                all.push(element("ids", slot_key, id.to_string()));
+                all.push(element("sticky", format!("{key} . {id}"), target));
+            } else {
+                all.push(element("slots", slot_key, target));
+            }
+        }
+        all
+    }
+
+    /// Returns the number of elements.
+    pub(super) fn size(&self, frontend: &Frontend) -> usize {
+        let remembered = self.affinity_seconds.is_some() && tracks_affinity(Family::of(&frontend.address));
+        let besides = [frontend.inside, self.source_filter.is_some(), self.is_listed(frontend)]
+            .into_iter()
+            .filter(|is| *is)
+            .count();
+        1 + besides + self.slots.len() * if remembered { 2 } else { 1 }
+    }
+
+    fn is_listed(&self, frontend: &Frontend) -> bool {
+        self.balanced && !frontend.inside
+    }
+
+    /// Returns the elements that this frontend may share with others.
+    pub(super) fn shared(&self, frontend: &Frontend, is_own_pod: impl Fn(&IpAddr) -> bool) -> Vec<SharedElement> {
+        let own = (!frontend.is_node_port()).then_some(SharedElement::Service(frontend.address));
+        let pods = self.endpoints().map(|endpoint| endpoint.ip()).filter(is_own_pod).map(SharedElement::OwnPod);
+        own.into_iter().chain(pods).collect()
+    }
+}
+
+/// An element that several frontends may need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SharedElement {
+    /// A Service address, whose other ports are rejected.
+    Service(IpAddr),
+    /// A local endpoint, which may reach itself through a Service (hairpin).
+    OwnPod(IpAddr),
+}
+
+impl SharedElement {
+    pub(super) fn element(&self) -> Element {
+        match self {
+            Self::Service(ip) => Element::new("addresses", Family::of(ip), ip.to_string(), String::new()),
+            Self::OwnPod(ip) => Element::new("hairpin", Family::of(ip), format!("{ip} . {ip}"), String::new()),
+        }
+    }
+}
+
+fn fence(family: Family, clients: &[IpNet]) -> SourceFilter {
+    let ours = clients.iter().filter(|range| Family::of(&range.addr()) == family);
+    let mut ranges: Vec<String> = ours.map(|range| range.trunc().to_string()).collect();
+    ranges.sort();
+    ranges.dedup();
+    SourceFilter { family, ranges }
+}
+
+/// Returns the endpoint's hash, or the next free ID after it. There are never more endpoints than IDs.
+fn free_id(slots: &[Slot], endpoint: &SocketAddr) -> u16 {
+    let text = endpoint.to_string();
+    let hash = text.bytes().fold(FNV.0, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(FNV.1));
+    let [high, low, ..] = (hash ^ (hash >> 16)).to_le_bytes();
+    let first = u16::from_le_bytes([high, low]);
+    let taken = |id: &u16| slots.iter().any(|slot| slot.id == *id);
+    (0..=u16::MAX).map(|step| first.wrapping_add(step)).find(|id| !taken(id)).unwrap_or(first)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::services::objects::Protocol;
+
+    fn next(before: Option<&FrontendState>, verdict: &Verdict) -> FrontendState {
+        FrontendState::next(before, verdict, false)
+    }
+
+    const FRONT: &str = "10.43.0.5 . 6 . 80";
+
+    fn frontend() -> Frontend {
+        Frontend::new("10.43.0.5".parse().unwrap(), Protocol::Tcp, 80)
+    }
+
+    fn serve(hosts: &[u8], affinity_seconds: Option<u32>) -> Verdict {
+        let endpoints = hosts.iter().map(|host| SocketAddr::from(([10, 42, 0, *host], 8080))).collect();
+        Verdict::Serve { endpoints, affinity_seconds, masquerade: false, clients: Vec::new() }
+    }
+
+    /// Applies the endpoint lists in order, then checks the last octet of each slot's endpoint.
+    fn check(verdicts: &[&[u8]], expect: &[u8]) {
+        let mut program = None;
+        for hosts in verdicts {
+            program = Some(next(program.as_ref(), &serve(hosts, None)));
+        }
+        let hosts = program.iter().flat_map(FrontendState::endpoints).map(|one| match one.ip() {
+            IpAddr::V4(ip) => ip.octets()[3],
+            IpAddr::V6(_) => 0,
+        });
+        assert_eq!(hosts.collect::<Vec<_>>(), expect, "{verdicts:?}");
+    }
+
+    #[test]
+    fn endpoints_keep_slots_and_last_fills_gap() {
+        check(&[&[1, 2, 3]], &[1, 2, 3]);
+        check(&[&[1, 2, 3], &[2, 3]], &[3, 2]);
+        check(&[&[2, 3], &[1, 2, 3]], &[2, 3, 1]);
+        check(&[&[1, 2, 3, 4], &[9]], &[9]);
+        check(&[&[1, 2], &[], &[2]], &[2]);
+    }
+
+    fn texts(program: &FrontendState) -> Vec<String> {
+        program.elements(&frontend()).iter().map(|one| format!("{} {} : {}", one.set, one.key, one.data)).collect()
+    }
+
+    #[test]
+    fn elements_name_the_slot_and_the_chain() {
+        let plain = next(None, &serve(&[1, 2], None));
+        assert_eq!(
+            texts(&plain),
+            [
+                format!("services4 {FRONT} : goto serve4_2"),
+                format!("slots4 {FRONT} . 1296367616 : 10.42.0.1 . 8080"),
+                format!("slots4 {FRONT} . 1296367617 : 10.42.0.2 . 8080"),
+            ]
+        );
+        let silent = next(Some(&plain), &Verdict::Drop);
+        assert_eq!(texts(&silent), [format!("refused4 {FRONT} : drop")]);
+        assert_eq!(texts(&next(None, &Verdict::Refuse)), [format!("refused4 {FRONT} : goto refuse")]);
+    }
+
+    #[test]
+    fn affinity_ids_survive_restart() {
+        let first = next(None, &serve(&[1, 2, 3], Some(60)));
+        let grown = next(Some(&next(Some(&first), &serve(&[3], Some(60)))), &serve(&[1, 3], Some(60)));
+        let fresh = next(None, &serve(&[1, 3], Some(60)));
+        let sticky = |program: &FrontendState| {
+            let mut all = texts(program);
+            all.retain(|text| text.starts_with("sticky4"));
+            all.sort();
+            all
+        };
+        assert_eq!(sticky(&grown), sticky(&fresh));
+        assert_eq!(sticky(&fresh).len(), 2);
+        assert!(texts(&fresh)[0].ends_with("goto serve4_2_for_60"));
+    }
+}

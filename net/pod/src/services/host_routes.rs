@@ -1,0 +1,59 @@
+//! Host configuration that Services need besides the table: routes to the Service CIDRs and the addresses that the node
+//! serves itself. Calls block and use the calling thread's network namespace.
+
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
+use super::frontend::Family;
+use crate::netlink::{LOOPBACK, Netlink, Route, Target};
+use crate::overlay::OVERLAY_LINK;
+use crate::pod::enable_ipv6;
+
+/// Routes the host's own Service traffic to the overlay device. DNAT then applies before the packets leave, and their
+/// source is an address that pods on all nodes can reply to.
+///
+/// # Errors
+/// Fails on a netlink error, or with `NotFound` if there is no overlay.
+pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(OVERLAY_LINK)?.ok_or(io::ErrorKind::NotFound)?;
+    for range in ranges {
+        let source = overlay.iter().copied().find(|address| Family::of(address) == Family::of(&range.addr()));
+        if source.is_some() {
+            netlink.set_route(&Route { target: Target::Link(link), source, ..Route::new(*range) })?;
+        }
+    }
+    Ok(())
+}
+
+/// Undoes [`route_services`] for removed Service CIDRs.
+///
+/// # Errors
+/// Fails on a netlink error.
+pub fn remove_service_routes(ranges: &[IpNet]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    ranges.iter().try_for_each(|range| netlink.delete_route(*range))
+}
+
+/// Adds addresses to `lo`, so that this machine can serve them.
+///
+/// # Errors
+/// Fails on a netlink error.
+pub fn add_local_addresses(addresses: &[IpAddr]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    if addresses.iter().any(IpAddr::is_ipv6) {
+        enable_ipv6("lo")?;
+    }
+    addresses.iter().try_for_each(|address| netlink.add_address(LOOPBACK, *address))
+}
+
+/// Undoes [`add_local_addresses`]. Missing addresses are ignored.
+///
+/// # Errors
+/// Fails on a netlink error.
+pub fn remove_local_addresses(addresses: &[IpAddr]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    addresses.iter().try_for_each(|address| netlink.delete_address(LOOPBACK, *address))
+}
