@@ -1,8 +1,8 @@
-/* The operating system's randomness, made a fixed sequence, for the binary `sim` only (build.rs links it there).
+/* Replaces getrandom(2) with a fixed sequence. build.rs links this into the `sim` binary only.
  *
- * Hash maps of the standard library and tokio's own generator (the order of select! branches, of the waiters of a
- * watch) are seeded from getrandom(2), and on stable Rust by nothing else. With this in its place a process that runs
- * one simulation is a function of that simulation's seed. SplitMix64; one sequence a thread. */
+ * The standard library's hash maps and tokio's generator (which orders select! branches and the waiters of a watch) are
+ * seeded from getrandom(2), and stable Rust offers no other way to seed them. With this replacement, a process that
+ * runs one simulation depends only on that simulation's seed. Uses SplitMix64, with one sequence per thread. */
 
 #include <stddef.h>
 #include <stdint.h>

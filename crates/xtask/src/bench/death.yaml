@@ -1,4 +1,4 @@
-# What `cargo xtask bench --only dead-machine` has run.
+# The workload for `cargo xtask bench --only dead-machine`.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

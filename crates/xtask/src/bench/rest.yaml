@@ -1,4 +1,4 @@
-# What `cargo xtask bench --only rest` has run: 50 pods on one node, and something of everything that a node does for them.
+# The workload for `cargo xtask bench --only rest`: 50 pods on one node, using a sample of each node feature.
 apiVersion: v1
 kind: Namespace
 metadata: { name: rest }

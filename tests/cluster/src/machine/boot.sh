@@ -1,10 +1,10 @@
-# Boots systemd as the first process of new namespaces, over a file system that is shared by all such machines and changed by none.
+# Boots systemd as PID 1 in new namespaces, on an overlay over a read-only base system that all test machines share.
 #
-#   boot.sh NAME BASE FOLDER NET    base system, folder for what changes, first two numbers of the machine's network
+#   boot.sh NAME BASE FOLDER NET    base system, directory for writable layers, address prefix of the machine's /24
 set -eu
 name=$1 base=$2 folder=$3 net=$4
 
-# Control groups of its own: it takes the top of its view for the machine's.
+# Give the machine its own cgroups, because systemd treats the root of its cgroup namespace as the real root.
 for group in /sys/fs/cgroup /sys/fs/cgroup/*; do
     [ -e "$group/cgroup.procs" ] || continue
     mkdir -p "$group/$name"
@@ -14,7 +14,7 @@ for group in /sys/fs/cgroup /sys/fs/cgroup/*; do
     echo $$ > "$group/$name/cgroup.procs"
 done
 
-# A cable to the host. It goes with the machine.
+# A veth pair to the host. It is deleted with the machine.
 ip netns add "$name"
 ip link add "$name" type veth peer name eth0 netns "$name"
 ip address add "$net.1/24" dev "$name"
@@ -27,7 +27,7 @@ route add default via $net.1
 END
 
 mkdir -p "$folder/upper" "$folder/work" "$folder/root" "$folder/containerd"
-# Of both versions side by side the older one will do: processes of this machine are in the way of the newer one's controllers.
+# On a hybrid host, use only cgroup v1: the host's processes prevent enabling the v2 controllers.
 groups=$(awk '$3 == "cgroup" { print $2, $3, $4 }' /proc/mounts)
 [ -n "$groups" ] || groups=$(awk '$3 == "cgroup2" { print $2, $3, $4 }' /proc/mounts)
 export name base folder groups
@@ -35,7 +35,7 @@ exec nsenter --net="/run/netns/$name" unshare --mount --uts --ipc --pid --cgroup
     hostname "$name"
     root=$folder/root
     mount -t overlay overlay -o "lowerdir=$base,upperdir=$folder/upper,workdir=$folder/work" "$root"
-    # Layers of images cannot lie on layers.
+    # Image layers cannot be stored on an overlay filesystem.
     mkdir -p "$root/var/lib/containerd"
     mount --bind "$folder/containerd" "$root/var/lib/containerd"
     mount -t proc proc "$root/proc"
@@ -58,7 +58,7 @@ exec nsenter --net="/run/netns/$name" unshare --mount --uts --ipc --pid --cgroup
             *) mount -t cgroup -o "$(echo "$options" | tr , "\n" | grep -vE "^(rw|ro|relatime|nosuid|nodev|noexec|xattr|clone_children|release_agent=.*)$" | paste -sd, | sed "s/^name=/none,name=/")" cgroup "$root$place" ;;
         esac
     done
-    # systemd reads it there, and debootstrap has written the name of the host.
+    # systemd reads the hostname from this file, where debootstrap wrote the name of the host.
     echo "$name" > "$root/etc/hostname"
     cd "$root"
     mkdir -p .host

@@ -1,4 +1,4 @@
-# A server on every node that tells its node's name, and two Services of type LoadBalancer that want the same port.
+# A server on every node that returns its node's name, and two LoadBalancer Services that request the same port.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: { name: web }

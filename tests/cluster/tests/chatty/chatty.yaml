@@ -1,4 +1,4 @@
-# Prints a chapter of numbered lines of 1 KiB each time it is told to, and says when it is through with it.
+# Prints a batch of numbered 1 KiB lines for each signal file, and creates another file when the batch is done.
 apiVersion: v1
 kind: Pod
 metadata: { name: chatty }

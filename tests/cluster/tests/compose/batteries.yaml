@@ -1,4 +1,4 @@
-# What needs nothing to be installed, around the servers of services/web.yaml.
+# Uses the built-in features that need no add-on, with the servers of services/web.yaml.
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
 metadata: { name: web }

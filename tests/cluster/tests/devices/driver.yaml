@@ -1,4 +1,4 @@
-# A driver of devices as its authors would write it. Its class has the name that the examples of others' drivers ask for.
+# A typical DRA driver manifest. Its DeviceClass has the name that the examples of third-party drivers use.
 apiVersion: resource.k8s.io/v1
 kind: DeviceClass
 metadata: { name: gpu.example.com }

@@ -1,4 +1,4 @@
-# Waits until a device of its node is free, then for its image.
+# A pod that waits for a free device on its node, and then for its image.
 apiVersion: v1
 kind: Pod
 metadata: { name: late }

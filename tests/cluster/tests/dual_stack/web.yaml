@@ -1,4 +1,4 @@
-# A server on each node, and Services of both families before them.
+# A server on each node, behind Services of both IP families.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: { name: web }

@@ -1,4 +1,4 @@
-# Servers that may run anywhere, and a Service before them.
+# Servers that may run on any node, behind a Service.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

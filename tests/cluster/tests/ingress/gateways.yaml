@@ -1,4 +1,4 @@
-# Two Gateways at one port, each with an address of its own; only one has a route.
+# Two Gateways on the same port, each with its own address. Only one has a route.
 apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata: { name: own, annotations: { mesh.dev/addresses: dedicated } }

@@ -1,4 +1,4 @@
-# A server on each node that tells its pod's name, behind an Ingress of the cluster's own class.
+# A server on each node that returns its pod's name, behind an Ingress of the built-in class.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

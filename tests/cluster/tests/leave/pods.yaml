@@ -1,4 +1,4 @@
-# Servers, one on each node, of which none may be spared at first; and a pod that belongs to no controller.
+# One server per node, with a disruption budget that initially allows no eviction, and a pod without a controller.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

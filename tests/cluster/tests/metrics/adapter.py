@@ -1,6 +1,7 @@
-"""Custom and external metrics, as an adapter of Prometheus tells them: behind the API server, and for nobody else.
+"""Serves custom and external metrics like the Prometheus adapter. Accepts only requests proxied by the API server.
 
-Usage: adapter.py ADDRESS FOLDER KUBECTL... FOLDER has the certificate `adapter.pem` and the numbers `requests` and `queue`.
+Usage: adapter.py ADDRESS FOLDER KUBECTL...
+FOLDER contains the certificate `adapter.pem` and the metric values in the files `requests` and `queue`.
 """
 
 import json
@@ -16,7 +17,7 @@ CUSTOM, EXTERNAL = "custom.metrics.k8s.io/v1beta2", "external.metrics.k8s.io/v1b
 
 
 def ask(*arguments):
-    """What the cluster says."""
+    """Runs kubectl and returns its output."""
     return subprocess.run([*KUBECTL, *arguments], check=True, capture_output=True, text=True).stdout
 
 
@@ -25,7 +26,7 @@ def number(name):
 
 
 def custom(namespace, what, name, metric, query):
-    """Requests a second: those of a Service, or its pods' even shares."""
+    """Returns the requests per second of a Service, or an equal share for each of its pods."""
     if what == "pods":
         selector = query.get("labelSelector", [""])[0]
         pods = ask("get", "pods", "-n", namespace, "-l", selector, "-o", "name").split()
@@ -46,7 +47,7 @@ def custom(namespace, what, name, metric, query):
 
 
 def external(metric, query):
-    """Messages that wait in a queue."""
+    """Returns the number of messages in a queue."""
     labels = dict(pair.split("=") for pair in query.get("labelSelector", [""])[0].split(",") if pair)
     value = {"metricName": metric, "metricLabels": labels, "timestamp": "2026-01-01T00:00:00Z", "value": number(metric)}
     return {"kind": "ExternalMetricValueList", "apiVersion": EXTERNAL, "metadata": {}, "items": [value]}

@@ -1,5 +1,5 @@
-# On MINORITY, the node that will be cut off: a server, one that is to be restarted, and a caller that notes each failed call after its first success. They stay
-# whatever their node's state.
+# Pods on MINORITY, the node that will be partitioned: a server, a server that will be restarted, and a caller that logs
+# each failed call after its first success. They tolerate all taints.
 apiVersion: v1
 kind: Pod
 metadata: { name: near, labels: { app: near } }

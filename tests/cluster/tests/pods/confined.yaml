@@ -1,4 +1,4 @@
-# What keeps containers in: system calls by profile, devices, groups. And what this node cannot keep in.
+# Tests container confinement (seccomp profiles, devices and groups), and profiles that the node cannot enforce.
 apiVersion: v1
 kind: Pod
 metadata: { name: confined }

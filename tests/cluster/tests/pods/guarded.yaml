@@ -1,4 +1,4 @@
-# Pods that use more than they may, ask for kernel settings, or mount parts of volumes that change.
+# Pods that exceed their limits, request sysctls, or mount subPaths of volumes that change.
 apiVersion: v1
 kind: Pod
 metadata: { name: fills-a-volume }

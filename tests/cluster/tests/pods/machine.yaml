@@ -1,4 +1,4 @@
-# Pods that take what a machine has: its ports, its devices, its CPUs.
+# Pods that use node resources: host ports, devices and CPUs.
 apiVersion: v1
 kind: Pod
 metadata: { name: ported }

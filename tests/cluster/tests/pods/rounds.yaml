@@ -1,4 +1,4 @@
-# An init container writes variables into a file; the first round of the container that reads them has all begin anew.
+# An init container writes variables to a file. The first run of the container that reads them restarts all containers.
 apiVersion: v1
 kind: Pod
 metadata: { name: rounds }

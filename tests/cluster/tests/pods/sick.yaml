@@ -1,4 +1,4 @@
-# Pods that go wrong, each in its own way.
+# Pods that each fail in a different way.
 apiVersion: v1
 kind: Pod
 metadata: { name: loops }

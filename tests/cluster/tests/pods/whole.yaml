@@ -1,4 +1,4 @@
-# A pod with a bit of everything that its containers can see of the cluster.
+# A pod that uses each kind of cluster data that containers can access.
 apiVersion: v1
 kind: ConfigMap
 metadata: { name: settings }

@@ -1,4 +1,4 @@
-"""What the Python client does against a cluster: one step after the other, each told by its name. Ends with 1 at the first that fails.
+"""Tests the Python client against a cluster. Prints each step's name, and exits with 1 at the first failure.
 
 Run by `tests/python.rs` with a kubeconfig and an image; `kubernetes` is on the PYTHONPATH.
 """
@@ -199,7 +199,7 @@ def port_forwarded(core, apps, image):
     deadline = time.monotonic() + LIMIT
     answer = b""
     while answer != b"answered" and time.monotonic() < deadline:
-        # Whoever comes before the server listens is cut off.
+        # Retry, because a connection is closed if the server is not listening yet.
         forward = portforward(core.connect_get_namespaced_pod_portforward, name, NAMESPACE, ports="8099")
         socket = forward.socket(8099)
         socket.setblocking(True)

@@ -1,4 +1,4 @@
-# Servers that may run anywhere, and one pod that belongs to the machine that dies and to no controller.
+# Servers that may run on any node, and a pod without a controller that is bound to the node that dies.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

@@ -1,4 +1,4 @@
-# Three servers that tell their pod's name, behind Services of every kind, and a pod to call them from.
+# Three servers that return their pod's name, behind Services of every type, and a client pod.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: web }

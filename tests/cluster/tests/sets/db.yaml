@@ -1,4 +1,4 @@
-# Pods with names that last, found below a headless Service.
+# Pods with stable names, resolved through a headless Service.
 apiVersion: v1
 kind: Service
 metadata: { name: db }

@@ -1,4 +1,4 @@
-# A volume that somebody made, a claim that it fits, and one of the class that every cluster has.
+# A statically provisioned volume, a claim that matches it, and a claim of the default StorageClass.
 apiVersion: v1
 kind: PersistentVolume
 metadata: { name: disk }

@@ -1,4 +1,4 @@
-# Pods that remember when they first ran.
+# Pods that record each start in their volume.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: { name: db }

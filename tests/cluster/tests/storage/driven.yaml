@@ -1,4 +1,4 @@
-# A claim of a driver's class, and pods that use it one after the other, on different nodes.
+# A claim of a CSI driver's StorageClass, and pods that use it in turn on different nodes.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata: { name: data }

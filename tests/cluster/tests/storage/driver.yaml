@@ -1,4 +1,4 @@
-# A driver of storage as its authors would write it: its pods find the kubelet in the usual place.
+# A typical CSI driver manifest. Its pods expect the kubelet directory at the standard path.
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata: { name: csi.mesh.test }

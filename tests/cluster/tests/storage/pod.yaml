@@ -1,4 +1,4 @@
-# Uses both claims, and one of its own.
+# A pod that uses both claims and a generic ephemeral volume.
 apiVersion: v1
 kind: Pod
 metadata: { name: user }

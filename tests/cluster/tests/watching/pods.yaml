@@ -1,4 +1,4 @@
-# One that has said all, and one that goes on; both on another node than the one that is asked first.
+# A pod that finishes and a pod that keeps logging. Neither runs on the node that is queried first.
 apiVersion: v1
 kind: Pod
 metadata: {name: gone, labels: {app: gone}}
