@@ -46,7 +46,7 @@ pub struct Config {
     pub cloud_provider: String,
     /// The cloud's ID of this machine, for `spec.providerID` of its Node.
     pub provider_id: String,
-    /// Labels for its Node object.
+    /// Labels for this node's Node object.
     pub labels: BTreeMap<String, String>,
     /// Bootstrap only: CIDRs from which nodes' pod ranges are allocated, one per IP family.
     pub pod_ranges: Vec<IpNet>,

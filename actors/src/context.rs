@@ -1,4 +1,5 @@
-//! State shared by the actors of one node.
+//! State shared by the actors of one node: the membership feed, member liveness, counters, Events, pod streams and
+//! extra Tokio runtimes.
 
 pub mod counters;
 pub mod events;
@@ -42,7 +43,7 @@ pub type Published = OrdMap<ObjectRef, Arc<[u8]>>;
 
 /// State shared by the actors of one node, including its handles to disk, network and Raft.
 pub struct Context {
-    /// Settings.
+    /// The node's settings.
     pub config: Config,
     /// The data directory.
     pub data_dir: DataDir,

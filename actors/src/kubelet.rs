@@ -1,5 +1,8 @@
 //! Connects the kubelet to the rest of the node. [`check`] runs before anything is changed, and [`start`] starts the
 //! kubelet.
+//!
+//! The submodules fetch images from voters, serve the kubelet API, and carry logs, exec and port forwarding between
+//! nodes.
 
 pub mod images;
 pub(crate) mod server;

@@ -1,4 +1,5 @@
-//! Who is a member and who votes: joining, leaving, failure detection and voter selection.
+//! Cluster membership: joining, draining and removal, member addresses and settings, failure detection, voter
+//! selection, the membership feed and rolling upgrades.
 
 pub(crate) mod addresses;
 pub(crate) mod api_access;

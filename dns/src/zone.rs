@@ -26,9 +26,9 @@ pub const TTL: u32 = 5;
 pub struct Change<'a> {
     /// The object's kind.
     pub kind: Object,
-    /// Its namespace.
+    /// The object's namespace.
     pub namespace: &'a str,
-    /// Its name.
+    /// The object's name.
     pub name: &'a str,
     /// The new object, or `None` if it was deleted.
     pub object: Option<&'a Value>,
@@ -48,7 +48,7 @@ pub enum Object {
 pub struct Zone {
     /// The labels of the cluster domain, in lower case, from left to right.
     domain: Vec<String>,
-    /// By namespace and name.
+    /// Services by namespace and name.
     services: HashMap<String, HashMap<String, Entry>>,
     /// Maps a slice's namespace and name to its Service.
     owners: HashMap<(String, String), String>,

@@ -33,7 +33,7 @@ fn to_member(member: &membership::Member, context: &Context) -> Member {
     let silence = context.liveness.unreachable_for(member.id).filter(|_| !own);
     let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
     let silent = silence.map(|silence| Outage { since: before(silence), data_plane_reachable: reachable });
-    // A node that cannot use the API starts no pods, but those that it has keep running.
+    // A node that cannot use the API starts no new pods, but its existing pods keep running.
     let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
     let silent =
         silent.or(without_api.map(|since| Outage { since: before(since.elapsed()), data_plane_reachable: true }));

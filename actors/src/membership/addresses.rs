@@ -118,7 +118,7 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
     }
 }
 
-/// Notes which addresses are on an interface, so that they can be replaced when they disappear.
+/// Records which addresses are on an interface, so that they can be replaced when they disappear.
 async fn remember_local(context: &Context, Addresses { control, api, pods }: &Addresses) {
     let all: BTreeSet<IpAddr> = control.iter().chain(api).chain(pods).map(SocketAddr::ip).collect();
     let (local, external): (Vec<_>, Vec<_>) = all.into_iter().partition(|ip| net_cluster::host::is_local(*ip));

@@ -167,8 +167,8 @@ struct Outage {
 }
 
 impl Outage {
-    /// Returns since when the member is marked, if it is. Without a quorum every node fails, which says nothing about any
-    /// of them, so that time does not count.
+    /// Returns when the member was marked, or `None` if it is not marked. Time without a quorum does not count, because
+    /// requests then fail on every node.
     fn on_report(&mut self, cluster_works: bool, now: Instant) -> Option<Instant> {
         self.began = cluster_works.then(|| self.began.unwrap_or(now));
         self.began.map(|began| began + GRACE).filter(|due| *due <= now)
@@ -192,7 +192,8 @@ mod tests {
     fn marks_node_only_after_grace_period_with_quorum() {
         let (mut outage, start) = (Outage::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
-        // The second of a report, whether the voter could confirm a read, and the second since which the node is marked.
+        // Each row: the time of a report, whether the voter could confirm a read, and when the node was marked. Times
+        // are in seconds.
         let rows = [
             (0, false, None),
             (60, false, None),

@@ -252,15 +252,15 @@ mod tests {
     fn gossip_alone_does_not_change_liveness() {
         // Gossip's view, the current state, and seconds since the last contact and the last probe.
         let rows = [
-            ("said to be dead, but it speaks", false, true, Some(1), None, Live),
-            ("said to be dead, and silent for a moment", false, true, Some(3), None, Probe),
-            ("it was asked just now", false, true, Some(3), Some(0), Same),
-            ("said to be alive, but not heard itself for long", true, true, Some(11), Some(30), Probe),
-            ("said to be alive, and heard itself lately", true, true, Some(9), None, Same),
-            ("said to be alive, though it gave no answer", true, false, Some(60), Some(1), Probe),
-            ("dead by all accounts", false, false, Some(60), Some(5), Same),
-            ("it may be back although gossip hides it", false, false, Some(60), Some(10), Probe),
-            ("never heard of", true, false, None, None, Probe),
+            ("gossip says dead, recent contact", false, true, Some(1), None, Live),
+            ("gossip says dead, no contact for a few seconds", false, true, Some(3), None, Probe),
+            ("just probed", false, true, Some(3), Some(0), Same),
+            ("gossip says alive, no contact for a long time", true, true, Some(11), Some(30), Probe),
+            ("gossip says alive, recent contact", true, true, Some(9), None, Same),
+            ("gossip says alive, but the probe failed", true, false, Some(60), Some(1), Probe),
+            ("dead according to both gossip and probes", false, false, Some(60), Some(5), Same),
+            ("gossip says dead, but the last probe is old", false, false, Some(60), Some(10), Probe),
+            ("no contact yet", true, false, None, None, Probe),
         ];
         for (what, gossip, live, last_contact, probed, expected) in rows {
             let [last_contact, probed] = [last_contact, probed].map(|age| age.map(Duration::from_secs));

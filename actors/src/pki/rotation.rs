@@ -290,9 +290,9 @@ mod tests {
         };
         let (started, users) = (3600, BTreeSet::from(["system:serviceaccount:ns:default"]));
         let rows = [
-            ("from before", "1970-01-01T00:10:00Z", "1970-01-01T00:10:01Z", true),
-            ("its container began anew since", "1970-01-01T00:10:00Z", "1970-01-01T01:30:00Z", false),
-            ("made since", "1970-01-01T01:00:05Z", "1970-01-01T01:00:06Z", false),
+            ("created before the rotation", "1970-01-01T00:10:00Z", "1970-01-01T00:10:01Z", true),
+            ("container restarted after the rotation began", "1970-01-01T00:10:00Z", "1970-01-01T01:30:00Z", false),
+            ("created after the rotation began", "1970-01-01T01:00:05Z", "1970-01-01T01:00:06Z", false),
         ];
         for (what, created, began, expected) in rows {
             assert_eq!(reads_old_authority(&pod(created, began), &users, started), expected, "{what}");

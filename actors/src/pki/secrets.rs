@@ -27,7 +27,7 @@ const NAMES_PER_CERTIFICATE: usize = 128;
 /// The cluster's CAs and keys, one for each trust domain.
 #[derive(Debug)]
 pub struct Secrets {
-    /// Signs certificates between nodes.
+    /// Signs the certificates that nodes use with each other.
     pub node: Ca,
     /// Signs API servers' and their clients' certificates.
     pub api: Ca,

@@ -8,7 +8,7 @@ use crate::value::{List, Value};
 /// Weight that one cost unit pays for in a comparison: eight small values, or 64 bytes of text.
 const WEIGHT_PER_UNIT: u64 = 64;
 
-/// Charges for one comparison, which ends at the latest with the smaller value.
+/// Charges for one comparison. Its cost is bounded by the smaller value.
 fn charge(meter: &Meter<'_>, left: &Value, right: &Value) -> Outcome<()> {
     meter.charge(1 + left.weight().min(right.weight()) / WEIGHT_PER_UNIT)
 }
@@ -43,7 +43,7 @@ fn pairwise<'a>(meter: &Meter<'_>, pairs: impl Iterator<Item = (&'a Value, &'a V
     Ok(true)
 }
 
-/// Whether each item of one list has its own equal in the other.
+/// Whether the lists contain the same items, in any order.
 fn same_items(meter: &Meter<'_>, left: &List, right: &List) -> Outcome<bool> {
     meter.charge(right.items.len() as u64)?;
     let mut unmatched: Vec<&Value> = right.items.iter().collect();

@@ -95,7 +95,8 @@ impl<'a> Evaluator<'a> {
         operators::binary(self.meter, operator, &left, &right)
     }
 
-    /// A decisive operand wins over an error in any other.
+    /// Evaluates a chain of `||` or `&&`. An operand equal to `decisive` determines the result, even if another operand
+    /// fails.
     fn logic(&mut self, decisive: bool, operands: &'a [Expr]) -> Outcome {
         let mut first_error = None;
         self.meter.charge(1)?;

@@ -12,10 +12,10 @@ use crate::ast::{CompileError, Element, Expr, Kind, Name, Operator, Selection};
 use crate::value::{self, Value};
 use crate::{library, names};
 
-/// Levels of brackets and conditionals inside each other. Each level takes several stack frames of the parser.
+/// Maximum nesting depth of brackets and conditionals. Each level takes several stack frames of the parser.
 pub(crate) const NESTING_MAX: u32 = 100;
 
-/// Levels of the syntax tree, as upstream. The checker and the evaluator recurse this deep.
+/// Maximum height of the syntax tree, as upstream. The checker and the evaluator recurse this deep.
 pub(crate) const HEIGHT_MAX: u32 = 250;
 
 /// Binary operators and their precedence.

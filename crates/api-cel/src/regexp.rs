@@ -37,7 +37,7 @@ pub(crate) struct Translation {
 
 impl Translation {
     fn build(&self) -> Result<Regex, String> {
-        // The estimate has decided already. This limit only backs it up.
+        // The size estimate has already been checked. This limit is only a safeguard.
         let limit = 2 * self.size as usize + (1 << 20);
         let built = RegexBuilder::new(&self.syntax).size_limit(limit).dfa_size_limit(LAZY_DFA_BYTES).build();
         built.map_err(|error| format!("error parsing regexp: {}", error.to_string().lines().last().unwrap_or_default()))

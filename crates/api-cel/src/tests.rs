@@ -135,7 +135,7 @@ fn kubernetes_libraries() {
 }
 
 #[test]
-fn errors_say_what_failed() {
+fn error_messages_name_the_cause() {
     for (text, why) in [
         ("self.other == 1", "no such key: other"),
         ("self.list[3]", "index out of bounds: 3"),

@@ -94,7 +94,7 @@ async fn informer_survives_voter_loss_and_drops_deleted_objects() {
     line.set(0, None);
     line.disconnect_all();
     cluster.admin.delete(&NODE, "", "n1", &Value::Null).await.unwrap();
-    until("n1 is forgotten", || informer.get("", "n1").is_none()).await;
+    until("n1 is removed from the cache", || informer.get("", "n1").is_none()).await;
     let (changed, _) = (timeout(TEST_TIMEOUT, changes.next()).await.unwrap(), ());
     assert!(changed.contains(&(String::new(), "n1".to_owned())));
     assert!(informer.get("", "n2").is_some() && informer.synced());
@@ -104,7 +104,7 @@ async fn informer_survives_voter_loss_and_drops_deleted_objects() {
     assert_eq!(informer.list().len(), 1);
     line.set(0, Some(cluster.server.clone()));
     cluster.create(&NODE, "", &node("n3")).await;
-    until("n3 is seen", || informer.get("", "n3").is_some()).await;
+    until("n3 is in the cache", || informer.get("", "n3").is_some()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! The interface of a client of the API server in the same process.
+//! The interface for in-process clients of the API server.
 
 use api::kinds::Kind;
 use async_trait::async_trait;

@@ -40,14 +40,14 @@ impl Budget {
         Self(PATCH_STEPS_MAX)
     }
 
-    /// Pays for work that is about to be done.
+    /// Charges `steps` to the budget before the work is done.
     pub(crate) fn charge(&mut self, steps: usize) -> Result<(), OverBudget> {
         self.0 = self.0.checked_sub(steps).ok_or(OverBudget)?;
         Ok(())
     }
 }
 
-/// Steps of one pass over a value.
+/// Returns the number of steps in one pass over a value.
 pub(crate) fn steps(value: &Value) -> usize {
     count_read();
     1 + match value {

@@ -236,7 +236,7 @@ pub(crate) fn owned(fields: &Set) -> Set {
     fields.difference(&UNOWNED_SET)
 }
 
-/// Merges the oldest Update entries, by version, until no more than [`UPDATE_MANAGERS_MAX`] are left.
+/// Merges the oldest Update entries, by version, until at most [`UPDATE_MANAGERS_MAX`] remain.
 pub(crate) fn cap(entries: Vec<Entry>) -> Vec<Entry> {
     let (mut updates, mut retained): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.operation == Operation::Update);

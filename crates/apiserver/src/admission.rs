@@ -1,9 +1,7 @@
-//! Admission checks that need more than the object itself. Objects that a check reads become preconditions of the
-//! write.
+//! Runs the built-in admission plugins, which are listed in `plugins`. Objects that a plugin reads become preconditions
+//! of the write. Admission policies and webhooks are in `policies` and `webhooks`.
 //!
-//! Implements NamespaceLifecycle, NodeRestriction, TaintNodesByCondition, DefaultIngressClass, DefaultStorageClass,
-//! StorageObjectInUseProtection, PersistentVolumeClaimResize, PodSecurity, LimitRanger, ResourceQuota and the RBAC
-//! escalation check. See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
+//! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
 use api::kinds::Kind;
 use serde_json::Value;

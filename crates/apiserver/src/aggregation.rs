@@ -1,7 +1,7 @@
-//! The aggregation layer: tracks which API groups are served by extension API servers, their discovery data and their
-//! availability. See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
+//! The aggregation layer: connects to extension API servers, fetches their discovery data and proxies requests to them.
+//! `controllers::api_services` tracks their availability.
 //!
-//! Each API server probes independently and writes only changes, so servers disagree only briefly.
+//! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
 pub(crate) mod proxy;
 

@@ -1,4 +1,4 @@
-//! Authorization with RBAC and the node authorizer, using indexes that are kept in sync with the store.
+//! Authorizes requests with RBAC and the node authorizer, using the indexes in `state::rbac`.
 //!
 //! A request is first evaluated against local state. A denied request is evaluated again against the latest state, so a
 //! client can use a new grant, or a pod just bound to its node, as soon as it has observed it. See

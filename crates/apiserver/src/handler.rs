@@ -1,4 +1,5 @@
-//! The HTTP layer in front of the pipeline: authentication, routing and limits, and the response's headers and body.
+//! The entry point for HTTP requests: routes a request, runs the filter chain, dispatches it to its handler, and builds
+//! the response.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! A parsed API request and its reply. This module imports no feature, so every feature can use it.
+//! A parsed API request and its reply. This module depends on no feature module, so all of them can use it.
 
 use std::sync::Arc;
 

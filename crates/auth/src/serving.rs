@@ -7,7 +7,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer;
 use x509_parser::time::ASN1Time;
 
-/// Why a server certificate is rejected although a trusted certificate vouches for it.
+/// Why a server certificate is rejected even though it is trusted or signed by a trusted CA.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The time is outside its validity period.
@@ -31,7 +31,7 @@ pub fn verify_direct(der: &[u8], bundle: &[impl AsRef<[u8]>], now: i64) -> Optio
     let leaf = parse(der)?;
     let issued = |root: X509Certificate<'_>| {
         let may_sign = root.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
-        // Name constraints are not evaluated here, so a root that has them vouches for nothing.
+        // Name constraints are not evaluated here, so a root that has them is not accepted as an issuer.
         let is_unconstrained = matches!(root.name_constraints(), Ok(None));
         root.is_ca()
             && may_sign

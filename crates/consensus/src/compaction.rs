@@ -225,16 +225,16 @@ mod tests {
         let of =
             |matched: &[u64], sent: &[u64]| PurgeInputs { matched: matched.into(), sent: sent.into(), ..quiet.clone() };
         let rows = [
-            ("nobody else", of(&[], &[]), Some(80)),
-            ("all are near", of(&[99, 100], &[]), Some(80)),
-            ("one lags", of(&[99, 70], &[]), Some(70)),
-            ("one lags too far", of(&[99, 20], &[]), Some(59)),
-            ("one needs a snapshot", of(&[99, 5], &[]), Some(80)),
-            ("one gets a snapshot", of(&[99, 5], &[50]), Some(50)),
-            ("one gets an old snapshot", of(&[99, 5], &[20]), Some(29)),
-            ("hardly anything would go", of(&[99, 5], &[14]).starting((60, 0)), None),
+            ("no followers", of(&[], &[]), Some(80)),
+            ("all followers are caught up", of(&[99, 100], &[]), Some(80)),
+            ("a follower lags", of(&[99, 70], &[]), Some(70)),
+            ("a follower lags too far", of(&[99, 20], &[]), Some(59)),
+            ("a follower needs a snapshot", of(&[99, 5], &[]), Some(80)),
+            ("a follower is receiving a snapshot", of(&[99, 5], &[50]), Some(50)),
+            ("a follower is receiving an old snapshot", of(&[99, 5], &[20]), Some(29)),
+            ("too few entries to purge", of(&[99, 5], &[14]).starting((60, 0)), None),
             ("the disk is full", PurgeInputs { full: true, ..of(&[99, 70], &[50]) }, Some(100)),
-            ("the disk is full, and all is gone", PurgeInputs { full: true, first: 101, ..of(&[], &[]) }, None),
+            ("the disk is full and the log is already purged", PurgeInputs { full: true, first: 101, ..of(&[], &[]) }, None),
             ("there is no snapshot", PurgeInputs { snapshot: 0, ..of(&[], &[]) }, None),
         ];
         for (name, purge_inputs, last) in rows {

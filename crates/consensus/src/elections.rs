@@ -91,7 +91,7 @@ impl ElectionTimer {
 
     fn on_metrics(&mut self, now: &RaftServerMetrics<TypeConfig>) {
         if now.state == ServerState::Leader && self.state != ServerState::Leader {
-            // The votes are a quorum's reply, however long the election took.
+            // The votes count as contact with a quorum, however long the election took.
             self.inner.contact.record();
         }
         (self.state, self.term) = (now.state, now.vote.leader_id.term);

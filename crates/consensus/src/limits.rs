@@ -79,12 +79,12 @@ mod tests {
         let growth = |bytes, creates| Growth { bytes, creates };
         let rows = [
             ("a deletion", 1000, growth(-10, false), true),
-            ("one object for another", 1000, growth(0, true), true),
-            ("a mark", 1000, growth(SMALL, false), true),
+            ("a replacement of equal size", 1000, growth(0, true), true),
+            ("a small update", 1000, growth(SMALL, false), true),
             ("a large update", 1000, growth(SMALL + 1, false), false),
             ("a creation", 1000, growth(1, true), false),
-            ("a mark, far past it", 1063, growth(1, false), false),
-            ("a deletion, far past it", 5000, growth(-1, false), true),
+            ("a small update, far above the quota", 1063, growth(1, false), false),
+            ("a deletion, far above the quota", 5000, growth(-1, false), true),
         ];
         for (name, bytes, growth, taken) in rows {
             assert_eq!(admits(bytes, 1000, growth), taken, "{name}");

@@ -142,7 +142,7 @@ impl Inner {
         let full = || format!("no space is left on the disk of {}; free disk space on the voters", self.id);
         if self.log.is_full() {
             self.refused_full.notify_one();
-            // Deleting objects may be the only way to make space. It is paid for from the log's reserve.
+            // Deleting objects may be the only way to free space, so deletions may use the log's reserve.
             let frees_space = |command| limits::frees_space(&self.published.view(), &command);
             if self.log.is_exhausted() || !store::wire::decode_command(&bytes).is_ok_and(frees_space) {
                 return Attempt::Full(full());

@@ -45,7 +45,7 @@ impl Inner {
         self.wait_applied(index).await.ok_or_else(no_quorum)
     }
 
-    /// A read may wait for the round before its own, so it gets the slack of two.
+    /// Returns the timeout of a read. It includes the slack twice, because a read may wait for the previous round.
     pub(crate) fn read_timeout(&self) -> Duration {
         self.config.read_timeout + self.timers.slack() * 2
     }

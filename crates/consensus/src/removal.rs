@@ -31,7 +31,7 @@ impl Node {
 impl Inner {
     /// Returns whether this node's state predates its removal.
     pub(crate) fn is_obsolete(&self) -> bool {
-        // A node that never held the log has nothing to hide.
+        // A node that never held the log has no obsolete state to hide.
         (1..self.removal.borrow().revision.0).contains(&self.published.view().revision().0)
     }
 

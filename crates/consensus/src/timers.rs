@@ -15,13 +15,13 @@ use crate::config::Config;
 /// Samples in a median. Two outliers in a row do not move it; a lasting change does after three.
 const WINDOW: usize = 5;
 
-/// Longer samples count as this much. They come from a paused process or a full disk, not from a slow one.
+/// Longer samples are capped at this value. They come from a paused process or a full disk, not from a slow disk.
 const MAX_SAMPLE: Duration = Duration::from_secs(3);
 
 /// How long the latest sample counts on its own, before the median has caught up with it.
 const LATEST_TTL: Duration = Duration::from_secs(5);
 
-/// The most that failed elections add to the wait for the next one.
+/// Maximum delay that failed elections add before the next election.
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 
 /// The latest measurements of one delay.

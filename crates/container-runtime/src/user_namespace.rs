@@ -26,14 +26,14 @@ use crate::Users;
 /// The helper's subcommand name.
 pub(crate) const SUBCOMMAND: &str = "userns";
 
-/// What the helper prints when it is ready.
+/// The byte that the helper prints when it is ready.
 const READY: u8 = b'\n';
 
 /// Keeps the namespaces that a pod's user namespace owns alive until it is dropped or they are pinned.
 #[derive(Debug)]
 pub struct NamespaceHolder(Option<Child>);
 
-/// Operations on the user namespace that [`Users`] describes.
+/// Operations on the user namespace that a [`UserNamespaceSpec`] describes.
 pub(crate) trait UserNamespace {
     /// Creates the user namespace unless it exists. Blocking.
     fn make(&self, program: &Path) -> io::Result<()>;

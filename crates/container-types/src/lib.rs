@@ -1,7 +1,7 @@
 //! Plain data types that describe sandboxes, containers and images.
 //!
-//! The `kubelet` crate plans with these types, and the `runtime` crate takes and returns them. They are in a separate
-//! crate because `kubelet` must not depend on tokio, containerd or any I/O.
+//! `kubelet-core` plans with these types, and `container-runtime` takes and returns them. They are in a separate crate
+//! because `kubelet-core` must not depend on tokio, containerd or any I/O.
 
 mod ids;
 pub mod log;

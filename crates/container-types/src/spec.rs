@@ -18,7 +18,7 @@ pub struct PodRef {
     pub name: String,
 }
 
-/// A pod's namespaces. It shares all others with the host.
+/// The namespaces of a pod. The pod shares all other namespaces with the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespaces {
     /// The pod's network namespace, created elsewhere, for example under `/run/netns`. `None` uses the host's network
@@ -81,7 +81,7 @@ pub struct ContainerSpec {
     pub name: String,
     /// The number of earlier attempts of this container.
     pub attempt: u32,
-    /// An image that is present.
+    /// The image, which must be present on the node.
     pub image: String,
     /// Replaces the image's entrypoint and command.
     pub command: Vec<String>,
@@ -191,7 +191,7 @@ pub struct Resources {
     pub cpu_shares: Option<u64>,
     /// CPU time per period in microseconds, at least 1,000.
     pub cpu_quota: Option<i64>,
-    /// The period, in microseconds.
+    /// The CFS period, in microseconds.
     pub cpu_period: Option<u64>,
     /// The memory limit in bytes.
     pub memory_bytes_max: Option<i64>,
@@ -240,7 +240,7 @@ pub enum Seccomp {
     Unconfined,
     /// The default profile, which allows what ordinary programs need.
     RuntimeDefault,
-    /// As this file says; relative to the node's folder of profiles.
+    /// A profile file, given by its path relative to the node's seccomp profile directory.
     ///
     /// The kubelet reads the file and replaces this variant with [`Self::Profile`] before it creates the container.
     Localhost(PathBuf),

@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn dns_has_address_per_ip_family() {
-        assert!(created(&world(), DNS).is_empty(), "not before they are known");
+        assert!(created(&world(), DNS).is_empty(), "nothing is created before the addresses are known");
         for (addresses, policy) in
             [(&["10.43.0.10"][..], "SingleStack"), (&["fd00:43::a", "10.43.0.10"], "PreferDualStack")]
         {

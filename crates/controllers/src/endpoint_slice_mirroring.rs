@@ -28,7 +28,7 @@ pub const CONTROLLER: Controller = Controller {
 /// The value of the managed-by label on these slices.
 const MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
 
-/// Label of Endpoints that are not mirrored.
+/// The label that excludes an Endpoints object from mirroring.
 pub(crate) const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
 
 /// The annotation of Endpoints that are used for leader election.

@@ -209,7 +209,7 @@ mod tests {
     fn written(world: &World) -> Value {
         match world.plan(&CONTROLLER, &key()).actions.pop() {
             Some(Action::Create { object, .. } | Action::Update { object, .. }) => object,
-            other => panic!("not written: {other:?}"),
+            other => panic!("not a write: {other:?}"),
         }
     }
 

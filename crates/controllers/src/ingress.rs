@@ -71,7 +71,7 @@ fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], w
         .filter(|_| reading.refused.is_none() && (warn || is_new));
     let refused = reading.refused.filter(|_| warn).map(|why| warning(object, "Refused", format!("not served: {why}")));
     let ignored = (warn && is_new && !reading.ignored.is_empty())
-        .then(|| warning(object, "AnnotationsIgnored", format!("without effect here: {}", reading.ignored.join(", "))));
+        .then(|| warning(object, "AnnotationsIgnored", format!("unsupported annotations are ignored: {}", reading.ignored.join(", "))));
     let taken = taken.map(|message| warning(object, "PortTaken", message));
     let invalid = reading.invalid_paths.map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
     let key = gateway::Key { plural: INGRESS.plural, name: Name::new(meta::namespace(object), meta::name(object)) };
@@ -179,7 +179,7 @@ mod tests {
         assert_eq!(guarded.planned(&CONTROLLER, &ALL), [""; 0]);
         let odd = world(json!({ "nginx.ingress.kubernetes.io/limit-rps": "1" }), "mesh");
         let all = odd.planned(&CONTROLLER, &key);
-        assert_eq!(all[1], "event AnnotationsIgnored: without effect here: nginx.ingress.kubernetes.io/limit-rps");
+        assert_eq!(all[1], "event AnnotationsIgnored: unsupported annotations are ignored: nginx.ingress.kubernetes.io/limit-rps");
     }
 
     #[test]

@@ -185,7 +185,7 @@ async fn streams_bodies_and_relays_upgrades() {
 }
 
 #[tokio::test]
-async fn grpc_keeps_its_trailers() {
+async fn grpc_trailers_are_preserved() {
     let web = start("web").await;
     let (_proxy, port) = proxy(vec![rule("/", "web", BackendProtocol::H2c)], &[("web", &[web])]).await;
     let stream = TcpStream::connect(("127.0.0.1", port)).await.unwrap();

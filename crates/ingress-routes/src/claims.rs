@@ -23,7 +23,7 @@ pub struct Claimant {
     /// The Gateway through which it serves the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gateway: Option<Name>,
-    /// Whether it is a listener of that Gateway. A listener shares its hosts with the routes that it accepts.
+    /// Whether the claimant is a listener of that Gateway. A listener shares its hosts with the routes that it accepts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub listener: bool,
 }
@@ -42,7 +42,7 @@ pub struct Claim {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Grant {
-    /// The claim is older than the enforcement of ownership. Such claims all apply to each other's hosts.
+    /// The claim predates ownership enforcement. All such claims apply to each other's hosts.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub legacy: bool,
     /// The namespaces under whose wildcard it was granted.

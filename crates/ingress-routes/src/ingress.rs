@@ -63,7 +63,8 @@ pub fn secrets(ingress: &Value) -> impl Iterator<Item = &str> {
 #[must_use]
 pub fn read(ingress: &Value) -> ParsedIngress {
     let options = Annotations::read(ingress);
-    // A canary shares the paths of another Ingress and has that one's protection. Blocking them would only take the other down.
+    // A canary shares the paths of a primary Ingress and inherits its access control. Blocking the paths would only
+    // take the primary down.
     if options.canary {
         return ParsedIngress { refused: options.refused, ..ParsedIngress::default() };
     }

@@ -12,10 +12,10 @@ use regex_automata::nfa::thompson::{self};
 use regex_automata::util::syntax;
 use regex_automata::{Anchored, Input};
 
-/// Longest expression, in bytes. Bounds the work of the parser.
+/// Maximum length of an expression, in bytes. Bounds the parser's work.
 pub const TEXT_BYTES: usize = 1024;
 
-/// Largest automaton of one expression, in bytes.
+/// Maximum size of one expression's automaton, in bytes.
 pub const COMPILED_BYTES: usize = 64 << 10;
 
 /// Maximum capture groups per expression. A match needs scratch memory for each group in each state.
@@ -30,14 +30,14 @@ pub const REQUEST_STEPS: usize = 1 << 22;
 /// An expression that is anchored at the start of its input.
 #[derive(Debug)]
 pub(crate) struct Regex {
-    /// Every match starts with this.
+    /// The literal text that every match starts with.
     prefix: String,
     ignore_case: bool,
     /// `None` if the prefix is the whole expression.
     engine: Option<PikeVM>,
 }
 
-/// What is left of a request's [`REQUEST_STEPS`].
+/// The remainder of a request's [`REQUEST_STEPS`].
 #[derive(Debug)]
 pub(crate) struct Steps(usize);
 
@@ -73,7 +73,7 @@ impl Regex {
         self.ignore_case
     }
 
-    /// Charges the worst case to `steps` before it matches.
+    /// Returns whether `text` matches. Charges the worst-case cost to `steps` first.
     pub(crate) fn is_match(&self, text: &str, steps: &mut Steps) -> Result<bool, OutOfSteps> {
         if !starts_with(text, &self.prefix, self.ignore_case) {
             return Ok(false);

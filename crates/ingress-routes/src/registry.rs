@@ -14,7 +14,7 @@ use crate::host;
 use crate::regex::budget::{self, NAMESPACE_BYTES, TOTAL_BYTES};
 use crate::source::Source;
 
-/// What the controllers report in statuses and events. Cheap to clone.
+/// The results that the controllers report in statuses and events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     /// Objects that are not served in full.
@@ -26,14 +26,14 @@ pub struct Findings {
 /// The parts of an object that are not served because of other objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rejection {
-    /// Host patterns, each with the namespace that has it.
+    /// Denied host patterns, each with the namespace that owns it.
     pub hosts: BTreeMap<String, String>,
-    /// Its regular expressions do not fit in its namespace's share of memory.
+    /// The object's regular expressions do not fit in its namespace's share of memory.
     pub over_budget: bool,
 }
 
 impl Rejection {
-    /// Reasons and messages for the object's author.
+    /// Returns reasons and messages for the object's author.
     #[must_use]
     pub fn messages(&self) -> Vec<(&'static str, String)> {
         let hosts = self.hosts.first_key_value().map(|(host, owner)| {
@@ -61,7 +61,7 @@ pub(crate) fn conflict(host: &str, owner: &str) -> String {
     )
 }
 
-/// The sources of all objects, and what is allowed of each.
+/// The sources of all objects, and the allowed part of each.
 #[derive(Debug, Default)]
 pub struct Registry {
     objects: BTreeMap<Key, Object>,
@@ -74,7 +74,7 @@ pub struct Registry {
     sharing: Sharing,
     /// False until the claims that existed before the upgrade are stored.
     enforced: bool,
-    /// Whether all decisions must be made again.
+    /// Whether all decisions must be recomputed.
     dirty: bool,
     /// Objects whose source must be published again.
     changed: BTreeSet<Key>,
@@ -90,7 +90,7 @@ struct Object {
 
 #[derive(Debug, Default, PartialEq)]
 struct Decision {
-    /// For each claim, in order: its terms, or the namespace that has the host.
+    /// For each claim, in order: its terms, or the namespace that owns the host.
     claims: Vec<Result<Grant, String>>,
     over_budget: bool,
 }
@@ -131,7 +131,7 @@ impl Registry {
         (self.sharing, self.enforced, self.dirty) = (sharing, enforced, true);
     }
 
-    /// Makes the decisions that are due. Returns the objects for which [`Self::allowed`] may have changed.
+    /// Makes all pending decisions. Returns the objects for which [`Self::allowed`] may have changed.
     pub fn resolve(&mut self) -> BTreeSet<Key> {
         if std::mem::take(&mut self.dirty) {
             let denied = self.decide_claims();
@@ -199,7 +199,7 @@ impl Registry {
             let owner = claimant.and_then(|claimant| denied.get(&(host, claimant)).map(|owner| (*owner).clone()));
             owner.map(|owner| rejection.hosts.insert(host.to_owned(), owner)).is_none()
         };
-        // A Gateway with addresses of its own takes no traffic from anyone else, so it serves denied hosts too.
+        // A Gateway with dedicated addresses cannot take traffic from other tenants, so it serves denied hosts too.
         source.listeners.retain(|listener| is_granted(&listener.host, listener.claimant.as_ref()));
         for route in &mut source.routes {
             route.hosts.retain(|host| is_granted(host, route.claimant.as_ref()));

@@ -219,12 +219,12 @@ pub struct Retry {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum ToHttps {
-    /// Never.
+    /// Never redirect.
     #[default]
     Never,
     /// If there is a certificate for the host.
     WithCertificate,
-    /// Always.
+    /// Always redirect.
     Always,
 }
 

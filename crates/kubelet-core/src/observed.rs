@@ -1,4 +1,4 @@
-//! The observed state of a pod on the node. The sandbox and container types mirror those of `container-runtime`.
+//! The observed state of a pod on the node. The sandbox and container types are re-exported from `container-types`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -15,9 +15,9 @@ use crate::root_dir::Root;
 /// Everything that the planner needs to know about one pod's state on the node.
 #[derive(Clone, Debug, Default)]
 pub struct Observed {
-    /// The pod's sandboxes, all attempts.
+    /// The pod's sandboxes, including earlier attempts.
     pub sandboxes: Vec<Sandbox>,
-    /// The pod's containers, all attempts.
+    /// The pod's containers, including earlier attempts.
     pub containers: Vec<Container>,
     /// The pod's network, once attached. `None` for host networking.
     pub network: Option<Network>,
@@ -56,7 +56,7 @@ pub enum Volumes {
     },
 }
 
-/// An image that is present.
+/// An image that is present on the node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
     /// The full reference, such as `docker.io/library/busybox:latest`.

@@ -87,7 +87,7 @@ pub struct ContainerHistory {
     pub killing_told: Option<u32>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's signature")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 const fn is_first(attempt: &u32) -> bool {
     *attempt == 0
 }

@@ -68,7 +68,7 @@ pub enum Step {
     },
     /// Pulls an image. Produces [`Outcome::Pulled`].
     PullImage {
-        /// The reference, as in the spec.
+        /// The image reference, as written in the pod spec.
         reference: String,
         /// The container that needs the image.
         container: String,
@@ -248,7 +248,7 @@ pub enum HookAction {
 /// The result of a step. It is passed to the next plan once, and losing it is harmless.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepResult {
-    /// The step.
+    /// The step that ran.
     pub step: Step,
     /// When the step started.
     pub started_at: Timestamp,
@@ -270,7 +270,7 @@ pub enum Outcome {
     },
     /// The image was pulled.
     Pulled(Image),
-    /// A probe ran.
+    /// The result of a probe.
     Probed(crate::probe::ProbeResult),
     /// The text that was read.
     Text(String),

@@ -42,7 +42,7 @@ pub struct PodStore {
 #[derive(Debug, Default, PartialEq)]
 struct Checkpoint {
     pods: BTreeMap<Uid, Arc<CachedObject>>,
-    /// By kind, namespace and name.
+    /// The cached objects, keyed by kind, namespace and name.
     objects: BTreeMap<(String, String, String), Arc<CachedObject>>,
 }
 

@@ -30,7 +30,7 @@ const SINGLY_MAX: u64 = 8;
 /// What to relist.
 #[derive(Clone, Copy, Debug)]
 pub enum Scope<'a> {
-    /// Everything.
+    /// All pods.
     All,
     /// The pod with this UID.
     Pod(&'a str),

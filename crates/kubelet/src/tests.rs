@@ -211,7 +211,7 @@ async fn device_is_exclusive_until_pod_ends() {
     };
     timeout(TIMEOUT, listens).await.expect("the kubelet listens");
     let plugin = crate::devices::tests::offer(&dir, GPU).await;
-    timeout(TIMEOUT, offered.changed()).await.expect("in time").expect("the devices are advertised");
+    timeout(TIMEOUT, offered.changed()).await.expect("no timeout").expect("the devices are advertised");
     assert_eq!(devices.counts(), BTreeMap::from([(GPU.to_owned(), (Some(2), 2))]));
     let wants = |count: u8| {
         let limits = json!({ GPU: count.to_string() });

@@ -69,7 +69,7 @@ pub enum AddressError {
     /// Inside a pod or Service range.
     #[error("{0} is in {1}, which the cluster uses for pods or Services: set another address with --advertise")]
     Reserved(IpAddr, IpNet),
-    /// In another member's record.
+    /// The address is in another member's record.
     #[error(
         "{0} is the address of node {1}: if that node has moved, start it so that it records its new address; if it is \
          permanently gone, run `mesh remove {1}`"

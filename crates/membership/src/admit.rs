@@ -28,9 +28,9 @@ pub struct Candidate {
     pub api_addresses: Vec<SocketAddr>,
     /// Whether it may become a voter.
     pub voter: VoterPreference,
-    /// Its failure zone.
+    /// The node's failure zone.
     pub zone: String,
-    /// Labels for its Node object.
+    /// Labels for the node's Node object.
     pub labels: BTreeMap<String, String>,
     /// Whether to replace the member that has this name.
     pub replace: bool,
@@ -82,7 +82,7 @@ pub enum AdmissionError {
     /// A worker would replace a member that may vote.
     #[error("the token is for workers only, and {0} may vote: use a token from `mesh token create` without --worker")]
     WorkerOnly(String),
-    /// A worker would get an address that is not its own.
+    /// A worker requested an address that it may not use.
     #[error(transparent)]
     Address(AddressError),
     /// The ID or key belonged to a removed member.

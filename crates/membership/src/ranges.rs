@@ -139,10 +139,10 @@ pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)
 }
 
 fn check_overlap(view: &View, cluster: &Cluster, range: IpNet, more: &[IpNet]) -> Result<(), RangeError> {
-    let pods = pools(view).into_iter().map(|pool| (pool.range, "pods have it"));
-    let services = cluster.service_ranges.iter().chain(more).map(|range| (*range, "Services have it"));
+    let pods = pools(view).into_iter().map(|pool| (pool.range, "pod range"));
+    let services = cluster.service_ranges.iter().chain(more).map(|range| (*range, "Service range"));
     let machines = members(view).into_iter().flat_map(|member| member.addresses);
-    let machines = machines.map(|address: SocketAddr| (IpNet::from(address.ip()), "a node has it"));
+    let machines = machines.map(|address: SocketAddr| (IpNet::from(address.ip()), "node address"));
     let overlaps = |other: &IpNet| other.contains(&range) || range.contains(other);
     let taken = pods.chain(services).chain(machines).find(|(other, _)| overlaps(other));
     taken.map_or(Ok(()), |(other, user)| Err(RangeError::Overlap(range, other, user)))

@@ -53,7 +53,7 @@ pub fn survive(
         others.partition(|member| member.role == Role::Voter || voters.contains(&member.id));
     let mut ops = vec![put(keys::CLUSTER.into(), &cluster), put(keys::member(survivor), &voter)];
     ops.extend(forgotten.iter().flat_map(|member| removal(member, request)));
-    // None of them holds a log of the new history.
+    // None of the remaining members holds a log of the new history.
     ops.extend(
         remaining.into_iter().map(|member| put(keys::member(member.id), &Member { role: Role::Worker, ..member })),
     );

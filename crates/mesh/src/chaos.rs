@@ -69,7 +69,7 @@ pub(crate) enum Kind {
         /// The loss rate in each direction, in thousandths.
         per_mille: u16,
     },
-    /// Packets between nodes arrive late.
+    /// Packets between nodes are delayed.
     Delay {
         /// The affected traffic.
         cut: TrafficSelector,
@@ -83,7 +83,7 @@ pub(crate) enum Kind {
         /// The rate of each direction between two nodes.
         bits_per_second: u64,
     },
-    /// The node has another IP address, as after a new DHCP lease.
+    /// The node's IP address changes, as after a new DHCP lease.
     Readdress,
     /// Syncs of the Raft log are slow.
     SlowDisk {
@@ -141,7 +141,7 @@ const HANDLERS: &[FaultHandler] = &[
     // Packet filter rules in the nodes' network namespaces. Healing rebuilds the rules from the remaining faults.
     FaultHandler { name: "partition", is: |kind| matches!(kind, Kind::Partition(_)), begin: no_op, end: no_op },
     FaultHandler { name: "loss", is: |kind| matches!(kind, Kind::Loss { .. }), begin: no_op, end: no_op },
-    // A forwarder per node holds packets back; it exits when no such fault is left.
+    // One forwarder per node delays packets. It exits when no such fault is left.
     FaultHandler { name: "delay", is: |kind| matches!(kind, Kind::Delay { .. }), begin: no_op, end: no_op },
     FaultHandler { name: "bandwidth", is: |kind| matches!(kind, Kind::Bandwidth { .. }), begin: no_op, end: no_op },
     // Healing is a second address change, back to the original one.

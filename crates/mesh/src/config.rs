@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    #[allow(clippy::result_large_err, reason = "figment's own error type")]
+    #[allow(clippy::result_large_err, reason = "the error type belongs to figment")]
     fn reads_settings_from_variables_and_ignores_unrelated_ones() {
         figment::Jail::expect_with(|jail| {
             jail.set_env("MESH_DATA_DIR", "/somewhere");

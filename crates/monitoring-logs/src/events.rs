@@ -32,7 +32,7 @@ const DIR: &str = "events";
 /// The file being appended to.
 const OPEN: &str = "new.log";
 
-/// Distinct label sets that a search for sources returns. Almost every event has its own.
+/// Maximum number of distinct label sets that a search for sources returns. Almost every event has its own.
 const SOURCES_MAX: usize = 10_000;
 
 /// Labels whose values appear in an Event's text.

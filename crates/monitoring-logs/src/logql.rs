@@ -188,12 +188,12 @@ impl<'a> Parser<'a> {
     fn text(&mut self) -> Result<String, ParseError> {
         if self.take("`") {
             let left = self.left();
-            let end = left.find('`').ok_or_else(|| self.error("text without its end"))?;
+            let end = left.find('`').ok_or_else(|| self.error("unterminated string"))?;
             self.at += end + 1;
             return Ok(left[..end].to_owned());
         }
         if !self.take("\"") {
-            return Err(self.error("text in quotes is expected"));
+            return Err(self.error("a quoted string is expected"));
         }
         let (mut text, mut all) = (String::new(), self.left().char_indices());
         while let Some((at, one)) = all.next() {
@@ -209,7 +209,7 @@ impl<'a> Parser<'a> {
                     Some((_, same @ ('"' | '\\'))) => same,
                     _ => {
                         self.at += at;
-                        return Err(self.error("an escape that is none of \\n, \\t, \\r, \\\" and \\\\"));
+                        return Err(self.error("unknown escape sequence: expected \\n, \\t, \\r, \\\" or \\\\"));
                     }
                 }),
                 other => text.push(other),
@@ -218,7 +218,7 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
-        Err(self.error(&format!("text without its end, or of more than {VALUE_BYTES_MAX} bytes")))
+        Err(self.error(&format!("string is unterminated or longer than {VALUE_BYTES_MAX} bytes")))
     }
 
     fn check_count(&self, count: usize) -> Result<(), ParseError> {
@@ -288,8 +288,8 @@ mod tests {
         check("", "parse error at col 1: a selector such as {namespace=\"default\"} is expected");
         check(&format!("{{}}{}", " ".repeat(16_383)), "parse error at col 1: the query is longer than 16384 bytes");
         check("{a", "parse error at col 3: expected =, !=, =~ or !~");
-        check("{a=\"b", "parse error at col 5: text without its end, or of more than 4096 bytes");
-        check("{a=\"\\q\"}", "parse error at col 5: an escape that is none of \\n, \\t, \\r, \\\" and \\\\");
+        check("{a=\"b", "parse error at col 5: string is unterminated or longer than 4096 bytes");
+        check("{a=\"\\q\"}", "parse error at col 5: unknown escape sequence: expected \\n, \\t, \\r, \\\" or \\\\");
         check("{a=\"b\" c=\"d\"}", "parse error at col 8: expected \",\" or \"}\"");
         check("{a=\"b\"} x", "parse error at col 9: a filter such as |= \"text\" is expected");
     }

@@ -69,7 +69,7 @@ pub(crate) fn run(run: &Evaluator<'_>, one: &Binary, grid: Grid) -> Result<Value
     let sides = (run.value(&one.left, grid)?, run.value(&one.right, grid)?);
     let Some(operation) = Operation::of(one) else {
         let (Value::Vector(left), Value::Vector(right)) = sides else {
-            return Err(QueryError::Parse(format!("\"{}\" is between instant vectors", one.operator)));
+            return Err(QueryError::Parse(format!("operator \"{}\" requires instant vectors", one.operator)));
         };
         reserve_groups(run, left.iter().chain(&right))?;
         return sets(one, left, right).map(Value::Vector);
@@ -97,11 +97,11 @@ pub(crate) fn run(run: &Evaluator<'_>, one: &Binary, grid: Grid) -> Result<Value
             reserve_groups(run, left.iter().chain(&right))?;
             vectors(run, operation, left, right, one).map(Value::Vector)
         }
-        _ => Err(QueryError::Parse(format!("\"{}\" is between numbers", one.operator))),
+        _ => Err(QueryError::Parse(format!("operator \"{}\" requires scalars or instant vectors", one.operator))),
     }
 }
 
-/// Charges for grouping rows by their matching labels: at most one key, and one flag a step, for each row.
+/// Charges for grouping rows by their matching labels: for each row, at most one key and one flag per step.
 fn reserve_groups<'a>(run: &Evaluator<'_>, rows: impl Iterator<Item = &'a Row>) -> Result<(), QueryError> {
     run.budget.reserve(rows.map(|row| labels_bytes(&row.labels) + row.values.len()).sum())
 }

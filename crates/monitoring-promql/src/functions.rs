@@ -119,7 +119,7 @@ fn over_time(
     let mut rows = Vec::new();
     for one in series {
         let held = run.budget.held();
-        // The copy without gaps, and what a function copies of one window.
+        // Covers the copy without gaps, and a function's copy of one window.
         run.budget.reserve(one.points.len() * 2 * size_of::<(i64, f64)>())?;
         run.budget.release_to(held);
         let mut points = Vec::with_capacity(one.points.len());

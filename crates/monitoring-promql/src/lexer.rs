@@ -8,7 +8,7 @@ pub(crate) enum Token {
     /// An identifier or keyword. Colons appear in the names of recording rules.
     Word(String),
     Number(f64),
-    /// Milliseconds.
+    /// A duration in milliseconds.
     Duration(i64),
     Text(String),
     /// An operator or a bracket.
@@ -74,7 +74,7 @@ fn word(text: &str) -> (Token, usize) {
     }
 }
 
-/// `1.5e3`, `0x1f`, or a duration such as `1h30m`.
+/// Parses a number such as `1.5e3` or `0x1f`, or a duration such as `1h30m`.
 fn number(text: &str) -> Option<(Token, usize)> {
     if let Some(digits) = text.strip_prefix("0x") {
         let length = digits.find(|one: char| !one.is_ascii_hexdigit()).unwrap_or(digits.len());

@@ -41,14 +41,14 @@ pub enum QueryError {
     /// It exceeds the work limit.
     #[error("query processing would take too much work; use a shorter time range, fewer series or a larger step")]
     TooMuch,
-    /// It exceeds the memory limit.
+    /// The query exceeds the memory limit.
     #[error(
         "query processing would use more than {} MiB of memory; use a shorter time range, fewer series or a \
          larger step",
         MEMORY_BYTES_MAX >> 20
     )]
     TooLarge,
-    /// Its deadline passed or its client disconnected.
+    /// The query's deadline passed or its client disconnected.
     #[error("query was canceled")]
     Cancelled,
 }

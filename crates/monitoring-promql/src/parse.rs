@@ -8,10 +8,11 @@ use crate::ast::{Aggregate, Binary, Cardinality, Expr, Grouping, Selector, Subqu
 use crate::lexer::{Token, tokens};
 use crate::{NAME, QueryError, aggregate, functions};
 
-/// Longest query or rule expression.
+/// Maximum length of a query or rule expression.
 const QUERY_BYTES_MAX: usize = 16 << 10;
 
-/// Labels in one `by`, `without`, `on`, `ignoring` or `group_left` list. Each series is compared with all of them.
+/// Maximum number of labels in one `by`, `without`, `on`, `ignoring` or `group_left` list. Each series is compared with
+/// all of them.
 const LABEL_LIST_MAX: usize = 64;
 
 /// Longest range, step or offset, in milliseconds: about 300 years. Sums of nested durations cannot overflow.

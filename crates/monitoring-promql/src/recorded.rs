@@ -17,13 +17,14 @@ const NAMESPACE: &str = "namespace";
 /// Maximum length of a chain of rules that refer to other rules.
 const NESTING_MAX: usize = 8;
 
-/// Depth of the expanded expression, which bounds the stack of every recursive pass over it.
+/// Maximum depth of the expanded expression, which bounds the stack of every recursive pass over it.
 const DEPTH_MAX: usize = 256;
 
-/// Rule expansions in one query. Cluster-wide rules and the rules of each namespace are counted separately.
+/// Maximum number of rule expansions in one query. Cluster-wide rules and the rules of each namespace are counted
+/// separately.
 const RULES_MAX: usize = 500;
 
-/// Total length of the expanded expressions, counted in the same way.
+/// Maximum total length of the expanded expressions, counted in the same way.
 const TEXT_BYTES_MAX: usize = 256 << 10;
 
 /// Upper estimate of the memory of a parsed expression, for each byte of its text.
@@ -80,11 +81,11 @@ struct Expander<'a> {
     warnings: BTreeSet<String>,
 }
 
-/// Where in the expanded expression a node is.
+/// The position of a node in the expanded expression.
 #[derive(Clone, Copy)]
 struct Position<'a> {
     depth: usize,
-    /// How many rules enclose it.
+    /// The number of rules that enclose the node.
     nesting: usize,
     /// The namespace of the outermost enclosing rule, if that rule has one.
     charged_to: Option<&'a str>,

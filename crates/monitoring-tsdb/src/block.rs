@@ -334,7 +334,7 @@ mod tests {
         let matcher = Matcher { label: "__name__".into(), operator: Operator::Is, value: "b".into() };
         let query = SampleQuery { any_of: vec![vec![matcher]], from: 2000, to: 3000, ..SampleQuery::default() };
         let (chosen, _) =
-            Block::decode(&bytes, Some(&SeriesSelector::new(&query).expect("a choice"))).expect("a block");
+            Block::decode(&bytes, Some(&SeriesSelector::new(&query).expect("a valid query"))).expect("a block");
         assert_eq!(chosen.ticks, [2000, 3000]);
         assert_eq!(chosen.runs, [Run { labels: labels("b"), first: 1, values: vec![7.0] }]);
     }

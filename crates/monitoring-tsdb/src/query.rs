@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Labels;
 
-/// Distinct selectors in one query. Every stored series is tested against each of them.
+/// Maximum number of distinct selectors in one query. Every stored series is tested against each of them.
 const SELECTORS_MAX: usize = 1000;
 
 /// A query for samples. Times are in Unix milliseconds. Fields may be added.

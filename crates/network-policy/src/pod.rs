@@ -11,9 +11,9 @@ use super::rule::Protocol;
 /// A pod with its own IP addresses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pod {
-    /// Its labels, sorted.
+    /// The pod's labels, sorted.
     pub labels: Vec<(String, String)>,
-    /// Its addresses.
+    /// The pod's IP addresses.
     pub addresses: Vec<IpAddr>,
     /// Its named ports.
     pub ports: Vec<NamedPort>,

@@ -77,7 +77,7 @@ mod tests {
                 { "id": "tokio", "deps": [] }, { "id": "proptest", "deps": [] },
             ] },
         });
-        let bill = bill(&metadata, "0.1.0").expect("a bill");
+        let bill = bill(&metadata, "0.1.0").expect("an SBOM");
         assert_eq!(bill["components"].as_array().map(Vec::len), Some(1));
         assert_eq!(bill["components"][0]["purl"], "pkg:cargo/tokio@1.0.0");
     }

@@ -187,7 +187,7 @@ pub struct Restore {
     ended: bool,
     /// The latest record of each key in the window so far.
     known: BTreeMap<Key, Arc<Record>>,
-    /// Events of the transaction that is being read.
+    /// Events of the transaction that is being restored.
     batch: Vec<Arc<Event>>,
 }
 

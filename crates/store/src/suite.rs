@@ -125,20 +125,20 @@ pub async fn reads_earlier_revisions(storage: &impl Storage) {
         seen.push(storage.read(Freshness::Any).await.expect("a stale read never fails"));
     }
     for view in &seen {
-        let past = storage.as_of(view.revision()).expect("the window reaches back");
+        let past = storage.as_of(view.revision()).expect("the revision is within the watch window");
         assert_eq!(past.revision(), view.revision());
         assert!(past.range("", None).eq(view.range("", None)), "{:?}", view.revision());
         assert!(["n1", "n2"].iter().all(|node| past.by_index("node", node).eq(view.by_index("node", node))));
     }
     let newest = seen.last().expect("there were writes").revision();
-    assert!(storage.as_of(Revision(newest.0 + 1)).is_none(), "the future cannot be read");
+    assert!(storage.as_of(Revision(newest.0 + 1)).is_none(), "a future revision cannot be read");
 }
 
 /// Checks that a watch delivers later events once and in order, in one batch per transaction, with old and new records.
 pub async fn watches_from_a_revision(storage: &impl Storage) {
     let first = applied(storage, 1, vec![put("/a", "1")]).await;
     let second = applied(storage, 2, vec![put("/b", "1"), put("/a", "2")]).await;
-    let mut watch = storage.watch(scope(""), first).expect("the window reaches back");
+    let mut watch = storage.watch(scope(""), first).expect("the revision is within the watch window");
     let third = applied(storage, 3, vec![Op::Delete("/b".into())]).await;
     let batch = next(&mut watch).await.expect("the first batch");
     assert_eq!((batch[0].revision, keys(&batch)), (second, vec![Key::from("/b"), Key::from("/a")]));
@@ -153,8 +153,8 @@ pub async fn watches_within_a_scope(storage: &impl Storage) {
     let start = applied(storage, 1, vec![put("/pods/a", "1")]).await;
     let index = Some((Arc::from("node"), Arc::from("n1")));
     let on_node = Scope { prefix: "/pods/".into(), index };
-    let mut node = storage.watch(on_node, start).expect("the window reaches back");
-    let mut one = storage.watch(scope("/pods/a"), start).expect("the window reaches back");
+    let mut node = storage.watch(on_node, start).expect("the revision is within the watch window");
+    let mut one = storage.watch(scope("/pods/a"), start).expect("the revision is within the watch window");
     let writes = [
         put_indexed("/pods/b", "1", &[("node", "n1")]),
         put_indexed("/pods/ab", "1", &[("node", "n2")]),

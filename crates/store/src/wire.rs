@@ -95,7 +95,7 @@ pub(crate) struct Totals {
     pub(crate) events: u64,
 }
 
-/// An event of the window.
+/// An event in the watch window.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WindowEvent {
     pub(crate) revision: Revision,

@@ -27,7 +27,7 @@ pub fn builder() -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     ClientConfig::builder_with_details(provider, clock::for_tls())
         .with_safe_default_protocol_versions()
-        .expect("the provider has suites for its own versions")
+        .expect("the provider has cipher suites for its default protocol versions")
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(AcceptAnyCertificate(schemes)))
 }

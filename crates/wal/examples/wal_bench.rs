@@ -37,9 +37,9 @@ fn main() {
     let temporary = std::env::args().nth(1).map(PathBuf::from);
     let directory = temporary.unwrap_or_else(|| std::env::temp_dir().join(format!("wal-bench-{}", std::process::id())));
     for (total, batch) in [(4_000, 1), (256_000, 64), (1_024_000, 1024)] {
-        let disk = Arc::new(FileDisk::open(&directory).expect("a directory of its own"));
+        let disk = Arc::new(FileDisk::open(&directory).expect("cannot open the benchmark directory"));
         run("file, encrypted, fsync", disk, total, batch);
-        std::fs::remove_dir_all(&directory).expect("made by this program");
+        std::fs::remove_dir_all(&directory).expect("cannot remove the benchmark directory");
     }
     run("encryption only", Arc::new(Sink(MemoryDisk::new(1))), 1_024_000, 64);
 }

@@ -22,7 +22,7 @@ fn eight_synced() -> MemoryDisk {
 fn left(disk: &MemoryDisk) -> Result<Vec<Record>, OpenError> {
     let (log, _) = open(disk)?;
     let found = all(&log);
-    assert_eq!(found, records(0..found.len() as u64), "what is left is a prefix");
+    assert_eq!(found, records(0..found.len() as u64), "the remaining records are a prefix");
     // The remaining log accepts appends and survives another restart.
     let next = log.range().end;
     log.append(vec![record(next)]).expect("room");
@@ -78,7 +78,7 @@ fn discards_and_reports_unsynced_tail_at_any_byte() {
     log.append(vec![record(8)]).expect("room");
     log.sync().expect("works");
     let file2 = last_segment(&disk);
-    assert_ne!(file, file2, "a restart begins a segment");
+    assert_ne!(file, file2, "a restart starts a new segment");
     let acknowledged = disk.content(&file2).expect("there").len();
     log.append(records(9..12)).expect("room");
     disk.set_faults(Faults { fail_sync: true, ..Faults::default() });
@@ -139,11 +139,11 @@ fn rejects_missing_segment() {
     for name in &names {
         let outcome = disk.fork();
         outcome.remove(name).expect("there");
-        assert!(is_damage(&left(&outcome)), "without {name}");
+        assert!(is_damage(&left(&outcome)), "segment {name} is missing");
     }
     let empty = disk.fork();
     names.iter().for_each(|name| empty.remove(name).expect("there"));
-    assert!(is_damage(&left(&empty)), "without any");
+    assert!(is_damage(&left(&empty)), "all segments are missing");
 }
 
 #[test]
@@ -165,8 +165,8 @@ fn mark_detects_disk_that_ignores_syncs() {
         let marked = outcome.content("log.mark").expect("there") == mark;
         let whole = outcome.content(&file) == disk.content(&file);
         let result = left(&outcome);
-        assert!(is_damage(&result) || whole || !marked, "seed {seed}: a known loss passes as {result:?}");
-        assert!(!is_damage(&result) || !whole, "seed {seed}: refused though nothing is lost");
+        assert!(is_damage(&result) || whole || !marked, "seed {seed}: a known loss went undetected: {result:?}");
+        assert!(!is_damage(&result) || !whole, "seed {seed}: reported as damaged although nothing was lost");
         refused += u32::from(is_damage(&result));
     }
     assert!(refused > 0, "some outcomes lose records that the mark covers");

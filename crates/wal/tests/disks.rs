@@ -18,7 +18,7 @@ fn check(disk: &dyn Disk) {
     disk.create("b").expect("new");
     disk.rename("a", "b").expect("there");
     disk.sync_directory().expect("works");
-    assert_eq!(disk.length("b").expect("there"), 6, "the new name leads to the old content");
+    assert_eq!(disk.length("b").expect("there"), 6, "the renamed file keeps its content");
     assert!(matches!(disk.length("a"), Err(DiskError::NotFound { .. })));
     let opened = disk.open("b").expect("there");
     disk.remove("b").expect("there");
@@ -52,5 +52,5 @@ fn directory_is_locked_private_and_rejects_paths() {
         assert!(matches!(disk.length(name), Err(DiskError::BadName { .. })), "{name:?}");
     }
     drop(disk);
-    FileDisk::open(&root).expect("free again");
+    FileDisk::open(&root).expect("the lock was released");
 }

@@ -231,9 +231,9 @@ fn full_disk_delays_writes_without_loss() {
         assert!(found.len() >= 3 && found == records(0..found.len() as u64));
         // With free space again, the log continues.
         disk.set_faults(Faults::default());
-        log.sync().expect("room again");
+        log.sync().expect("space is available again");
         assert!(!log.is_full());
-        log.append(vec![record(next)]).expect("room again");
+        log.append(vec![record(next)]).expect("space is available again");
         log.sync().expect("works");
         assert_eq!(all(&open(&disk).expect("sound").0), records(0..next + 1));
     }
@@ -287,11 +287,11 @@ fn committer_batches_waiters_into_few_syncs() {
     let (counter, gate) = (syncs.clone(), std::sync::Mutex::new(gate));
     let hook = move |what: &'static str| {
         if what == "sync" && counter.fetch_add(1, std::sync::atomic::Ordering::SeqCst) == 0 {
-            gate.lock().expect("whole").recv().expect("the test goes on");
+            gate.lock().expect("whole").recv().expect("the test is still running");
         }
     };
     disk.set_faults(Faults { hook: Some(Arc::new(hook)), ..Faults::default() });
-    let committer = Committer::start(log.clone()).expect("a thread");
+    let committer = Committer::start(log.clone()).expect("the commit thread starts");
     let (sender, receiver) = std::sync::mpsc::channel();
     for index in 0..50 {
         let position = log.append(vec![Record { index, payload: Bytes::from_static(b"x") }]).expect("room");
@@ -300,7 +300,7 @@ fn committer_batches_waiters_into_few_syncs() {
     }
     go.send(()).expect("the first sync waits for this");
     for _ in 0..50 {
-        receiver.recv().expect("called back").expect("durable");
+        receiver.recv().expect("the callback runs").expect("durable");
     }
     let total = syncs.load(std::sync::atomic::Ordering::SeqCst);
     assert!((1..=2).contains(&total), "{total} syncs for 50 records, of which the first may have taken any");
@@ -315,7 +315,7 @@ fn committer_batches_waiters_into_few_syncs() {
 fn committer_waits_for_free_space() {
     let disk = MemoryDisk::new(5);
     let log = Log::open(Arc::new(disk.clone()), common::keys(), salts(1), Config::default()).expect("new").0;
-    let committer = Committer::start(log.clone()).expect("a thread");
+    let committer = Committer::start(log.clone()).expect("the commit thread starts");
     let (full, seen) = std::sync::mpsc::sync_channel(1);
     let hook = move |what: &'static str| {
         if what == "write" {
@@ -323,13 +323,13 @@ fn committer_waits_for_free_space() {
         }
     };
     disk.set_faults(Faults { capacity: Some(10), hook: Some(Arc::new(hook)), ..Faults::default() });
-    let position = log.append(vec![record(0)]).expect("room in memory");
+    let position = log.append(vec![record(0)]).expect("the record is buffered in memory");
     let (sender, receiver) = std::sync::mpsc::channel();
     committer.when_durable(position, Box::new(move |result| drop(sender.send(result))));
     seen.recv().expect("a write was tried");
     assert!(receiver.try_recv().is_err(), "no callback runs while the disk is full");
     disk.set_faults(Faults::default());
-    receiver.recv().expect("called back").expect("durable");
+    receiver.recv().expect("the callback runs").expect("durable");
 }
 
 #[test]
@@ -343,18 +343,18 @@ fn full_disk_writes_votes_from_reserve_and_detects_free_space() {
     assert!(!log.is_full());
     disk.set_faults(Faults { capacity: Some(disk.used()), ..Faults::default() });
     log.set_vote("one".into()).expect("a vote");
-    log.sync().expect("there is room for a vote");
-    assert!(log.is_full() && !log.is_exhausted(), "new work is refused");
+    log.sync().expect("there is space for a vote");
+    assert!(log.is_full() && !log.is_exhausted(), "new appends are rejected");
     let large = Record { index: 1, payload: vec![0; RESERVE as usize / 2].into() };
-    log.append(vec![large]).expect("it waits");
-    log.sync().expect("accepted before it was known");
-    assert!(log.is_exhausted(), "the rest is for votes");
+    log.append(vec![large]).expect("the append is buffered");
+    log.sync().expect("the append was accepted before the disk was known to be full");
+    assert!(log.is_exhausted(), "the remaining space is reserved for votes");
     // A process that starts on the full disk can vote too.
     disk.kill();
     let disk = disk.restart();
-    let (log, _) = common::open_with(&disk, config).expect("nothing need be written to open it");
+    let (log, _) = common::open_with(&disk, config).expect("opening the log needs no writes");
     log.set_vote("two".into()).expect("a vote");
-    log.sync().expect("there is room for a vote");
+    log.sync().expect("there is space for a vote");
     assert!(log.is_full());
     disk.set_faults(Faults::default());
     log.sync().expect("room");

@@ -54,7 +54,7 @@ fn keeps_only_newest() {
     assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), b"two".to_vec())));
     assert_eq!(disk.list().expect("live").len(), 1);
     drop(open(&disk).begin(b"3").expect("room"));
-    assert_eq!(disk.list().expect("live").len(), 1, "an unfinished one leaves nothing");
+    assert_eq!(disk.list().expect("live").len(), 1, "an unfinished snapshot leaves no file");
     assert_eq!(read(&disk).expect("sound"), Some((b"2".to_vec(), b"two".to_vec())));
 }
 

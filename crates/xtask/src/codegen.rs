@@ -1,8 +1,8 @@
 //! `cargo xtask codegen`: generates the API schema table from the sources of two dependencies.
 //!
 //! [`openapi`] reads this Kubernetes version's types, fields and shapes from k8s-openapi. [`proto`] reads protobuf
-//! field numbers and upstream's comment markers from k8s-pb. [`facts`] joins them. The sources are read as text from
-//! the local cargo registry and never compiled, so this takes a second instead of minutes.
+//! field numbers and upstream's comment markers from k8s-pb. [`schema_table`] joins them. The sources are read as text
+//! from the local cargo registry and never compiled, so this takes a second instead of minutes.
 //!
 //! Descriptions are omitted. The `api-openapi` crate serves them from the dependency itself.
 

@@ -1,4 +1,4 @@
-//! What some tests need from the machine beyond Debian's packages.
+//! Test prerequisites other than Debian packages.
 //!
 //! A test always fails if its prerequisite is missing. On a developer's machine, `cargo xtask test` filters such tests
 //! out, so that nextest reports them as skipped. In CI a missing prerequisite is an error.
@@ -12,7 +12,7 @@ use crate::system;
 /// Something that a group of tests cannot run without.
 pub(crate) struct Prerequisite {
     name: &'static str,
-    /// Takes the root of the workspace.
+    /// Checks the prerequisite, given the workspace root.
     is_met: fn(&Path) -> bool,
     /// The tests that need it, as a nextest filterset.
     tests: &'static str,

@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn error_includes_command_line() {
-        let error = run(Command::new("sh").args(["-c", "exit 3"])).expect_err("it fails");
+        let error = run(Command::new("sh").args(["-c", "exit 3"])).expect_err("the command should fail");
         assert!(error.to_string().contains("sh -c exit 3"), "{error}");
     }
 }

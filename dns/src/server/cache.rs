@@ -19,7 +19,7 @@ const MAX_TTL: u32 = 30;
 /// Identifies a query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Key {
-    /// In lower case.
+    /// The queried name, in lower case.
     pub(super) name: String,
     /// The record type.
     pub(super) kind: u16,

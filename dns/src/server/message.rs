@@ -14,7 +14,7 @@ const UDP_MAX: u16 = 1232;
 /// Maximum UDP response size for a client without EDNS.
 const UDP_PLAIN: u16 = 512;
 
-/// Largest message over TCP.
+/// Maximum message size over TCP.
 pub(super) const TCP_MAX: u16 = u16::MAX;
 
 /// A client's query, with what is needed to build its response.
@@ -153,7 +153,7 @@ pub(super) fn name(text: &str) -> Option<Name> {
     Name::from_labels(text.split('.').filter(|label| !label.is_empty()).map(str::as_bytes)).ok()
 }
 
-/// The labels of a name in lower case.
+/// Returns the labels of a name in lower case.
 pub(super) fn labels(name: &Name) -> Vec<String> {
     name.iter().map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect()
 }

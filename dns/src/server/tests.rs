@@ -58,7 +58,7 @@ async fn over_udp(server: SocketAddr, packet: &[u8]) -> Vec<u8> {
     socket.connect(server).await.expect("an address");
     socket.send(packet).await.expect("sent");
     let mut buffer = vec![0; 65_535];
-    let received = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("in time");
+    let received = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response before the timeout");
     buffer.truncate(received.expect("an answer"));
     buffer
 }

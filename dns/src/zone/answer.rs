@@ -22,9 +22,9 @@ pub enum Kind {
     Srv,
     /// An alias.
     Cname,
-    /// The name of an address.
+    /// A reverse lookup: the name for an address.
     Ptr,
-    /// Text.
+    /// TXT records.
     Txt,
     /// The start of authority.
     Soa,
@@ -37,22 +37,22 @@ pub enum Kind {
 /// A record's data. Names are fully qualified, in lower case, without a trailing dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Data {
-    /// An address.
+    /// An A or AAAA record.
     Address(IpAddr),
-    /// A port of a host.
+    /// An SRV record.
     Srv {
-        /// Port.
+        /// The target port.
         port: u16,
-        /// Host.
+        /// The target host.
         target: String,
         /// The weight, out of 100.
         weight: u16,
     },
     /// An alias target.
     Cname(String),
-    /// The name of an address.
+    /// A PTR record.
     Ptr(String),
-    /// Text.
+    /// A TXT record.
     Txt(String),
     /// The start of authority, with the serial number.
     Soa(u32),
@@ -60,7 +60,7 @@ pub enum Data {
     Ns(String),
 }
 
-/// A record.
+/// A DNS resource record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The owner name. `None` means the queried name, with its original case.

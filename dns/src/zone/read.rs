@@ -25,7 +25,7 @@ pub(super) struct Service {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Port {
     pub(super) name: String,
-    /// In lower case.
+    /// The protocol, in lower case.
     pub(super) protocol: String,
     pub(super) number: u16,
 }

@@ -161,7 +161,7 @@ mod tests {
             assert!(Pin::new(&mut task).poll(&mut Context::from_waker(&wakes.clone().into())).is_pending());
             assert_eq!((polls.lock().len(), wakes.0.load(Ordering::Relaxed)), expect);
             polls.lock()[0].wake_by_ref();
-            assert_eq!(wakes.0.load(Ordering::Relaxed), expect.1 + 1, "woken from outside");
+            assert_eq!(wakes.0.load(Ordering::Relaxed), expect.1 + 1, "an external wake-up is forwarded");
         }
     }
 

@@ -35,7 +35,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Kernel socket buffer size in each direction, in bytes. Absorbs a burst from a thousand members.
 const SOCKET_BUFFER: usize = 4 << 20;
 
-/// Announcements that may wait to be verified. Older ones are dropped; their senders repeat them.
+/// Maximum number of announcements queued for verification. Older ones are dropped; their senders repeat them.
 const ANNOUNCEMENTS: usize = 64;
 
 /// Configuration of an [`Endpoint`].
@@ -99,10 +99,10 @@ impl Shared {
 }
 
 impl Endpoint {
-    /// Starts on a bound socket; see [`bind`]. Must run within a tokio runtime.
+    /// Starts the endpoint on a bound socket; see [`bind`]. Must be called within a tokio runtime.
     ///
     /// # Errors
-    /// [`EndpointError`].
+    /// See [`EndpointError`].
     pub fn start(config: EndpointConfig, socket: std::net::UdpSocket) -> Result<Self, EndpointError> {
         // The kernel's limit is enough for small clusters.
         let _ = transport::set_buffer_size(&socket, SOCKET_BUFFER);
@@ -217,10 +217,10 @@ impl Endpoint {
         self.shared.pool.disconnect_except(member, addresses);
     }
 
-    /// Dials each address and checks that the member proves its key there.
+    /// Dials each address and checks that the member authenticates with its key there.
     ///
     /// # Errors
-    /// The first address that fails, with the reason; or if this is called too often for the member.
+    /// Returns the first address that fails, with the reason. Also fails if called too often for the same member.
     pub async fn verify_addresses(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
         self.shared.pool.verify(member, addresses).await
     }

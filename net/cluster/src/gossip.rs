@@ -56,7 +56,7 @@ const RESTART_PAUSE: Duration = Duration::from_millis(500);
 /// Configuration of [`Gossip`].
 #[derive(Clone, Debug)]
 pub struct GossipConfig {
-    /// This node.
+    /// This node's id.
     pub id: NodeId,
     /// The cluster's ID and incarnation. Messages from other clusters are ignored.
     pub cluster: String,
@@ -112,7 +112,7 @@ impl Gossip {
         }
     }
 
-    /// Serves [`Protocol::Gossip`].
+    /// Returns the handler for [`Protocol::Gossip`].
     pub fn handler(&self) -> Arc<dyn Serve> {
         self.inbound.clone()
     }

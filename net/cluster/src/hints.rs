@@ -19,13 +19,13 @@ use tokio::time::Instant;
 
 use crate::{NodeId, PeerTable};
 
-/// Most hints per member and source: one per address family.
+/// Maximum number of hints per member and source: one per address family.
 const PER_SOURCE: usize = 2;
 
-/// Most hints that are dialed for one member.
+/// Maximum number of hints that are dialed for one member.
 const PER_MEMBER: usize = 6;
 
-/// Shortest time between two changes of one member's hints from one source.
+/// Minimum interval between changes to one member's hints from one source.
 const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Where a hint came from. Each source has its own slot, so that a relayed hint cannot evict a directly observed one.
@@ -33,15 +33,15 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(500);
 pub enum Source {
     /// The member sent it over an authenticated connection.
     Claimed,
-    /// An authenticated connection of the member came from there.
+    /// The source address of an authenticated connection from the member.
     Observed,
-    /// An announcement on the local subnet came from there.
+    /// The source address of an announcement on the local subnet.
     Announced,
     /// Another member sent it.
     Reported,
     /// The member's record had it before its last change. A replica that replays its log passes through old records.
     Previous,
-    /// It was read from disk at start.
+    /// It was read from disk at startup.
     Stored,
 }
 
@@ -107,17 +107,17 @@ impl Hints {
         self.changes.send_replace(());
     }
 
-    /// A member's hints, newest first.
+    /// Returns a member's hints, newest first.
     pub fn of(&self, node: NodeId) -> Vec<SocketAddr> {
         self.state.lock().members.get(&node).map_or_else(Vec::new, |slots| flatten(slots))
     }
 
-    /// All hints, for storing.
+    /// Returns all hints, so that they can be persisted.
     pub fn all(&self) -> BTreeMap<NodeId, Vec<SocketAddr>> {
         self.state.lock().members.iter().map(|(node, slots)| (*node, flatten(slots))).collect()
     }
 
-    /// Signals every change.
+    /// Returns a receiver that is notified of every change.
     pub fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }

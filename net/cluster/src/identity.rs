@@ -228,7 +228,7 @@ mod tests {
         let (_dir, data, first) = made();
         let again = Identity::load_or_create(&data, &mut StdRng::seed_from_u64(2)).unwrap();
         assert_eq!((again.id(), again.fingerprint()), (first.id(), first.fingerprint()));
-        assert_eq!(first.id().0 >> 56, 0, "the cell is 0");
+        assert_eq!(first.id().0 >> 56, 0, "the cell must be 0");
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(&data), mode(&data.join(IDENTITY_FILE))), (0o700, 0o600));
         assert_eq!(fs::read_dir(&data).unwrap().count(), 1, "no temporary file remains");

@@ -16,7 +16,7 @@ use crate::token::CaHash;
 use crate::wire::{self, JoinRejection, JoinRequest, JoinResponse};
 use crate::{Channel, ChannelError, Identity, Method, Protocol, Token};
 
-/// The one method of [`Protocol::Join`].
+/// The only method of [`Protocol::Join`].
 const JOIN: Method = Method(0);
 
 /// Response timeout. The server decides within half of this time.

@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use crate::{Caller, KeyFingerprint, NodeId, Role};
 
-/// One member.
+/// A cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// The node ID.
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn voters_follow_their_roles() {
+    fn voter_list_follows_role_changes() {
         let (table, voter) = (PeerTable::new(), |id: u8| Peer { role: Role::Voter, ..peer(id.into(), id) });
         let voters = || table.load().voters().map(|peer| peer.id.0).collect::<Vec<_>>();
         table.replace(vec![voter(1), voter(2), peer(3, 3)], &[]);

@@ -24,7 +24,7 @@ use tracing::{debug, warn};
 
 use crate::{Caller, Channel, Dial, Method, NodeId, PeerTable, Protocol, Serve};
 
-/// The one method of [`Protocol::Pipe`].
+/// The only method of [`Protocol::Pipe`].
 const PIPE: Method = Method(0);
 
 /// The byte with which a voter acknowledges a new stream.
@@ -196,7 +196,7 @@ impl fmt::Debug for PipeServer {
 }
 
 impl PipeServer {
-    /// Hands every piped connection to `acceptor`.
+    /// Creates a server that passes every tunnelled connection to `acceptor`.
     pub fn new(acceptor: Arc<dyn AcceptStream>) -> Arc<Self> {
         Arc::new(Self { acceptor, slots: Semaphore::new(SERVED) })
     }

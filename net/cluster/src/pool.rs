@@ -33,7 +33,7 @@ const ATTEMPTS_MAX: usize = 16;
 /// Minimum interval between verifications of one member's addresses, which the member chooses freely.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A peer that grants no stream for so long is treated as unreachable.
+/// A peer that grants no stream within this time is treated as unreachable.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Dialing = Shared<BoxFuture<'static, Result<Dialed, DialError>>>;
@@ -169,7 +169,7 @@ impl Pool {
         }
     }
 
-    /// Checks that a member proves its key at each of these addresses.
+    /// Checks that a member authenticates with its key at each of these addresses.
     pub(crate) async fn verify(&self, member: NodeId, addresses: &[SocketAddr]) -> Result<(), String> {
         if addresses.is_empty() {
             return Ok(());
@@ -206,7 +206,7 @@ impl Pool {
             }
         };
         let connection = dialing.await?.connection;
-        // It may have been removed while it was dialed.
+        // The member may have been removed during the dial.
         match self.table.load().get(to) {
             Some(_) => Ok(connection),
             None => {

@@ -55,7 +55,7 @@ pub enum TokenError {
     #[error("token does not start with \"mesh1.\": paste the line that `mesh token create` printed")]
     Prefix,
     /// The input does not have four parts.
-    #[error("token has {0} parts joined by dots instead of 4: a piece is missing or doubled")]
+    #[error("token has {0} dot-separated parts instead of 4: a part is missing or duplicated")]
     Parts(usize),
     /// The named part has a wrong length or an invalid character.
     #[error("token has an invalid {0}: it was truncated or mistyped, paste it again")]

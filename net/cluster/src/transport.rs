@@ -64,7 +64,7 @@ fn config(peer_streams: u32, window: u32, keep_alive: Option<Duration>) -> Arc<T
     let mut config = TransportConfig::default();
     config
         .ack_frequency_config(Some(acknowledgements))
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fit QUIC's 62 bits of milliseconds")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("6 s fits in QUIC's 62-bit millisecond field")))
         .keep_alive_interval(keep_alive)
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(peer_streams))
@@ -122,15 +122,15 @@ pub enum BindError {
     InUse {
         /// The requested address.
         address: SocketAddr,
-        /// The flag that sets it.
+        /// The flag that sets the address.
         flag: &'static str,
     },
     /// Any other bind error.
-    #[error("cannot listen on {address}/udp, which {flag} sets")]
+    #[error("cannot listen on {address}/udp (set by {flag})")]
     Io {
         /// The requested address.
         address: SocketAddr,
-        /// The flag that sets it.
+        /// The flag that sets the address.
         flag: &'static str,
         /// The underlying error.
         source: io::Error,

@@ -77,7 +77,7 @@ pub struct JoinRequest {
     pub api_addresses: Vec<SocketAddr>,
     /// Failure domain (`topology.kubernetes.io/zone`), if any.
     pub zone: Option<String>,
-    /// Whether it wants to vote.
+    /// Whether the joining node wants to become a voter.
     pub voter: VoterPreference,
     /// Labels for its Node, including the region.
     pub labels: BTreeMap<String, String>,
@@ -147,7 +147,7 @@ pub enum JoinRejection {
     /// The token was created with `--once` and has been used.
     #[error("token {0} is single-use and has been used: run `mesh token create` on a member for a new one")]
     UsedToken(TokenId),
-    /// Another node has the name.
+    /// Another node already uses the name.
     #[error(
         "the name {name:?} belongs to node {holder}: choose another with --name, or take it over with --replace if that \
          node is gone"

@@ -1,6 +1,8 @@
-//! Pod networking: IPAM and veth pairs, the encrypted overlay, Services, network policies and load balancer announcements.
+//! Pod networking: IPAM and veth pairs, the encrypted overlay, Services, network policies and load balancer
+//! announcements.
 //!
-//! [`dataplane`] is the protocol between a node's control process and its data plane, which runs all of this but [`pod`].
+//! [`dataplane`] is the protocol between a node's control process and its data plane. The data plane runs all of the
+//! above except IPAM and veth setup ([`pod`]).
 
 pub mod announce;
 pub mod cleanup;

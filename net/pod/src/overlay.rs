@@ -146,7 +146,7 @@ pub enum OverlayError {
 /// Packet counters since the overlay started.
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Sent to peers.
+    /// Packets sent to peers.
     pub sent: AtomicU64,
     /// Received from peers and written to the kernel.
     pub received: AtomicU64,

@@ -40,11 +40,11 @@ fn main() -> Result<()> {
         let status = cluster.nodes[cluster.leader()?].status()?;
         let members = status["members"].as_array().context("members")?;
         let lag = members.iter().find(|member| member["name"] == *name).and_then(|member| member["lag"].as_u64());
-        ensure!(lag.is_some_and(|lag| lag < LAG), "it lags by {lag:?} entries");
+        ensure!(lag.is_some_and(|lag| lag < LAG), "the node lags by {lag:?} entries");
         Ok(())
     })?;
     let (took, written) = (since.elapsed(), workload.written_since(since));
-    println!("caught up after {took:.1?}, {:.0} writes a second meanwhile", written as f64 / took.as_secs_f64());
+    println!("caught up after {took:.1?}, at {:.0} writes per second", written as f64 / took.as_secs_f64());
     println!("{}", workload.finish()?);
     Ok(())
 }

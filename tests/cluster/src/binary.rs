@@ -56,7 +56,7 @@ fn beside(name: &str) -> Result<PathBuf> {
     let beside = mesh().with_file_name(name);
     if !beside.is_file() {
         let (target, profile) =
-            target_and_profile(&std::env::current_exe()?).context("a test runs in <target>/<profile>/deps")?;
+            target_and_profile(&std::env::current_exe()?).context("the test binary is not in <target>/<profile>/deps")?;
         build(&target, &profile, name)?;
         return Ok(target.join(&profile).join(name));
     }
@@ -91,7 +91,7 @@ fn find() -> Result<PathBuf> {
         return Ok(path);
     }
     let test = std::env::current_exe()?;
-    let (target, profile) = target_and_profile(&test).context("a test runs in <target>/<profile>/deps")?;
+    let (target, profile) = target_and_profile(&test).context("the test binary is not in <target>/<profile>/deps")?;
     build(&target, &profile, "mesh")?;
     Ok(target.join(&profile).join("mesh"))
 }

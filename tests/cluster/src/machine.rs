@@ -72,7 +72,7 @@ impl Machine {
     /// # Errors
     /// Fails if the copy fails.
     pub fn copy(&self, file: &Path) -> Result<String> {
-        let destination = format!("/root/{}", file.file_name().context("a file has a name")?.to_string_lossy());
+        let destination = format!("/root/{}", file.file_name().context("the path has no file name")?.to_string_lossy());
         let there = PathBuf::from(format!("/proc/{}/root{destination}", self.init_pid()?));
         std::fs::copy(file, &there).with_context(|| there.display().to_string())?;
         Ok(destination)
@@ -162,7 +162,7 @@ fn base() -> Result<PathBuf> {
             let unit = unfinished.join(format!("etc/systemd/system/{unit}.service"));
             std::os::unix::fs::symlink("/dev/null", unit)?;
         }
-        // Another test may have been faster.
+        // A concurrent test may have created it first.
         let _ = std::fs::rename(&unfinished, &base);
     }
     Ok(base.canonicalize()?)

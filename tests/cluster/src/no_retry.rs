@@ -88,7 +88,7 @@ impl NoRetryClients {
         ensure!([201, 409].contains(&made.code), "{}", made.json());
         let proxy = kubectl.follow("proxy --port=0")?;
         let banner = proxy.wait_for_line("Starting to serve on ")?;
-        let proxy_address: SocketAddr = banner.rsplit(' ').next().context("an address")?.trim().parse()?;
+        let proxy_address: SocketAddr = banner.rsplit(' ').next().context("kubectl proxy printed no address")?.trim().parse()?;
         let now = first.request("GET", OBJECT, JSON, b"")?.json();
         let stop = Arc::new(AtomicBool::new(false));
         let (fresh, persistent, watching) = (access.clone(), access.clone(), access.clone());
@@ -101,7 +101,7 @@ impl NoRetryClients {
         })];
         for twin in 0..CLIENTS_PER_KIND {
             let fresh = fresh.clone();
-            clients.push(repeat("a connection for each request", until(), move |_| {
+            clients.push(repeat("new connection per request", until(), move |_| {
                 expect_ok(&Connection::open(&fresh, fresh.server, RESPONSE_LIMIT)?.request("GET", OBJECT, JSON, b"")?)
             }));
             let name = format!("strict-{}-{twin}", revision(&now));
@@ -120,7 +120,7 @@ impl NoRetryClients {
     /// Panics if a client panicked.
     pub fn finish(self) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
-        let join = |client: JoinHandle<Tally>| client.join().expect("a client does not panic");
+        let join = |client: JoinHandle<Tally>| client.join().expect("a client panicked");
         let mut tallies: Vec<Tally> = self.clients.into_iter().map(join).collect();
         self.stop_writer.store(true, Ordering::Relaxed);
         tallies.push(join(self.writer));
@@ -174,7 +174,7 @@ fn repeat(
 /// Increments the object's counter. Reconnects only if the server sends `Connection: close`.
 fn writer(access: Access, mut count: u64, stop: Arc<AtomicBool>) -> JoinHandle<Tally> {
     let mut connection = None;
-    repeat("one connection, which writes", stop, move |_| {
+    repeat("writes on one connection", stop, move |_| {
         count += 1;
         let patch = format!(r#"{{"data":{{"count":"{count}"}}}}"#);
         let mut persistent = match connection.take() {
@@ -193,13 +193,13 @@ fn count(object: &Value) -> Result<u64> {
 
 /// Checks that every count arrives in order. When the stream ends, resumes from the last revision seen.
 fn watch(access: &Access, from: &Value, stop: &AtomicBool) -> Tally {
-    let mut tally = Tally { kind: "a watch, which sees each write", ..Tally::default() };
+    let mut tally = Tally { kind: "watch of all writes", ..Tally::default() };
     let mut seen = (revision(from), count(from).unwrap_or_default());
     while !stop.load(Ordering::Relaxed) {
         let outcome = watch_once(access, &mut seen, &mut tally, stop);
         if outcome.is_err() {
             tally.note(Instant::now(), outcome);
-            // awaited: a server that comes back
+            // awaited: the server's restart
             std::thread::sleep(PAUSE);
         }
     }

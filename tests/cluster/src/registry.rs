@@ -82,7 +82,7 @@ impl Registry {
         image.write(&archive)?;
         Program::new(Path::new("tar"), "-xf").arg(&archive).arg("-C").arg(&layout).run()?.prints(&[])?;
         let index: Value = serde_json::from_slice(&fs::read(layout.join("index.json"))?)?;
-        let manifest = index["manifests"][0]["digest"].as_str().context("a manifest")?.replace("sha256:", "");
+        let manifest = index["manifests"][0]["digest"].as_str().context("no manifest digest")?.replace("sha256:", "");
         let (root, whose) = (self.dir.join("data/docker/registry/v2"), format!("repositories/{repository}"));
         for blob in fs::read_dir(layout.join("blobs/sha256"))? {
             let blob = blob?;
@@ -120,7 +120,7 @@ fn serve(dir: &Path, namespace: &str, address: &str, auth: &str) -> Result<Child
     let mut command = Command::new("nsenter");
     command.arg(format!("--net=/run/netns/{namespace}")).args(["docker-registry", "serve"]);
     let process = command.arg(dir.join("config.yml")).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
-    process.context("docker-registry does not start")
+    process.context("cannot start docker-registry")
 }
 
 fn write(path: &Path, bytes: &[u8]) -> Result<()> {

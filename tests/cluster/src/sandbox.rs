@@ -129,7 +129,7 @@ impl Sandbox {
     /// Fails if the node does not exist.
     pub fn address(&self, node: &str) -> Result<String> {
         let status: Value = serde_json::from_str(&self.dev("status -o json")?)?;
-        let nodes = status["nodes"].as_array().context("nodes are listed")?;
+        let nodes = status["nodes"].as_array().context("no list of nodes")?;
         let found = nodes.iter().find(|one| one["name"] == node).with_context(|| format!("no {node}"))?;
         Ok(found["address"].as_str().context("the node has an address")?.to_owned())
     }

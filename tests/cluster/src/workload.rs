@@ -143,7 +143,7 @@ impl Workload {
         eventually("an acknowledged write", limit, || {
             let operations = self.history.lock();
             let later = operations.iter().rev().take_while(|one| one.called >= from).filter(|one| one.writes());
-            let first = later.filter_map(Operation::acknowledged_at).min().context("none yet")?;
+            let first = later.filter_map(Operation::acknowledged_at).min().context("no write has been acknowledged yet")?;
             Ok(Duration::from_nanos(first - from))
         })
     }
@@ -229,9 +229,9 @@ fn list_objects(api: &mut Api) -> Result<BTreeMap<String, (u64, Token)>> {
     let list = response.json();
     ensure!(response.code == 200, "{list}");
     let mut list_objects = BTreeMap::new();
-    for item in list["items"].as_array().context("a list has items")? {
-        let name = item["metadata"]["name"].as_str().context("a name")?;
-        let revision = item["metadata"]["resourceVersion"].as_str().context("a revision")?.parse()?;
+    for item in list["items"].as_array().context("the list has no items")? {
+        let name = item["metadata"]["name"].as_str().context("an item has no name")?;
+        let revision = item["metadata"]["resourceVersion"].as_str().context("an item has no resourceVersion")?.parse()?;
         if writer::token(item) != 0 {
             list_objects.insert(name.to_owned(), (revision, writer::token(item)));
         }

@@ -128,7 +128,7 @@ fn cluster_follows_address_changes() {
     });
     steps.step("a node that other voters reach, but that cannot use the API, is not Ready", || {
         let leader = sandbox.leader("node-1")?;
-        let node = sandbox.names().into_iter().find(|node| *node != leader).context("there are followers")?;
+        let node = sandbox.names().into_iter().find(|node| *node != leader).context("there is no follower")?;
         let kubectl = kubectl(&sandbox, &leader)?;
         sandbox.chaos(&format!("partition {node} --from {leader}"))?;
         wait_for_readiness(&kubectl, &node, "Unknown")?;

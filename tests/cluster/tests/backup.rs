@@ -113,7 +113,7 @@ fn restores_backup_taken_under_load() {
 
 fn file_is_protected(sandbox: &Sandbox, file: &Path) -> Result<()> {
     let mode = file.metadata()?.permissions().mode() & 0o777;
-    ensure!(mode == 0o600, "its mode is {mode:o}");
+    ensure!(mode == 0o600, "the file mode is {mode:o}");
     backup(sandbox, VOTER, file, "").fails_with(&["cluster.backup exists", "--force"])?;
     let again = sandbox.root().join("again.backup");
     std::fs::write(&again, "old")?;
@@ -125,7 +125,7 @@ fn file_is_protected(sandbox: &Sandbox, file: &Path) -> Result<()> {
 
 fn backup(sandbox: &Sandbox, node: &str, file: &Path, more: &str) -> cluster::ProgramOutput {
     let program = sandbox.on(node, &format!("backup {more}")).arg("--output").arg(file);
-    program.run().expect("mesh can be run")
+    program.run().expect("cannot run mesh")
 }
 
 /// Runs `mesh restore` with the flags that `mesh dev` would start the node with.
@@ -186,7 +186,7 @@ fn write_during(mut api: Api, during: impl FnOnce() -> Result<()>) -> Result<(us
             Ok((from, to))
         })();
         stop.store(true, Ordering::SeqCst);
-        writer.join().expect("the writer does not panic")?;
+        writer.join().expect("the writer panicked")?;
         done
     })
 }

@@ -89,7 +89,7 @@ fn failed_start_explains_and_changes_nothing() {
     });
     steps.step("a data directory in use", || in_use(&cluster));
     steps.step("invalid join tokens", || tokens(&cluster, root.path()));
-    steps.step("a name that is taken", || {
+    steps.step("a node name in use", || {
         let node = Node::new(root.path(), "n1")?;
         let parts = ["\"n1\"", "--name", "--replace"];
         node.program(Launch::Join(&cluster.join_command), "").run()?.fails_with(&parts)?;
@@ -103,7 +103,7 @@ fn failed_start_explains_and_changes_nothing() {
         let parts = ["holds a node of cluster", "mesh leave", "--data-dir"];
         expect_failure(node.program(Launch::Join(&cluster.join_command), "").run()?, &parts)?;
         node.start(Launch::Up)?;
-        ensure!(node.ready()?["id"] == id, "the node lost its own cluster");
+        ensure!(node.ready()?["id"] == id, "the node's identity changed");
         members(&cluster, 1)
     });
     steps.end();

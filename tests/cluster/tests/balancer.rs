@@ -48,7 +48,7 @@ fn addresses(kubectl: &Kubectl, service: &str) -> Result<Vec<IpAddr>> {
     let path = "jsonpath={.status.loadBalancer.ingress[*].ip}";
     eventually("the Service has an address", READY_LIMIT, || {
         let output = kubectl.prints(&format!("get -n a service {service} -o {path}"), "", &["."])?;
-        output.split_whitespace().map(|ip| ip.parse().context("an address")).collect()
+        output.split_whitespace().map(|ip| ip.parse().context("invalid IP address")).collect()
     })
 }
 
@@ -86,7 +86,7 @@ fn kill_holder(sandbox: &Sandbox, address: IpAddr) -> Result<()> {
     sandbox.dev(&format!("start {node}"))?;
     eventually("the address moves back", READY_LIMIT, || {
         call(address)?;
-        ensure!(holder(sandbox, address)? == node, "not yet");
+        ensure!(holder(sandbox, address)? == node, "another node still holds the address");
         Ok(())
     })
 }

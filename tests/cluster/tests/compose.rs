@@ -40,7 +40,7 @@ fn five_containers_form_a_cluster() {
     let mut steps = Steps::new();
     if steps.step("five containers form a cluster", || up(&compose)) {
         let (first, second) = (kubectl(&compose, 1).unwrap(), kubectl(&compose, 2).unwrap());
-        steps.step("pods run in them", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
+        steps.step("pods run in the node containers", || PODS.iter().try_for_each(|row| row.run(&first, "a")));
         steps.step("pods call a Service by name", || call(&first));
         steps.step("metrics, autoscaling, monitoring history, ingress and policies work", || {
             batteries(&compose, &first)

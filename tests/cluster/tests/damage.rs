@@ -35,7 +35,7 @@ fn damaged_data_directory_is_reported_or_repaired() {
     let dir = cluster.nodes[0].dir.clone();
     let log = segments(&dir).unwrap().remove(0);
     let rows: [Case; 8] = [
-        ("the identity is garbled", dir.join("identity/node.identity"), garble, &["node.identity", "damaged"]),
+        ("the identity file is corrupt", dir.join("identity/node.identity"), garble, &["node.identity", "damaged"]),
         (
             "the identity file has foreign content",
             dir.join("identity/node.identity"),
@@ -118,7 +118,7 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
         ensure!(dir.join("raft.damaged").is_dir(), "the damaged log is gone");
         is_intact(&cluster)
     });
-    steps.step("without member.json it joins again as a new node, with the same volumes", || {
+    steps.step("without member.json the machine joins as a new node and keeps its volumes", || {
         cluster.nodes[node].stop()?;
         std::fs::remove_file(dir.join("member.json"))?;
         let other = &cluster.nodes[(node + 1) % 3];

@@ -109,7 +109,7 @@ fn sandbox_survives_node_failures_and_cleans_up() {
         refused("up --name Bad_Name", &["Bad_Name", "lower case"])?;
         refused("up --nodes 1 --name t-dev", &["t-dev has 2 nodes"])
     });
-    steps.step("a killed node is down, and comes back as a member", || {
+    steps.step("a killed node is shown as down, and is still a member after a restart", || {
         sandbox.dev("kill node-2")?;
         let status = sandbox.dev("status")?;
         ensure!(status.lines().any(|line| line.starts_with("node-2") && line.ends_with("down")), "{status}");

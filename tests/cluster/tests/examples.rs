@@ -25,7 +25,7 @@ fn names() -> Result<Vec<String>> {
     for entry in fs::read_dir(root().join("examples"))? {
         let dir = entry?.path();
         let is_code = dir.join("Cargo.toml").is_file();
-        let name = dir.file_name().context("a name")?.to_string_lossy().into_owned();
+        let name = dir.file_name().context("the directory has no name")?.to_string_lossy().into_owned();
         ensure!(is_code || dir.join("README.md").is_file(), "examples/{name} has no README.md");
         names.extend((!is_code).then_some(name));
     }

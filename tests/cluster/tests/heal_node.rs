@@ -48,7 +48,7 @@ fn power_loss_removes_endpoints_and_reschedules_pods() {
     steps.step("a machine loses power: calls succeed again within seconds, on every node", || {
         died = uptime()?;
         sandbox.dev(&format!("kill {DEAD}"))?;
-        withdrawn(&kubectl, callers.as_ref().context("callers run")?, &others, died)
+        withdrawn(&kubectl, callers.as_ref().context("the callers did not start")?, &others, died)
     });
     steps.step("its servers are rescheduled", || {
         eventually("three servers on live nodes", REPLACED, || {
@@ -114,7 +114,7 @@ fn pods(kubectl: &Kubectl) -> Result<Vec<Pod>> {
         ready: item["status"]["containerStatuses"][0]["ready"] == true,
         restarts: item["status"]["containerStatuses"][0]["restartCount"].as_u64().unwrap_or(0),
     };
-    Ok(list["items"].as_array().context("pods are listed")?.iter().map(pod).collect())
+    Ok(list["items"].as_array().context("no list of pods")?.iter().map(pod).collect())
 }
 
 /// Checks that the pods on the other machines still exist and were not restarted.

@@ -139,7 +139,7 @@ spec:
 /// Checks that two Gateways each serve their own routes at their own address, which is released on deletion.
 fn dedicated(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let node = sandbox.address("node-1")?;
-    let subnet = node.rsplit_once('.').context("an address")?.0;
+    let subnet = node.rsplit_once('.').context("invalid IP address")?.0;
     let pool =
         format!("create configmap -n kube-system mesh-load-balancer --from-literal=pools={subnet}.240-{subnet}.249");
     kubectl.prints(&pool, "", &["created"])?;
@@ -252,7 +252,7 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         .run(kubectl, "a")?;
     let wild = "create ingress wild -n a --rule=*.wild.test/*=web:80,tls=wild --annotation=kubernetes.io/tls-acme=true";
     kubectl.prints(wild, "", &["created"])?;
-    becomes("get -n a events", &["CertificateFailed", "*.wild.test: authorities give wildcards"]).run(kubectl, "a")?;
+    becomes("get -n a events", &["CertificateFailed", "require a DNS-01 challenge, which cert-manager supports (*.wild.test)"]).run(kubectl, "a")?;
     row("get -n a secret plain", &["kubernetes.io/tls"]).run(kubectl, "a")?;
     expect_on(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
 }
@@ -286,7 +286,7 @@ fn dead_node(sandbox: &Sandbox) -> Result<()> {
 }
 
 #[test]
-fn requests_from_outside_reach_pods_from_every_node() {
+fn external_requests_reach_pods_through_every_node() {
     let sandbox = Sandbox::start("ingress", 3).unwrap();
     let kubectl = sandbox.newest("node-1");
     let mut steps = Steps::new();

@@ -13,7 +13,7 @@ fn old_and_new_kubectl_work_through_every_node() {
     let cluster = Cluster::start(3).unwrap();
     let all = std::thread::scope(|scope| {
         let runs: Vec<_> = clients().iter().map(|client| scope.spawn(|| of_client(&cluster, client))).collect();
-        runs.into_iter().map(|run| run.join().expect("steps do not panic")).collect::<Vec<_>>()
+        runs.into_iter().map(|run| run.join().expect("a step panicked")).collect::<Vec<_>>()
     });
     let mut steps = Steps::new();
     all.into_iter().for_each(|of_client| steps.extend(of_client));

@@ -26,14 +26,14 @@ fn cluster_continues_after_node_leaves() {
         cluster.restart(2)
     });
     steps.step("the third node leaves", || leave(&mut cluster, 2));
-    steps.step("the other two work", || works(&cluster, "after"));
+    steps.step("the other two nodes keep working", || works(&cluster, "after"));
     steps.step("a node that left cannot rejoin with its old data", || cannot_rejoin(&cluster, &saved_dir));
     steps.step("the same machine joins as a new node", || join_anew(&mut cluster));
     steps.step("the leader leaves", || {
         let leader = cluster.leader()?;
         leave(&mut cluster, leader)
     });
-    steps.step("the others work without it", || works(&cluster, "later"));
+    steps.step("the other nodes keep working without the former leader", || works(&cluster, "later"));
     steps.step("a single-use token admits one node", || once(&cluster));
     steps.end();
 }
@@ -63,7 +63,7 @@ fn leaving_node_drains_within_disruption_budget() {
         row("get node node-3", &["SchedulingDisabled"]).run(&kubectl, "")?;
         row("get deployment web", &["3/3"]).run(&kubectl, "")
     });
-    steps.step("when the budget allows it the server moves, and the node leaves", || {
+    steps.step("once the disruption budget allows it, the pod is evicted and the node leaves", || {
         kubectl.prints("patch pdb web --type=merge -p '{\"spec\":{\"minAvailable\":2}}'", "", &["patched"])?;
         let left = sandbox.on("node-3", "leave --force").run()?;
         ensure!(left.stderr.contains("evicting pod default/web-"), "{left}");

@@ -13,14 +13,14 @@ const MEMORY_BYTES: u64 = 1 << 30;
 /// Longer than the server's own request timeout.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Longest PromQL or LogQL query.
+/// The maximum length of a PromQL or LogQL query.
 const QUERY_BYTES: usize = 16 << 10;
 
 const JSON: &str = "application/json";
 const PROMETHEUS: &str = "/mesh/prometheus/api/v1";
 const LOKI: &str = "/mesh/loki/api/v1";
 
-/// Statuses of a legal query: a result, or a limit on work, memory or time that its evaluation reached.
+/// The status codes for a valid query. It either returns a result or reaches a limit on work, memory or time.
 const EVALUATED: &[u16] = &[200, 422, 503];
 
 /// The administrator's client.

@@ -58,7 +58,7 @@ fn cluster_grows_to_three_voters_and_survives_restart() {
         cluster::eventually("gossip from all", GOSSIP_LIMIT, || human_readable_status(&cluster.nodes[1]))
     });
     steps.step("each node serves the API", || (0..3).try_for_each(|node| api_responds(&cluster, node)));
-    steps.step("joining again changes nothing and says so", || join_again(&mut cluster));
+    steps.step("joining again is a no-op and is reported as such", || join_again(&mut cluster));
     steps.step("the cluster resumes after all nodes restart", || restart_all(&mut cluster));
     steps.step("leadership moves to the requested node", || move_leader(&cluster));
     steps.step("a node writes a snapshot on request", || {
@@ -84,7 +84,7 @@ fn exhausted_pod_ranges_can_be_extended() {
     let refused = second.program(Launch::Join(&cluster.join_command), "").run().unwrap();
     refused.fails_with(&["no pod range is left in 10.42.0.0/24", "mesh pod-range add"]).unwrap();
     let voter = &cluster.nodes[0];
-    voter.command("pod-range add 10.43.0.0/16").run().unwrap().fails_with(&["Services have it"]).unwrap();
+    voter.command("pod-range add 10.43.0.0/16").run().unwrap().fails_with(&["Service range"]).unwrap();
     voter.command("pod-range add 10.44.0.0/16 --node-prefix 25").run().unwrap().prints(&["added"]).unwrap();
     cluster.grow().unwrap();
     let listed = cluster.nodes[0].command("pod-range list").run().unwrap();

@@ -36,7 +36,7 @@ fn pack(binary: &Path, dir: &Path) -> Result<PathBuf> {
     let program = Program::new(&packager()?, "--time 1700000000 --output").arg(dir).arg("--root").arg(root);
     program.arg("--binary").arg(&small).limit(PACK_LIMIT).run()?.prints(&[".deb", ".rpm", ".tar.gz"])?;
     let files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
-    files.into_iter().find(|path| path.extension().is_some_and(|ending| ending == "deb")).context("a package")
+    files.into_iter().find(|path| path.extension().is_some_and(|ending| ending == "deb")).context("no .deb package was built")
 }
 
 fn is_removed(machine: &Machine) -> Result<()> {
@@ -65,7 +65,7 @@ fn deb_installs_upgrades_and_purges_cleanly() {
     machine.apt("install -y --no-install-recommends containerd runc nftables").unwrap();
     let before = traces().unwrap();
     let began = Instant::now();
-    steps.step("installed, started, and ready", || {
+    steps.step("the package installs, and the node starts and becomes ready", || {
         let package = machine.copy(&first)?;
         machine.apt(&format!("install -y --no-install-recommends {package}"))?;
         machine.run("mesh up --service")?.limit(SOON * 2).run()?.prints(&[
@@ -102,7 +102,7 @@ fn deb_installs_upgrades_and_purges_cleanly() {
         ensure!(new.trim() != "0", "mesh is not running");
         ensure!(old != new, "the old binary is still running");
         machine.run("mesh status --wait")?.run()?.prints(&["ready"])?;
-        let callers = callers.as_ref().context("callers run")?;
+        let callers = callers.as_ref().context("the callers did not start")?;
         callers.recovered(&kubectl, &node, uptime()?, SOON)?;
         let calls = callers.calls(&kubectl, &node)?.remove(&node[0]).unwrap_or_default();
         let failed: Vec<_> = calls.iter().filter(|call| call.at > upgraded && !call.succeeded()).collect();

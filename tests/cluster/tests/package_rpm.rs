@@ -64,7 +64,7 @@ fn pack(dir: &Path, version: &str) -> Result<PathBuf> {
     program.arg("--native").arg(mesh()).arg("--root").arg(root).arg("--output").arg(dir).run()?.prints(&[".rpm"])?;
     let files = fs::read_dir(dir)?.flatten().map(|file| file.path());
     let of_version = |path: &PathBuf| path.to_string_lossy().ends_with(&format!("mesh-{version}-1.x86_64.rpm"));
-    files.into_iter().find(of_version).context("a package")
+    files.into_iter().find(of_version).context("no RPM package of this version was built")
 }
 
 fn stand_in(dir: &Path) -> Result<PathBuf> {

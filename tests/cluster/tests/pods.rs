@@ -198,7 +198,7 @@ fn pods_match_their_manifests_through_every_node() {
     steps.step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
     steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));
     steps.step("a pod is deleted gracefully", || deleted(&one));
-    steps.step("nothing is left of deleted pods", || cleaned(&sandbox, &one));
+    steps.step("deleted pods are cleaned up completely", || cleaned(&sandbox, &one));
     steps.step("a node under memory pressure evicts pods", || run(machine::PRESSED, &one, "a"));
     steps.end();
 }

@@ -79,7 +79,7 @@ fn probe(kubectl: &Kubectl, pod: &str, targets: &[(&String, &String)]) -> Result
 
 /// Returns the pods that can reach `x/a`, then the pods that it can reach, for each port.
 fn connectivity(kubectl: &Kubectl, addresses: &Addresses) -> Result<[String; 4]> {
-    let own = addresses.get_key_value("xa").context("x/a has an address")?;
+    let own = addresses.get_key_value("xa").context("pod x/a has no address")?;
     let others: Vec<_> = addresses.iter().filter(|(name, _)| *name != "xa").collect();
     let (reaches, reached) = std::thread::scope(|scope| {
         let reaches = scope.spawn(|| probe(kubectl, "xa", &others));
@@ -126,7 +126,7 @@ fn starts_isolated(kubectl: &Kubectl, addresses: &Addresses) -> Result<()> {
     // Addresses are allocated in order, so the next pod on node-2 gets the one after the highest.
     let on_node: Vec<_> = ["xb", "ya", "zc"].iter().filter_map(|pod| addresses.get(*pod)).collect();
     let last = on_node.iter().filter_map(|ip| ip.rsplit('.').next()?.parse::<u8>().ok()).max().context("addresses")?;
-    let range = on_node.first().and_then(|ip| ip.rsplit_once('.')).context("an address")?.0;
+    let range = on_node.first().and_then(|ip| ip.rsplit_once('.')).context("invalid IP address")?.0;
     let next = format!("{range}.{}", last + 1);
     let script = format!(
         "while [ ! -e /tmp/end ]; do timeout 1 wget -q -O - http://{next}/ && echo reached >> /tmp/reached; done"
@@ -243,7 +243,7 @@ fn network_policies_are_enforced() {
     for row in ROWS {
         steps.step(row.name, || check(&kubectl, &addresses, row));
     }
-    steps.step("a pod is isolated from its start", || starts_isolated(&kubectl, &addresses));
+    steps.step("a pod is isolated from the moment it starts", || starts_isolated(&kubectl, &addresses));
     steps.step("only pods that may reach kube-dns can resolve names", || names(&kubectl));
     steps.step("Admin and Baseline policies apply before and after NetworkPolicies", || {
         administrators(&kubectl, &addresses)

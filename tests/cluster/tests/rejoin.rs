@@ -72,7 +72,7 @@ fn wiped_machine_replaces_its_dead_member() {
             kubectl.prints(&format!("get node {WIPED}"), "", &[" Ready"]).map(drop)
         })
     });
-    steps.step("its pod runs", || becomes("get pod fixed", &["1/1", "Running"]).run(&kubectl, ""));
+    steps.step("the node's pod runs again", || becomes("get pod fixed", &["1/1", "Running"]).run(&kubectl, ""));
     drop(joined);
     steps.end();
 }
@@ -95,7 +95,7 @@ fn cluster_status(sandbox: &Sandbox) -> Result<Value> {
 /// Returns the ID of the member that has the name.
 fn id(sandbox: &Sandbox) -> Result<String> {
     let status = cluster_status(sandbox)?;
-    let members = status["members"].as_array().context("members are listed")?;
+    let members = status["members"].as_array().context("no list of members")?;
     let found = members.iter().find(|member| member["name"] == WIPED).context("no member has the name")?;
     Ok(found["id"].as_str().context("the member has an ID")?.to_owned())
 }

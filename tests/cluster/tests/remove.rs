@@ -39,7 +39,7 @@ fn removed_machine_cannot_disrupt_after_reboot() {
         others.iter().try_for_each(|node| forgotten(&sandbox, node))
     });
     let before = cluster_status(&sandbox, OBSERVER).unwrap_or_default();
-    steps.step("its Node object is gone", || becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, ""));
+    steps.step("the removed node's Node object is deleted", || becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, ""));
     steps.step("when the machine boots again, it learns of its removal and exits", || {
         // Spawn it, because the command waits for readiness, which this node never reaches.
         let mut start = Program::new(mesh(), &format!("dev start {DEAD} --name {}", sandbox.name)).spawn()?;
@@ -52,7 +52,7 @@ fn removed_machine_cannot_disrupt_after_reboot() {
         start.wait()?;
         cluster_status
     });
-    steps.step("its return changed nothing", || undisturbed(&sandbox, &kubectl, &before));
+    steps.step("restarting the removed node does not change the cluster", || undisturbed(&sandbox, &kubectl, &before));
     steps.step("its pods are deleted, and replaced elsewhere where possible", || {
         row("rollout status deployment/web --timeout=120s", &["successfully rolled out"]).run(&kubectl, "")?;
         eventually("its pods are gone", LIMIT, || kubectl.prints("get pods -o wide", "", &["web-", "!node-3"]))?;

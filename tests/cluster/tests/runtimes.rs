@@ -76,7 +76,7 @@ const CLOUD: &[KubectlCase] = &[
 fn with_shim(dir: &Path) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").context("PATH is set")?;
     let shim = std::env::split_paths(&path).map(|one| one.join("containerd-shim-runc-v2")).find(|one| one.exists());
-    symlink(shim.context("containerd is installed")?, dir.join("containerd-shim-boxed-v1"))?;
+    symlink(shim.context("containerd is not installed")?, dir.join("containerd-shim-boxed-v1"))?;
     let program = dir.join("mesh");
     let script = format!("#!/bin/sh\nPATH={}:$PATH exec {} \"$@\"\n", dir.display(), mesh().display());
     fs::write(&program, script)?;

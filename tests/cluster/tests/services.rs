@@ -112,7 +112,7 @@ fn proxied(kubectl: &Kubectl) -> Result<()> {
     kubectl.fails_with(&raw("services/web:81"), "", &["no service port 81 found for service"])?;
     let proxy = kubectl.follow("proxy --port=0")?;
     let banner = proxy.wait_for_line("Starting to serve on")?;
-    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("a port")?;
+    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("kubectl proxy printed no port")?;
     let path = "/api/v1/namespaces/a/services/web:80/proxy/index.html";
     let response = outside("127.0.0.1", port, &format!("GET {path}"))?;
     ensure!(response.contains(" 200 ") && response.contains("web-"), "{response}");
@@ -182,7 +182,7 @@ fn without_control(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 
 fn dead_node(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let callers = callers(kubectl)?;
-    let (_, pod) = callers.iter().find(|(node, _)| node == "node-1").context("a caller on node-1")?;
+    let (_, pod) = callers.iter().find(|(node, _)| node == "node-1").context("no caller runs on node-1")?;
     sandbox.dev("kill node-3")?;
     let killed = Instant::now();
     eventually("calls succeed again", WITHDRAWN, || {

@@ -100,7 +100,7 @@ fn provision(kubectl: &Kubectl) -> Result<()> {
         if noted("volume.kubernetes.io/storage-provisioner") != Some("csi.mesh.test") {
             continue;
         }
-        let name = format!("pvc-{}", claim["metadata"]["uid"].as_str().context("a uid")?);
+        let name = format!("pvc-{}", claim["metadata"]["uid"].as_str().context("no uid")?);
         let (size, spec) = (&claim["spec"]["resources"]["requests"]["storage"], &claim["spec"]);
         match claim["status"]["phase"].as_str() {
             Some("Pending") if noted("volume.kubernetes.io/selected-node").is_some() => {
@@ -192,7 +192,7 @@ fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     row("wait --for=condition=Ready pod/reader --timeout=60s", &["met"]).run(kubectl, "")?;
     row("exec reader -- cat /data/file", &["kept"]).run(kubectl, "")?;
     let there = mounted(sandbox, "node-2");
-    ensure!(there.len() == 2, "staged once and published once: {there:#?}");
+    ensure!(there.len() == 2, "expected one stage call and one publish call: {there:#?}");
     Ok(())
 }
 
@@ -214,7 +214,7 @@ fn csi_volumes_follow_their_pods() {
     steps.step("another node gets the data, although its process was killed during the mount", || {
         killed_in_between(&sandbox, &kubectl)
     });
-    steps.step("nothing is left", || {
+    steps.step("everything is cleaned up", || {
         all(GONE, &kubectl)?;
         let left = [mounted(&sandbox, "node-1"), mounted(&sandbox, "node-2")].concat();
         ensure!(left.is_empty(), "{left:#?}");

@@ -70,7 +70,7 @@ fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
             });
         }
         stop.store(true, Ordering::Relaxed);
-        client.join().expect("the client does not panic")
+        client.join().expect("the client panicked")
     });
     steps.step("the feature level is the newest, because all nodes support it", || {
         sandbox.names().iter().try_for_each(|node| is_newest(&sandbox, node))
@@ -83,7 +83,7 @@ fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
         Ok(())
     });
     steps.step("no call between pods failed", || {
-        none_failed(&callers.context("callers run")?, &kubectl, &sandbox.names(), began)
+        none_failed(&callers.context("the callers did not start")?, &kubectl, &sandbox.names(), began)
     });
     steps.step("no pod was replaced or restarted", || {
         let after = pods(&kubectl)?;

@@ -55,7 +55,7 @@ async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().collect();
     let number = |name: &str| arguments.iter().find_map(|one| one.strip_prefix(name)?.parse().ok());
     let driver = Arc::new(Driver {
-        node: std::env::var("NODE_NAME").context("NODE_NAME is set")?,
+        node: std::env::var("NODE_NAME").context("NODE_NAME is not set")?,
         stages: arguments.iter().any(|one| one == "stage"),
         volumes_max: number("max=").unwrap_or_default(),
     });

@@ -33,7 +33,7 @@ const USER_HZ: f64 = 100.0;
 pub fn run(binary: &Path, seed: u64, scenario: Scenario) -> Findings {
     let mut command = Command::new(binary);
     command.arg(seed.to_string()).arg(scenario.name()).stderr(Stdio::null());
-    let output = command.output().expect("the binary sim starts");
+    let output = command.output().expect("the sim binary starts");
     let mut findings = parse(&String::from_utf8_lossy(&output.stdout));
     if findings.trace.is_empty() {
         findings.violated.push(("survival".into(), format!("the run ended with {}", output.status)));

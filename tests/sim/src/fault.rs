@@ -1,4 +1,5 @@
-//! The faults that the simulation injects. A [`Fault`] is a kind, and an [`Act`] is an instance with random parameters.
+//! The faults that the simulation injects. A [`Fault`] is a kind, and a [`FaultAction`] is an instance with random
+//! parameters.
 
 use std::time::Duration;
 

@@ -121,7 +121,7 @@ impl Condition {
     }
 }
 
-/// What the probes of a run have seen. Times are the simulation's.
+/// The results of a run's probes. Times are in simulation time.
 #[derive(Debug, Default)]
 pub(crate) struct Probes(Mutex<ProbeLog>);
 

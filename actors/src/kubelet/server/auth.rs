@@ -137,7 +137,7 @@ impl Credential<'_> {
     }
 }
 
-/// The credentials that count for a request, in the order in which they are tried. Without any, it is denied.
+/// Returns a request's credentials in the order in which they are tried. A request without credentials is denied.
 fn credentials<'a, B>(request: &'a Request<B>, certificate: Option<&'a [u8]>) -> Vec<Credential<'a>> {
     let certificate =
         certificate.filter(|_| !origin::is_cross_site(request.method(), request.uri(), request.headers()));

@@ -30,7 +30,7 @@ const FEED_DELAY: Duration = Duration::from_secs(5);
 /// Largest response, in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
 
-/// The response to [`SET_ADDRESSES`]: why a voter rejected the addresses, if it did.
+/// The response to [`SET_ADDRESSES`]. The error is the voter's reason for rejecting the addresses.
 pub(crate) type Verdict = Result<(), String>;
 
 /// Updates this node's record whenever it differs from the node's addresses.
@@ -67,7 +67,7 @@ async fn request(context: &Context, own: &OwnAddresses) -> Result<Verdict, Error
         let outcome = timeout(REQUEST_TIMEOUT, request_from(context, voter, own)).await;
         match outcome.map_err(Error::from).flatten() {
             Ok(Ok(())) => return Ok(Ok(())),
-            // A rejection says more than a later voter's timeout.
+            // A rejection is more informative than a later voter's timeout.
             Err(_) if last.is_ok() => {}
             outcome => last = outcome,
         }

@@ -24,10 +24,10 @@ const GRACE: Duration = Duration::from_secs(2);
 const PAUSE_FIRST: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(16);
 
-/// Members that do not vote and are queried in each round: one of them may have kept its address.
+/// Number of non-voters that are queried in each round, because one of them may have kept its address.
 const SAMPLE: usize = 3;
 
-/// Most calls at once.
+/// Maximum number of concurrent calls.
 const CONCURRENCY: usize = 128;
 
 /// Runs until `own` is closed.

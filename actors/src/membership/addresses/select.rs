@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn the_node_moves_only_if_its_address_is_gone_and_it_has_a_usable_one() {
+    fn changes_address_only_if_old_one_is_gone_and_new_one_is_usable() {
         let rows: &[(&str, &str, &[&str], bool, &str)] = &[
             ("unchanged", "10.0.0.1", &["10.0.0.1/24"], true, "10.0.0.1"),
             ("a new lease", "10.0.0.1", &["10.0.0.9/24"], true, "10.0.0.9"),

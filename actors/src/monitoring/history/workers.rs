@@ -13,14 +13,14 @@ impl Workers {
         Self(Semaphore::const_new(jobs))
     }
 
-    /// Runs a job on a blocking thread when it is its turn. Dropping the future cancels the job's token.
+    /// Waits for a permit and runs a job on a blocking thread. Dropping the future cancels the job's token.
     pub(super) async fn run<T: Send + 'static>(
         &'static self,
         job: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T, NodeQueryError> {
         let cancelled = CancellationToken::new();
         let _cancel = cancelled.clone().drop_guard();
-        // A task of its own, so that a caller that stops polling cannot sit on a permit.
+        // Use a separate task, so that a caller that stops polling cannot hold a permit.
         let queued = AbortOnDropHandle::new(tokio::spawn(async move {
             let permit = self.0.acquire().await;
             // The permit is released when the job has stopped, not when its caller has left.

@@ -11,7 +11,7 @@ use regex::Regex;
 use super::{SIZE_MAX, Translation, translate};
 use crate::meter::{Meter, Outcome};
 
-/// Patterns in a cache, and their estimated bytes together. A full cache is emptied.
+/// Limits on the number of cached patterns and on their total estimated size. A full cache is cleared.
 const COUNT_MAX: usize = 256;
 const BYTES_MAX: u64 = 32 << 20;
 

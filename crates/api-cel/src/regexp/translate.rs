@@ -9,7 +9,7 @@ use crate::meter::BYTES_PER_UNIT;
 /// Go's limit for a repeat count, and for the product of nested ones.
 const REPEAT_MAX: u64 = 1000;
 
-/// Groups inside each other. The `regex` crate compiles them recursively.
+/// Maximum nesting depth of groups. The `regex` crate compiles them recursively.
 const NESTING_MAX: usize = 32;
 
 /// Cost units for compiling the smallest pattern.

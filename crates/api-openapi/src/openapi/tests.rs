@@ -20,7 +20,7 @@ fn check(pointer: &str, expect: Value) {
 }
 
 #[test]
-fn schemas_carry_what_clients_rely_on() {
+fn schemas_include_fields_that_clients_need() {
     let schema = "/components/schemas/io.k8s.api.core.v1";
     let meta = "/components/schemas/io.k8s.apimachinery.pkg.apis.meta.v1";
     check(
@@ -41,7 +41,7 @@ fn schemas_carry_what_clients_rely_on() {
 }
 
 #[test]
-fn metadata_is_not_required_of_objects() {
+fn metadata_is_not_a_required_field() {
     let document = v3(&group("", "v1"), "v1.36.0");
     let config_map = &document["components"]["schemas"]["io.k8s.api.core.v1.ConfigMap"];
     assert!(config_map["description"].is_string() && config_map.get("required").is_none(), "{config_map}");
@@ -95,7 +95,7 @@ fn collect_references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
     }
 }
 
-/// All kinds that have a schema, also those not served yet.
+/// Returns all kinds that have a schema, including those that are not served yet.
 fn everything() -> Vec<Resource> {
     let verbs = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
     let resource = |row: &schemas::SchemaEntry| Resource {

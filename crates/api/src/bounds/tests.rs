@@ -142,7 +142,7 @@ fn json_patch(mut object: Value, operations: &[Value], times: usize) -> (Result<
 }
 
 #[test]
-fn a_json_patch_pays_for_work_that_it_repeats() {
+fn json_patch_is_charged_for_repeated_work() {
     let object = || json!({ "x": vec![0; 100_000], "in": {} });
     let moves = |to: &str| {
         [json!({ "op": "move", "from": "/x", "path": to }), json!({ "op": "move", "from": to, "path": "/x" })]
@@ -159,7 +159,7 @@ fn a_json_patch_pays_for_work_that_it_repeats() {
 }
 
 #[test]
-fn a_strategic_patch_pays_for_merging_into_one_item_again() {
+fn strategic_patch_is_charged_for_repeated_merges() {
     let env: Vec<Value> = (0..2_000).map(|index| json!({ "name": format!("e{index}") })).collect();
     let merge = |times: usize| {
         let mut pod = json!({ "spec": { "containers": [{ "name": "c", "env": env }] } });
@@ -197,7 +197,7 @@ fn nested(seed: u64, levels: usize) -> String {
 }
 
 #[test]
-fn what_passes_the_depth_check_can_be_sent_back_and_anything_stored_can_be_read() {
+fn accepted_depth_round_trips_and_stored_json_parses() {
     for seed in 0..SEEDS {
         for levels in (95..135).chain([50_000]) {
             let json = nested(seed, levels);

@@ -51,7 +51,7 @@ const NOT_NESTED: &[(&str, &str)] = &[
     ("x-kubernetes-list-type", "must be undefined to be structural"),
 ];
 
-/// Checks the schema of a version. `steps` pays for checking its defaults.
+/// Checks the schema of a version. Checking its defaults is charged to `steps`.
 pub(super) fn check(schema: &Value, at: &Path<'_>, steps: &Steps, errors: &mut Errors) {
     let before = errors.0.len();
     level(schema, Level::Root, at, errors);

@@ -106,7 +106,7 @@ pub fn claim_of_pod<'a>(pod: &'a Value, pod_claim: &'a Value) -> Option<&'a str>
     name(pod_claim).or_else(|| name(generated()?))
 }
 
-/// [`claim_of_pod`] for all of a pod's `resourceClaims`, in one pass.
+/// Returns [`claim_of_pod`] for all of a pod's `resourceClaims`, in one pass.
 pub fn claims_of_pod<'a>(pod: &'a Value) -> impl Iterator<Item = &'a str> {
     let name = |of: &'a Value| of.get("resourceClaimName").and_then(Value::as_str);
     let generated = super::read::indexed(items(pod, "/status/resourceClaimStatuses"), "/name");

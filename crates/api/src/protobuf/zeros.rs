@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schema_loses_the_zeros_that_json_omits_and_keeps_the_others() {
+    fn schema_drops_only_omitempty_zeros() {
         let definition = |property: Value| {
             let schema = json!({ "openAPIV3Schema": { "items": { "properties": { "a": property } } } });
             let versions = json!([{ "name": "v1", "served": false, "storage": false, "schema": schema }]);

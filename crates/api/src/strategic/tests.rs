@@ -85,7 +85,7 @@ fn merges_lists_of_scalars() {
 }
 
 #[test]
-fn obeys_directives_on_maps() {
+fn applies_map_directives() {
     let spec = |spec: Value| json!({ "spec": spec });
     check(spec(json!({"a": 1})), spec(json!({"$patch": "replace", "b": 2})), spec(json!({"b": 2})));
     check(spec(json!({"a": 1})), spec(json!({"$patch": "delete"})), spec(json!({})));

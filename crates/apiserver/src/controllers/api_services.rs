@@ -1,4 +1,6 @@
 //! Polls aggregated API servers for their discovery documents, and sets the `Available` condition of each APIService.
+//!
+//! Each API server probes independently and writes only changes, so servers disagree only briefly.
 
 use std::sync::Arc;
 use std::time::Duration;

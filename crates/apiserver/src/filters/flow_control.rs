@@ -48,7 +48,8 @@ pub(super) async fn acquire(
         Destination::Monitoring(_) => {
             let tenant = shared.monitoring.limits.tenant(&user.name);
             let both = async {
-                // In this order, so that the requests that wait behind their own tenant hold no seat of a priority level.
+                // Acquire the tenant's permit first, so that a request that waits for it holds no seat of a priority
+                // level.
                 let admitted = tenant.admit().await?;
                 Ok::<_, ApiError>((Some(admitted), Some(shared.flow.acquire_seat(&path, true, timeout).await?)))
             };

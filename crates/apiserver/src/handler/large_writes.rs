@@ -20,10 +20,10 @@ use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::verbs::pipeline;
 
-/// A write is large if its body or its stored object has more bytes.
+/// A write is large if its body or its stored object exceeds this size.
 const LARGE_BYTES: usize = 64 << 10;
 
-/// Large writes that compute at once: one for each core.
+/// Limits concurrent large writes to one per CPU core.
 static COMPUTING: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, NonZero::get)));
 

@@ -208,7 +208,7 @@ async fn fetch(req: &MonitoringRequest<'_>, sample_query: monitoring_tsdb::Sampl
     fan_out::encoded((&*records, &req.tenant), &NodeQuery::Figures(sample_query)).await
 }
 
-/// Finds the series that `match[]` selects, and responds with what `data` makes of their labels.
+/// Finds the series that `match[]` selects, and builds the response from their labels with `data`.
 async fn labels(
     req: &MonitoringRequest<'_>,
     data: impl FnOnce(&BTreeSet<Labels>) -> Value + Send + 'static,

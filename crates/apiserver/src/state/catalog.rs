@@ -90,7 +90,7 @@ struct CatalogSource {
 }
 
 impl Catalogs {
-    /// Starts with the built-in kinds and `offer`, the API group that this server implements without kinds.
+    /// Starts with the built-in kinds and `extra_group`, the API group that this server implements without kinds.
     pub(crate) fn new(offer: GroupDiscovery) -> Self {
         let catalog = Catalog::built_in();
         Self {

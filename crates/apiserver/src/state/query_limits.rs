@@ -98,9 +98,9 @@ pub(crate) struct Tenant {
     pool: Arc<Pool>,
     admitted: Arc<Semaphore>,
     running: Arc<Semaphore>,
-    /// One at a time, so that a tenant never has all of the server's evaluations.
+    /// Allows one evaluation at a time, so that a tenant cannot occupy all of the server's evaluation slots.
     evaluation: Arc<Semaphore>,
-    /// One at a time, so that a tenant never has all of a node's searches.
+    /// Allows one search at a time, so that a tenant cannot occupy all of a node's search slots.
     search: Arc<Semaphore>,
     streams: Arc<Semaphore>,
     /// Changed only while [`Pool::buffered`] is locked.

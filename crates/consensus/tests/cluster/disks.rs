@@ -48,7 +48,7 @@ async fn voter_behind_purged_log_catches_up_during_writes() {
     let config = Config { snapshot_entries: 100, entries_kept: 1, ..Config::default() };
     let cluster = Cluster::start_with(3, config).await;
     let leader = &cluster.nodes[cluster.leader().expect("there is a leader")];
-    let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("there are three");
+    let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("the cluster has three nodes");
     cluster.board.unplug(away.id());
     let writes = write_on(leader, 0, "value");
     tokio::pin!(writes);

@@ -36,7 +36,7 @@ async fn leader_sends_more_heartbeats_while_active() {
         led_for(&cluster, SECOND / 10).await;
     }
     let needed = taken();
-    // To two followers, for ten seconds.
+    // Counts are for two followers over ten seconds.
     assert!((78..=82).contains(&at_rest) && needed > 190, "{at_rest} and {needed}");
 }
 
@@ -47,7 +47,7 @@ async fn write_ends_idle_lease_of_dead_leader() {
         cluster.board.unplug(cluster.nodes[0].id());
         let died = Instant::now();
         let _ = timeout(Duration::from_millis(later), std::future::pending::<()>()).await;
-        cluster.nodes[writer].propose(put(2, "key", "after", vec![])).await.expect("two of three");
+        cluster.nodes[writer].propose(put(2, "key", "after", vec![])).await.expect("two of three are a quorum");
         let limit = Duration::from_millis(later.max(300) + 100);
         assert!(died.elapsed() < limit, "at node {writer}, {later} ms later: {:?}", died.elapsed());
     }

@@ -86,7 +86,7 @@ async fn wait(mut until: impl FnMut() -> bool) {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, poll).await.expect("in time");
+    tokio::time::timeout(TIMEOUT, poll).await.expect("the condition holds before the timeout");
 }
 
 fn put(request: u128, key: &str, value: &str, guards: Vec<Guard>) -> Command {
@@ -235,7 +235,7 @@ async fn write_after_idle_does_not_wait_for_next_heartbeat_rpc() {
 async fn membership_changes_succeed_after_any_idle_period() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[cluster.leader().expect("a leader")];
-    // awaited: as above
+    // awaited: an idle period in virtual time.
     let rest = || tokio::time::sleep(Duration::from_millis(3170));
     for turn in 0..6 {
         rest().await;
@@ -252,13 +252,13 @@ async fn membership_changes_succeed_after_any_idle_period() {
 async fn voter_removed_while_down_hides_state_until_caught_up() {
     let cluster = Cluster::start(3).await;
     let leader = &cluster.nodes[cluster.leader().expect("there is a leader")];
-    let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("there are three");
+    let away = cluster.nodes.iter().find(|node| node.id() != leader.id()).expect("the cluster has three nodes");
     away.propose(put(1, "old", "value", vec![])).await.unwrap();
     cluster.board.unplug(away.id());
     leader.remove(away.id()).await.unwrap();
     leader.propose(put(2, "new", "value", vec![])).await.unwrap();
     cluster.board.plug(away);
-    assert!(away.status().voters.contains(&away.id()), "its own log still names it a voter");
+    assert!(away.status().voters.contains(&away.id()), "the node's own log still lists it as a voter");
 
     let revision = leader.read(Freshness::Any).await.unwrap().revision();
     away.set_in_group(false, revision);

@@ -6,7 +6,7 @@ use super::line::{CONTENT_BYTES_MAX, Entry, Stream};
 #[derive(Debug)]
 pub(super) struct Assembler {
     stream: Stream,
-    /// At most [`CONTENT_BYTES_MAX`].
+    /// The incomplete line, at most [`CONTENT_BYTES_MAX`] bytes long.
     unfinished: Vec<u8>,
 }
 

@@ -21,7 +21,7 @@ const RESYNC_PERIOD: Duration = Duration::from_secs(10);
 /// Options for reading a log.
 #[derive(Clone, Debug, Default)]
 pub struct ReadOptions {
-    /// Wait for more until the container's output ends.
+    /// Keep waiting for new lines until the container's output ends.
     pub follow: bool,
     /// Start with this many of the last lines.
     pub tail: Option<u64>,

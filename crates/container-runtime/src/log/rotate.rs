@@ -35,7 +35,7 @@ const FILE_MODE: u32 = 0o640;
 #[derive(Debug)]
 pub(super) struct RotatingFile {
     path: PathBuf,
-    /// A file is full at this size.
+    /// The size in bytes at which a file is rotated.
     bytes_max: u64,
     /// Files to keep, including the current one.
     files_max: usize,

@@ -162,7 +162,7 @@ mod tests {
 
     #[test]
     fn custom_profile_is_used_or_rejected_by_name() {
-        let host = Host::read().expect("this is Linux");
+        let host = Host::read().expect("reads the host's capabilities and limits");
         let given = |text: &str| {
             filter(&Seccomp::Profile { name: "p.json".into(), text: text.as_bytes().into() }, &[], &host)
                 .map_err(|error| error.to_string())

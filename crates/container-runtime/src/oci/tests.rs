@@ -4,7 +4,7 @@ use super::*;
 use crate::{Resources, Rlimit, Seccomp, Security};
 
 fn host() -> Host {
-    Host::read().expect("this is Linux")
+    Host::read().expect("reads the host's capabilities and limits")
 }
 
 fn describe(spec: &ContainerSpec, namespaces: &Namespaces) -> Result<Value, RuntimeError> {
@@ -88,7 +88,7 @@ fn pod_settings_override_image() {
 }
 
 #[test]
-fn capabilities_follow_the_pod() {
+fn capabilities_match_security_context() {
     let spec = |add: &[&str], drop: &[&str]| ContainerSpec {
         security: Security {
             add_capabilities: add.iter().map(|one| (*one).to_owned()).collect(),

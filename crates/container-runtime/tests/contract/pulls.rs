@@ -144,7 +144,7 @@ async fn pulls_through_mirror() {
     // The first mirror is down. The registry itself, whose name does not resolve, is never contacted.
     let hosts = format!("[host.\"http://127.0.0.1:1\"]\n[host.\"http://{}\"]\n", mirror.address());
     std::fs::write(dir.join("hosts.toml"), hosts).expect("writes");
-    let pulled = host.connect().await.pull("far.test/team/app:1", None).await.expect("the mirror has it");
+    let pulled = host.connect().await.pull("far.test/team/app:1", None).await.expect("the mirror serves the image");
     assert_eq!(pulled.reference, "far.test/team/app:1");
     host.stop().await;
 }

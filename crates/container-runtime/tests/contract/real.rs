@@ -225,7 +225,7 @@ async fn pod_can_use_another_oci_runtime() {
     let host = Host::start().await;
     let (program, ran) = (host.dir().join("other-runc"), host.dir().join("ran"));
     fs::write(&program, format!("#!/bin/sh\necho \"$@\" >> {}\nexec runc \"$@\"\n", ran.display())).expect("writes");
-    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("may run");
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("makes the script executable");
     let named = format!(
         "[plugins.\"io.containerd.grpc.v1.cri\".containerd.runtimes.other]\nruntime_type = \"io.containerd.runc.v2\"\n\
          options = {{ BinaryName = \"{}\" }}\n",

@@ -11,7 +11,7 @@ use super::sets::{REVISION, Rollout, Set};
 const NO_LIMIT: i64 = i32::MAX as i64;
 
 impl Rollout<'_> {
-    /// Deletes the oldest empty sets beyond the limit.
+    /// Deletes the oldest empty ReplicaSets that exceed the revision history limit.
     pub(super) fn prune_history(&mut self) {
         let limit = self.deployment.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
         let Some(limit) = limit.filter(|limit| *limit < NO_LIMIT) else { return };

@@ -130,21 +130,21 @@ fn scales_with_utilization() {
     let down = |case: Case| case.spec("behavior", calm.clone());
     check("twice the target", case(2, "100m"), Some(4), [READY, VALID, WITHIN]);
     check("within the tolerance", case(4, "54m"), None, [READY, VALID, WITHIN]);
-    check("no more than twice", case(3, "500m"), Some(6), [READY, VALID, "ScaleUpLimit"]);
-    check("no more than most", case(6, "500m"), Some(10), [READY, VALID, "TooManyReplicas"]);
-    check("fewer, later", case(4, "25m"), None, ["ScaleDownStabilized", VALID, WITHIN]);
-    check("fewer, at once", down(case(4, "25m")), Some(2), [READY, VALID, WITHIN]);
+    check("scale-up is limited to double", case(3, "500m"), Some(6), [READY, VALID, "ScaleUpLimit"]);
+    check("limited by maxReplicas", case(6, "500m"), Some(10), [READY, VALID, "TooManyReplicas"]);
+    check("scale-down is stabilized", case(4, "25m"), None, ["ScaleDownStabilized", VALID, WITHIN]);
+    check("immediate scale-down", down(case(4, "25m")), Some(2), [READY, VALID, WITHIN]);
     check(
-        "no fewer than least",
+        "limited by minReplicas",
         down(case(4, "0")).spec("minReplicas", 3.into()),
         Some(3),
         [READY, VALID, "TooFewReplicas"],
     );
     let narrow = json!({ "scaleUp": { "tolerance": "0.01", "stabilizationWindowSeconds": 0, "policies": [percent(100, 15)] }, "scaleDown": {} });
-    check("a tolerance of its own", case(4, "54m").spec("behavior", narrow), Some(5), [READY, VALID, WITHIN]);
-    check("stopped by hand", case(0, "0"), None, ["SucceededGetScale", "ScalingDisabled", ""]);
-    check("too many", case(12, "0"), Some(10), ["SucceededGetScale", "", ""]);
-    check("too few", case(1, "0").spec("minReplicas", 2.into()), Some(2), ["SucceededGetScale", "", ""]);
+    check("custom tolerance", case(4, "54m").spec("behavior", narrow), Some(5), [READY, VALID, WITHIN]);
+    check("manually scaled to zero", case(0, "0"), None, ["SucceededGetScale", "ScalingDisabled", ""]);
+    check("above maxReplicas", case(12, "0"), Some(10), ["SucceededGetScale", "", ""]);
+    check("below minReplicas", case(1, "0").spec("minReplicas", 2.into()), Some(2), ["SucceededGetScale", "", ""]);
 }
 
 #[test]
@@ -163,7 +163,7 @@ fn pods_without_metrics_dampen_scaling() {
     check("pending, busy", with("150m", "Pending"), Some(6), [READY, VALID, WITHIN]);
     check("pending, idle", with("10m", "Pending"), Some(1), [READY, VALID, WITHIN]);
     check("failed", with("150m", "Failed"), Some(6), [READY, VALID, WITHIN]);
-    check("on its way out", with("25m", "leaving"), Some(1), [READY, VALID, WITHIN]);
+    check("terminating pod", with("25m", "leaving"), Some(1), [READY, VALID, WITHIN]);
     // The pod was never ready, so its CPU usage is from startup.
     let starting = with("50m", "unready")
         .with(|case| case.responses = vec![used(&[("p0", "50m"), ("p1", "50m"), ("other", "1")])]);
@@ -220,10 +220,10 @@ fn highest_metric_wins_and_failure_blocks_scale_down() {
             .spec("metrics", json!([cpu(50), history]))
             .with(|case| case.responses.push(case.responses[0].clone()))
     };
-    check("memory asks for more", both("50m"), Some(4), [READY, VALID, WITHIN]);
+    check("memory requires more replicas", both("50m"), Some(4), [READY, VALID, WITHIN]);
     let half = |uses: &str| both(uses).with(|case| case.responses[1] = Err("gone".to_owned()));
-    check("the other may grow", half("100m"), Some(4), [READY, VALID, WITHIN]);
-    check("but not shrink", half("1m"), None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
+    check("one metric fails: scale-up is allowed", half("100m"), Some(4), [READY, VALID, WITHIN]);
+    check("one metric fails: scale-down is blocked", half("1m"), None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
     let (_, outcome) = both("50m").decide();
     let reported = json!([
         { "type": "Resource", "resource": { "name": "cpu", "current": { "averageUtilization": 50, "averageValue": "50m" } } },

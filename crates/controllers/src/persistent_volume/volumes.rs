@@ -20,7 +20,7 @@ impl Run<'_> {
         let claim = self.view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name).filter(|claim| meta::uid(claim) == uid);
         let Some(claim) = claim else { return self.released(volume) };
         match text(&claim, "/spec/volumeName") {
-            // The claim's own run completes the binding.
+            // Reconciling the claim completes the binding.
             "" => mode_mismatch_events(volume, &claim),
             has if has == meta::name(volume) => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
             _ if is_for_one_claim(volume) => self.released(volume),

@@ -124,7 +124,7 @@ fn rolling(rolling: Value) -> Value {
 #[test]
 fn creates_pods_in_order_after_readiness() {
     let mut cluster = Cluster::new(3, json!({}));
-    assert_eq!([cluster.step(), cluster.step(), cluster.step()], ["", "+web-0", ""], "the revision comes first");
+    assert_eq!([cluster.step(), cluster.step(), cluster.step()], ["", "+web-0", ""], "the revision is created first");
     assert_eq!(cluster.settle(), "+web-1, +web-2");
     let mut later = Cluster::new(2, json!({ "ordinals": { "start": 5 } }));
     assert_eq!(later.settle(), "+web-5, +web-6");
@@ -217,7 +217,7 @@ fn broken_revision_halts_update_and_can_be_rolled_back() {
     let mut cluster = Cluster::settled(3, parallel());
     cluster.set_image("a:2").step();
     assert_eq!(cluster.step(), "-web-2");
-    assert_eq!([cluster.step(), cluster.step()], ["+web-2", ""], "it never gets ready");
+    assert_eq!([cluster.step(), cluster.step()], ["+web-2", ""], "the pod never becomes ready");
     assert_eq!(cluster.set_image("a:3").settle(), "-web-2, +web-2, -web-1, +web-1, -web-0, +web-0");
     let mut several = Cluster::new(3, rolling(json!({ "maxUnavailable": 1 })));
     several.edit(&|set| set["spec"]["podManagementPolicy"] = "Parallel".into());

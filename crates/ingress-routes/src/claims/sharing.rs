@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
-/// The ConfigMap in `kube-system` that lists them.
+/// The ConfigMap in `kube-system` that lists the shared hosts.
 pub const CONFIG_MAP: &str = "mesh-ingress";
 
-/// Its key. Each line is `HOST: NAMESPACE, NAMESPACE`.
+/// The ConfigMap's data key. Each line is `HOST: NAMESPACE, NAMESPACE`.
 const KEY: &str = "shared-hosts";
 
-/// Stands for every host or every namespace.
+/// Matches every host or every namespace.
 const ALL: &str = "*";
 
 /// Namespaces by host or wildcard.
@@ -18,7 +18,7 @@ const ALL: &str = "*";
 pub struct Sharing(BTreeMap<String, BTreeSet<String>>);
 
 impl Sharing {
-    /// Reads the ConfigMap. Also returns the lines that are not understood, which share nothing.
+    /// Parses the ConfigMap. Also returns the invalid lines, which have no effect.
     #[must_use]
     pub fn read(config_map: &Value) -> (Self, Vec<String>) {
         let (mut sharing, mut invalid) = (Self::default(), Vec::new());

@@ -73,7 +73,8 @@ pub(super) fn attach(
             if !listener.is_served() {
                 continue;
             }
-            // The listener's own host is the Gateway's to share. A narrower one is the route's to claim.
+            // The Gateway claims the listener's host and shares it with routes. A route must claim a narrower host
+            // itself.
             let (shared, narrower): (Vec<_>, Vec<_>) = hosts.into_iter().partition(|host| *host == listener.host);
             let claimant = Claimant { namespace: own.clone(), gateway: Some(name.clone()), listener: false };
             for (hosts, claimant) in [(shared, gateway.claimant()), (narrower, claimant)] {

@@ -43,7 +43,7 @@ pub(super) struct Listener {
     certificates: Vec<Name>,
     /// The route kinds that it accepts.
     pub(super) kinds: Vec<&'static str>,
-    /// Why it is not accepted.
+    /// Why the listener is not accepted.
     refused: Option<Fault>,
     /// The reason for a conflict with another listener.
     conflict: Option<&'static str>,
@@ -106,7 +106,7 @@ impl Gateway {
         Name::new(meta::namespace(&self.object), meta::name(&self.object))
     }
 
-    /// The claimant of its listeners' hosts.
+    /// Returns the claimant for the hosts of this Gateway's listeners.
     pub(super) fn claimant(&self) -> Claimant {
         let name = self.name();
         Claimant { namespace: name.namespace.clone(), gateway: Some(name), listener: true }

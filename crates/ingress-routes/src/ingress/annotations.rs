@@ -59,11 +59,12 @@ const ACCESS_CONTROL: &[&str] = &[
     "oidc",
 ];
 
-/// Parts of names that restrict access to a whole host, whichever Ingress serves the path: client certificates above all.
+/// Substrings of annotation names that restrict access to a whole host, whichever Ingress serves the path. Most concern
+/// client certificates.
 const HOST_ACCESS_CONTROL: &[&str] =
     &["auth-tls", "client-ca", "client-crt", "mutual-auth", "tls.options", "server-snippet", "passthrough"];
 
-/// Annotations of other controllers, with the value by which they rule out plain HTTP.
+/// Annotations of other controllers, each with the value that disables plain HTTP.
 const TLS_ONLY: &[(&str, &str)] = &[
     ("kubernetes.io/ingress.allow-http", "false"),
     ("ingress.kubernetes.io/force-ssl-redirect", "true"),

@@ -41,7 +41,7 @@ fn check(table: &Table, cases: &[(&str, &str)]) {
 }
 
 #[test]
-fn hosts_and_paths_lead_to_their_services() {
+fn routes_hosts_and_paths_to_their_services() {
     let reading = read(&ingress(json!({}), site()));
     let table = Table::new([("web", &reading.source)]);
     check(

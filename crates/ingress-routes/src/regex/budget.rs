@@ -21,7 +21,7 @@ pub const TOTAL_BYTES: usize = 32 << 20;
 /// Stands in for a header or parameter expression that is not compiled.
 const ANY_VALUE: &str = ".*";
 
-/// Characters of an expression that a message quotes.
+/// Maximum number of characters of an expression that a message quotes.
 const QUOTED: usize = 80;
 
 /// The result of [`limit`].
@@ -55,7 +55,7 @@ pub(crate) fn limit(mut rules: Vec<&mut Rule>) -> Usage {
             });
             if charged > OBJECT_BYTES {
                 block_all(rules);
-                let error = format!("the regular expressions of one object may take {} MiB", OBJECT_BYTES >> 20);
+                let error = format!("the regular expressions of one object are limited to {} MiB", OBJECT_BYTES >> 20);
                 return Usage { bytes: 0, error: Some(error) };
             }
         }

@@ -29,7 +29,7 @@ fn expressions_match_from_the_start_of_the_path() {
 }
 
 #[test]
-fn each_limit_of_an_expression_is_named() {
+fn errors_name_the_exceeded_limit() {
     for (text, expect) in [
         (".".repeat(TEXT_BYTES + 1), "longer than 1024 bytes"),
         ("(a{100}){100}".to_owned(), "more than 64 KiB"),
@@ -80,7 +80,7 @@ fn no_match_is_lost_to_the_literal_prefix() {
 }
 
 #[test]
-fn matching_is_charged_before_it_is_done() {
+fn matching_is_charged_in_advance() {
     let regex = Regex::new("/a[a-z]{500}", false).expect("an expression");
     let long = |start: &str| format!("{start}{}", "a".repeat(20_000));
     assert_eq!(regex.is_match(&long("/a"), &mut Steps::default()), Err(OutOfSteps));
@@ -88,7 +88,7 @@ fn matching_is_charged_before_it_is_done() {
 }
 
 #[test]
-fn an_object_stays_within_its_memory() {
+fn object_stays_within_its_memory_budget() {
     let mut usual: Vec<Rule> = (0..500).map(|number| rule(&format!(r"/{number}\w{{4}}"))).collect();
     let usage = limit(usual.iter_mut().collect());
     assert!(usage.error.is_none() && (1..=OBJECT_BYTES).contains(&usage.bytes), "{usage:?}");
@@ -96,7 +96,7 @@ fn an_object_stays_within_its_memory() {
     let mut large: Vec<Rule> = (0..500).map(|number| rule(&format!("/{number}/[0-9]{{700}}"))).collect();
     large.push(Rule::default());
     let usage = limit(large.iter_mut().collect());
-    assert_eq!(usage.error.as_deref(), Some("the regular expressions of one object may take 2 MiB"));
+    assert_eq!(usage.error.as_deref(), Some("the regular expressions of one object are limited to 2 MiB"));
     assert!(large[..500].iter().all(Rule::is_restricted) && !large[500].is_restricted());
     assert_eq!(large[7].matches[0].path, PathMatch::Regex("/7/".into(), true));
     assert_eq!(limit(large.iter_mut().collect()).bytes, 0);
@@ -116,7 +116,7 @@ fn one_namespace_cannot_use_up_the_memory_of_the_others() {
 }
 
 #[test]
-fn a_table_limits_sources_that_no_voter_limited() {
+fn table_enforces_limits_if_voters_did_not() {
     let rules = (0..1500).map(|number| rule(&format!("/{number}/[0-9]{{700}}"))).collect();
     let routes = vec![Route { ports: vec![80], hosts: vec![String::new()], rules, ..Route::default() }];
     let mut cache = RegexCache::default();

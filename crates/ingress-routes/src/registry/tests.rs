@@ -79,7 +79,8 @@ impl Cluster {
 
 #[test]
 fn a_host_belongs_to_the_first_namespace_that_claims_it() {
-    // a serves /app of its host. Then b serves /login of its host. Who gets a request for /login?
+    // Namespace a serves /app on its host, then b serves /login on its host. `expect` is the outcome of a request for
+    // /login.
     for (first, second, shared, host, expect) in [
         ("shop.test", "shop.test", "", "shop.test", "404"),
         ("shop.test", "other.test", "", "other.test", "b"),
@@ -110,7 +111,7 @@ fn a_host_belongs_to_the_first_namespace_that_claims_it() {
 }
 
 #[test]
-fn editing_an_older_object_wins_nothing() {
+fn editing_an_older_object_does_not_take_over_a_host() {
     for is_stored in [true, false] {
         let mut cluster = Cluster::new(true);
         cluster.apply("b/old", "b.test", "/");
@@ -128,7 +129,7 @@ fn editing_an_older_object_wins_nothing() {
 }
 
 #[test]
-fn a_host_passes_on_only_when_its_claim_is_released() {
+fn host_changes_owner_only_after_its_claim_is_released() {
     let mut cluster = Cluster::new(true);
     cluster.apply("a/web", "shop.test", "/");
     cluster.apply("b/web", "shop.test", "/");
@@ -142,7 +143,7 @@ fn a_host_passes_on_only_when_its_claim_is_released() {
 }
 
 #[test]
-fn what_was_shared_before_the_upgrade_stays_shared() {
+fn hosts_shared_before_the_upgrade_stay_shared() {
     let mut cluster = Cluster::new(false);
     cluster.apply("a/web", "shop.test", "/a");
     cluster.apply("b/web", "shop.test", "/b");
@@ -180,7 +181,7 @@ fn a_namespace_over_its_regex_budget_affects_only_itself() {
 }
 
 #[test]
-fn stored_claims_keep_their_form() {
+fn stored_claim_format_is_stable() {
     let sample = r#"[{"host":"**.a.test","claimant":{"namespace":"n","gateway":{"namespace":"n","name":"g"},"listener":true}},{"legacy":true,"parents":["p"]}]"#;
     let read: (Claim, Grant) = serde_json::from_str(sample).expect("the sample");
     assert_eq!(serde_json::to_string(&read).expect("JSON"), sample);

@@ -114,7 +114,7 @@ fn older_object_wins_ties_and_excluded_hosts_are_skipped() {
 }
 
 #[test]
-fn a_rule_that_this_data_plane_cannot_follow_answers_503() {
+fn unsupported_rule_returns_503() {
     let source = |needs: u32, path: &str, filters: &str| {
         let rule = format!(
             r#"{{"matches":[{{"path":{path}}}],"filters":[{filters}],"backends":[{{"service":{{"name":"web"}}}}]}}"#

@@ -90,7 +90,7 @@ impl Container {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ContainerPort {
-    /// Name, or empty.
+    /// The name, or empty.
     pub name: String,
     /// The port inside the container.
     pub container_port: u16,
@@ -137,9 +137,9 @@ pub struct ResizePolicy {
 pub struct EnvFrom {
     /// A prefix for every key.
     pub prefix: String,
-    /// A ConfigMap.
+    /// The ConfigMap to read variables from.
     pub config_map_ref: Option<ObjectRef>,
-    /// A Secret.
+    /// The Secret to read variables from.
     pub secret_ref: Option<ObjectRef>,
 }
 

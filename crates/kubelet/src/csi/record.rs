@@ -66,7 +66,7 @@ pub(super) struct Record {
     pub(super) is_crowded: bool,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde's form")]
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
 fn is_nothing(bytes: &i64) -> bool {
     *bytes == 0
 }

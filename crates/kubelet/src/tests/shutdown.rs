@@ -19,8 +19,8 @@ struct Logind(mpsc::Sender<UnixStream>);
 impl Logind {
     async fn inhibit(&self, what: String, _who: String, _why: String, mode: String) -> OwnedFd {
         assert_eq!((what.as_str(), mode.as_str()), ("shutdown", "delay"));
-        let (ours, theirs) = UnixStream::pair().expect("two sockets");
-        self.0.send(ours).await.expect("the test waits for it");
+        let (ours, theirs) = UnixStream::pair().expect("creates a socket pair");
+        self.0.send(ours).await.expect("the test holds the receiver");
         std::os::fd::OwnedFd::from(theirs).into()
     }
 
@@ -48,7 +48,7 @@ async fn shutdown_waits_for_pods() {
     let kubelet = node.kubelet.kubelet.clone();
     let periods = Config::read("shutdownGracePeriod: 30s\nshutdownGracePeriodCriticalPods: 10s").0.shutdown;
     let watching = tokio::spawn(async move { watch(&kubelet, &bus, &periods).await.to_string() });
-    let mut lock = timeout(TIMEOUT, locks.recv()).await.expect("in time").expect("the inhibitor lock is taken");
+    let mut lock = timeout(TIMEOUT, locks.recv()).await.expect("no timeout").expect("the inhibitor lock is taken");
 
     let emitter = SignalEmitter::new(&server, LOGIND).unwrap();
     Logind::prepare_for_shutdown(&emitter, true).await.unwrap();
@@ -64,6 +64,6 @@ async fn shutdown_waits_for_pods() {
     let late = node.until("late", |pod| phase(pod) == "Failed").await.unwrap();
     assert_eq!(text(&late, "/status/reason"), "NodeShutdown");
     Logind::prepare_for_shutdown(&emitter, false).await.unwrap();
-    timeout(TIMEOUT, locks.recv()).await.expect("in time").expect("the inhibitor lock is taken again");
+    timeout(TIMEOUT, locks.recv()).await.expect("no timeout").expect("the inhibitor lock is taken again");
     watching.abort();
 }

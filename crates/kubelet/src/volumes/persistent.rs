@@ -178,7 +178,7 @@ mod tests {
         fs::remove_dir(&path).unwrap();
         assert!(
             prepare(&path, &marker, true, false, None).is_err() && !path.exists(),
-            "a lost directory came back empty"
+            "a missing volume directory was recreated empty"
         );
     }
 }

@@ -35,15 +35,15 @@ fn put_in(state: &mut State, index: u64, (guards, ops): (Vec<Guard>, Vec<Op>)) -
 fn rejects_invalid_ranges_with_reason() {
     let view = bootstrapped().view();
     for (range, prefix, message) in [
-        ("10.42.1.0/24", None, "10.42.1.0/24 overlaps with 10.42.0.0/23, which is in use: pods have it"),
-        ("10.0.0.0/8", None, "10.0.0.0/8 overlaps with 10.42.0.0/23, which is in use: pods have it"),
-        ("10.43.9.0/24", None, "10.43.9.0/24 overlaps with 10.43.0.0/16, which is in use: Services have it"),
-        ("192.168.0.0/16", None, "192.168.0.0/16 overlaps with 192.168.1.5/32, which is in use: a node has it"),
+        ("10.42.1.0/24", None, "10.42.1.0/24 overlaps with 10.42.0.0/23, which is in use: pod range"),
+        ("10.0.0.0/8", None, "10.0.0.0/8 overlaps with 10.42.0.0/23, which is in use: pod range"),
+        ("10.43.9.0/24", None, "10.43.9.0/24 overlaps with 10.43.0.0/16, which is in use: Service range"),
+        ("192.168.0.0/16", None, "192.168.0.0/16 overlaps with 192.168.1.5/32, which is in use: node address"),
         ("10.44.0.0/25", None, "a node's range in 10.44.0.0/25 must be a /25 to /30"),
         ("10.44.0.0/12", Some(16), "a node's range in 10.32.0.0/12 must be a /17 to /30"),
         ("10.44.0.0/16", Some(31), "a node's range in 10.44.0.0/16 must be a /17 to /30"),
         ("fd44::/48", Some(80), "a node's range in fd44::/48 must be a /64 to /64"),
-        ("10.45.1.0/24", None, "10.45.1.0/24 overlaps with 10.45.0.0/16, which is in use: Services have it"),
+        ("10.45.1.0/24", None, "10.45.1.0/24 overlaps with 10.45.0.0/16, which is in use: Service range"),
     ] {
         let refused = add(&view, net(range), prefix, &[net("10.45.0.0/16")]).unwrap_err();
         assert_eq!(refused.to_string(), message);

@@ -222,7 +222,7 @@ fn dead_voter_is_not_replaced_by_dead_newcomer() {
     members[5] = member(6, Role::Standby);
     let mut state = quorum(&[1, 2, 3, 4, 5], &[6]);
     state.caught_up.remove(&NodeId(6));
-    assert_eq!(plan(&members, &state, &ids(&[5, 6]), 5), Some(Step::DropLearner(NodeId(6))), "the set stays");
+    assert_eq!(plan(&members, &state, &ids(&[5, 6]), 5), Some(Step::DropLearner(NodeId(6))), "the voter set is unchanged");
 }
 
 #[test]

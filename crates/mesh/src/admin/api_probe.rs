@@ -32,10 +32,10 @@ use crate::telemetry::chain;
 /// How long one probe may take. Through a relaying worker it needs eight round trips, which may be 300 ms each.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Most probes at once.
+/// The maximum number of concurrent probes.
 const CONCURRENCY: usize = 128;
 
-/// Largest response that is read, in bytes.
+/// The maximum response size that is read, in bytes.
 const RESPONSE_MAX: usize = 4 << 10;
 
 /// The results of one round.
@@ -44,7 +44,7 @@ const RESPONSE_MAX: usize = 4 << 10;
 pub(crate) struct ApiProbes {
     /// How many members served the read.
     pub(crate) serving: usize,
-    /// The members that did not, by name.
+    /// The members that did not serve the read, by name.
     pub(crate) failing: Vec<ApiFailure>,
     /// How many probes did not finish before the round's deadline.
     pub(crate) unfinished: usize,

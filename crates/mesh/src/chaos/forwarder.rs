@@ -17,16 +17,16 @@ use tun_rs::{AsyncDevice, DeviceBuilder, Layer};
 use super::links::{Link, TAP, lock_path};
 use crate::dev::processes;
 
-/// How often the file of links is read.
+/// How often the links file is reloaded.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The queue of a rate-limited link, as the time that it takes to drain. Frames that find it full are dropped.
 const BACKLOG_MAX: Duration = Duration::from_millis(100);
 
-/// Most bytes that are held back for all links together.
+/// The maximum number of queued bytes across all links.
 const QUEUED_MAX: usize = 64 << 20;
 
-/// Largest frame: the device has no offloads, so the kernel segments to the uplink's MTU.
+/// The maximum frame size. The device has no offloads, so the kernel segments packets to the uplink's MTU.
 const FRAME_MAX: usize = 16 << 10;
 
 /// Forwards until the file `links` or the network namespace is gone. Prints one line when the device exists.
@@ -70,7 +70,7 @@ fn open_tap(namespace: &Path) -> Result<AsyncDevice> {
 #[derive(Debug, Default)]
 struct Shaper {
     links: Vec<Link>,
-    /// When each rate-limited link has sent what it has queued.
+    /// The time at which each rate-limited link finishes sending its queue.
     busy_until: HashMap<IpAddr, Instant>,
     /// Frames by due time, then by arrival.
     queue: BTreeMap<(Instant, u64), Vec<u8>>,
@@ -125,7 +125,7 @@ fn destination(frame: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
 
-    /// 1,250 bytes, which take 10 ms at 1 Mbit/s.
+    /// Returns a frame of 1,250 bytes, which takes 10 ms at 1 Mbit/s.
     fn frame(host: u8) -> Vec<u8> {
         let mut frame = vec![0; 1250];
         frame[12] = 0x08;

@@ -34,13 +34,13 @@ const DELETE_TABLE: &str = "table netdev mesh-chaos {}\ndelete table netdev mesh
 pub(super) struct Link {
     /// The receiving node.
     pub(super) to: IpAddr,
-    /// Added to each packet.
+    /// The delay added to each packet, in milliseconds.
     pub(super) delay_millis: u64,
     /// The rate, if it is limited.
     pub(super) bits_per_second: Option<u64>,
 }
 
-/// The links from this node that these faults affect. Delays add up, and the lowest rate applies.
+/// Returns the links from this node that these faults affect. Delays add up, and the lowest rate applies.
 pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Link> {
     let link = |to: &NodeHandle| {
         let applies =
@@ -60,7 +60,7 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
     nodes.iter().filter(|to| to.name != node.name).filter_map(link).collect()
 }
 
-/// The file that a running forwarder keeps locked.
+/// Returns the path of the file that a running forwarder keeps locked.
 pub(super) fn lock_path(links: &Path) -> PathBuf {
     links.with_extension("lock")
 }
@@ -90,7 +90,7 @@ pub(super) fn install(node: &NodeHandle, directory: &Path, links: &[Link]) -> Re
 fn start_forwarder(node: &NodeHandle, links: &Path) -> Result<()> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["chaos", "forward"]).arg(&node.namespace).arg(links);
-    // Its own process group: it outlives this command, and Ctrl-C.
+    // Use a separate process group, so that the forwarder outlives this command and is not hit by Ctrl-C.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("failed to start the packet forwarder")?;
     let mut ready = String::new();
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_fault_shapes_its_links_and_no_others() {
+    fn each_fault_shapes_only_its_links() {
         let nodes = [1, 2, 3].map(|number| NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn no_field_reaches_the_terminal_unescaped() {
+    fn all_fields_are_escaped_for_the_terminal() {
         let hostile = "\x1b[2J\n\u{9b}";
         let event = json!({
             "involvedObject": { "kind": hostile, "name": hostile }, "type": hostile, "reason": hostile, "message": hostile,

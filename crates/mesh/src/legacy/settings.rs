@@ -10,7 +10,7 @@ use serde_json::Value;
 /// How a value is written under its old name.
 #[derive(Clone, Copy)]
 pub(crate) enum Format {
-    /// As under the current name.
+    /// The same format as under the current name.
     Same,
     /// A number of seconds.
     Seconds,

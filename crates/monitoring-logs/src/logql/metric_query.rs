@@ -64,7 +64,7 @@ pub fn parse_metric_query(query: &str) -> Result<(String, Vec<RangeAggregation>)
         if word == 0 {
             let one = rest.left().chars().next().unwrap_or_default();
             if one == '{' {
-                return Err(rest.error("lines are counted by count_over_time, rate, bytes_over_time or bytes_rate"));
+                return Err(rest.error("expected count_over_time, rate, bytes_over_time or bytes_rate"));
             }
             left.push(one);
             rest.at += one.len_utf8();
@@ -145,7 +145,7 @@ mod tests {
         );
         check(
             "a{b=\"c\"}",
-            "parse error at col 2: lines are counted by count_over_time, rate, bytes_over_time or bytes_rate",
+            "parse error at col 2: expected count_over_time, rate, bytes_over_time or bytes_rate",
         );
     }
 }

@@ -16,7 +16,7 @@ pub(super) type PoolId = (String, String);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pools {
     all: BTreeMap<PoolId, Pool>,
-    /// The pool of each slice.
+    /// The pool that each slice belongs to.
     of: HashMap<String, PoolId>,
     /// Node-local pools, by node.
     local: HashMap<String, BTreeSet<PoolId>>,

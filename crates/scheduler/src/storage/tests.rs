@@ -153,7 +153,7 @@ fn pods_sharing_claim_share_choice() {
     let chosen = Choice::Bind { claim: "n/c".into(), volume: "w".into() };
     assert!(snapshot.storage.assume(&chosen, "b"));
     assert_eq!(outcome(&snapshot), "b: volume w");
-    assert!(!snapshot.storage.assume(&chosen, "b"), "it is written once");
+    assert!(!snapshot.storage.assume(&chosen, "b"), "the binding is written only once");
     snapshot.storage.forget(&chosen);
     assert_eq!(outcome(&snapshot), "b: volume w");
     snapshot.storage.forget(&chosen);

@@ -36,7 +36,8 @@ impl Reserve {
         self.left < self.whole
     }
 
-    /// Whether more than half of it is in use. The rest is for what no other node can write.
+    /// Whether more than half of the log's share is in use. The rest is reserved for writes that no other node can
+    /// make.
     pub(super) fn is_low(&self) -> bool {
         self.left < self.whole / 2
     }

@@ -48,7 +48,7 @@ pub fn all(log: &Log) -> Vec<Record> {
     let mut range = log.range();
     while !range.is_empty() {
         let some = log.read(range.clone(), 200).expect("readable");
-        assert!(!some.is_empty(), "a record of {range:?} is there");
+        assert!(!some.is_empty(), "a record in {range:?} exists");
         range.start += some.len() as u64;
         found.extend(some);
     }

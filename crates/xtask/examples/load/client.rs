@@ -133,7 +133,7 @@ impl Client {
     pub(crate) async fn revision(&self, collection: &str) -> Result<String> {
         let list = self.json(Method::GET, &format!("{collection}?limit=1"), Bytes::new()).await?;
         let revision = list["metadata"]["resourceVersion"].as_str();
-        revision.map(str::to_owned).context("a list without a resourceVersion")
+        revision.map(str::to_owned).context("the list has no resourceVersion")
     }
 
     /// Creates a namespace unless it exists.

@@ -45,7 +45,7 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
         let sent = Instant::now();
         client.create(NAMESPACE, &format!("{PREFIX}{}-{number}", std::process::id())).await?;
         for _ in 0..watching {
-            let at = seen.recv().await.context("a watcher ended")?;
+            let at = seen.recv().await.context("a watcher exited")?;
             latencies.push(at.saturating_duration_since(sent));
         }
     }

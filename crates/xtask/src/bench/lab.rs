@@ -42,7 +42,7 @@ pub(crate) struct Lab {
     pub(crate) workers: u32,
     pub(crate) deployments: u32,
     pub(crate) rolled: u32,
-    /// The large cluster, once it runs.
+    /// The large cluster, once it has been started.
     pub(crate) fleet: Option<Fleet>,
     node: Option<Node>,
     sandbox: Option<Sandbox>,
@@ -102,7 +102,7 @@ impl Lab {
             node.ready()?;
             self.node = Some(node);
         }
-        self.node.as_mut().context("it was started")
+        self.node.as_mut().context("the node was not started")
     }
 
     /// Returns two nodes that can run pods, starting them if necessary.
@@ -113,7 +113,7 @@ impl Lab {
         if self.sandbox.is_none() {
             self.sandbox = Some(Sandbox::up(&self.programs.mesh, &self.programs.dir, "bench", 2)?);
         }
-        self.sandbox.as_ref().context("it was started")
+        self.sandbox.as_ref().context("the sandbox was not started")
     }
 
     /// Runs a load against the node for the request benchmarks.

@@ -13,7 +13,7 @@ pub(crate) struct Benchmark {
     pub(crate) name: &'static str,
     /// A short description.
     pub(crate) what: &'static str,
-    /// Unit of its value.
+    /// The unit of the measured value.
     pub(crate) unit: &'static str,
     /// Unit of its CPU time.
     pub(crate) cpu_unit: &'static str,

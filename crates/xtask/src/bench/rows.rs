@@ -38,10 +38,10 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
         run: costs::loaded,
     },
     request("crowd-watchers", "events to 10,000 watchers", None, concurrency::watchers),
-    unreferenced("crowd-stalled", "added by 100 stalled watchers", ["MiB", "ms"], |lab| {
+    unreferenced("crowd-stalled", "extra RAM, 100 stalled watchers", ["MiB", "ms"], |lab| {
         concurrency::peak(lab, "crowd-stalled")
     }),
-    unreferenced("crowd-lists", "added by 100 lists of 25 MB at once", ["MiB", "ms"], |lab| {
+    unreferenced("crowd-lists", "extra RAM, 100 parallel 25 MB lists", ["MiB", "ms"], |lab| {
         concurrency::peak(lab, "crowd-lists")
     }),
     unreferenced("memory-state", "memory per object / its JSON size", ["times", "us/create"], concurrency::state),

@@ -145,7 +145,7 @@ impl Sandbox {
             let entries = std::fs::read_dir(&dir).with_context(|| dir.display().to_string())?;
             let mut found: Vec<PathBuf> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
             ensure!(found.len() == 1, "{} pods instead of one on node-{node}", found.len());
-            found.pop().context("there is one")
+            found.pop().context("no pod was found")
         })
     }
 }

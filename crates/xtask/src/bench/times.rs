@@ -15,7 +15,7 @@ const FIRST: u16 = 2;
 /// Number of voters in the failover benchmarks.
 const VOTERS: u16 = 3;
 
-/// Nodes that join one cluster.
+/// Number of nodes that join one cluster.
 const JOINERS: u16 = 2;
 
 /// Kills per repetition. Percentiles need more samples.
@@ -24,7 +24,7 @@ const KILLS: u16 = 4;
 /// The delay that a slow disk adds to each sync.
 const SLOW_SYNC: Duration = Duration::from_millis(26);
 
-/// Writes before a kill.
+/// Number of writes before a node is killed.
 const WRITES: u32 = 20;
 
 /// Measures bootstrapping single-node clusters.

@@ -68,7 +68,7 @@ pub(crate) fn on(lab: &mut Lab, path: NetworkPath) -> Result<Measurement> {
     if lab.traffic.is_none() {
         lab.traffic = Some(in_turns(lab)?);
     }
-    let measured = lab.traffic.as_ref().context("it was just measured")?;
+    let measured = lab.traffic.as_ref().context("traffic was not measured")?;
     Ok(measured[path as usize].clone())
 }
 

@@ -22,13 +22,13 @@ pub(crate) struct Message {
 /// One protobuf field.
 #[derive(Debug)]
 pub(crate) struct Field {
-    /// Its number on the wire.
+    /// The field number.
     pub number: u32,
     /// Markers of the field.
     pub markers: Markers,
     /// The path of the message type that it holds, also inside a list or map.
     pub message: Option<String>,
-    /// Whether it is one message, not a list or map.
+    /// Whether the field holds a single message, not a list or map.
     pub single: bool,
 }
 

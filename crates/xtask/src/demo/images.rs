@@ -9,10 +9,10 @@ use testkit::image::Image;
 use super::sandbox::Sandbox;
 use crate::build;
 
-/// The example app.
+/// The image of the example app.
 const HELLO: &str = "example.local/hello:1";
 
-/// A shell.
+/// An image with a shell.
 pub(super) const BUSYBOX: &str = "example.local/busybox:1";
 
 /// Builds the images and imports them on every node.

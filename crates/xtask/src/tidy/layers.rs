@@ -160,7 +160,7 @@ fn own_dependencies(workspace: &Workspace, _: &[Source]) -> Vec<String> {
     for member in &workspace.members {
         let name = name(workspace, member);
         let Some((_, allowed)) = OURS.iter().find(|(known, _)| *known == name) else {
-            found.push(format!("{name} has no row in OURS"));
+            found.push(format!("{name} has no entry in OURS"));
             continue;
         };
         let used =
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn layers_hold() {
+    fn rejects_layering_violations() {
         check(&[("apiserver", "store", None), ("mesh", "apiserver", None), ("store", "membership", Some("dev"))], &[]);
         check(&[("store", "api", None)], &["store uses api"]);
         check(&[("apiserver", "net-cluster", None)], &["apiserver uses net-cluster"]);
@@ -311,6 +311,6 @@ mod tests {
 
     #[test]
     fn new_crate_must_be_listed() {
-        assert_eq!(own_dependencies(&workspace(&["novel"], &[], json!({})), &[]), ["novel has no row in OURS"]);
+        assert_eq!(own_dependencies(&workspace(&["novel"], &[], json!({})), &[]), ["novel has no entry in OURS"]);
     }
 }

@@ -50,7 +50,7 @@ pub enum Profile {
     },
     /// The front proxy's client certificate for aggregated API servers.
     FrontProxy {
-        /// User name that those servers expect.
+        /// The user name that those servers expect.
         user: String,
     },
 }

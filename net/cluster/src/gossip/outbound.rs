@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::{Channel, Dial, Method, NodeId, Protocol};
 
-/// The one method of [`Protocol::Gossip`].
+/// The only method of [`Protocol::Gossip`].
 const GOSSIP: Method = Method(0);
 
 /// Queue length per peer, enough for one round. Older gossip is useless.
@@ -21,7 +21,7 @@ const QUEUE: usize = 4;
 /// The channel is reopened if a send blocks this long.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Pause after a peer could not be reached.
+/// Delay before retrying an unreachable peer.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// One sender task per peer. The tasks stop when this is dropped.

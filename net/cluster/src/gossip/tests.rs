@@ -27,7 +27,7 @@ async fn until_live(gossip: &Gossip, expect: &BTreeSet<NodeId>) {
 }
 
 #[tokio::test]
-async fn three_nodes_converge_and_notice_a_crash() {
+async fn three_nodes_converge_and_detect_a_crash() {
     let nodes = voters(&authority(), 3);
     let mut gossips: Vec<_> = nodes.iter().map(|node| start(node, 1)).collect();
     for gossip in &gossips {

@@ -26,7 +26,7 @@ use super::outbound::Outbound;
 use crate::socket::udp::register_fd;
 use crate::{Dial, NodeId};
 
-/// Chitchat's largest message, in bytes (its own limit, that of UDP).
+/// Maximum size of a chitchat message, in bytes. Chitchat limits itself to the largest UDP payload.
 pub(super) const MESSAGE_LIMIT: usize = 65_507;
 
 /// The magic number that starts a chitchat message. Messages without it are dropped before the loopback.

@@ -13,13 +13,13 @@ use crate::{Channel, ChannelError, Dial, DialError, Endpoint, NodeId, Protocol};
 /// Maximum members per request. Covers all voters, even during a membership change.
 const WANTED_MAX: usize = 16;
 
-/// Largest request or response, in bytes: [`WANTED_MAX`] members with all their addresses fit.
+/// Maximum size of a request or response, in bytes. It fits [`WANTED_MAX`] members with all their addresses.
 const FRAME_MAX: usize = 16 << 10;
 
 /// How long a call may take, including a handshake at a round trip of 300 ms.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The request. JSON, which may gain fields.
+/// A request for hints. It is encoded as JSON so that fields can be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct HintRequest {

@@ -85,7 +85,7 @@ fn serve(node: &Node) {
     node.endpoint.serve(Protocol::Rpc, Arc::new(ServeHints(node.endpoint.clone())));
 }
 
-/// The same member at another port, with the table that it had. The old endpoint stays up.
+/// Starts the same member on another port with its previous peer table. The old endpoint keeps running.
 fn moved(ca: &Ca, old: &Node) -> Node {
     let node = Node::start_as(ca, old.identity.clone(), "127.0.0.1:0".parse().unwrap(), SystemTime::now());
     node.peers.replace(old.peers.load().iter().map(|peer| Peer::clone(peer)).collect(), &[]);
@@ -113,7 +113,7 @@ async fn a_member_is_dialed_where_its_last_connection_came_from() {
 }
 
 #[tokio::test]
-async fn one_member_that_kept_its_address_reunites_the_others() {
+async fn one_unmoved_member_reconnects_the_others() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 1);
     for (node, other) in [(&nodes[1], &nodes[2]), (&nodes[2], &nodes[1])] {
         let request = HintRequest { addresses: vec![node.address], moved: true, wanted: vec![other.id()] };
@@ -124,7 +124,7 @@ async fn one_member_that_kept_its_address_reunites_the_others() {
 }
 
 #[tokio::test]
-async fn a_hint_at_which_another_key_responds_is_never_used() {
+async fn hint_with_wrong_key_is_never_used() {
     let (nodes, _dead) = with_stale_records(&authority(), 3, 2);
     nodes[0].endpoint.hints().add(nodes[2].id(), Source::Reported, &[nodes[1].address]);
     let error = with_timeout(nodes[0].call(nodes[2].id(), Protocol::Raft, 1)).await.unwrap_err();

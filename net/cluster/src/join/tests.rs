@@ -258,7 +258,7 @@ async fn reports_node_that_accepts_no_joins() {
 }
 
 #[tokio::test]
-async fn two_hundred_join_at_once() {
+async fn two_hundred_nodes_join_concurrently() {
     let lab = lab(vec![]);
     let joins = (0..200).map(|_| async {
         let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();

@@ -172,7 +172,7 @@ mod tests {
         let mut idle = Context::from_waker(std::task::Waker::noop());
         assert!(poller.as_mut().poll_writable(&mut idle).is_ready(), "ready without a system call");
         let full = Err(io::Error::from(ErrorKind::WouldBlock));
-        near.socket.get_ref().record(full).expect_err("passed on");
+        near.socket.get_ref().record(full).expect_err("the error is propagated");
         std::future::poll_fn(|context| poller.as_mut().poll_writable(context)).await.expect("writable again");
         assert!(!near.socket.get_ref().full.load(Ordering::Relaxed));
         let near_address = near.local_addr().expect("an address");

@@ -97,7 +97,7 @@ pub struct DataplaneNode {
     pub mtu: u16,
 }
 
-/// Another member.
+/// Another cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DataplanePeer {
     /// The node ID.
@@ -196,7 +196,7 @@ pub struct Status {
     pub uptime_seconds: u64,
     /// Whether a control process is currently feeding it.
     pub fed: bool,
-    /// Members other than this node.
+    /// The number of members other than this node.
     pub peers: u32,
     /// The number of reachable peers.
     pub peers_reached: u32,

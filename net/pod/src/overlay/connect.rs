@@ -246,13 +246,13 @@ impl Engine {
             // connection in favour of this one.
             let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), use_min_mtu));
             if let Err(error) = dialing.await {
-                error!(%error, "dialing panicked");
+                error!(%error, "dial task panicked");
             }
             pause = (pause * 2).clamp(REDIAL_FIRST, REDIAL_MAX);
         }
     }
 
-    /// Dials a peer at its new address at once, so that its tunnel is replaced before the path counts as dead.
+    /// Immediately dials a peer at its new address, so that its tunnel is replaced before the path is declared dead.
     pub(super) fn redial(self: &Arc<Self>, slot: Arc<Slot>) {
         let addresses = &slot.peer.load_full().addresses;
         if slot.open_tunnel().is_none_or(|tunnel| !addresses.contains(&canonical(tunnel.address()))) {

@@ -76,10 +76,10 @@ mod tests {
     fn peer_is_dead_only_after_enough_probes_and_time() {
         // Idle time in ms, probes sent, round-trip time in ms.
         let rows = [
-            ("silent, and asked", 1751, 13, 1, true),
-            ("not for long yet", 1700, 22, 1, false),
-            ("this machine stood still", 60_000, 1, 1, false),
-            ("the answer may be on its way", 2000, 20, 600, false),
+            ("no response to probes", 1751, 13, 1, true),
+            ("not idle for long enough", 1700, 22, 1, false),
+            ("this machine was paused", 60_000, 1, 1, false),
+            ("the response may still be in flight", 2000, 20, 600, false),
         ];
         for (what, idle, probes, round_trip, expect) in rows {
             let [idle, round_trip] = [idle, round_trip].map(Duration::from_millis);

@@ -124,7 +124,7 @@ pub(super) struct Directory {
     pub(super) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
 }
 
-/// What an update changed.
+/// The changes that an update made to the set of peers.
 pub(super) struct Changed {
     /// New peers.
     pub(super) added: Vec<Arc<Slot>>,

@@ -240,11 +240,11 @@ fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
     let took = a.await_path(b.id(), PathState::Dead);
     eprintln!("dead after {took:?}");
     assert!((Duration::from_secs(1)..Duration::from_secs(4)).contains(&took), "{took:?}");
-    assert_eq!(b.await_path(a.id(), PathState::Dead).as_secs(), 0, "both see it at about the same time");
+    assert_eq!(b.await_path(a.id(), PathState::Dead).as_secs(), 0, "both nodes detect the failure at about the same time");
     b.machine.set_link("up0", true);
     b.machine.route("up0", "192.0.2.1");
     let took = a.await_path(b.id(), PathState::Alive);
-    eprintln!("back after {took:?}");
+    eprintln!("recovered after {took:?}");
     assert_eq!(a.pod.datagram(None, &b.pod, b.addresses()[0], 100), Some(a.addresses()[0]));
 }
 
@@ -261,7 +261,7 @@ fn restarted_peer_reconnects_before_path_is_dead() {
         restarted.machine.route("up0", &format!("192.0.2.{}", still.number));
         restarted.start();
         let took = restarted.await_path(still.id(), PathState::Alive);
-        eprintln!("found again after {took:?}");
+        eprintln!("reconnected after {took:?}");
         still.await_path(restarted.id(), PathState::Alive);
         assert_eq!(restarted.pod.datagram(None, &still.pod, from, 100), Some(to));
         assert_eq!(still.pod.datagram(None, &restarted.pod, to, 100), Some(from));

@@ -59,7 +59,7 @@ pub(super) fn config(payload: u16, discover_mtu: bool) -> Arc<TransportConfig> {
         .max_ack_delay(Some(ACKNOWLEDGE_AFTER));
     let mut config = TransportConfig::default();
     config
-        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("60 s fit QUIC's 62 bits of milliseconds")))
+        .max_idle_timeout(Some(IDLE_TIMEOUT.try_into().expect("60 s fits in QUIC's 62-bit millisecond field")))
         .keep_alive_interval(Some(KEEP_ALIVE))
         .initial_rtt(INITIAL_RTT)
         .max_concurrent_bidi_streams(VarInt::from_u32(0))

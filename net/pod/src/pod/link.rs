@@ -41,7 +41,7 @@ pub struct Congestion {
 /// A pod to attach.
 pub(super) struct Pod<'a> {
     pub(super) uid: &'a str,
-    /// Where its namespace is mounted.
+    /// The mount point of the pod's network namespace.
     pub(super) path: &'a Path,
     /// An existing namespace to use.
     pub(super) namespace: Option<&'a Path>,

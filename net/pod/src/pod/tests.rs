@@ -66,7 +66,7 @@ fn pods_reach_each_other_their_node_and_themselves() {
     assert_eq!(b_addresses, [parse("10.42.1.3"), parse("fd42:1::3")]);
     for (own, address) in a_addresses.iter().zip(b_addresses) {
         assert_eq!(a.datagram(None, &b, address, 1000), Some(*own));
-        assert_eq!(a.datagram(None, &b, address, 20_000), Some(*own), "in fragments");
+        assert_eq!(a.datagram(None, &b, address, 20_000), Some(*own), "fragmented datagram");
         assert_eq!(a.stream(&b, address, 1 << 20).unwrap(), *own);
         assert_eq!(a.datagram(None, &a, *own, 1000), Some(*own), "itself");
     }

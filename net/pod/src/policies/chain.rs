@@ -36,12 +36,12 @@ impl Direction {
     }
 }
 
-/// Name of a set of addresses.
+/// Returns the name of a set of addresses.
 pub(super) fn peers(family: Family, id: &str) -> String {
     format!("peers{}_{id}", digit(family))
 }
 
-/// Name of a set of addresses and ports.
+/// Returns the name of a set of addresses and ports.
 pub(super) fn ports(family: Family, id: &str) -> String {
     format!("ports{}_{id}", digit(family))
 }

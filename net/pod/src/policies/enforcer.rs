@@ -18,7 +18,7 @@ pub struct Enforcer {
     kernel: KernelState,
 }
 
-/// What the kernel is known to hold.
+/// The known state of the table in the kernel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KernelState {
     Unknown,

@@ -139,7 +139,7 @@ fn enforces_both_ends_and_keeps_established_connections() {
     running.query().unwrap();
     pods.change(|_| {});
     is_dropped(query(&b, &to_a));
-    assert!(query(&pods.lab.node, &to_a).is_ok(), "its own node reaches a pod that is not known yet");
+    assert!(query(&pods.lab.node, &to_a).is_ok(), "a node can reach its own pod before the pod is known");
     pods.change(|table| {
         open(table, "a", a_ip);
         open(table, "b", b_ip);
@@ -198,7 +198,7 @@ fn service_traffic_is_checked_by_client_and_endpoint() {
             assert_eq!(query(&b, to).is_ok(), passes, "{to} by {port}");
         }
     }
-    assert_eq!(query(&b, &node_port).unwrap(), format!("a {b_ip}"), "a pod is seen as itself");
+    assert_eq!(query(&b, &node_port).unwrap(), format!("a {b_ip}"), "the pod's source address is preserved");
     assert!(query(&a, "10.43.0.5:80").is_ok(), "a pod reaches itself");
     is_dropped(query(&a, &format!("{b_ip}:8080")));
 }

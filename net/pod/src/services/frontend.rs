@@ -61,7 +61,7 @@ impl Frontend {
         Self { address, protocol, port, inside: false }
     }
 
-    /// Whether it is a port on the nodes' own addresses.
+    /// Returns whether this is a port on the nodes' own addresses.
     pub fn is_node_port(&self) -> bool {
         self.address.is_unspecified()
     }

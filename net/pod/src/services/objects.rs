@@ -25,12 +25,12 @@ const AFFINITY_SECONDS: u32 = 10_800;
 #[serde(rename_all = "UPPERCASE")]
 #[repr(u8)]
 pub enum Protocol {
-    /// RFC 9293.
+    /// TCP (RFC 9293).
     #[default]
     Tcp = 6,
-    /// RFC 768.
+    /// UDP (RFC 768).
     Udp = 17,
-    /// RFC 9260.
+    /// SCTP (RFC 9260).
     Sctp = 132,
 }
 
@@ -44,9 +44,9 @@ impl Protocol {
 /// Namespace and name of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
-    /// Its namespace.
+    /// The object's namespace.
     pub namespace: String,
-    /// Its name.
+    /// The object's name.
     pub name: String,
 }
 
@@ -133,7 +133,7 @@ pub struct Endpoint {
     pub serving: bool,
     /// Whether it is terminating.
     pub terminating: bool,
-    /// The node it is on.
+    /// The node that hosts the endpoint.
     pub node: Option<String>,
     /// Zone hints. Empty if there are none.
     pub zones: Vec<String>,
@@ -146,9 +146,9 @@ pub struct Endpoint {
 pub struct Slice {
     /// The name of the Service, in the same namespace.
     pub service: String,
-    /// Ports of all its endpoints.
+    /// The ports that all endpoints of the slice expose.
     pub ports: Vec<SlicePort>,
-    /// Its endpoints.
+    /// The slice's endpoints.
     pub endpoints: Vec<Endpoint>,
 }
 

@@ -241,7 +241,7 @@ fn snat_rules(node_network: &NodeNetwork, family: Family) -> Vec<String> {
     ]
 }
 
-/// A set of this family's ranges; `None` where there is none.
+/// Formats this family's ranges as an nftables set. Returns `None` if there are none.
 pub(crate) fn ranges(all: &[IpNet], family: Family) -> Option<String> {
     let ours = all.iter().filter(|range| Family::of(&range.addr()) == family).map(|range| range.trunc().to_string());
     let ours: Vec<_> = ours.collect();

@@ -135,7 +135,7 @@ impl Table {
         all.into_iter().map(|(address, nodes)| ServiceAddress { address, nodes }).collect()
     }
 
-    /// The load balancer addresses that lead to a node's own ingress proxy.
+    /// Returns the load balancer addresses that are routed to the node's own ingress proxy.
     pub fn gateway_addresses(&self) -> BTreeSet<IpAddr> {
         let gateways = self.services.values().filter(|service| service.is_gateway);
         gateways.flat_map(|service| service.balancer_ips.iter().copied()).collect()

@@ -152,7 +152,7 @@ fn reassigned_address_is_never_claimed_twice() {
 }
 
 #[test]
-fn endpoints_on_a_dead_node_are_withdrawn_and_come_back() {
+fn endpoints_on_a_dead_node_are_withdrawn_and_restored() {
     let mut table = table();
     let endpoints = [pods(&[2]), vec![("10.42.1.2".to_owned(), "n2")]].concat();
     table.set_slice(key("web-1"), slice("web", "TCP", 8080, &endpoints));

@@ -129,7 +129,7 @@ fn others(sandbox: &Sandbox, node: &str) -> Vec<String> {
     sandbox.names().into_iter().filter(|name| name != node).collect()
 }
 
-/// Lets a fault last from 5 to 20 s.
+/// Keeps a fault active for 5 to 20 s.
 fn hold(rng: &mut SeededRng) {
     // awaited: the duration of the fault
     std::thread::sleep(Duration::from_secs(5 + rng.below(16)));
@@ -211,7 +211,8 @@ fn clock_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -
     served
 }
 
-/// Runs these commands of `mesh chaos`, requires a write while the faults last, and another one after healing them.
+/// Injects faults with these `mesh chaos` commands. Requires a successful write while they are active, and another
+/// after they are healed.
 fn chaos(sandbox: &Sandbox, commands: &[String], rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let served = commands.iter().try_for_each(|command| sandbox.chaos(command).map(drop)).and_then(|()| {
         hold(rng);
@@ -235,7 +236,7 @@ fn all_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> 
     std::thread::scope(|scope| {
         let start = |node: String| scope.spawn(move || sandbox.dev(&format!("start {node}")));
         let starts: Vec<_> = names.into_iter().map(start).collect();
-        starts.into_iter().try_for_each(|start| start.join().map_err(|_| anyhow!("a start panicked"))?.map(drop))
+        starts.into_iter().try_for_each(|start| start.join().map_err(|_| anyhow!("a thread that starts a node panicked"))?.map(drop))
     })?;
     next(Instant::now())
 }

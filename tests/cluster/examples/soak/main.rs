@@ -150,7 +150,7 @@ fn wait_until_ready(api: &mut Api, nodes: usize) -> Result<()> {
     eventually("every node is ready", RECOVERY_LIMIT, || {
         let response = api.request("GET", "/api/v1/nodes", "application/json", "")?;
         let list = response.json();
-        let items = list["items"].as_array().with_context(|| format!("no list: {list}"))?;
+        let items = list["items"].as_array().with_context(|| format!("not a list: {list}"))?;
         let ready = items.iter().filter(|node| is_ready(node)).count();
         ensure!(ready == nodes, "{ready} of {nodes} nodes are ready");
         Ok(())

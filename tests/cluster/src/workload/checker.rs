@@ -183,7 +183,7 @@ fn replaced(action: Action, before: Option<(u64, Token)>) -> Result<(), &'static
         (Action::Update(base), before) if before.map(|(revision, _)| revision) != Some(base) => {
             Err("the update replaced another revision")
         }
-        (Action::Create, Some((_, token))) if token != 0 => Err("the create replaced something"),
+        (Action::Create, Some((_, token))) if token != 0 => Err("the create replaced an existing object"),
         _ => Ok(()),
     }
 }

@@ -14,7 +14,7 @@ impl Cluster {
     /// See [`Workload::start`].
     pub fn start_workload(&self, load: Load) -> Result<Workload> {
         let nodes: Vec<SocketAddr> = self.nodes.iter().map(|node| node.ports.api).collect();
-        let first = self.nodes.first().context("a cluster has nodes")?;
+        let first = self.nodes.first().context("the cluster has no nodes")?;
         Workload::start(&std::fs::read_to_string(self.kubeconfig(first))?, &nodes, load)
     }
 }
@@ -34,7 +34,7 @@ impl Sandbox {
     /// See [`Workload::start`].
     pub fn start_workload_on(&self, nodes: &[String], load: Load) -> Result<Workload> {
         let servers = nodes.iter().map(|node| Ok(self.access(node)?.server)).collect::<Result<Vec<_>>>()?;
-        let path = self.root().join(format!("{}.kubeconfig", nodes.first().context("a sandbox has nodes")?));
+        let path = self.root().join(format!("{}.kubeconfig", nodes.first().context("the sandbox has no nodes")?));
         Workload::start(&std::fs::read_to_string(path)?, &servers, load)
     }
 }

@@ -58,8 +58,8 @@ impl Watcher {
         let response = api.request("GET", COLLECTION, "application/json", "")?;
         let list = response.json();
         ensure!(response.code == 200, "listing: {list}");
-        let at = list["metadata"]["resourceVersion"].as_str().context("the list has a revision")?.parse()?;
-        let items = list["items"].as_array().context("the list has items")?;
+        let at = list["metadata"]["resourceVersion"].as_str().context("the list has no resourceVersion")?.parse()?;
+        let items = list["items"].as_array().context("the list has no items")?;
         let ours = items.iter().filter(|one| is_ours(one["metadata"]["name"].as_str().unwrap_or_default())).count();
         ensure!(ours == 0, "{ours} workload objects already exist");
         Ok(Self { api, log: WatchLog::default(), at, end })
@@ -110,7 +110,7 @@ impl Watcher {
             self.on_error(object["code"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(0));
             bail!("the stream ended: {object}");
         }
-        let revision = object["metadata"]["resourceVersion"].as_str().context("a revision")?.parse()?;
+        let revision = object["metadata"]["resourceVersion"].as_str().context("the object has no resourceVersion")?.parse()?;
         let key = object["metadata"]["name"].as_str().unwrap_or_default();
         let in_order = if kind == "BOOKMARK" { revision >= self.at } else { revision > self.at };
         if !in_order {

@@ -43,7 +43,7 @@ impl StableState {
     fn of(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<Self> {
         let list = |what: &str| -> Result<Vec<Value>> {
             let list: Value = serde_json::from_str(&kubectl.prints(&format!("get {what} -o json"), "", &[])?)?;
-            Ok(list["items"].as_array().context("a list")?.clone())
+            Ok(list["items"].as_array().context("the list has no items")?.clone())
         };
         let take = |node: &String| -> Result<(Value, Value)> {
             let status: Value = serde_json::from_str(&sandbox.on(node, "status -o json").run()?.prints(&[])?)?;
@@ -84,7 +84,7 @@ fn round(sandbox: &Sandbox, kubectl: &Kubectl, workload: &Workload, ahead: i64) 
     sandbox.chaos("heal")?;
     let before = StableState::of(sandbox, kubectl)?;
     let (leader, names) = (sandbox.leader("node-1")?, sandbox.names());
-    let follower = names.iter().find(|name| **name != leader).context("a follower")?;
+    let follower = names.iter().find(|name| **name != leader).context("there is no follower")?;
     let since = Instant::now();
     sandbox.chaos(&format!("clock {leader} --by {ahead}m"))?;
     sandbox.chaos(&format!("clock {follower} --by {}m", -ahead))?;

@@ -36,7 +36,7 @@ pub(crate) const ROWS: &[PolicyCase] = &[
         ["xb", "", ALL, ALL],
     ),
     row(
-        "namespaces by expression, or pods of this one",
+        "namespaces by expression, or pods in the policy's namespace",
         &[
             "{ podSelector: { matchLabels: { pod: a } }, ingress: [{ from: [{ namespaceSelector: { matchExpressions: [{ key: ns, operator: NotIn, values: [x, 'y'] }] } }, { podSelector: { matchLabels: { pod: c } } }] }] }",
         ],

@@ -68,7 +68,7 @@ pub(super) const NOTES: Target = Target {
     },
 };
 
-/// What any host on the subnet can send to the control port.
+/// Subnet announcements, which any host on the subnet can send to the control port.
 pub(super) const ANNOUNCEMENT: Target = Target {
     name: "subnet announcement",
     run: |bytes| _ = net_cluster::fuzz::announcement(bytes),

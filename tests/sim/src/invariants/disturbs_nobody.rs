@@ -7,5 +7,5 @@ use std::fmt::Debug;
 /// # Errors
 /// Fails if they changed.
 pub(crate) fn check<T: PartialEq + Debug>(before: &T, now: &T) -> Result<(), String> {
-    if before == now { Ok(()) } else { Err(format!("the survivor's term and lead were {before:?} and are {now:?}")) }
+    if before == now { Ok(()) } else { Err(format!("the survivor's term and leadership changed from {before:?} to {now:?}")) }
 }

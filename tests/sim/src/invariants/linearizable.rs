@@ -13,5 +13,5 @@ pub fn check(report: &Report) -> Result<(), String> {
     let earlier = report.before.as_ref().map_or(Ok(()), |before| crate::linearizable::check(&before.operations));
     earlier
         .and_then(|()| crate::linearizable::check(&operations))
-        .map_err(|violation| format!("no order explains register {}: {:?}", violation.key, violation.operations))
+        .map_err(|violation| format!("the history of register {} is not linearizable: {:?}", violation.key, violation.operations))
 }

@@ -17,7 +17,7 @@ pub fn check(report: &Report) -> Result<(), String> {
                 return Err(format!("acknowledged write {value:#x} of register {} is lost", operation.key));
             }
             (Action::Write(value), Ending::Denied) if watched.contains(&value) => {
-                return Err(format!("write {value:#x} of register {} was denied, yet applied", operation.key));
+                return Err(format!("write {value:#x} of register {} was rejected but applied", operation.key));
             }
             _ => {}
         }

@@ -8,5 +8,5 @@ use std::collections::BTreeMap;
 /// Fails if another node led that term.
 pub(crate) fn check(leaders: &mut BTreeMap<u64, u64>, term: u64, id: u64) -> Result<(), String> {
     let first = *leaders.entry(term).or_insert(id);
-    if first == id { Ok(()) } else { Err(format!("term {term} is led by {first} and by {id}")) }
+    if first == id { Ok(()) } else { Err(format!("term {term} has two leaders: {first} and {id}")) }
 }

@@ -12,7 +12,7 @@ use crate::{Report, client};
 pub fn check(report: &Report) -> Result<(), String> {
     let Some(first) = report.watchers.first() else { return Ok(()) };
     if let Some(pair) = first.windows(2).find(|pair| pair[0].revision >= pair[1].revision) {
-        return Err(format!("revisions do not rise: {pair:?}"));
+        return Err(format!("revisions do not increase: {pair:?}"));
     }
     if let Some(other) = report.watchers.iter().find(|other| *other != first) {
         let index = first.iter().zip(other).take_while(|(a, b)| a == b).count();

@@ -156,7 +156,7 @@ fn choose(spec: Value, configured: &[&'static str], expect: Result<&[&str], &str
 }
 
 #[test]
-fn families_follow_the_cluster() {
+fn ip_families_default_from_cluster_config() {
     const FOUR: &[&str] = &["IPv4"];
     const BOTH: &[&str] = &["IPv4", "IPv6"];
     choose(json!({ "ports": port(1) }), FOUR, Ok(FOUR));

@@ -15,7 +15,7 @@ use store::View;
 
 use crate::{Config, object};
 
-/// Controllers that replace a pod without waiting for it to terminate: API version and kind.
+/// API version and kind of the controllers that replace a pod without waiting for it to terminate.
 const REPLACING: [(&str, &str); 2] = [("apps/v1", "ReplicaSet"), ("v1", "ReplicationController")];
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -34,7 +34,7 @@ fn has_replacing_controller(pod: &Value) -> bool {
     controllers.any(|owner| REPLACING.contains(&(text(owner, "/apiVersion"), text(owner, "/kind"))))
 }
 
-/// Whether the pod names the one node that it can run on, as its replacement would.
+/// Whether the pod is pinned to a single node. Its replacement would be pinned to the same node.
 fn is_pinned(pod: &Value) -> bool {
     const TERMS: &str = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let names_one_node = |requirement: &Value| {

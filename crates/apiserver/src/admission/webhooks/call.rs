@@ -36,7 +36,7 @@ pub(super) async fn invoke(
 
 fn read(body: &[u8], uid: &str) -> Result<AdmissionResponse, String> {
     let review: Value = serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
-    let response = review.get("response").ok_or("it returned response without a response")?;
+    let response = review.get("response").ok_or("the AdmissionReview has no response field")?;
     if response["uid"] != uid {
         return Err(format!("expected response.uid={uid:?}, got {}", response["uid"]));
     }

@@ -65,7 +65,7 @@ fn respects_allowed_topologies() {
     assert_eq!(node(&world(LATER, Some("n2"))), "n2");
     for wrong in ["n1", "gone"] {
         let actions = world(LATER, Some(wrong)).planned(&CONTROLLER, &of_claim());
-        assert_eq!(actions[0], UPDATE_CLAIM, "the scheduler chooses again: {actions:?}");
+        assert_eq!(actions[0], UPDATE_CLAIM, "the claim must be rescheduled: {actions:?}");
     }
 }
 

@@ -47,7 +47,8 @@ fn serve(before: Option<(&str, &str)>, objects: &Objects, after: Option<(&str, &
 
 #[test]
 fn a_listener_shares_its_hosts_with_the_routes_that_it_accepts() {
-    // The listener's host, the hosts of a's route for / and of b's later route for /b, and who gets x.apps.test/b.
+    // Columns: the listener's host, the hosts of a's route for /, the hosts of b's later route for /b, and the backend
+    // that serves x.apps.test/b.
     for (hostname, first, second, expect) in [
         ("", &["x.apps.test"][..], &["x.apps.test"][..], "a"),
         ("*.apps.test", &["x.apps.test"], &["x.apps.test"], "a"),
@@ -100,7 +101,7 @@ fn a_rule_that_cannot_be_served_does_not_fall_through() {
 }
 
 #[test]
-fn the_hosts_of_a_listener_that_is_not_served_do_not_go_to_a_wider_one() {
+fn unserved_listener_does_not_fall_through_to_a_wider_one() {
     let https = |host: &str, secret: &str| json!({ "protocol": "HTTPS", "hostname": host, "tls": { "certificateRefs": [{ "name": secret }] } });
     let objects = world(json!([listener("wide", https("", "tls")), listener("own", https("a.test", "missing"))]));
     let to_wide = route(json!({ "name": "gw", "sectionName": "wide" }), json!([]), json!([{ "name": "v1" }]));

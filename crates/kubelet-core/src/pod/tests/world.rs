@@ -299,7 +299,7 @@ impl World {
     /// Returns a random number below `count`, or 0 without a seed.
     fn random_index(&mut self, count: usize) -> usize {
         let Some(seed) = &mut self.seed else { return 0 };
-        // xorshift
+        // Advance the xorshift generator.
         *seed ^= *seed << 13;
         *seed ^= *seed >> 7;
         *seed ^= *seed << 17;

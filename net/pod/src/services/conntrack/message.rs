@@ -60,7 +60,7 @@ pub(super) struct Flow {
 pub(super) enum Reply {
     Flow(Flow),
     Done,
-    /// An errno, positive.
+    /// A positive errno.
     Error(i32),
 }
 
@@ -116,7 +116,7 @@ pub(super) fn read(mut datagram: &[u8], sequence: u32) -> Vec<Reply> {
     replies
 }
 
-/// Length, type and sequence number of the first message.
+/// Returns the length, type and sequence number of the first message.
 fn header(datagram: &[u8]) -> Option<(usize, u16, u32)> {
     let head = datagram.first_chunk::<16>()?;
     let length = u32::from_ne_bytes([head[0], head[1], head[2], head[3]]) as usize;
@@ -132,7 +132,7 @@ fn flow(attributes: &[u8]) -> Option<Flow> {
     Some(Flow { protocol, client, original_dst, reply_src, reply_dst, original: original.to_vec() })
 }
 
-/// Protocol, source and destination.
+/// Parses a tuple's protocol, source and destination.
 fn tuple(attributes: &[u8]) -> Option<(u8, SocketAddr, SocketAddr)> {
     let (ip, proto) = (attribute(attributes, IP)?, attribute(attributes, PROTO)?);
     let address = |v4, v6| match attribute(ip, v4) {
@@ -145,7 +145,7 @@ fn tuple(attributes: &[u8]) -> Option<(u8, SocketAddr, SocketAddr)> {
     Some((protocol, source, SocketAddr::new(address(2, 4)?, port(3)?)))
 }
 
-/// The value of the first attribute of this type.
+/// Returns the value of the first attribute of this type.
 fn attribute(mut attributes: &[u8], wanted_type: u16) -> Option<&[u8]> {
     while let Some([l0, l1, t0, t1]) = attributes.first_chunk::<4>() {
         let length = usize::from(u16::from_ne_bytes([*l0, *l1]));

@@ -37,7 +37,7 @@ fn host_ports_reach_the_pod() {
     let local: Vec<String> = lab.proxy.table.local_pods().map(str::to_owned).collect();
     lab.node.run(|| local.iter().for_each(|uid| enable_route_localnet(uid).unwrap()));
     let outer = format!("{NODE}:80");
-    assert_eq!(query(&lab.neighbour, &outer).unwrap(), "a 192.0.2.2", "the client's own address");
+    assert_eq!(query(&lab.neighbour, &outer).unwrap(), "a 192.0.2.2", "the client's source address is preserved");
     assert_eq!(query(&client, &outer).unwrap(), format!("a {client_ip}"));
     assert_eq!(query(&a, &outer).unwrap(), "a 10.42.0.1", "itself");
     for local in ["127.0.0.1:80", "127.0.0.1:81"] {

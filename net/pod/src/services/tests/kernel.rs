@@ -85,9 +85,9 @@ fn node_port_reaches_endpoints() {
     assert!(query(&client, &port).unwrap().starts_with("a "), "from a pod");
     assert!(query(&lab.node, &port).unwrap().starts_with("a "), "from the node itself");
     lab.change(|table| table.set_service(key("web"), service("10.43.0.5", &spec("Local"))));
-    assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 192.0.2.2", "the client's own address");
+    assert_eq!(query(&lab.neighbour, &port).unwrap(), "a 192.0.2.2", "the client's source address is preserved");
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &[("10.42.1.9".into(), "n2")])));
-    assert_eq!(query(&lab.neighbour, &port).unwrap_err().kind(), ErrorKind::TimedOut, "dropped: no endpoint here");
+    assert_eq!(query(&lab.neighbour, &port).unwrap_err().kind(), ErrorKind::TimedOut, "dropped: no local endpoint");
     lab.change(|table| table.set_slice(key("web"), None));
     refused_at_once(&lab.neighbour, &port);
 }
@@ -112,7 +112,7 @@ fn both_families_are_served() {
     assert_eq!(query(&client, "[fd43::5]:80").unwrap(), format!("a {}", client_ips[1]));
     assert_eq!(query(&a, "[fd43::5]:80").unwrap(), "a fd42:1::1", "itself");
     assert_eq!(query(&lab.node, "[fd43::5]:80").unwrap(), "a fd42:1::1", "the host");
-    assert_eq!(query(&lab.neighbour, &format!("[{NODE_V6}]:30080")).unwrap(), "a fd42:1::1", "a node's port");
+    assert_eq!(query(&lab.neighbour, &format!("[{NODE_V6}]:30080")).unwrap(), "a fd42:1::1", "through a node port");
     for refused in ["[fd43::6]:80", "[fd43::5]:81"] {
         refused_at_once(&client, refused);
         refused_at_once(&lab.node, refused);
@@ -120,7 +120,7 @@ fn both_families_are_served() {
 }
 
 #[test]
-fn without_endpoints_clients_are_refused_at_once() {
+fn without_endpoints_connections_are_refused_immediately() {
     let mut lab = Lab::start();
     let (client, _) = lab.pod("client");
     let ports = json!([{ "port": 80, "protocol": "TCP" }, { "name": "u", "port": 53, "protocol": "UDP" }]);
@@ -166,7 +166,7 @@ fn session_affinity_holds_while_endpoint_serves() {
 }
 
 #[test]
-fn running_connections_outlive_changes_and_restarts() {
+fn established_connections_survive_changes_and_restarts() {
     let mut lab = Lab::start();
     let ((client, _), (a, a_ip), (b, b_ip)) = (lab.pod("client"), lab.pod("a"), lab.pod("b"));
     serve(&a, "a", 8080);
@@ -184,7 +184,7 @@ fn running_connections_outlive_changes_and_restarts() {
     assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "new connections use the new endpoint");
     let before = lab.listing();
     lab.restart();
-    assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "with no process at all");
+    assert!(query(&client, "10.43.0.5:80").unwrap().starts_with("b "), "works while no process is running");
     assert_eq!(lab.change(|table| fill(table, b_ip.clone())), 0, "nothing had to change");
     assert_eq!(lab.listing(), before);
     lab.restart();
@@ -231,7 +231,7 @@ fn pod_traffic_passes_docker_forward_policy() {
     lab.change(|_| {});
     let list = ["list", "chain", "ip", "filter", "DOCKER-USER"];
     let listing = lab.node.run(|| std::process::Command::new("nft").args(list).output().unwrap().stdout);
-    assert_eq!(String::from_utf8_lossy(&listing).matches("accept").count(), 2, "each rule once");
+    assert_eq!(String::from_utf8_lossy(&listing).matches("accept").count(), 2, "each rule is inserted once");
 }
 
 #[test]
@@ -250,7 +250,7 @@ fn connections_to_a_dead_node_are_reset() {
     assert!(running.query().unwrap().starts_with("a ") && direct.query().unwrap().starts_with("a "));
     lab.change(|table| fill(table, b_ip));
     let reset = lab.node.run(|| super::conntrack::Conntrack::open().unwrap().reset(&[a_ip.into()]).unwrap());
-    assert_eq!(reset, 1, "the one through the Service");
+    assert_eq!(reset, 1, "only the connection through the Service is reset");
     assert_eq!(running.query().unwrap_err().kind(), ErrorKind::ConnectionReset);
     assert!(direct.query().unwrap().starts_with("a "), "direct connections to the pod are unaffected");
 }
@@ -293,11 +293,11 @@ fn two_thousand_services_load_quickly_and_one_change_stays_small() {
     let changed = lab.change(|table| table.set_slice(key("s7"), slice("s7", "TCP", 8080, &endpoints(7)[..2])));
     let change = started.elapsed();
     assert_eq!(changed, 3, "the verdict is replaced and one slot is removed");
-    eprintln!("2000 Services of 3 endpoints: {load:?}; one endpoint less: {change:?}");
+    eprintln!("2000 Services with 3 endpoints each: {load:?}; removing one endpoint: {change:?}");
     // Generous limits for a debug build on a loaded machine. See the timings printed above.
     assert!(load < Duration::from_secs(10) && change < Duration::from_secs(2), "{load:?} {change:?}");
     lab.restart();
     let started = Instant::now();
     assert_eq!(lab.change(|table| table.set_dead(BTreeSet::new())), 2000 * 5 - 1, "an empty table means none");
-    eprintln!("all gone: {:?}", started.elapsed());
+    eprintln!("removing all Services: {:?}", started.elapsed());
 }

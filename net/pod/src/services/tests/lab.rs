@@ -9,7 +9,7 @@ use super::{node_network, topology};
 use crate::pod::{PodNetwork, PodNetworkConfig};
 use crate::testing::lab::{Machine, PACKET_TIMEOUT};
 
-/// The node's address towards the neighbour, and the neighbour's.
+/// The addresses of the node and its neighbour on their shared link.
 pub(crate) const NODE: &str = "192.0.2.1";
 pub(crate) const NEIGHBOUR: &str = "192.0.2.2";
 pub(crate) const NODE_V6: &str = "2001:db8::1";
@@ -45,13 +45,13 @@ impl Lab {
         Self { node, neighbour, proxy, network, runtime, _dir: dir }
     }
 
-    /// A pod and its IPv4 address.
+    /// Creates a pod and returns it with its IPv4 address.
     pub(crate) fn pod(&self, uid: &str) -> (Machine, IpAddr) {
         let (pod, addresses) = self.dual_pod(uid);
         (pod, addresses[0])
     }
 
-    /// A pod and its addresses, IPv4 first.
+    /// Creates a pod and returns it with its addresses, IPv4 first.
     pub(crate) fn dual_pod(&self, uid: &str) -> (Machine, Vec<IpAddr>) {
         let attached = self.runtime.block_on(self.network.attach(uid)).unwrap();
         (Machine::mounted(&attached.netns), attached.addresses)
