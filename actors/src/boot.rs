@@ -91,22 +91,22 @@ pub(crate) async fn boot(config: Config, mode: StartMode) -> Result<Booted, Star
     if !config.data_dir.join(MEMBERSHIP).exists() {
         empty_dir::check(&config.data_dir, matches!(mode, StartMode::Up))?;
     }
-    let home = DataDir::open(&config.data_dir)?;
-    let identity = Arc::new(Identity::load_or_create(&home.path("identity"), &mut rand::rng())?);
-    match (home.membership()?, mode) {
-        (Some(known), StartMode::Up) => resume(config, home, identity, socket, known, Origin::Resumed).await,
+    let data_dir = DataDir::open(&config.data_dir)?;
+    let identity = Arc::new(Identity::load_or_create(&data_dir.path("identity"), &mut rand::rng())?);
+    match (data_dir.membership()?, mode) {
+        (Some(known), StartMode::Up) => resume(config, data_dir, identity, socket, known, Origin::Resumed).await,
         (Some(known), StartMode::Join { addresses, token, .. }) => {
             check_same_cluster(&config, &known, &token)?;
             let known = join::rejoin(&config, &identity, &addresses, &token, known).await?;
-            home.save_membership(&known)?;
-            resume(config, home, identity, socket, known, Origin::AlreadyMember).await
+            data_dir.save_membership(&known)?;
+            resume(config, data_dir, identity, socket, known, Origin::AlreadyMember).await
         }
-        (None, StartMode::Up) => bootstrap::bootstrap(config, home, identity, socket).await,
+        (None, StartMode::Up) => bootstrap::bootstrap(config, data_dir, identity, socket).await,
         (None, StartMode::Join { addresses, token, replace }) => {
-            empty_dir::begin(&home)?;
+            empty_dir::begin(&data_dir)?;
             let known = join::join(&config, &identity, &addresses, &token, replace).await?;
-            home.save_membership(&known)?;
-            resume(config, home, identity, socket, known, Origin::Joined).await
+            data_dir.save_membership(&known)?;
+            resume(config, data_dir, identity, socket, known, Origin::Joined).await
         }
     }
 }
@@ -136,27 +136,27 @@ fn check_feature_level(level: u32) -> Result<(), StartError> {
 
 async fn resume(
     config: Config,
-    home: DataDir,
+    data_dir: DataDir,
     identity: Arc<Identity>,
     socket: std::net::UdpSocket,
     known: Membership,
     origin: Origin,
 ) -> Result<Booted, StartError> {
-    if home.path(OUTDATED).exists() {
-        return Err(StartError::RolledBack(home.path(OUTDATED)));
+    if data_dir.path(OUTDATED).exists() {
+        return Err(StartError::RolledBack(data_dir.path(OUTDATED)));
     }
-    empty_dir::end(&home)?;
+    empty_dir::end(&data_dir)?;
     NodeMarker::write(&config.data_dir, &known);
-    let cluster_key = cluster_key::load(&home)?;
+    let cluster_key = cluster_key::load(&data_dir)?;
     let peers = PeerTable::new();
     peers.replace(known.members.clone(), &known.removed);
-    let context = assemble(config, home, identity, socket, peers, &known, cluster_key).await?;
+    let context = assemble(config, data_dir, identity, socket, peers, &known, cluster_key).await?;
     Ok(Booted { context, origin })
 }
 
 async fn assemble(
     config: Config,
-    home: DataDir,
+    data_dir: DataDir,
     identity: Arc<Identity>,
     socket: std::net::UdpSocket,
     peers: Arc<PeerTable>,
@@ -166,23 +166,26 @@ async fn assemble(
     let runtime = containers::open(&config)?;
     let logs = config.data_dir.join("logs/pods");
     // The feed is fetched again soon, so a corrupted file is treated as missing.
-    let feed: Option<Arc<Feed>> = home.read(FEED)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).map(Arc::new);
+    let feed: Option<Arc<Feed>> =
+        data_dir.read(FEED)?.and_then(|bytes| serde_json::from_slice(&bytes).ok()).map(Arc::new);
     check_feature_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
     let endpoint = Endpoint::start(endpoint, socket)?;
-    let disk_key = disk_key(&home)?;
+    let disk_key = disk_key(&data_dir)?;
     let pulled = PullRecords::open(config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(disk_key));
     let start = async || -> Result<consensus::Node, StartError> {
-        let notes: Option<Arc<dyn consensus::PositionStore>> = Some(Arc::new(home.clone()));
-        let media =
-            consensus::Media { position_store: notes, ..consensus::Media::new(disk(&config, &home)?, keys.clone()) };
+        let notes: Option<Arc<dyn consensus::PositionStore>> = Some(Arc::new(data_dir.clone()));
+        let media = consensus::Media {
+            position_store: notes,
+            ..consensus::Media::new(disk(&config, &data_dir)?, keys.clone())
+        };
         Ok(consensus::Node::start(identity.id(), config.consensus.clone(), media, Arc::new(endpoint.clone())).await?)
     };
     let raft = match start().await {
         Err(StartError::Raft(consensus::StartError::Damaged(damage))) => {
-            damaged_log::quarantine(&home, known, identity.id(), damage)?;
+            damaged_log::quarantine(&data_dir, known, identity.id(), damage)?;
             start().await?
         }
         started => started?,
@@ -192,7 +195,7 @@ async fn assemble(
     }
     Ok(Context {
         config,
-        data_dir: home,
+        data_dir,
         identity,
         name: known.name.clone(),
         peers,
@@ -217,9 +220,9 @@ async fn assemble(
 }
 
 /// Opens the disk that holds this node's Raft log.
-fn disk(config: &Config, home: &DataDir) -> Result<Arc<dyn Disk>, StartError> {
-    raft_dir::ensure(home, config.log_dir.as_deref())?;
-    let disk = FileDisk::open(&home.path("raft"))?;
+fn disk(config: &Config, data_dir: &DataDir) -> Result<Arc<dyn Disk>, StartError> {
+    raft_dir::ensure(data_dir, config.log_dir.as_deref())?;
+    let disk = FileDisk::open(&data_dir.path("raft"))?;
     Ok(match &config.chaos_hooks {
         None => Arc::new(disk),
         Some(hooks) => Arc::new(SlowDisk::new(disk, hooks.clone())),
@@ -227,12 +230,12 @@ fn disk(config: &Config, home: &DataDir) -> Result<Arc<dyn Disk>, StartError> {
 }
 
 /// Returns the key that encrypts this node's Raft log, creating it on first use.
-fn disk_key(home: &DataDir) -> Result<[u8; 32], StartError> {
-    if let Some(key) = home.key(DISK_KEY)? {
+fn disk_key(data_dir: &DataDir) -> Result<[u8; 32], StartError> {
+    if let Some(key) = data_dir.key(DISK_KEY)? {
         return Ok(key);
     }
     let key = SealKey::random(&mut rand::rng()).to_bytes();
-    home.save_key(DISK_KEY, &key)?;
+    data_dir.save_key(DISK_KEY, &key)?;
     Ok(key)
 }
 

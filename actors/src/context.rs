@@ -32,7 +32,7 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 
 /// Requested certificates by Secret, each with the Secret's last modified revision if it exists.
-pub(crate) type Wanted =
+pub(crate) type RequestedCertificates =
     BTreeMap<ingress_routes::Name, (ingress_routes::acme::DesiredCertificate, Option<store::Revision>)>;
 
 /// The metric history of this node and its pods.
@@ -79,7 +79,7 @@ pub struct Context {
     /// A voter's evaluation of Gateways and their routes.
     pub gateway_evaluator: watch::Sender<GatewayEvaluator>,
     /// The requested ACME certificates, as computed by a voter.
-    pub(crate) requested_certificates: watch::Sender<Arc<Wanted>>,
+    pub(crate) requested_certificates: watch::Sender<Arc<RequestedCertificates>>,
     /// The container runtime, or `None` if this node runs no pods. It may not be reachable yet.
     pub runtime: Option<Arc<dyn ContainerRuntime>>,
     /// Records of how this node's images were pulled.

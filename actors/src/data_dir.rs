@@ -6,7 +6,7 @@
 //! - `disk.key`: encrypts the Raft log and snapshots
 //! - `feed.json`: the last membership feed
 //! - `raft/`: the Raft log and snapshots
-//! - `log_positions`: other nodes' durable log positions
+//! - `standings`: other nodes' durable log positions
 //! - `mesh.sock`: the socket for local commands
 //!
 //! The directory has mode 0700 and its files 0600.
@@ -240,8 +240,8 @@ mod tests {
     #[test]
     fn round_trips_and_reports_corrupted_files() {
         let dir = tempfile::tempdir().unwrap();
-        let home = DataDir::open(&dir.path().join("data")).unwrap();
-        assert!(home.membership().unwrap().is_none() && home.key("disk.key").unwrap().is_none());
+        let data_dir = DataDir::open(&dir.path().join("data")).unwrap();
+        assert!(data_dir.membership().unwrap().is_none() && data_dir.key("disk.key").unwrap().is_none());
         let membership = Membership {
             version: MEMBERSHIP_VERSION,
             cluster: "c".into(),
@@ -252,17 +252,19 @@ mod tests {
             members: Vec::new(),
             removed: Vec::new(),
         };
-        home.save_membership(&membership).unwrap();
-        home.save_key("disk.key", &[7; 32]).unwrap();
-        assert_eq!(home.membership().unwrap(), Some(membership));
-        assert_eq!(home.key("disk.key").unwrap(), Some([7; 32]));
-        std::fs::write(home.path("disk.key"), b"short").unwrap();
-        std::fs::write(home.path("member.json"), b"{}").unwrap();
-        assert!(matches!(home.key("disk.key"), Err(DataDirError::Damaged { .. })));
-        assert!(home.membership().unwrap_err().to_string().contains("member.json is damaged"));
-        std::fs::write(home.path("member.json"), br#"{"version": 2, "of": "tomorrow"}"#).unwrap();
-        assert!(home.membership().unwrap_err().to_string().contains("install the release of mesh that ran here last"));
-        home.clear().unwrap();
-        assert!(home.membership().unwrap().is_none());
+        data_dir.save_membership(&membership).unwrap();
+        data_dir.save_key("disk.key", &[7; 32]).unwrap();
+        assert_eq!(data_dir.membership().unwrap(), Some(membership));
+        assert_eq!(data_dir.key("disk.key").unwrap(), Some([7; 32]));
+        std::fs::write(data_dir.path("disk.key"), b"short").unwrap();
+        std::fs::write(data_dir.path("member.json"), b"{}").unwrap();
+        assert!(matches!(data_dir.key("disk.key"), Err(DataDirError::Damaged { .. })));
+        assert!(data_dir.membership().unwrap_err().to_string().contains("member.json is damaged"));
+        std::fs::write(data_dir.path("member.json"), br#"{"version": 2, "of": "tomorrow"}"#).unwrap();
+        assert!(
+            data_dir.membership().unwrap_err().to_string().contains("install the release of mesh that ran here last")
+        );
+        data_dir.clear().unwrap();
+        assert!(data_dir.membership().unwrap().is_none());
     }
 }

@@ -112,7 +112,7 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
     };
     let running = kubelet::start(system, setup, tasks);
     server::start(context, &running, listener, tasks);
-    tasks.spawn(history::keep_figures(context.clone(), running.context.clone()));
+    tasks.spawn(history::record_metrics(context.clone(), running.context.clone()));
     Some(running)
 }
 

@@ -23,5 +23,5 @@ pub mod scheduler;
 pub mod store;
 
 pub use config::Config;
-pub use consensus::{MembershipError, Status as Group};
+pub use consensus::{MembershipError, Status as RaftStatus};
 pub use node::{Node, Origin, StartError, StartMode};

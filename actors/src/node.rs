@@ -116,7 +116,7 @@ impl Node {
                 };
             }
         }
-        tasks.spawn(history::keep_events(context.clone()));
+        tasks.spawn(history::record_events(context.clone()));
         tasks.spawn(metrics::count(context.clone(), context.liveness.live()));
         if let Some(hooks) = self.context.config.chaos_hooks.clone() {
             tasks.spawn(chaos::follow_clock(hooks));

@@ -110,15 +110,15 @@ impl Swarm {
 fn config(dir: &Path, number: usize) -> Config {
     let [.., high, low] = (number as u32 + 1).to_be_bytes();
     let ip = Ipv4Addr::new(127, 66, high, low);
-    let home = dir.join(number.to_string());
+    let node_dir = dir.join(number.to_string());
     let at = |port: u16| SocketAddr::from((ip, port));
     Config {
         name: format!("w{number}"),
-        data_dir: home.join("data"),
-        state_dir: home.join("run"),
-        pod_logs: home.join("log"),
-        static_pods: home.join("pods"),
-        device_plugins: home.join("kubelet/device-plugins"),
+        data_dir: node_dir.join("data"),
+        state_dir: node_dir.join("run"),
+        pod_logs: node_dir.join("log"),
+        static_pods: node_dir.join("pods"),
+        device_plugins: node_dir.join("kubelet/device-plugins"),
         listen: at(7443),
         api_listen: at(6443),
         pods_listen: at(7444),

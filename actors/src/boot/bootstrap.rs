@@ -25,17 +25,17 @@ const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 /// the leftovers.
 pub(super) async fn bootstrap(
     config: Config,
-    home: DataDir,
+    data_dir: DataDir,
     identity: Arc<Identity>,
     socket: std::net::UdpSocket,
 ) -> Result<Booted, StartError> {
     let name = node_name(&config)?;
     config.check_bootstrap()?;
-    empty_dir::begin(&home)?;
+    empty_dir::begin(&data_dir)?;
     let cluster = cluster(&config);
     let secrets = Secrets::create(&cluster.id, clock::system())?;
     let key = SealKey::random(&mut rand::rng());
-    home.save_key(CLUSTER_KEY, &key.to_bytes())?;
+    data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
     let first = first_member(&config, &identity, &cluster, &name);
     let profile = Profile::Node { cluster: cluster.id.clone(), id: identity.id(), name: name.clone() };
     let certificate =
@@ -52,7 +52,7 @@ pub(super) async fn bootstrap(
     };
     let peers = PeerTable::new();
     peers.replace(known.members.clone(), &[]);
-    let context = assemble(config, home, identity, socket, peers, &known, Some(key.clone())).await?;
+    let context = assemble(config, data_dir, identity, socket, peers, &known, Some(key.clone())).await?;
     let token = Token::create(&secrets.node.fingerprint(), &mut rand::rng());
     let sealed = secrets.seal(&key);
     let committed = commit_initial_state(&context, &cluster, &first, &sealed, &token);

@@ -58,12 +58,12 @@ pub(crate) fn first_entry(data_dir: &Path, ignored: &[&str]) -> io::Result<Optio
 
 /// Marks the start of a join or bootstrap, and discards the leftovers of an earlier attempt, which no other node has
 /// seen.
-pub(super) fn begin(home: &DataDir) -> Result<(), DataDirError> {
-    let marker = home.path(STARTED_MARKER);
-    let marked = File::create(&marker).and_then(|file| file.sync_all()).and_then(|()| sync(home));
+pub(super) fn begin(data_dir: &DataDir) -> Result<(), DataDirError> {
+    let marker = data_dir.path(STARTED_MARKER);
+    let marked = File::create(&marker).and_then(|file| file.sync_all()).and_then(|()| sync(data_dir));
     marked.map_err(|source| DataDirError::Io { path: marker, source })?;
     for name in WRITTEN {
-        let path = home.path(name);
+        let path = data_dir.path(name);
         // Do not follow a symlink: its target may belong to another node.
         let dir = path.symlink_metadata().is_ok_and(|found| found.is_dir());
         let removed = if dir { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) };
@@ -76,17 +76,17 @@ pub(super) fn begin(home: &DataDir) -> Result<(), DataDirError> {
 }
 
 /// Removes the marker once the node is a member. From then on its data must be preserved.
-pub(super) fn end(home: &DataDir) -> Result<(), DataDirError> {
-    let marker = home.path(STARTED_MARKER);
+pub(super) fn end(data_dir: &DataDir) -> Result<(), DataDirError> {
+    let marker = data_dir.path(STARTED_MARKER);
     let removed = match std::fs::remove_file(&marker) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        removed => removed.and_then(|()| sync(home)),
+        removed => removed.and_then(|()| sync(data_dir)),
     };
     removed.map_err(|source| DataDirError::Io { path: marker, source })
 }
 
-fn sync(home: &DataDir) -> io::Result<()> {
-    File::open(home.path(""))?.sync_all()
+fn sync(data_dir: &DataDir) -> io::Result<()> {
+    File::open(data_dir.path(""))?.sync_all()
 }
 
 #[cfg(test)]
@@ -123,15 +123,15 @@ mod tests {
     #[test]
     fn discards_interrupted_attempt_but_not_completed_one() {
         let dir = tempfile::tempdir().unwrap();
-        let home = DataDir::open(dir.path()).unwrap();
-        begin(&home).unwrap();
-        std::fs::create_dir(home.path("raft")).unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        begin(&data_dir).unwrap();
+        std::fs::create_dir(data_dir.path("raft")).unwrap();
         check(dir.path(), true).unwrap();
-        begin(&home).unwrap();
-        assert!(!home.path("raft").exists());
-        std::fs::create_dir(home.path("raft")).unwrap();
-        end(&home).unwrap();
-        end(&home).unwrap();
+        begin(&data_dir).unwrap();
+        assert!(!data_dir.path("raft").exists());
+        std::fs::create_dir(data_dir.path("raft")).unwrap();
+        end(&data_dir).unwrap();
+        end(&data_dir).unwrap();
         assert!(matches!(check(dir.path(), true), Err(StartError::NoMember { .. })));
     }
 }

@@ -16,7 +16,7 @@ pub enum StartError {
     Config(#[from] ConfigError),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] DataDirError),
+    DataDir(#[from] DataDirError),
     /// The Raft log could not be placed in the configured directory.
     #[error(transparent)]
     RaftDir(#[from] RaftDirError),

@@ -59,8 +59,8 @@ pub(super) fn check(configured: Option<&Path>) -> Result<(), RaftDirError> {
 }
 
 /// Ensures that the log is in a subdirectory of `configured`, or in the data directory if that is `None`.
-pub(super) fn ensure(home: &DataDir, configured: Option<&Path>) -> Result<(), RaftDirError> {
-    let (log, staging) = (home.path(LOG), home.path(STAGING));
+pub(super) fn ensure(data_dir: &DataDir, configured: Option<&Path>) -> Result<(), RaftDirError> {
+    let (log, staging) = (data_dir.path(LOG), data_dir.path(STAGING));
     let configured = configured.map(|path| at(path, std::path::absolute(path))).transpose()?;
     check(configured.as_deref())?;
     let current = fs::read_link(&log).ok();
@@ -74,10 +74,10 @@ pub(super) fn ensure(home: &DataDir, configured: Option<&Path>) -> Result<(), Ra
             let location = unused_path(dir)?;
             at(&location, create(&location))?;
             at(&log, symlink(&location, &log))?;
-            at(&log, sync(&home.path("")))
+            at(&log, sync(&data_dir.path("")))
         }
         _ => {
-            let moved = relocate(home, configured.as_deref(), &log, &staging);
+            let moved = relocate(data_dir, configured.as_deref(), &log, &staging);
             moved.inspect_err(|_| drop(discard(&staging)))
         }
     }
@@ -96,7 +96,7 @@ pub(crate) fn discard(path: &Path) -> Result<(), RaftDirError> {
     at(path, gone(fs::remove_dir_all(path)))
 }
 
-fn relocate(home: &DataDir, configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
+fn relocate(data_dir: &DataDir, configured: Option<&Path>, log: &Path, staging: &Path) -> Result<(), RaftDirError> {
     let _lock = FileDisk::open(log)?;
     let location = match configured {
         Some(dir) => {
@@ -119,7 +119,7 @@ fn relocate(home: &DataDir, configured: Option<&Path>, log: &Path, staging: &Pat
     }
     at(&location, sync(&location))?;
     at(log, renameat2(AT_FDCWD, staging, AT_FDCWD, log, RenameFlags::RENAME_EXCHANGE).map_err(io::Error::from))?;
-    at(log, sync(&home.path("")))?;
+    at(log, sync(&data_dir.path("")))?;
     discard(staging)
 }
 
@@ -152,37 +152,37 @@ mod tests {
     #[test]
     fn log_follows_configured_directory() {
         let root = tempfile::tempdir().unwrap();
-        let home = DataDir::open(&root.path().join("data")).unwrap();
+        let data_dir = DataDir::open(&root.path().join("data")).unwrap();
         let dirs = ["a", "b"].map(|name| root.path().join(name));
         dirs.iter().for_each(|dir| fs::create_dir(dir).unwrap());
         let [a, b] = &dirs;
-        let written = || fs::read(home.path("raft/log")).unwrap();
+        let written = || fs::read(data_dir.path("raft/log")).unwrap();
 
-        ensure(&home, Some(a)).unwrap();
-        fs::write(home.path("raft/log"), b"kept").unwrap();
-        fs::write(home.path("raft/reserve.tmp"), b"room").unwrap();
+        ensure(&data_dir, Some(a)).unwrap();
+        fs::write(data_dir.path("raft/log"), b"kept").unwrap();
+        fs::write(data_dir.path("raft/reserve.tmp"), b"room").unwrap();
         for configured in [Some(a), Some(b), None, None, Some(b)] {
-            ensure(&home, configured.map(PathBuf::as_path)).unwrap();
+            ensure(&data_dir, configured.map(PathBuf::as_path)).unwrap();
             assert_eq!(written(), b"kept", "{configured:?}");
-            assert_eq!(names(&home.path("")), ["raft"], "{configured:?}");
+            assert_eq!(names(&data_dir.path("")), ["raft"], "{configured:?}");
         }
         assert_eq!((names(a).len(), names(b)), (0, vec!["raft".to_owned()]), "the old location must be empty");
 
         // The log of another node, or from before a recovery, must not be touched.
         fs::create_dir(a.join("raft")).unwrap();
-        ensure(&home, Some(a)).unwrap();
+        ensure(&data_dir, Some(a)).unwrap();
         assert_eq!((written(), names(a)), (b"kept".to_vec(), vec!["raft".to_owned(), "raft-2".to_owned()]));
 
         fs::rename(a, root.path().join("unmounted")).unwrap();
         for configured in [None, Some(b)] {
             assert!(
-                matches!(ensure(&home, configured.map(PathBuf::as_path)), Err(RaftDirError::Missing(_))),
+                matches!(ensure(&data_dir, configured.map(PathBuf::as_path)), Err(RaftDirError::Missing(_))),
                 "{configured:?}"
             );
         }
-        assert!(matches!(ensure(&home, Some(a)), Err(RaftDirError::NoDir(_))));
+        assert!(matches!(ensure(&data_dir, Some(a)), Err(RaftDirError::NoDir(_))));
         fs::rename(root.path().join("unmounted"), a).unwrap();
-        ensure(&home, None).unwrap();
+        ensure(&data_dir, None).unwrap();
         assert_eq!(written(), b"kept");
     }
 }

@@ -68,8 +68,10 @@ pub struct Feed {
 impl Feed {
     /// Returns the Unix time before which ServiceAccount tokens must be renewed, because the signing key has changed.
     pub fn tokens_since(&self) -> Option<i64> {
-        let begun = self.rotation.map(|rotation| rotation.begun);
-        begun.or(self.authorities.map(|authorities| authorities.since)).map(|since| since + SIGNED_SECONDS)
+        let rotation_started_at = self.rotation.map(|rotation| rotation.started_at);
+        rotation_started_at
+            .or(self.authorities.map(|authorities| authorities.since))
+            .map(|since| since + SIGNED_SECONDS)
     }
 
     /// Returns the member with this ID.

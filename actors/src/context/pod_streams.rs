@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Exit, LogOptions, Process, Seat, Size, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, LogOptions, PodTarget, Process, Size, StreamError};
 use bytes::Bytes;
 use container_runtime::log::{LogError, LogReader, LogWatcher, ReadOptions, Stream, log_path};
 use container_runtime::{
@@ -49,7 +49,7 @@ pub struct LocalStreams {
 }
 
 impl LocalStreams {
-    /// `logs` is the root of [`runtime::log::log_path`].
+    /// `logs` is the root of [`container_runtime::log::log_path`].
     pub fn new(runtime: Option<Arc<dyn ContainerRuntime>>, logs: PathBuf) -> Self {
         Self { runtime, logs, watcher: Mutex::default(), node: OnceLock::new() }
     }
@@ -65,14 +65,14 @@ impl LocalStreams {
     }
 
     /// Returns all attempts of a container, oldest first.
-    async fn attempts(&self, target: &Seat) -> Result<Vec<Container>, StreamError> {
+    async fn attempts(&self, target: &PodTarget) -> Result<Vec<Container>, StreamError> {
         let mut all = self.runtime()?.containers_of_pod(&target.uid).await.map_err(failed)?;
         all.retain(|container| container.name == target.container);
         all.sort_by_key(|container| container.attempt);
         Ok(all)
     }
 
-    async fn running(&self, target: &Seat) -> Result<Container, StreamError> {
+    async fn running(&self, target: &PodTarget) -> Result<Container, StreamError> {
         let newest = self.attempts(target).await?.pop();
         let newest = newest.filter(|container| matches!(container.state, ContainerState::Running { .. }));
         newest.ok_or_else(|| StreamError::NoContainer(target.container.clone()))
@@ -81,7 +81,7 @@ impl LocalStreams {
     /// See [`apiserver::streams::Kubelets::logs`].
     pub(crate) async fn logs(
         &self,
-        target: &Seat,
+        target: &PodTarget,
         options: &LogOptions,
     ) -> Result<BoxStream<'static, Bytes>, StreamError> {
         let attempts = self.attempts(target).await?;
@@ -126,7 +126,7 @@ impl LocalStreams {
     }
 
     /// See [`apiserver::streams::Kubelets::exec`].
-    pub(crate) async fn exec(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+    pub(crate) async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         let container = self.running(target).await?;
         let Command { command, stdin, tty, .. } = command.clone();
         let spec = ExecSpec { command, stdin, tty };
@@ -134,13 +134,13 @@ impl LocalStreams {
     }
 
     /// See [`apiserver::streams::Kubelets::attach`].
-    pub(crate) async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+    pub(crate) async fn attach(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         let container = self.running(target).await?;
         Ok(process(self.runtime()?.attach(&container.id, command.stdin).await.map_err(failed)?))
     }
 
     /// See [`apiserver::streams::Kubelets::port_forward`].
-    pub(crate) async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+    pub(crate) async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
         if target.uid.is_empty() {
             let node = self.node.get().and_then(Weak::upgrade);
             let node = node.ok_or_else(|| StreamError::Unreachable("the node runs no pods (--no-pods)".to_owned()))?;

@@ -77,16 +77,16 @@ pub(crate) fn scope() -> Scope {
 
 /// The reason why a certificate could not be issued.
 #[derive(Debug, thiserror::Error)]
-#[error("{words}")]
+#[error("{message}")]
 struct IssueError {
-    words: String,
+    message: String,
     /// Backoff after the first failure of this kind.
     pause: Duration,
 }
 
 impl IssueError {
-    fn new(words: impl Into<String>) -> Self {
-        Self { words: words.into(), pause: BACKOFF }
+    fn new(message: impl Into<String>) -> Self {
+        Self { message: message.into(), pause: BACKOFF }
     }
 }
 
@@ -152,9 +152,9 @@ impl Acme {
                 let waits: Vec<Duration> = stream::iter(issued).buffer_unordered(CONCURRENCY).collect().await;
                 next = waits.into_iter().chain(next).min();
             }
-            Err(trouble) => {
+            Err(error) => {
                 for order in orders {
-                    next = next.into_iter().chain([self.record_failure(order.secret, order.request, &trouble)]).min();
+                    next = next.into_iter().chain([self.record_failure(order.secret, order.request, &error)]).min();
                 }
             }
         }
@@ -209,7 +209,7 @@ impl Acme {
             write(client, settings, &secret, known, &issued).await
         };
         match issued.await {
-            Err(trouble) => self.record_failure(secret, request, &trouble),
+            Err(error) => self.record_failure(secret, request, &error),
             Ok(()) => {
                 info!(namespace = secret.namespace, secret = secret.name, "ACME certificate issued");
                 self.tries.lock().failed.remove(&secret);
@@ -224,13 +224,13 @@ impl Acme {
     }
 
     /// Records a warning Event on the requesting objects and returns the exponential backoff.
-    fn record_failure(&self, secret: Name, request: DesiredCertificate, trouble: &IssueError) -> Duration {
+    fn record_failure(&self, secret: Name, request: DesiredCertificate, error: &IssueError) -> Duration {
         let times = self.tries.lock().failed.get(&secret).map_or(0, |failed| failed.times);
-        let wait = trouble.pause.saturating_mul(2_u32.saturating_pow(times)).min(BACKOFF_MAX);
-        warn!(error = %trouble, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
+        let wait = error.pause.saturating_mul(2_u32.saturating_pow(times)).min(BACKOFF_MAX);
+        warn!(error = %error, namespace = secret.namespace, secret = secret.name, "failed to obtain a certificate; retrying in {wait:?}");
         let minutes = wait.as_secs().div_ceil(60);
         let message = format!(
-            "no certificate for {}: {trouble}. Retrying in {minutes} min; to retry now, remove and re-add the \
+            "no certificate for {}: {error}. Retrying in {minutes} min; to retry now, remove and re-add the \
              annotation {}",
             format_hosts(&request),
             acme::ANNOTATION

@@ -30,19 +30,15 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
 
 fn to_member(member: &membership::Member, context: &Context) -> Member {
     let own = member.id == context.id();
-    let silence = context.liveness.unreachable_for(member.id).filter(|_| !own);
+    let unreachable_for = context.liveness.unreachable_for(member.id).filter(|_| !own);
     let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
-    let silent = silence.map(|silence| Outage { since: before(silence), data_plane_reachable: reachable });
+    let outage = unreachable_for
+        .map(|unreachable_for| Outage { since: before(unreachable_for), data_plane_reachable: reachable });
     // A node that cannot use the API starts no new pods, but its existing pods keep running.
     let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
-    let silent =
-        silent.or(without_api.map(|since| Outage { since: before(since.elapsed()), data_plane_reachable: true }));
-    Member {
-        id: member.id.to_string(),
-        name: member.name.clone(),
-        api_addresses: member.api_addresses.clone(),
-        outage: silent,
-    }
+    let outage =
+        outage.or(without_api.map(|since| Outage { since: before(since.elapsed()), data_plane_reachable: true }));
+    Member { id: member.id.to_string(), name: member.name.clone(), api_addresses: member.api_addresses.clone(), outage }
 }
 
 fn before(elapsed: Duration) -> Timestamp {

@@ -49,13 +49,13 @@ impl ObjectCache {
 
     /// Returns the cached cluster state, or recomputes it if the term or the members have changed.
     fn cluster_state(&self, view: &View, context: &Context) -> Arc<Cluster> {
-        let known = self.cluster_state.lock().clone().filter(|facts| {
-            let members = facts.cluster.members.len();
-            facts.term.is_some()
-                && facts.term == context.leading()
-                && member::are_unchanged(view, facts.revision, members)
+        let known = self.cluster_state.lock().clone().filter(|cached| {
+            let members = cached.cluster.members.len();
+            cached.term.is_some()
+                && cached.term == context.leading()
+                && member::are_unchanged(view, cached.revision, members)
         });
-        known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |facts| facts.cluster)
+        known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |cached| cached.cluster)
     }
 
     fn get(&self, record: &Record) -> Object {

@@ -90,8 +90,8 @@ impl ApiSocket {
         self.state.send_modify(|state| (state.control, state.accepts) = (Some(link.clone()), false));
         let held = self.state.borrow().socket.clone();
         match &held {
-            Some(socket) => link.send(HandoverMessage::Kept, &[socket]).await?,
-            None => link.send(HandoverMessage::Kept, &[]).await?,
+            Some(socket) => link.send(HandoverMessage::HeldSocket, &[socket]).await?,
+            None => link.send(HandoverMessage::HeldSocket, &[]).await?,
         }
         drop(held);
         while let Some((note, sockets)) = link.next().await? {
@@ -103,7 +103,7 @@ impl ApiSocket {
                 HandoverMessage::Close => {
                     self.state.send_modify(|state| state.socket = None);
                     drop(self.using.lock().await);
-                    link.send(HandoverMessage::Kept, &[]).await?;
+                    link.send(HandoverMessage::HeldSocket, &[]).await?;
                 }
                 HandoverMessage::Voters(voters) => {
                     self.update(|state| (*state.voters != *voters).then(|| state.voters = voters.into()))
@@ -112,7 +112,7 @@ impl ApiSocket {
                     self.update(|state| (state.accepts != accepts).then(|| state.accepts = accepts))
                 }
                 HandoverMessage::Relay => self.resume_relay(sockets)?,
-                HandoverMessage::Kept => {}
+                HandoverMessage::HeldSocket => {}
             }
         }
         Ok(())

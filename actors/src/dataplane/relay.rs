@@ -156,7 +156,7 @@ mod tests {
         near.write_all(HELLO).await.unwrap();
         let relay = Relay::default();
         let refuse = async { drop(dead.accept().await.unwrap()) };
-        let answer = async {
+        let response = async {
             let mut stream = live.accept().await.unwrap().0;
             let mut read = [0; HELLO.len()];
             stream.read_exact(&mut read).await.unwrap();
@@ -164,7 +164,8 @@ mod tests {
             stream.write_all(b"hello").await.unwrap();
             stream
         };
-        let (voter, (), mut server) = tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), refuse, answer);
+        let (voter, (), mut server) =
+            tokio::join!(relay.connect(&mut far, &voters, RESPONSE_TIMEOUT), refuse, response);
         let (mut voter, leave) = (voter.unwrap(), CancellationToken::new());
         assert!(relay.pending_hellos.lock().is_empty());
         let talk = async {

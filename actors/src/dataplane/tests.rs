@@ -168,9 +168,9 @@ async fn stop_request_selects_stop_mode() {
             _server.shutdown().await;
             std::fs::remove_file(dir.path().join(net_pod::dataplane::socket::SOCKET)).unwrap();
         };
-        let asked = launch::stop(link, dir.path(), remove);
-        let (_, asked) = timeout(TIMEOUT, async { tokio::join!(process, asked) }).await.unwrap();
-        asked.unwrap();
+        let stop_request = launch::stop(link, dir.path(), remove);
+        let (_, stop_request) = timeout(TIMEOUT, async { tokio::join!(process, stop_request) }).await.unwrap();
+        stop_request.unwrap();
     }
 }
 

@@ -52,7 +52,8 @@ struct ImageRequest {
     /// The fully qualified image reference.
     reference: String,
     /// How the image must have been obtained.
-    standing: ImageSource,
+    #[serde(rename = "standing")]
+    image_source: ImageSource,
     /// Digest of the requested blob.
     #[serde(default)]
     digest: String,
@@ -76,8 +77,8 @@ pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> R
     let runtime = context.runtime.as_deref().ok_or("this node runs no pods")?;
     let image = runtime.image(&request.reference).await?;
     let image = image.filter(|image| {
-        let standing = context.pulled.image_source(&image.reference, &image.digest);
-        standing.is_some_and(|standing| standing == request.standing)
+        let image_source = context.pulled.image_source(&image.reference, &image.digest);
+        image_source.is_some_and(|image_source| image_source == request.image_source)
     });
     if method == FIND_IMAGE {
         channel.send(&serde_json::to_vec(&FindImageResponse { digest: image.map(|image| image.digest) })?).await?;
@@ -104,20 +105,21 @@ impl PeerImages {
     }
 
     /// Fetches the image from the first voter that has it.
-    async fn fetch_from_voters(&self, reference: &str, standing: ImageSource) -> Option<Image> {
+    async fn fetch_from_voters(&self, reference: &str, image_source: ImageSource) -> Option<Image> {
         let runtime = self.context.runtime.as_deref()?;
         let peers = self.context.peers.load();
         let voters = peers.voters().filter(|peer| peer.id != self.context.id());
         let voters = voters.filter(|peer| self.context.liveness.unreachable_for(peer.id).is_none());
         let lookups: FuturesUnordered<_> = voters
             .map(|peer| async {
-                let digest = timeout(FIND_TIMEOUT, self.find(peer.id, reference, standing)).await.ok()?.ok()??;
+                let digest = timeout(FIND_TIMEOUT, self.find(peer.id, reference, image_source)).await.ok()?.ok()??;
                 Some((peer.id, peer.name.clone(), digest))
             })
             .collect();
         let mut found = lookups.filter_map(futures::future::ready);
         while let Some((node, name, digest)) = found.next().await {
-            let source = PeerImage { context: self.context.clone(), node, reference: reference.to_owned(), standing };
+            let source =
+                PeerImage { context: self.context.clone(), node, reference: reference.to_owned(), image_source };
             match runtime.receive(reference, &digest, &source).await {
                 Ok(image) => {
                     info!(image = reference, digest, from = name, "image fetched from another node");
@@ -131,8 +133,8 @@ impl PeerImages {
         None
     }
 
-    async fn find(&self, node: NodeId, reference: &str, standing: ImageSource) -> Result<Option<String>, Error> {
-        let request = ImageRequest { reference: reference.to_owned(), standing, digest: String::new() };
+    async fn find(&self, node: NodeId, reference: &str, image_source: ImageSource) -> Result<Option<String>, Error> {
+        let request = ImageRequest { reference: reference.to_owned(), image_source, digest: String::new() };
         let mut channel = send_request(&self.context, node, FIND_IMAGE, &request).await?;
         let response = channel.receive_within(MAX_RESPONSE_BYTES).await?.ok_or("the voter closed the stream")?;
         Ok(serde_json::from_slice::<FindImageResponse>(&response)?.digest)
@@ -140,8 +142,8 @@ impl PeerImages {
 }
 
 impl FetchImage for PeerImages {
-    fn fetch<'a>(&'a self, reference: &'a str, standing: ImageSource) -> BoxFuture<'a, Option<Image>> {
-        Box::pin(self.fetch_from_voters(reference, standing))
+    fn fetch<'a>(&'a self, reference: &'a str, image_source: ImageSource) -> BoxFuture<'a, Option<Image>> {
+        Box::pin(self.fetch_from_voters(reference, image_source))
     }
 }
 
@@ -150,14 +152,14 @@ struct PeerImage {
     context: Arc<Context>,
     node: NodeId,
     reference: String,
-    standing: ImageSource,
+    image_source: ImageSource,
 }
 
 #[async_trait]
 impl BlobSource for PeerImage {
     async fn blob(&self, digest: &str) -> io::Result<BlobStream> {
-        let (reference, standing) = (self.reference.clone(), self.standing);
-        let request = ImageRequest { reference, standing, digest: digest.to_owned() };
+        let (reference, image_source) = (self.reference.clone(), self.image_source);
+        let request = ImageRequest { reference, image_source, digest: digest.to_owned() };
         let opened = timeout(STALL_TIMEOUT, send_request(&self.context, self.node, IMAGE_PART, &request)).await?;
         let channel = opened.map_err(|error| io::Error::other(error.to_string()))?;
         Ok(stream::try_unfold(channel, |mut channel| async {
@@ -186,8 +188,11 @@ mod tests {
 
     #[test]
     fn parses_stored_messages_and_ignores_new_fields() {
-        let request =
-            ImageRequest { reference: "a.test/b:1".into(), standing: ImageSource::Imported, digest: "sha256:1".into() };
+        let request = ImageRequest {
+            reference: "a.test/b:1".into(),
+            image_source: ImageSource::Imported,
+            digest: "sha256:1".into(),
+        };
         let text = r#"{"reference":"a.test/b:1","standing":"imported","digest":"sha256:1"}"#;
         assert_eq!(serde_json::to_string(&request).unwrap(), text);
         assert_eq!(serde_json::from_str::<ImageRequest>(&text.replace('}', r#","more":1}"#)).unwrap(), request);

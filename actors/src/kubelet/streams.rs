@@ -10,7 +10,7 @@ mod wire;
 use std::sync::Arc;
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Process, Seat, StreamError};
+use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -41,7 +41,7 @@ impl NodeStreams {
         Self { context }
     }
 
-    async fn locate(&self, target: &Seat) -> Result<PodLocation, StreamError> {
+    async fn locate(&self, target: &PodTarget) -> Result<PodLocation, StreamError> {
         if target.node == self.context.name {
             return Ok(PodLocation::Local);
         }
@@ -58,28 +58,28 @@ impl NodeStreams {
 
 #[async_trait]
 impl Kubelets for NodeStreams {
-    async fn logs(&self, target: &Seat, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         match self.locate(target).await? {
             PodLocation::Local => self.context.streams.logs(target, options).await,
             PodLocation::Remote(node) => remote::logs(&self.context.endpoint, node, target, options).await,
         }
     }
 
-    async fn exec(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+    async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         match self.locate(target).await? {
             PodLocation::Local => self.context.streams.exec(target, command).await,
             PodLocation::Remote(node) => remote::exec(&self.context.endpoint, node, target, command).await,
         }
     }
 
-    async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+    async fn attach(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         match self.locate(target).await? {
             PodLocation::Local => self.context.streams.attach(target, command).await,
             PodLocation::Remote(node) => remote::attach(&self.context.endpoint, node, target, command).await,
         }
     }
 
-    async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+    async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
         match self.locate(target).await? {
             PodLocation::Local => self.context.streams.port_forward(target, port).await,
             PodLocation::Remote(node) => remote::port_forward(&self.context.endpoint, node, target, port).await,

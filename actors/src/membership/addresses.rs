@@ -3,9 +3,9 @@
 //! [`select`] decides which addresses this node has, [`record`] writes them into its member record, and [`search`] finds
 //! the other members while their records are out of date. The Node, certificates, overlay and Services follow the record.
 
+mod local_history;
 pub(crate) mod record;
 mod search;
-mod seen;
 mod select;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,8 +125,8 @@ async fn remember_local(context: &Context, Addresses { control, api, pods }: &Ad
     if !external.is_empty() && context.config.advertise.is_empty() {
         warn!(?external, "keeping an address that no interface has; if it is wrong, start mesh once with --advertise");
     }
-    let home = context.data_dir.clone();
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || seen::add(&home, &local)).await {
+    let data_dir = context.data_dir.clone();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || local_history::add(&data_dir, &local)).await {
         warn!(%error, "failed to save this node's addresses; it may not follow their next change");
     }
 }
@@ -144,8 +144,8 @@ async fn save_hints(context: &Context) {
     // After `mesh leave` the data directory is emptied and must stay empty.
     let is_member = || context.data_dir.path(crate::data_dir::MEMBERSHIP).exists();
     while changes.changed().await.is_ok() && is_member() {
-        let (home, hints) = (context.data_dir.clone(), context.endpoint.hints().all());
-        let save = move || -> Result<(), Error> { Ok(home.write(HINTS_FILE, &serde_json::to_vec(&hints)?)?) };
+        let (data_dir, hints) = (context.data_dir.clone(), context.endpoint.hints().all());
+        let save = move || -> Result<(), Error> { Ok(data_dir.write(HINTS_FILE, &serde_json::to_vec(&hints)?)?) };
         if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
             warn!(%error, "failed to save address hints");
         }

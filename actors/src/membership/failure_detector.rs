@@ -211,7 +211,7 @@ async fn probe(context: &Context, id: NodeId) -> bool {
 
 async fn probe_via_voter(context: &Context, voter: NodeId, about: NodeId) -> Result<bool, Error> {
     let exchange = async {
-        let mut channel = context.endpoint.open(voter, Protocol::Rpc, calls::ANSWERS).await?;
+        let mut channel = context.endpoint.open(voter, Protocol::Rpc, calls::INDIRECT_PROBE).await?;
         channel.send(&serde_json::to_vec(&about)?).await?;
         channel.finish().await?;
         let response = channel.receive().await?.ok_or("the voter sent no response")?;
@@ -220,7 +220,7 @@ async fn probe_via_voter(context: &Context, voter: NodeId, about: NodeId) -> Res
     timeout(PROBE_TIMEOUT * 2, exchange).await?
 }
 
-/// Handles [`net::calls::ANSWERS`] by probing a member for another voter.
+/// Handles [`net::calls::INDIRECT_PROBE`] by probing a member for another voter.
 pub(crate) async fn probe_for_voter(context: &Context, about: NodeId) -> bool {
     ping::ping(context, about, PROBE_TIMEOUT).await.is_ok()
 }

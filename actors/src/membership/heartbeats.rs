@@ -46,7 +46,8 @@ const HEARTBEAT_BYTES_MAX: usize = 1 << 10;
 #[serde(rename_all = "camelCase")]
 struct HeartbeatResponse {
     /// Unreachable members.
-    silent: BTreeSet<NodeId>,
+    #[serde(rename = "silent")]
+    unreachable: BTreeSet<NodeId>,
 }
 
 /// Each voter's latest report of unreachable members.
@@ -59,7 +60,7 @@ impl VoterReports {
     pub(crate) fn unreachable(&self, now: Instant) -> Option<BTreeSet<NodeId>> {
         let reports = self.0.lock();
         let report = reports.values().find(|(at, _)| now.saturating_duration_since(*at) < REPORT_TTL);
-        report.map(|(_, silent)| silent.clone())
+        report.map(|(_, unreachable)| unreachable.clone())
     }
 
     /// Drops the report of an unresponsive voter, so that another voter's report applies.
@@ -69,10 +70,10 @@ impl VoterReports {
 
     fn record(&self, voter: NodeId, response: Option<HeartbeatResponse>, now: Instant) {
         let mut reports = self.0.lock();
-        let (at, silent) = reports.entry(voter).or_insert_with(|| (now, BTreeSet::new()));
+        let (at, unreachable) = reports.entry(voter).or_insert_with(|| (now, BTreeSet::new()));
         *at = now;
         if let Some(response) = response {
-            *silent = response.silent;
+            *unreachable = response.unreachable;
         }
     }
 }
@@ -177,8 +178,8 @@ pub(crate) async fn serve(
         members.mark_unchanged();
         let response = if std::mem::take(&mut changed) {
             let live = live.borrow_and_update().clone();
-            let silent = context.peers.load().ids().filter(|id| !live.contains(id)).collect();
-            serde_json::to_vec(&HeartbeatResponse { silent })?
+            let unreachable = context.peers.load().ids().filter(|id| !live.contains(id)).collect();
+            serde_json::to_vec(&HeartbeatResponse { unreachable })?
         } else {
             Vec::new()
         };
@@ -195,18 +196,19 @@ mod tests {
     fn uses_report_of_first_responsive_voter() {
         let (reports, start) = (VoterReports::default(), Instant::now());
         let check = |after: u64, expect: &[u64]| {
-            let silent = reports.unreachable(start + Duration::from_secs(after));
-            let live = (1..=4).filter(|id| silent.as_ref().is_some_and(|silent| !silent.contains(&NodeId(*id))));
+            let unreachable = reports.unreachable(start + Duration::from_secs(after));
+            let live = (1..=4)
+                .filter(|id| unreachable.as_ref().is_some_and(|unreachable| !unreachable.contains(&NodeId(*id))));
             assert_eq!(live.collect::<Vec<_>>(), expect, "after {after} s");
         };
         check(0, &[]);
-        let says = |voter, silent: &[u64], after| {
-            let silent = silent.iter().copied().map(NodeId).collect();
-            reports.record(NodeId(voter), Some(HeartbeatResponse { silent }), start + Duration::from_secs(after));
+        let respond = |voter, unreachable: &[u64], after| {
+            let unreachable = unreachable.iter().copied().map(NodeId).collect();
+            reports.record(NodeId(voter), Some(HeartbeatResponse { unreachable }), start + Duration::from_secs(after));
         };
-        says(2, &[], 0);
+        respond(2, &[], 0);
         check(0, &[1, 2, 3, 4]);
-        says(1, &[4], 0);
+        respond(1, &[4], 0);
         check(0, &[1, 2, 3]);
         reports.record(NodeId(2), None, start + Duration::from_secs(5));
         check(8, &[1, 2, 3, 4]);
@@ -219,7 +221,7 @@ mod tests {
 
     #[test]
     fn parses_stored_response_and_ignores_new_fields() {
-        let response = HeartbeatResponse { silent: BTreeSet::from([NodeId(7)]) };
+        let response = HeartbeatResponse { unreachable: BTreeSet::from([NodeId(7)]) };
         let stored = serde_json::to_string(&response).unwrap();
         assert_eq!(stored, r#"{"silent":["0000000000000007"]}"#);
         let later = stored.replace('}', r#","more":1}"#);

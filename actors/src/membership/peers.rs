@@ -209,14 +209,14 @@ impl Peers {
                 return Ok(Some(remaining));
             }
         }
-        let home = &self.context.data_dir;
-        home.write(FEED, &serde_json::to_vec(feed)?)?;
-        if let Some(mut known) = home.membership()? {
+        let data_dir = &self.context.data_dir;
+        data_dir.write(FEED, &serde_json::to_vec(feed)?)?;
+        if let Some(mut known) = data_dir.membership()? {
             let before = known.clone();
             (known.members, known.removed) = (peers(&feed.members), removed(feed));
             known.incarnation = feed.incarnation;
             if known != before {
-                home.save_membership(&known)?;
+                data_dir.save_membership(&known)?;
             }
         }
         *self.written.lock() = Some((Instant::now(), feed.revision));

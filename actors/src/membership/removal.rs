@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use membership::voters::{RemovalError, removable};
+use membership::voters::{RemovalError, check_removable};
 use membership::{Member, NodeId, keys, member};
 use store::{Freshness, Guard, Scope, Storage};
 use supervisor::Error;
@@ -25,10 +25,10 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
     /// No member has this name or ID.
-    #[error("there is no member {asked:?}, only {known}")]
+    #[error("there is no member {requested:?}, only {known}")]
     Unknown {
         /// The requested name or ID.
-        asked: String,
+        requested: String,
         /// Names of the members.
         known: String,
     },
@@ -74,7 +74,7 @@ pub async fn remove(context: &Context, name_or_id: &str, force: bool) -> Result<
         // Sort by name, because the order by ID means nothing to the user.
         let mut known: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         known.sort_unstable();
-        return Err(RemoveError::Unknown { asked: name_or_id.to_owned(), known: known.join(", ") });
+        return Err(RemoveError::Unknown { requested: name_or_id.to_owned(), known: known.join(", ") });
     };
     if leaver.id == context.id() {
         return Err(RemoveError::Itself(leaver.name.clone()));
@@ -83,7 +83,7 @@ pub async fn remove(context: &Context, name_or_id: &str, force: bool) -> Result<
     if !force && !unreachable.contains(&leaver.id) {
         return Err(RemoveError::Alive(leaver.name.clone()));
     }
-    removable(&members, &quorum(&context.raft.status()), &unreachable, leaver, context.config.max_voters)?;
+    check_removable(&members, &quorum(&context.raft.status()), &unreachable, leaver, context.config.max_voters)?;
     info!(node = leaver.name, id = %leaver.id, force, "removing a member");
     let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
     forget(context, leaver.id).await.map_err(waiting)?;

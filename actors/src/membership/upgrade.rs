@@ -44,9 +44,11 @@ pub struct MemberState {
     /// Its role.
     pub role: Role,
     /// Whether it is the leader.
-    pub leads: bool,
+    #[serde(rename = "leads")]
+    pub is_leader: bool,
     /// Whether it is reachable.
-    pub heard: bool,
+    #[serde(rename = "heard")]
+    pub is_reachable: bool,
     /// Its Mesh release, or `None` if it has no Node object.
     pub release: Option<String>,
     /// Whether its Node is Ready, or `None` if it has no Node object.
@@ -69,8 +71,8 @@ pub async fn members(context: &Context) -> Result<Vec<MemberState>, UpgradeError
             name: peer.name.clone(),
             address: peer.addresses.first().map(|address| address.ip().to_string()).unwrap_or_default(),
             role: peer.role,
-            leads: leader == Some(peer.id),
-            heard: peer.id == context.id() || reachable.contains(&peer.id),
+            is_leader: leader == Some(peer.id),
+            is_reachable: peer.id == context.id() || reachable.contains(&peer.id),
             release: node.as_ref().map(release),
             ready: node.as_ref().map(|node| condition::holds(node, "Ready")),
         });

@@ -1,7 +1,7 @@
 //! Manages the voter set on the leader: 1 voter for 1-2 members, 3 for 3-4, and 5 for more. It also raises the feature
 //! level to what all members support, and assigns missing pod ranges.
 //!
-//! [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::complete`] make the
+//! [`membership::voters::plan`], [`membership::features::raise`] and [`membership::ranges::assign_missing_ranges`] make the
 //! decisions. Each run takes only one step, so that the next is based on its result.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -99,7 +99,7 @@ impl Voters {
 
     /// Assigns a pod range of the second IP family to members that joined before dual-stack was enabled.
     async fn complete_ranges(&self, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
-        let Some((mut guards, ops)) = ranges::complete(view, members) else { return Ok(()) };
+        let Some((mut guards, ops)) = ranges::assign_missing_ranges(view, members) else { return Ok(()) };
         info!("assigning pod ranges of the second IP family");
         guards.push(Guard::Term(term));
         self.context.write(guards, ops).await

@@ -14,10 +14,10 @@ use std::time::Duration;
 use apiserver::monitoring::{MonitoringBackend, Node, NodeQuery, NodeQueryError};
 use async_trait::async_trait;
 use bytes::Bytes;
-pub(crate) use events::keep as keep_events;
+pub(crate) use events::record_events;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-pub(crate) use metrics::keep as keep_figures;
+pub(crate) use metrics::record_metrics;
 use net_cluster::calls::RECORDS;
 use net_cluster::{Channel, Dial, NodeId, Protocol};
 use supervisor::Error;
@@ -78,8 +78,11 @@ impl MonitoringBackend for HistoryClient {
     fn nodes(&self) -> Vec<Node> {
         let peers = self.context.peers.load();
         let node = |peer: &Arc<net_cluster::Peer>| {
-            let silence = || self.context.liveness.unreachable_for(peer.id);
-            Node { name: peer.name.clone(), unreachable_for: (peer.id != self.context.id()).then(silence).flatten() }
+            let unreachable_for = || self.context.liveness.unreachable_for(peer.id);
+            Node {
+                name: peer.name.clone(),
+                unreachable_for: (peer.id != self.context.id()).then(unreachable_for).flatten(),
+            }
         };
         peers.iter().map(node).collect()
     }
@@ -102,7 +105,7 @@ const END: u8 = 2;
 fn query_local(context: &Arc<Context>, query: NodeQuery) -> BoxStream<'static, Part> {
     match query {
         NodeQuery::Logs(query) => logs::query_local(context, query),
-        NodeQuery::Figures(query) => metrics::query_local(context, query),
+        NodeQuery::Metrics(query) => metrics::query_local(context, query),
         NodeQuery::Events(query) => events::query_local(context, query),
         NodeQuery::Counts(count) => logs::counts(context, count),
     }

@@ -371,8 +371,8 @@ mod tests {
         registry.register_collector(Box::new(NodeCollector(Box::new(sample))));
         let mut text = String::new();
         encode(&mut text, &registry).unwrap();
-        let told = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{") && !line.contains("_sum ");
-        let found: Vec<_> = text.lines().filter(told).collect();
+        let is_compared = |line: &&str| !line.starts_with('#') && !line.contains("_bucket{") && !line.contains("_sum ");
+        let found: Vec<_> = text.lines().filter(is_compared).collect();
         let expect = [
             "etcd_server_has_leader 1",
             "etcd_server_is_leader 1",

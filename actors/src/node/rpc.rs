@@ -6,8 +6,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use membership::NodeId;
 use net_cluster::calls::{
-    ANNOUNCE, ANSWERS, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS,
-    IMAGE_PART, LEAVE, MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS,
+    ANNOUNCE, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS, IMAGE_PART,
+    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS,
     TAKE_KEY, WHOSE,
 };
 use net_cluster::gossip::LastContact;
@@ -42,7 +42,7 @@ const UNARY_METHODS: [Method; 14] = [
     CERTIFY,
     CERTIFY_KUBELET,
     WHOSE,
-    ANSWERS,
+    INDIRECT_PROBE,
     GIVE_KEY,
     ROTATION,
     ECHO,
@@ -159,7 +159,7 @@ impl Rpc {
                 key.to_bytes().to_vec()
             }
             (ROTATION, _) => serde_json::to_vec(&rotation::VoterStatus::local(&self.context))?,
-            (ANSWERS, _) => {
+            (INDIRECT_PROBE, _) => {
                 let about = serde_json::from_slice(&request)?;
                 serde_json::to_vec(&failure_detector::probe_for_voter(&self.context, about).await)?
             }

@@ -31,24 +31,24 @@ const REQUEST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 ///
 /// # Errors
 /// Fails if a key file cannot be read.
-pub(crate) fn load(home: &DataDir) -> Result<Option<SealKey>, DataDirError> {
-    let successor = home.key(SUCCESSOR)?;
-    Ok(home.key(CLUSTER_KEY)?.map(|key| SealKey::from_bytes(key).succeeded_by(successor)))
+pub(crate) fn load(data_dir: &DataDir) -> Result<Option<SealKey>, DataDirError> {
+    let successor = data_dir.key(SUCCESSOR)?;
+    Ok(data_dir.key(CLUSTER_KEY)?.map(|key| SealKey::from_bytes(key).succeeded_by(successor)))
 }
 
 /// Saves the current key first, so that after an interruption one of the two files still decrypts the secrets.
-pub(crate) fn save(home: &DataDir, key: &SealKey) -> Result<(), DataDirError> {
-    if home.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
-        home.save_key(CLUSTER_KEY, &key.to_bytes())?;
+pub(crate) fn save(data_dir: &DataDir, key: &SealKey) -> Result<(), DataDirError> {
+    if data_dir.key(CLUSTER_KEY)? != Some(key.to_bytes()) {
+        data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
     }
     let Some(successor) = key.successor() else {
-        let path = home.path(SUCCESSOR);
+        let path = data_dir.path(SUCCESSOR);
         return match std::fs::remove_file(&path) {
             Err(source) if source.kind() != ErrorKind::NotFound => Err(DataDirError::Io { path, source }),
             _ => Ok(()),
         };
     };
-    home.save_key(SUCCESSOR, &successor.to_bytes())
+    data_dir.save_key(SUCCESSOR, &successor.to_bytes())
 }
 
 /// Updates this voter's key to match the store, and returns it.
@@ -109,13 +109,13 @@ mod tests {
     #[test]
     fn saves_key_and_successor() {
         let dir = tempfile::tempdir().unwrap();
-        let home = DataDir::open(dir.path()).unwrap();
-        assert_eq!(load(&home).unwrap(), None);
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        assert_eq!(load(&data_dir).unwrap(), None);
         let (old, new) = (SealKey::from_bytes([1; 32]), SealKey::from_bytes([2; 32]));
         for key in [old.clone(), old.succeeded_by(Some([2; 32])), new] {
-            save(&home, &key).unwrap();
-            assert_eq!(load(&home).unwrap(), Some(key));
+            save(&data_dir, &key).unwrap();
+            assert_eq!(load(&data_dir).unwrap(), Some(key));
         }
-        assert!(!home.path(SUCCESSOR).exists());
+        assert!(!data_dir.path(SUCCESSOR).exists());
     }
 }

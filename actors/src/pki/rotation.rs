@@ -81,7 +81,7 @@ pub async fn begin(context: &Context) -> Result<(), RotationError> {
     let cluster = member::cluster(&view).ok_or_else(|| Error::from("this node has no cluster record"))?;
     let next = Secrets::create(&cluster.id, clock::system()).map_err(Error::from)?;
     let successor = SealKey::random(&mut rand::rng()).to_bytes();
-    let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { begun: unix_now() })];
+    let mut ops = vec![member::put(keys::ROTATION.into(), &Rotation { started_at: unix_now() })];
     ops.extend(next.seal_as_next(&key).into_iter().map(|(name, sealed)| put_secret(&name, sealed)));
     let name = format!("{NEXT}{SECRET}");
     ops.push(put_secret(&name, sealed(&key, &name, &successor)));
@@ -137,7 +137,7 @@ pub async fn blockers(context: &Context) -> Result<Option<Vec<String>>, Error> {
     statuses.insert(context.id(), Some(VoterStatus::local(context)));
     let now = unix_now();
     let mut blockers = Vec::new();
-    let left = rotation.begun + PROPAGATION_SECONDS - now;
+    let left = rotation.started_at + PROPAGATION_SECONDS - now;
     if left > 0 {
         blockers.push(format!("the new CAs are still propagating to nodes and pods: {left} s more"));
     }
@@ -153,7 +153,7 @@ pub async fn blockers(context: &Context) -> Result<Option<Vec<String>>, Error> {
     let users = seen.keys().map(String::as_str).collect();
     let pods = object::prefix(&POD, "");
     let pods = view.range(&pods, None).map(|record| object::decode(record));
-    let pods = pods.filter(|pod| reads_old_authority(pod, &users, rotation.begun));
+    let pods = pods.filter(|pod| reads_old_authority(pod, &users, rotation.started_at));
     let pods = pods.map(|pod| format!("{}/{}", meta::namespace(&pod), meta::name(&pod)));
     blockers.extend(named(
         "pods use the API and started before the new CA was published (`kubectl rollout restart`)",

@@ -117,9 +117,10 @@ impl Secrets {
     /// See [`SecretsError`].
     pub fn open(view: &View, key: &SealKey) -> Result<Self, SecretsError> {
         let next = match trust::rotation(view) {
-            Some(rotation) => {
-                Some(Box::new(NextSecrets { secrets: Self::open_named(view, key, NEXT)?, started: rotation.begun }))
-            }
+            Some(rotation) => Some(Box::new(NextSecrets {
+                secrets: Self::open_named(view, key, NEXT)?,
+                started: rotation.started_at,
+            })),
             None => None,
         };
         Ok(Self { next, ..Self::open_named(view, key, "")? })
@@ -308,8 +309,8 @@ mod tests {
         let sans = |number: u32| [San::Dns(name(number)), San::Ip(std::net::Ipv4Addr::from(10 << 24 | number).into())];
         let sans = (0..3000).flat_map(sans).collect();
         let server = secrets().for_api_server("n", sans, Default::default(), SystemTime::now()).unwrap();
-        for asked in [&name(0), &name(128), &name(2999).to_uppercase(), "10.0.0.0", "10.0.11.183"] {
-            assert_eq!(handshake(&server, asked), Ok(()), "{asked}");
+        for requested in [&name(0), &name(128), &name(2999).to_uppercase(), "10.0.0.0", "10.0.11.183"] {
+            assert_eq!(handshake(&server, requested), Ok(()), "{requested}");
         }
         assert!(handshake(&server, &name(3000)).is_err());
     }

@@ -62,7 +62,7 @@ impl SecretTokens {
             return Ok(Next::Done); // The key has never been rotated.
         }
         // Until then, some API servers may reject tokens signed with the new key.
-        let left = rotation.map_or(0, |rotation| rotation.begun + SIGNED_SECONDS - unix_now());
+        let left = rotation.map_or(0, |rotation| rotation.started_at + SIGNED_SECONDS - unix_now());
         if let Some(left) = u64::try_from(left).ok().filter(|left| *left > 0) {
             return Ok(Next::After(Duration::from_secs(left).min(PERIOD)));
         }

@@ -12,7 +12,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;
 
-use super::services::facts;
+use super::services::node_network;
 use super::state::{DataPlaneState, Follower};
 
 /// Interval for checking that the table still exists. Other software may flush all rules.
@@ -49,7 +49,7 @@ impl Policies {
         let mut enforcing = self.enforcing.lock().await;
         if enforcing.as_ref().is_none_or(|known| known.node != node) {
             self.state.mark_all_changed(Follower::Policies);
-            let enforcer = Enforcer::new(Table::new(facts(&node)), Nft::default());
+            let enforcer = Enforcer::new(Table::new(node_network(&node)), Nft::default());
             *enforcing = Some(Enforcing { node, enforcer, last_check: Instant::now() });
         }
         let Some(Enforcing { enforcer, last_check, .. }) = enforcing.as_mut() else { return Ok(Next::Done) };

@@ -70,11 +70,17 @@ impl Services {
             return Ok(Next::Done);
         };
         let mut serving = self.proxy.lock().await;
-        let facts =
-            NodeNetwork { supports_socket_match: self.knows_listeners().await, pools: self.pools(), ..facts(&node) };
-        if serving.as_ref().is_none_or(|serving| serving.node != node || *serving.proxy.table.node_network() != facts) {
+        let node_network = NodeNetwork {
+            supports_socket_match: self.knows_listeners().await,
+            pools: self.pools(),
+            ..node_network(&node)
+        };
+        if serving
+            .as_ref()
+            .is_none_or(|serving| serving.node != node || *serving.proxy.table.node_network() != node_network)
+        {
             self.state.mark_all_changed(Follower::Services);
-            let table = Table::new(facts, topology(&node));
+            let table = Table::new(node_network, topology(&node));
             *serving = Some(Serving { node, proxy: Proxy::new(table, Nft::default()) });
         }
         let Some(Serving { proxy, node }) = serving.as_mut() else { return Ok(Next::Done) };
@@ -194,7 +200,7 @@ fn read<T, E>(json: Option<Vec<u8>>, read: impl Fn(&[u8]) -> Result<Option<T>, E
     json.map_or(Ok(None), |json| read(&json))
 }
 
-pub(crate) fn facts(node: &DataplaneNode) -> NodeNetwork {
+pub(crate) fn node_network(node: &DataplaneNode) -> NodeNetwork {
     NodeNetwork {
         own_pods: node.pod_ranges.clone(),
         all_pods: node.all_pod_ranges.clone(),

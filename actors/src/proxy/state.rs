@@ -66,7 +66,7 @@ pub(crate) struct DataPlaneState {
     pub(crate) served: Mutex<(usize, usize)>,
     /// Ingress ports that could not be bound, with the reason.
     pub(crate) ports: watch::Sender<Vec<(u16, String)>>,
-    troubles: Mutex<BTreeMap<&'static str, String>>,
+    errors: Mutex<BTreeMap<&'static str, String>>,
     started: Instant,
 }
 
@@ -90,7 +90,7 @@ impl DataPlaneState {
             feeders: AtomicUsize::new(0),
             served: Mutex::default(),
             ports: watch::Sender::default(),
-            troubles: Mutex::default(),
+            errors: Mutex::default(),
             started: Instant::now(),
         }
     }
@@ -203,10 +203,10 @@ impl DataPlaneState {
 
     /// Sets or clears the current error of one part.
     pub(crate) fn set_error(&self, part: &'static str, message: Option<String>) {
-        let mut troubles = self.troubles.lock();
+        let mut errors = self.errors.lock();
         match message {
-            Some(message) => drop(troubles.insert(part, message)),
-            None => drop(troubles.remove(part)),
+            Some(message) => drop(errors.insert(part, message)),
+            None => drop(errors.remove(part)),
         }
     }
 
@@ -229,7 +229,7 @@ impl DataPlaneState {
             peers_reached: count(paths.values().filter(|state| **state == PathState::Alive).count()),
             services: count(services),
             elements: count(elements),
-            troubles: self.troubles.lock().iter().map(|(part, message)| format!("{part}: {message}")).collect(),
+            errors: self.errors.lock().iter().map(|(part, message)| format!("{part}: {message}")).collect(),
         }
     }
 }

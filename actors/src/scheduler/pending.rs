@@ -119,11 +119,11 @@ impl SchedulingQueue {
         self.timed.insert((at, key.to_owned()));
     }
 
-    /// Requeues the parked pods that one of the filters in `helps` rejected, or all parked pods if it is empty.
-    pub(super) fn wake(&mut self, now: Duration, helps: &[&str]) {
+    /// Requeues the parked pods that one of the filters in `filters` rejected, or all parked pods if it is empty.
+    pub(super) fn wake(&mut self, now: Duration, filters: &[&str]) {
         let helped = |key: &&String| match self.pods.get(*key).map(|entry| &entry.stage) {
             Some(Stage::Parked { refused_by, .. }) => {
-                helps.is_empty() || helps.iter().any(|name| refused_by.contains(name))
+                filters.is_empty() || filters.iter().any(|name| refused_by.contains(name))
             }
             _ => false,
         };

@@ -6,7 +6,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use membership::recover::{Recovery, RecoveryError, survive};
+use membership::recover::{Recovery, RecoveryError, from_survivor};
 use membership::trust::{Authorities, put_secret};
 use membership::{keys, member, token};
 use net_cluster::ca::Profile;
@@ -40,7 +40,7 @@ pub enum RecoverError {
     NoNode(PathBuf),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] DataDirError),
+    DataDir(#[from] DataDirError),
     /// The node's identity cannot be loaded.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
@@ -76,7 +76,7 @@ pub enum RecoverError {
 
 /// A stopped node's state and the planned recovery.
 pub struct Survivor {
-    home: DataDir,
+    data_dir: DataDir,
     identity: Identity,
     known: Membership,
     media: consensus::Media,
@@ -117,11 +117,11 @@ impl Survivor {
         let recorded = consensus::RecordedState::read(&media)?;
         let view = recorded.state.view();
         let incarnation = next_incarnation(member::cluster(&view).map_or(0, |cluster| cluster.incarnation));
-        let recovery = survive(&view, identity.id(), &recorded.voters, incarnation, request_id());
+        let recovery = from_survivor(&view, identity.id(), &recorded.voters, incarnation, request_id());
         let recovery = recovery.map_err(|source| RecoverError::Refused { path: data_dir.into(), source })?;
         // A key that was rotated while this node was down no longer decrypts the secrets.
         let key = cluster_key::load(&home)?.filter(|key| Secrets::key_of(&view, key).is_some());
-        Ok(Self { home, identity, known, media, recorded, recovery, key })
+        Ok(Self { data_dir: home, identity, known, media, recorded, recovery, key })
     }
 
     /// Returns the node's name.
@@ -163,14 +163,14 @@ impl Survivor {
         if self.key.is_none() {
             self.renew_secrets()?;
         }
-        let Self { home, identity, mut known, media: old, recorded, recovery, .. } = self;
-        let disk_key = home.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(home.path("")))?;
-        let state = write(&home, &disk_key, recorded, identity.id(), &recovery)?;
-        let old_dir = home.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
-        swap(&home.path(NEW_LOG), &home.path(LOG))?;
+        let Self { data_dir, identity, mut known, media: old, recorded, recovery, .. } = self;
+        let disk_key = data_dir.key(DISK_KEY)?.ok_or_else(|| RecoverError::NoNode(data_dir.path("")))?;
+        let state = write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
+        let old_dir = data_dir.path(&format!("{OLD_LOG}-{}", recovery.cluster.incarnation));
+        swap(&data_dir.path(NEW_LOG), &data_dir.path(LOG))?;
         drop(old);
-        moved(&home.path(NEW_LOG), std::fs::rename(home.path(NEW_LOG), &old_dir))?;
-        save_membership(&home, &mut known, &state, recovery.cluster.incarnation)?;
+        moved(&data_dir.path(NEW_LOG), std::fs::rename(data_dir.path(NEW_LOG), &old_dir))?;
+        save_membership(&data_dir, &mut known, &state, recovery.cluster.incarnation)?;
         Ok(Recovered { revision: state.revision().0, old: old_dir })
     }
 
@@ -181,7 +181,7 @@ impl Survivor {
         self.recovery.command.ops.extend(replace_secrets_ops(&secrets, &key, &self.recorded.state.view()));
         self.known.certificate = certificate(&secrets, &self.recovery, &self.identity)?;
         self.known.authority = secrets.node.certificate().to_vec();
-        cluster_key::save(&self.home, &key)?;
+        cluster_key::save(&self.data_dir, &key)?;
         Ok(())
     }
 }
@@ -224,18 +224,18 @@ fn revision_jump(revision: u64, unix_micros: u64, random: u16) -> u64 {
 
 /// Writes the new log and snapshot to the staging directory.
 pub(crate) fn write(
-    home: &DataDir,
+    data_dir: &DataDir,
     disk_key: &[u8; 32],
     mut recorded: consensus::RecordedState,
     voter: NodeId,
     recovery: &Recovery,
 ) -> Result<State, RecoverError> {
-    let path = home.path(NEW_LOG);
+    let path = data_dir.path(NEW_LOG);
     match std::fs::remove_dir_all(&path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => moved(&path, Err(error))?,
         _ => {}
     }
-    let media = media(home, NEW_LOG, disk_key)?;
+    let media = media(data_dir, NEW_LOG, disk_key)?;
     let incarnation = Incarnation(recovery.cluster.incarnation.into());
     let now = u64::try_from(clock::unix_millis()).unwrap_or_default().saturating_mul(1000);
     recorded.revision_jump = revision_jump(recorded.state.revision().0, now, rand::random());
@@ -244,7 +244,7 @@ pub(crate) fn write(
 
 /// Updates the files that the node reads before it opens its log.
 pub(crate) fn save_membership(
-    home: &DataDir,
+    data_dir: &DataDir,
     known: &mut Membership,
     state: &State,
     incarnation: u64,
@@ -253,18 +253,18 @@ pub(crate) fn save_membership(
     known.incarnation = incarnation;
     known.members = member::members(&view).iter().map(peer).collect();
     known.removed = membership::removed(&view).into_iter().map(|(id, key)| Removed { id, key }).collect();
-    home.save_membership(known)?;
+    data_dir.save_membership(known)?;
     // The feed is rebuilt from the log.
-    let feed = home.path(FEED);
+    let feed = data_dir.path(FEED);
     match std::fs::remove_file(&feed) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => moved(&feed, Err(error)),
         _ => Ok(()),
     }
 }
 
-fn media(home: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
+fn media(data_dir: &DataDir, name: &str, disk_key: &[u8; 32]) -> Result<consensus::Media, RecoverError> {
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(*disk_key));
-    Ok(consensus::Media::new(Arc::new(FileDisk::open(&home.path(name))?), keys))
+    Ok(consensus::Media::new(Arc::new(FileDisk::open(&data_dir.path(name))?), keys))
 }
 
 /// Atomically exchanges two directories.

@@ -84,7 +84,7 @@ pub enum RestoreError {
     Start(#[from] StartError),
     /// The data directory cannot be used.
     #[error(transparent)]
-    Home(#[from] crate::data_dir::DataDirError),
+    DataDir(#[from] crate::data_dir::DataDirError),
     /// The node's identity could not be created.
     #[error(transparent)]
     Identity(#[from] net_cluster::IdentityError),
@@ -105,7 +105,7 @@ pub struct Restore {
     state: State,
     recovery: Recovery,
     identity: Identity,
-    home: DataDir,
+    data_dir: DataDir,
     into: PathBuf,
 }
 
@@ -132,13 +132,13 @@ impl Restore {
         let cluster = member::cluster(&view).ok_or_else(|| rejected(RecoveryError::NoCluster))?;
         io(into, former_node::archive(into))?;
         // The next steps may fail for lack of disk space. In that case, leave only the empty directory.
-        let home = DataDir::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
-        let identity = Identity::load_or_create(&home.path("identity"), &mut rand::rng());
+        let data_dir = DataDir::open(&into.join(UNFINISHED)).inspect_err(|_| discard(into))?;
+        let identity = Identity::load_or_create(&data_dir.path("identity"), &mut rand::rng());
         let identity = identity.inspect_err(|_| discard(into))?;
         let voter = first_member(config, &identity, &cluster, &name);
         let recovery = restore(&view, voter, next_incarnation(cluster.incarnation), request_id()).map_err(rejected);
         let recovery = recovery.inspect_err(|_| discard(into))?;
-        Ok(Self { header, state, recovery, identity, home, into: into.clone() })
+        Ok(Self { header, state, recovery, identity, data_dir, into: into.clone() })
     }
 
     /// Returns the backup's metadata.
@@ -157,14 +157,14 @@ impl Restore {
     /// # Errors
     /// See [`RestoreError`]. No node starts in the data directory after a failure.
     pub fn restore(self, new_authorities: bool) -> Result<u64, RestoreError> {
-        let (home, into) = (self.home.clone(), self.into.clone());
+        let (data_dir, into) = (self.data_dir.clone(), self.into.clone());
         let revision = self.write(new_authorities).inspect_err(|_| discard(&into))?;
-        move_into_place(&home, &into)?;
+        move_into_place(&data_dir, &into)?;
         Ok(revision)
     }
 
     fn write(self, new_authorities: bool) -> Result<u64, RestoreError> {
-        let Self { header, state, mut recovery, identity, home, .. } = self;
+        let Self { header, state, mut recovery, identity, data_dir, .. } = self;
         let (key, secrets) = match new_authorities {
             true => {
                 let key = SealKey::random(&mut rand::rng());
@@ -178,11 +178,11 @@ impl Restore {
                 (key, secrets)
             }
         };
-        home.save_key(CLUSTER_KEY, &key.to_bytes())?;
+        data_dir.save_key(CLUSTER_KEY, &key.to_bytes())?;
         let disk_key = SealKey::random(&mut rand::rng()).to_bytes();
-        home.save_key(DISK_KEY, &disk_key)?;
+        data_dir.save_key(DISK_KEY, &disk_key)?;
         let recorded = consensus::RecordedState::of(state);
-        let state = recover::write(&home, &disk_key, recorded, identity.id(), &recovery)?;
+        let state = recover::write(&data_dir, &disk_key, recorded, identity.id(), &recovery)?;
         let mut known = Membership {
             version: MEMBERSHIP_VERSION,
             cluster: recovery.cluster.id.clone(),
@@ -193,7 +193,7 @@ impl Restore {
             members: Vec::new(),
             removed: Vec::new(),
         };
-        save_membership(&home, &mut known, &state, recovery.cluster.incarnation)?;
+        save_membership(&data_dir, &mut known, &state, recovery.cluster.incarnation)?;
         Ok(state.revision().0)
     }
 }
@@ -227,7 +227,7 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
 }
 
 /// Moves the staged files into the data directory. `member.json` goes last, because it marks the directory as a node's.
-fn move_into_place(home: &DataDir, into: &Path) -> Result<(), RestoreError> {
+fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> {
     let moves = [
         ("identity", "identity"),
         (CLUSTER_KEY, CLUSTER_KEY),
@@ -236,9 +236,9 @@ fn move_into_place(home: &DataDir, into: &Path) -> Result<(), RestoreError> {
         (MEMBERSHIP, MEMBERSHIP),
     ];
     for (from, to) in moves {
-        io(into, std::fs::rename(home.path(from), into.join(to)))?;
+        io(into, std::fs::rename(data_dir.path(from), into.join(to)))?;
     }
-    io(into, std::fs::remove_dir(home.path("")))?;
+    io(into, std::fs::remove_dir(data_dir.path("")))?;
     io(into, File::open(into).and_then(|dir| dir.sync_all()))
 }
 

@@ -216,7 +216,7 @@ mod tests {
             WireEvent::Put(large.into()),
             WireEvent::Bookmark { revision: 1, initial: true },
         ];
-        let frames = frames(&events.map(|told| EventCache::encode(&told)));
+        let frames = frames(&events.map(|event| EventCache::encode(&event)));
         let pieces: Vec<usize> =
             frames.iter().map(|frame| serde_json::from_slice::<Vec<WireEvent>>(frame).unwrap().len()).collect();
         assert_eq!(pieces, [1, 2]);

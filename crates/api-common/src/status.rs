@@ -225,7 +225,7 @@ impl From<ReadError> for ApiError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::NoQuorum(_) => Self::unavailable(format!("{error}; please try again or use another node")),
-            ReadError::Ahead { wanted, newest } => Self::too_large_version(wanted.0, newest.0),
+            ReadError::Ahead { requested: wanted, newest } => Self::too_large_version(wanted.0, newest.0),
         }
     }
 }

@@ -88,9 +88,9 @@ mod tests {
             [("True", "b", 60, 0), ("False", "b", 70, 70), ("False", "c", 80, 70)]
         {
             set_in(&mut pod, ready(status, reason), at(now));
-            let told = &pod["status"]["conditions"][1];
+            let actual = &pod["status"]["conditions"][1];
             assert_eq!(
-                (text(told, "/reason"), text(told, "/lastTransitionTime")),
+                (text(actual, "/reason"), text(actual, "/lastTransitionTime")),
                 (reason, meta::time(at(transition_time)).as_str())
             );
         }

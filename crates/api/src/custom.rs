@@ -129,10 +129,10 @@ fn compile(definition: &Value, version: &Value, stored: Option<&'static Kind>, s
             .map(|one| (JsonPath::parse(text(one, "/jsonPath")), leak_str(text(one, "/type"))))
             .collect(),
         converts: text(spec, "/conversion/strategy") == "Webhook",
-        scale: version.pointer("/subresources/scale").map(|places| scale::ScalePaths {
-            spec: pointer(text(places, "/specReplicasPath")),
-            status: pointer(text(places, "/statusReplicasPath")),
-            selector: Some(text(places, "/labelSelectorPath")).filter(|path| !path.is_empty()).map(pointer),
+        scale: version.pointer("/subresources/scale").map(|paths| scale::ScalePaths {
+            spec: pointer(text(paths, "/specReplicasPath")),
+            status: pointer(text(paths, "/statusReplicasPath")),
+            selector: Some(text(paths, "/labelSelectorPath")).filter(|path| !path.is_empty()).map(pointer),
         }),
         deprecation: deprecation::warning(definition, version).as_deref().map(leak_str),
         has_changed: meta::generation(definition) > 1,

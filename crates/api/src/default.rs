@@ -64,10 +64,10 @@ mod tests {
 
     #[test]
     fn rounds_quantities_to_milli() {
-        let check = |written: &str, kept: &str| {
+        let check = |written: &str, expected: &str| {
             let mut object = json!({ "spec": { "overhead": { "cpu": written } } });
             apply(&mut object, crate::type_info::of_kind("", "v1", "Pod").expect("built in"));
-            assert_eq!(object["spec"]["overhead"]["cpu"], kept, "{written}");
+            assert_eq!(object["spec"]["overhead"]["cpu"], expected, "{written}");
         };
         let cases = [
             ("100u", "1m"),
@@ -78,6 +78,6 @@ mod tests {
             ("250m", "250m"),
             ("1Gi", "1Gi"),
         ];
-        cases.into_iter().for_each(|(written, kept)| check(written, kept));
+        cases.into_iter().for_each(|(written, expected)| check(written, expected));
     }
 }

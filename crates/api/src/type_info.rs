@@ -1,7 +1,7 @@
 //! Schemas of the built-in types: fields, JSON shapes, protobuf numbers, list types, merge keys and defaults.
 //!
 //! One table drives strict validation, defaulting, strategic merge, apply, OpenAPI and protobuf. `cargo xtask codegen`
-//! generates `facts.txt`, which is parsed on first use (2,700 lines, about 1 ms, about 400 KiB that is never freed).
+//! generates `type_info.txt`, which is parsed on first use (2,700 lines, about 1 ms, about 400 KiB that is never freed).
 //! For the markers, see
 //! [API
 //! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md)
@@ -20,7 +20,7 @@ mod by_value;
 mod parse;
 
 /// The table as text: one line per type, one indented line per field.
-const TEXT: &str = include_str!("facts.txt");
+const TEXT: &str = include_str!("type_info.txt");
 
 /// A built-in type.
 #[derive(Debug)]
@@ -203,7 +203,7 @@ impl Type {
 
     /// Returns the protobuf fields in the order in which they are encoded.
     pub fn in_wire_order(&self) -> impl Iterator<Item = &Field> {
-        self.numbered.iter().map(|place| &self.fields[usize::from(*place)])
+        self.numbered.iter().map(|index| &self.fields[usize::from(*index)])
     }
 }
 

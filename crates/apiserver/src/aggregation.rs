@@ -49,8 +49,8 @@ impl ExtensionServer {
     /// The reason that the connection failed.
     pub(crate) async fn connect(&self, shared: &ServerState) -> Result<Connection, String> {
         let identity = shared.front_proxy.load_full();
-        let anybody = is_true(&self.spec, "/insecureSkipTLSVerify");
-        let trust = TlsOptions { ca_bundle: &self.ca_bundle, skip_verify: anybody, identity: identity.as_deref() };
+        let skip_verify = is_true(&self.spec, "/insecureSkipTLSVerify");
+        let trust = TlsOptions { ca_bundle: &self.ca_bundle, skip_verify, identity: identity.as_deref() };
         self.server().connect(shared, trust).await
     }
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::http::query::{Query, decode};
+use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
-use crate::request::remarks::AdmissionWarnings;
 use crate::request::route::{self, Target, Verb};
 use crate::request::{BodyType, ChangeStream, Items, Object, Payload, Request, User};
 use crate::state::ServerState;
@@ -257,6 +257,6 @@ fn with_subresource(target: Target, subresource: &str) -> Result<Target, ApiErro
     Ok(Target { sub: Some(sub), ..target })
 }
 
-fn unexpected(answer: &Payload) -> ApiError {
-    ApiError::internal(format!("unexpected response from the request pipeline: {answer:?}"))
+fn unexpected(payload: &Payload) -> ApiError {
+    ApiError::internal(format!("unexpected response from the request pipeline: {payload:?}"))
 }

@@ -55,8 +55,8 @@ pub(crate) async fn run(
 
 /// Resolves the request's target. For an unknown kind and an authenticated user, retries with the latest CRDs.
 async fn refresh_route(shared: &ServerState, caller: &Arc<User>, head: &mut Head, route: &mut Route) {
-    let asked = Attributes::path(caller, "get", &head.path);
-    let user = impersonation::impersonated(shared, Arc::clone(caller), head, &asked).await;
+    let attributes = Attributes::path(caller, "get", &head.path);
+    let user = impersonation::impersonated(shared, Arc::clone(caller), head, &attributes).await;
     if user.is_ok_and(|user| user.name != ANONYMOUS) {
         route.refresh(shared, head).await;
     }

@@ -2,8 +2,8 @@
 
 pub mod accept;
 pub mod body;
+mod coalesce;
 pub mod connection;
-mod gather;
 pub mod listener;
 pub mod origin;
 pub mod query;

@@ -8,12 +8,13 @@ use jiff::Timestamp;
 use serde_json::Value;
 use store::Record;
 
+use self::admission_warnings::AdmissionWarnings;
 use self::conversions::Conversions;
-use self::remarks::AdmissionWarnings;
 use self::route::{Target, Verb};
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::query::Query;
 
+pub mod admission_warnings;
 pub(crate) mod attributes;
 pub(crate) mod content_type;
 pub mod continue_token;
@@ -21,7 +22,6 @@ pub mod conversions;
 pub mod decode;
 pub mod head;
 pub mod options;
-pub mod remarks;
 pub mod route;
 pub mod selectors;
 

@@ -22,7 +22,7 @@ use store::{Guard, Op, View};
 use crate::object;
 use crate::status::ApiError;
 
-mod draw;
+mod allocate;
 mod pools;
 mod ranges;
 
@@ -54,9 +54,9 @@ pub(crate) fn on_write(
     let mut errors = Errors::new();
     families::choose(new, old, &pools.families(), &mut errors);
     reject_if_invalid(new, errors)?;
-    draw::addresses(pools, view, old, new)?;
-    draw::node_ports(pools, view, old, new)?;
-    draw::health_check_port(pools, view, old, new)?;
+    allocate::addresses(pools, view, old, new)?;
+    allocate::node_ports(pools, view, old, new)?;
+    allocate::health_check_port(pools, view, old, new)?;
     let had = old.map(addresses).unwrap_or_default();
     let guards = ranges.guards(addresses(new).difference(&had).copied());
     Ok((guards, changes(now, old, Some(new))))

@@ -33,10 +33,12 @@ use serde_json::{Value, json};
 use crate::admission::webhooks;
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::body::ReplyBody;
-pub use crate::node_client::kubelet::{Command, Duplex, Exit, Kubelets, LogOptions, Process, Seat, Size, StreamError};
+pub use crate::node_client::kubelet::{
+    Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, Size, StreamError,
+};
+use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::head::Head;
-use crate::request::remarks::AdmissionWarnings;
 use crate::request::route::{PROXY, Target, Verb};
 use crate::request::{BodyType, Request, User};
 use crate::state::ServerState;

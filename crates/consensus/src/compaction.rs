@@ -234,7 +234,11 @@ mod tests {
             ("a follower is receiving an old snapshot", of(&[99, 5], &[20]), Some(29)),
             ("too few entries to purge", of(&[99, 5], &[14]).starting((60, 0)), None),
             ("the disk is full", PurgeInputs { full: true, ..of(&[99, 70], &[50]) }, Some(100)),
-            ("the disk is full and the log is already purged", PurgeInputs { full: true, first: 101, ..of(&[], &[]) }, None),
+            (
+                "the disk is full and the log is already purged",
+                PurgeInputs { full: true, first: 101, ..of(&[], &[]) },
+                None,
+            ),
             ("there is no snapshot", PurgeInputs { snapshot: 0, ..of(&[], &[]) }, None),
         ];
         for (name, purge_inputs, last) in rows {

@@ -142,9 +142,9 @@ impl PositionTracker {
         let mut others = self.others.lock();
         let peer = others.entry(from).or_default();
         let before = peer.furthest;
-        peer.furthest = before.max(now.standing);
+        peer.furthest = before.max(now.position);
         // A node that has just started does not know yet whether it was rolled back.
-        if now.standing.index > 0 {
+        if now.position.index > 0 {
             peer.rolled_back = now.rewound;
         }
         before

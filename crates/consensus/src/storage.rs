@@ -56,7 +56,7 @@ impl Inner {
         let reached = progress.wait_for(|_| self.published.view().revision() >= requested);
         match timeout_at(deadline, reached).await {
             Ok(_) => Ok(()),
-            Err(_) => Err(ReadError::Ahead { wanted: requested, newest: self.published.view().revision() }),
+            Err(_) => Err(ReadError::Ahead { requested, newest: self.published.view().revision() }),
         }
     }
 }

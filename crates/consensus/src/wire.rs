@@ -161,7 +161,8 @@ pub struct DurablePosition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionReport {
     /// The caller's position.
-    pub standing: DurablePosition,
+    #[serde(rename = "standing")]
+    pub position: DurablePosition,
     /// Whether the caller's disk was rolled back, so that it must not vote.
     pub rewound: bool,
 }

@@ -16,7 +16,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::usage::Files;
-use crate::{GroupUsage, Resources};
+use crate::{CgroupUsage, Resources};
 
 /// Maximum depth removed under a pod's cgroup. It covers containers that create nested cgroups.
 const DEPTH: usize = 8;
@@ -91,7 +91,7 @@ impl Cgroups {
     }
 
     /// Returns a cgroup's usage, or `None` if it is unavailable.
-    pub(crate) fn usage(&self, cgroup: &Path) -> Option<GroupUsage> {
+    pub(crate) fn usage(&self, cgroup: &Path) -> Option<CgroupUsage> {
         let cgroup = relative(cgroup);
         let files = match self {
             Self::Unified(root) => Files {
@@ -328,21 +328,22 @@ mod tests {
     }
 
     #[test]
-    fn removes_cgroup_after_last_process_exits() {
+    fn removes_cgroup_after_last_process_exits_as_root() {
         let (groups, cgroup) = (Cgroups::detect(), PathBuf::from(format!("/mesh-test-{}-left", std::process::id())));
-        let places: Vec<PathBuf> = match &groups {
+        let cgroup_dirs: Vec<PathBuf> = match &groups {
             Cgroups::Unified(root) => vec![root.clone()],
             Cgroups::PerController(root) => CONTROLLERS.iter().map(|controller| root.join(controller)).collect(),
         };
-        let places: Vec<PathBuf> = places.into_iter().map(|place| place.join(relative(&cgroup))).collect();
+        let cgroup_dirs: Vec<PathBuf> =
+            cgroup_dirs.into_iter().map(|cgroup_dir| cgroup_dir.join(relative(&cgroup))).collect();
         groups.set_limits(&cgroup, &Resources::default()).expect("this test needs a writable cgroup file system");
         let mut running = std::process::Command::new("sleep").arg("60").spawn().expect("the process starts");
-        for place in &places {
-            fs::write(place.join("cgroup.procs"), running.id().to_string()).expect("the process is moved");
+        for cgroup_dir in &cgroup_dirs {
+            fs::write(cgroup_dir.join("cgroup.procs"), running.id().to_string()).expect("the process is moved");
         }
         let waits = thread::spawn(move || running.wait());
         groups.remove(&cgroup).expect("removed");
-        assert!(places.iter().all(|place| !place.exists()));
+        assert!(cgroup_dirs.iter().all(|cgroup_dir| !cgroup_dir.exists()));
         assert!(!waits.join().expect("no panic").expect("the process exited").success());
     }
 

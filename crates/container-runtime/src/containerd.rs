@@ -57,9 +57,9 @@ use crate::host::Host;
 use crate::keyed_mutex::KeyedMutex;
 use crate::pinned_namespaces::PinnedNamespaces;
 use crate::{
-    BlobSource, BlobStream, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events, Exec,
-    ExecSpec, Features, GroupUsage, Image, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId,
-    SandboxSpec, Users, Version, labels,
+    BlobSource, BlobStream, CgroupUsage, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events,
+    Exec, ExecSpec, Features, Image, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId,
+    SandboxSpec, UserNamespaceSpec, Version, labels,
 };
 
 /// The timeout of a call. Calls that wait for a container have none.
@@ -289,7 +289,7 @@ impl ContainerRuntime for Containerd {
         self.delete_image(reference).await
     }
 
-    async fn create_userns_network(&self, users: &Users) -> Result<NamespaceHolder, RuntimeError> {
+    async fn create_userns_network(&self, users: &UserNamespaceSpec) -> Result<NamespaceHolder, RuntimeError> {
         let (pins, users) = (self.shared.pins.clone(), users.clone());
         sandbox::blocking("create a pod's user namespace", move || pins.hold(&users)).await
     }
@@ -350,7 +350,7 @@ impl ContainerRuntime for Containerd {
         sandbox::blocking("set cgroup limits", move || cgroups.set_limits(&cgroup, &resources)).await
     }
 
-    async fn usage(&self, paths: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
+    async fn usage(&self, paths: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, CgroupUsage>, RuntimeError> {
         let cgroups = self.shared.cgroups.clone();
         let of = move |cgroup: PathBuf| cgroups.usage(&cgroup).map(|usage| (cgroup, usage));
         sandbox::blocking("read cgroup usage", move || Ok(paths.into_iter().filter_map(of).collect())).await
@@ -361,7 +361,7 @@ impl ContainerRuntime for Containerd {
         reference: &str,
         key: &str,
         dir: &Path,
-        users: Option<&Users>,
+        users: Option<&UserNamespaceSpec>,
     ) -> Result<(), RuntimeError> {
         self.view_image(reference, key, dir, users).await
     }

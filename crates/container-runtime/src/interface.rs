@@ -10,8 +10,8 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 
 use crate::{
-    Container, ContainerEvent, ContainerId, ContainerSpec, Credentials, Exec, ExecSpec, Features, GroupUsage, Image,
-    NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId, SandboxSpec, Users, Version,
+    CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, Credentials, Exec, ExecSpec, Features, Image,
+    NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId, SandboxSpec, UserNamespaceSpec, Version,
 };
 
 /// A stream of container events. When it ends, subscribe again and relist.
@@ -70,8 +70,8 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError>;
 
     /// Creates a pod's user namespace and a network namespace that it owns, for the caller to set up.
-    async fn create_userns_network(&self, _users: &Users) -> Result<NamespaceHolder, RuntimeError> {
-        Ok(NamespaceHolder::nothing())
+    async fn create_userns_network(&self, _users: &UserNamespaceSpec) -> Result<NamespaceHolder, RuntimeError> {
+        Ok(NamespaceHolder::empty())
     }
 
     /// Returns the runtime handlers, and whether each supports user namespaces. The default handler has the empty name.
@@ -128,7 +128,7 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     }
 
     /// Returns the usage of the given cgroups, omitting those that cannot be read.
-    async fn usage(&self, _groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, GroupUsage>, RuntimeError> {
+    async fn usage(&self, _groups: Vec<PathBuf>) -> Result<BTreeMap<PathBuf, CgroupUsage>, RuntimeError> {
         Ok(BTreeMap::new())
     }
 
@@ -144,7 +144,7 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
         _reference: &str,
         _key: &str,
         _dir: &Path,
-        _users: Option<&Users>,
+        _users: Option<&UserNamespaceSpec>,
     ) -> Result<(), RuntimeError> {
         Ok(())
     }

@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn whiteouts_hide_lower_files() {
+    fn whiteouts_hide_lower_files_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to create whiteout files");
         check(&[&["etc/passwd!"], &["etc/passwd=old"]], "/etc/passwd", None);
         check(&[&["etc!"], &["etc/passwd=old"]], "/etc/passwd", None);

@@ -29,9 +29,9 @@ mod user_namespace;
 
 pub use archive::ArchiveError;
 pub use container_types::{
-    Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment, ExecSpec, Exit, Features,
-    GroupUsage, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
-    Sandbox, SandboxId, SandboxSpec, Seccomp, Security, User, Users, Version,
+    CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment, ExecSpec, Exit,
+    Features, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit, Sandbox,
+    SandboxId, SandboxSpec, Seccomp, Security, User, UserNamespaceSpec, Version,
 };
 pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
 pub use error::RuntimeError;

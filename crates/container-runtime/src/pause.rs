@@ -24,7 +24,7 @@ use nix::sys::signal::{SigSet, Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Gid, Pid, Uid, chdir, pivot_root, setgroups, setresgid, setresuid};
 
-use crate::Users;
+use crate::UserNamespaceSpec;
 
 /// The subcommand that creates the namespace.
 pub(crate) const SUBCOMMAND: &str = "pause";
@@ -46,7 +46,7 @@ const READY: &[u8] = b"\n";
 const MESSAGE_MAX: usize = 512;
 
 /// Creates the PID namespace for the sandbox in `dir`, owned by the pod's user namespace if it has one. Blocking.
-pub(crate) fn start(program: &Path, dir: &Path, users: Option<&Users>) -> io::Result<()> {
+pub(crate) fn start(program: &Path, dir: &Path, users: Option<&UserNamespaceSpec>) -> io::Result<()> {
     let mut command = Command::new(program);
     command.arg(SUBCOMMAND).arg(dir).args(users.map(|users| &users.path)).stdin(Stdio::null()).stdout(Stdio::null());
     let ended = command.stderr(Stdio::piped()).output()?;

@@ -16,7 +16,7 @@ use nix::unistd::sethostname;
 
 use crate::pause::{self, LOCK_FILE, PID};
 use crate::user_namespace::{self, NamespaceHolder, UserNamespace};
-use crate::{ContainerId, SandboxId, SandboxSpec, Users};
+use crate::{ContainerId, SandboxId, SandboxSpec, UserNamespaceSpec};
 
 /// Mount options for a pod's `/dev/shm`, with the size that every Kubernetes runtime uses.
 const SHM_OPTIONS: &str = "size=65536k,mode=1777";
@@ -68,8 +68,8 @@ impl PinnedNamespaces {
     }
 
     /// Creates namespaces that the pod's user namespace owns. Blocking.
-    pub(crate) fn hold(&self, users: &Users) -> io::Result<NamespaceHolder> {
-        users.hold(&self.helper)
+    pub(crate) fn hold(&self, users: &UserNamespaceSpec) -> io::Result<NamespaceHolder> {
+        users.create_namespaces(&self.helper)
     }
 
     /// Creates a sandbox's namespaces unless they exist. Blocking.

@@ -3,7 +3,7 @@
 //! See <https://docs.kernel.org/admin-guide/cgroup-v2.html>, and `cgroup-v1/memory.html` and `cgroup-v1/cpuacct.html`
 //! in the same guide.
 
-use crate::GroupUsage;
+use crate::CgroupUsage;
 
 /// The contents of a cgroup's stats files. A missing file is empty.
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(crate) struct Files {
 
 impl Files {
     /// Returns `None` if memory accounting is unavailable.
-    pub(crate) fn read(&self, unified: bool) -> Option<GroupUsage> {
+    pub(crate) fn read(&self, unified: bool) -> Option<CgroupUsage> {
         let cpu = |name| stat_value(&self.cpu, name);
         // On cgroup v1, the counters that include descendants have a `total_` prefix.
         let stat = |name: &str| match unified {
@@ -29,7 +29,7 @@ impl Files {
         };
         let signed = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
         let memory = self.memory.trim().parse().ok()?;
-        Some(GroupUsage {
+        Some(CgroupUsage {
             cpu_nanos: match unified {
                 true => cpu("usage_usec").saturating_mul(1000),
                 false => self.cpu_nanos.trim().parse().unwrap_or(0),
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn v1_and_v2_report_the_same_usage() {
-        let expect = GroupUsage {
+        let expect = CgroupUsage {
             cpu_nanos: 5_000_000,
             periods: 9,
             throttled: 2,

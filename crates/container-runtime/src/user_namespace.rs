@@ -21,7 +21,7 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use rustix::fs::CWD;
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
-use crate::Users;
+use crate::UserNamespaceSpec;
 
 /// The helper's subcommand name.
 pub(crate) const SUBCOMMAND: &str = "userns";
@@ -36,32 +36,32 @@ pub struct NamespaceHolder(Option<Child>);
 /// Operations on the user namespace that a [`UserNamespaceSpec`] describes.
 pub(crate) trait UserNamespace {
     /// Creates the user namespace unless it exists. Blocking.
-    fn make(&self, program: &Path) -> io::Result<()>;
+    fn ensure_exists(&self, program: &Path) -> io::Result<()>;
 
     /// Creates namespaces that this user namespace owns. Blocking.
-    fn hold(&self, program: &Path) -> io::Result<NamespaceHolder>;
+    fn create_namespaces(&self, program: &Path) -> io::Result<NamespaceHolder>;
 
     /// Creates an idmapped mount of `from` at `to`, in which host ID 0 maps to the namespace's root for reads and
     /// writes. Submounts keep their ownership. Blocking.
     fn idmap_mount(&self, from: &Path, to: &Path) -> io::Result<()>;
 }
 
-impl UserNamespace for Users {
-    fn make(&self, program: &Path) -> io::Result<()> {
+impl UserNamespace for UserNamespaceSpec {
+    fn ensure_exists(&self, program: &Path) -> io::Result<()> {
         if statfs(&self.path).is_ok_and(|found| found.filesystem_type() == NSFS_MAGIC) {
             return Ok(());
         }
-        let held = NamespaceHolder::start(program, None)?;
+        let holder = NamespaceHolder::start(program, None)?;
         let map = format!("0 {} {}", self.first, self.count);
         for file in ["uid_map", "gid_map"] {
-            fs::write(held.process().join(file), &map)?;
+            fs::write(holder.proc_dir().join(file), &map)?;
         }
         File::create(&self.path)?;
-        Ok(mount(Some(&held.namespace("user")), &self.path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+        Ok(mount(Some(&holder.namespace("user")), &self.path, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
     }
 
-    fn hold(&self, program: &Path) -> io::Result<NamespaceHolder> {
-        self.make(program)?;
+    fn create_namespaces(&self, program: &Path) -> io::Result<NamespaceHolder> {
+        self.ensure_exists(program)?;
         NamespaceHolder::start(program, Some(&self.path))
     }
 
@@ -69,7 +69,7 @@ impl UserNamespace for Users {
         let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
         let tree = open_tree(CWD, from, flags)?;
         let mapped = mount_setattr_idmap(tree.as_fd(), File::open(&self.path)?);
-        mapped.map_err(|error| io::Error::new(error.kind(), unmapped(from, &error)))?;
+        mapped.map_err(|error| io::Error::new(error.kind(), idmap_error_message(from, &error)))?;
         match fs::metadata(from)?.is_dir() {
             true => fs::create_dir_all(to)?,
             false => drop(File::create(to)?),
@@ -78,7 +78,7 @@ impl UserNamespace for Users {
     }
 }
 
-fn unmapped(path: &Path, error: &io::Error) -> String {
+fn idmap_error_message(path: &Path, error: &io::Error) -> String {
     let kind = statfs(path).map_or(0, |found| found.filesystem_type().0);
     format!(
         "cannot mount {} for a pod with `hostUsers: false`: its filesystem (type {kind:#x}) or this kernel \
@@ -119,7 +119,7 @@ fn make_private(path: &Path) -> io::Result<bool> {
 impl NamespaceHolder {
     /// Returns a holder with no namespaces, for fake runtimes.
     #[must_use]
-    pub fn nothing() -> Self {
+    pub fn empty() -> Self {
         Self(None)
     }
 
@@ -132,18 +132,18 @@ impl NamespaceHolder {
         if read_result.is_ok() && output == [READY] {
             return Ok(Self(Some(child)));
         }
-        let why = child.wait_with_output()?.stderr;
-        let why = String::from_utf8_lossy(&why).trim().trim_start_matches("error: ").to_owned();
-        Err(io::Error::other(format!("this kernel does not support user namespaces for pods: {why}")))
+        let stderr = child.wait_with_output()?.stderr;
+        let stderr = String::from_utf8_lossy(&stderr).trim().trim_start_matches("error: ").to_owned();
+        Err(io::Error::other(format!("this kernel does not support user namespaces for pods: {stderr}")))
     }
 
     /// Returns the path of a namespace by its name in `/proc/self/ns`.
     #[must_use]
     pub fn namespace(&self, kind: &str) -> PathBuf {
-        self.process().join("ns").join(kind)
+        self.proc_dir().join("ns").join(kind)
     }
 
-    fn process(&self) -> PathBuf {
+    fn proc_dir(&self) -> PathBuf {
         Path::new("/proc").join(self.0.as_ref().map_or_else(|| "self".to_owned(), |child| child.id().to_string()))
     }
 }

@@ -12,7 +12,7 @@ mod usage;
 pub use ids::{ContainerId, SandboxId, hex};
 pub use spec::{
     ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
-    SandboxSpec, Seccomp, Security, User, Users,
+    SandboxSpec, Seccomp, Security, User, UserNamespaceSpec,
 };
 pub use state::{Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, Sandbox, Version};
-pub use usage::GroupUsage;
+pub use usage::CgroupUsage;

@@ -33,12 +33,12 @@ pub struct Namespaces {
     pub shared_pid: bool,
     /// The pod's user namespace, which also owns its network namespace. `None` uses the host's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub users: Option<Users>,
+    pub users: Option<UserNamespaceSpec>,
 }
 
 /// A pod's user namespace and its range of host IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Users {
+pub struct UserNamespaceSpec {
     /// The file at which the namespace is pinned. It is created on demand, and its directory must exist.
     pub path: PathBuf,
     /// The host ID of the namespace's root user.

@@ -2,7 +2,7 @@
 
 /// The usage of a cgroup and its descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct GroupUsage {
+pub struct CgroupUsage {
     /// CPU time, in nanoseconds.
     pub cpu_nanos: u64,
     /// Number of elapsed CFS enforcement periods, if a CPU limit is set.

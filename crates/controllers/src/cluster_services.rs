@@ -181,10 +181,10 @@ mod tests {
     use crate::view::{Member, Outage};
     use crate::world::World;
 
-    fn member(name: &str, address: &str, silent: bool) -> Member {
-        let silent = silent.then_some(Outage { since: Timestamp::UNIX_EPOCH, data_plane_reachable: false });
+    fn member(name: &str, address: &str, unreachable: bool) -> Member {
+        let unreachable = unreachable.then_some(Outage { since: Timestamp::UNIX_EPOCH, data_plane_reachable: false });
         let address = address.parse().expect("an address");
-        Member { id: name.into(), name: name.into(), api_addresses: vec![address], outage: silent }
+        Member { id: name.into(), name: name.into(), api_addresses: vec![address], outage: unreachable }
     }
 
     fn world() -> World {

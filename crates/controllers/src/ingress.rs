@@ -36,12 +36,12 @@ pub const CONTROLLER: Controller = Controller {
 const ALL: Key = Key { namespace: String::new(), name: String::new() };
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let entrances = node_addresses::list(view);
+    let ingress_addresses = node_addresses::list(view);
     let actions = match *key == ALL {
-        true => view.list(&INGRESS, "").flat_map(|one| sync_ingress(view, &one, &entrances, false)).collect(),
+        true => view.list(&INGRESS, "").flat_map(|one| sync_ingress(view, &one, &ingress_addresses, false)).collect(),
         false => view
             .get(&INGRESS, &key.namespace, &key.name)
-            .map(|one| sync_ingress(view, &one, &entrances, true))
+            .map(|one| sync_ingress(view, &one, &ingress_addresses, true))
             .unwrap_or_default(),
     };
     Plan { actions, wake_at: None }
@@ -49,7 +49,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
 /// Updates an Ingress's status and records warnings. Warnings are repeated whenever the Ingress's own key runs
 /// (`warn`), so that they do not expire while they apply.
-fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], warn: bool) -> Vec<Action> {
+fn sync_ingress(view: &dyn View, object: &Value, ingress_addresses: &[IngressAddress], warn: bool) -> Vec<Action> {
     let class = view.get(&INGRESS_CLASS, "", ingress::class(object));
     let ours = class.is_some_and(|class| text(&class, "/spec/controller") == ingress::CONTROLLER);
     if !ours || meta::is_being_deleted(object) {
@@ -58,7 +58,7 @@ fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], w
     let reading = ingress::read(object);
     let desired: Vec<Value> = match &reading.refused {
         Some(_) => Vec::new(),
-        None => entrances.iter().filter_map(status_entry).collect(),
+        None => ingress_addresses.iter().filter_map(status_entry).collect(),
     };
     let write = (items(object, "/status/loadBalancer/ingress") != desired).then(|| Action::Patch {
         target: Target::of(&INGRESS, object),
@@ -67,11 +67,16 @@ fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], w
         only: Preconditions::uid(object),
     });
     let is_new = write.is_some();
-    let taken = ingress_address::describe_conflicts(entrances, &ingress::PORTS)
+    let taken = ingress_address::describe_conflicts(ingress_addresses, &ingress::PORTS)
         .filter(|_| reading.refused.is_none() && (warn || is_new));
     let refused = reading.refused.filter(|_| warn).map(|why| warning(object, "Refused", format!("not served: {why}")));
-    let ignored = (warn && is_new && !reading.ignored.is_empty())
-        .then(|| warning(object, "AnnotationsIgnored", format!("unsupported annotations are ignored: {}", reading.ignored.join(", "))));
+    let ignored = (warn && is_new && !reading.ignored.is_empty()).then(|| {
+        warning(
+            object,
+            "AnnotationsIgnored",
+            format!("unsupported annotations are ignored: {}", reading.ignored.join(", ")),
+        )
+    });
     let taken = taken.map(|message| warning(object, "PortTaken", message));
     let invalid = reading.invalid_paths.map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
     let key = gateway::Key { plural: INGRESS.plural, name: Name::new(meta::namespace(object), meta::name(object)) };
@@ -82,17 +87,17 @@ fn sync_ingress(view: &dyn View, object: &Value, entrances: &[IngressAddress], w
 }
 
 /// Returns the status entry for an address, or `None` if Services occupy both ports.
-fn status_entry(entrance: &IngressAddress) -> Option<Value> {
-    let open = ingress::PORTS.map(|port| entrance.is_open(port));
+fn status_entry(address: &IngressAddress) -> Option<Value> {
+    let open = ingress::PORTS.map(|port| address.is_open(port));
     let port = |(port, open): (u16, bool)| match open {
         true => json!({ "port": port, "protocol": "TCP" }),
         false => json!({ "port": port, "protocol": "TCP", "error": TAKEN }),
     };
     match open {
-        [true, true] => Some(json!({ "ip": entrance.ip })),
+        [true, true] => Some(json!({ "ip": address.ip })),
         [false, false] => None,
         _ => Some(
-            json!({ "ip": entrance.ip, "ports": ingress::PORTS.into_iter().zip(open).map(port).collect::<Vec<_>>() }),
+            json!({ "ip": address.ip, "ports": ingress::PORTS.into_iter().zip(open).map(port).collect::<Vec<_>>() }),
         ),
     }
 }
@@ -179,22 +184,25 @@ mod tests {
         assert_eq!(guarded.planned(&CONTROLLER, &ALL), [""; 0]);
         let odd = world(json!({ "nginx.ingress.kubernetes.io/limit-rps": "1" }), "mesh");
         let all = odd.planned(&CONTROLLER, &key);
-        assert_eq!(all[1], "event AnnotationsIgnored: unsupported annotations are ignored: nginx.ingress.kubernetes.io/limit-rps");
+        assert_eq!(
+            all[1],
+            "event AnnotationsIgnored: unsupported annotations are ignored: nginx.ingress.kubernetes.io/limit-rps"
+        );
     }
 
     #[test]
     fn excluded_workers_are_not_advertised_and_denied_hosts_are_reported() {
-        let mut judge = gateway::GatewayEvaluator::default();
-        judge.findings.excluded_nodes.insert("a".into());
+        let mut evaluator = gateway::GatewayEvaluator::default();
+        evaluator.findings.excluded_nodes.insert("a".into());
         let rejection = ingress_routes::registry::Rejection {
             hosts: [("a.test".into(), "other".into())].into(),
             over_budget: false,
         };
-        judge
+        evaluator
             .findings
             .rejections
             .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
-        let warning = world(json!({}), "mesh").with_evaluator(judge).planned(&CONTROLLER, &Key::new("d", "web"));
+        let warning = world(json!({}), "mesh").with_evaluator(evaluator).planned(&CONTROLLER, &Key::new("d", "web"));
         assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
         assert!(
             warning[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")

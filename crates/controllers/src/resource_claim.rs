@@ -267,8 +267,8 @@ mod tests {
         assert_eq!(object["spec"]["devices"]["requests"][0]["name"], "a");
         let world = world.with(&RESOURCE_CLAIM, "n", "p-gpu-x", object.clone());
         check(&world, "pods/p", &[r#"[{"name":"gpu","resourceClaimName":"p-gpu-x"}]"#]);
-        let told = json!({ "resourceClaimStatuses": [{ "name": "gpu", "resourceClaimName": "p-gpu-x" }] });
-        check(&world.with(&POD, "n", "p", pod(told)), "pods/p", &[]);
+        let recorded_status = json!({ "resourceClaimStatuses": [{ "name": "gpu", "resourceClaimName": "p-gpu-x" }] });
+        check(&world.with(&POD, "n", "p", pod(recorded_status)), "pods/p", &[]);
     }
 
     #[test]

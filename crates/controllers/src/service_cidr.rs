@@ -123,8 +123,8 @@ mod tests {
                 _ => {}
             }
             let world = World::default().with(&SERVICE_CIDR, "", "more", object.clone());
-            let told = world.planned(&CONTROLLER, &key);
-            assert_eq!(told.first().map(String::as_str).unwrap_or_default(), expect, "{step}");
+            let actual = world.planned(&CONTROLLER, &key);
+            assert_eq!(actual.first().map(String::as_str).unwrap_or_default(), expect, "{step}");
         }
     }
 

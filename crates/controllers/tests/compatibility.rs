@@ -76,7 +76,8 @@ fn every_row_is_complete() {
 #[test]
 fn documents_exactly_the_built_in_controllers() {
     let page = page();
-    let documented = page.lines().find_map(|line| line.strip_prefix(LISTED)).expect("a line that lists the controllers");
+    let documented =
+        page.lines().find_map(|line| line.strip_prefix(LISTED)).expect("a line that lists the controllers");
     let documented: BTreeSet<&str> = documented.trim_end_matches('.').split(", ").collect();
     let there: BTreeSet<&str> = CONTROLLERS.iter().map(|controller| controller.name).collect();
     assert_eq!(documented, there);

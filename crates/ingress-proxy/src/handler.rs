@@ -139,7 +139,7 @@ fn local_response(
             let token = found.captures.get(1).map_or("", String::as_str);
             Some(Response::new(text(format!("{token}.{thumbprint}"))))
         }
-        Filter::Answer(status) => {
+        Filter::Respond(status) => {
             let status = StatusCode::from_u16(*status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             Some(ErrorResponse(status, "the rule for this path cannot be enforced: see its Ingress or route").into())
         }

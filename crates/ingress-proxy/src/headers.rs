@@ -78,10 +78,10 @@ mod tests {
         ] {
             headers.append(name, HeaderValue::from_static(value));
         }
-        let place = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
+        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
         let address = "192.0.2.7".parse().unwrap();
         let client =
-            Client { address, gateway: None, port: 443, secure: true, server_name: None, _permit: Arc::new(place) };
+            Client { address, gateway: None, port: 443, secure: true, server_name: None, _permit: Arc::new(permit) };
         strip(&mut headers);
         set_forwarded(&mut headers, &client, &HeaderValue::from_static("a.test"));
         let mut left: Vec<_> =

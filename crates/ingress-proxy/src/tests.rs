@@ -262,10 +262,10 @@ async fn selects_certificate_by_sni() {
 async fn port_in_use_is_reported_and_retried() {
     let (other, proxy) = (TcpListener::bind("0.0.0.0:0").await.unwrap(), Proxy::default());
     let port = other.local_addr().unwrap().port();
-    let wanted = || table(&[(port, Protocol::Http)], Vec::new());
-    assert_eq!(proxy.set_table(wanted(), &none()).await[&port].kind(), io::ErrorKind::AddrInUse);
+    let desired_table = || table(&[(port, Protocol::Http)], Vec::new());
+    assert_eq!(proxy.set_table(desired_table(), &none()).await[&port].kind(), io::ErrorKind::AddrInUse);
     drop(other);
-    assert!(proxy.set_table(wanted(), &none()).await.is_empty());
+    assert!(proxy.set_table(desired_table(), &none()).await.is_empty());
     assert_eq!(send_request(port, get("/")).await.0, 404);
     assert!(proxy.set_table(Table::default(), &none()).await.is_empty());
     tokio::task::yield_now().await;

@@ -66,12 +66,12 @@ mod tests {
         let at = |last: u8, ports| IngressAddress { ip: format!("10.0.0.{last}"), taken: taken(ports) };
         let all = [at(1, &[80, 443]), at(2, &[80]), at(3, &[80]), at(4, &[80]), at(5, &[])];
         assert_eq!((describe_conflicts(&all, &[81]), describe_conflicts(&all[4..], &[80])), (None, None));
-        let words = describe_conflicts(&all, &[80, 443]).expect("words");
+        let description = describe_conflicts(&all, &[80, 443]).expect("words");
         assert!(
-            words.starts_with(
+            description.starts_with(
                 "port 80 and 443 of 10.0.0.1, 10.0.0.2, 10.0.0.3 and 1 more leads to Service a/nginx: set pools"
             ),
-            "{words}"
+            "{description}"
         );
         assert!(!all[0].is_open(443) && all[1].is_open(443));
     }

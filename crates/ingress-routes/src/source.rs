@@ -191,7 +191,7 @@ impl Rule {
     /// Makes the rule respond with 503 to everything that it matches. Dropping it would hand its paths to a wider rule.
     pub(crate) fn block(&mut self) {
         let matches = std::mem::take(&mut self.matches);
-        *self = Self { matches, filters: vec![Filter::Answer(503)], ..Self::default() };
+        *self = Self { matches, filters: vec![Filter::Respond(503)], ..Self::default() };
     }
 
     /// Returns whether the rule denies some or all clients.
@@ -199,7 +199,7 @@ impl Rule {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         !self.clients.is_empty()
             || !self.refused_clients.is_empty()
-            || filters.any(|filter| matches!(filter, Filter::Answer(_)))
+            || filters.any(|filter| matches!(filter, Filter::Respond(_)))
     }
 }
 
@@ -295,7 +295,8 @@ pub enum Filter {
     /// Sends a copy to another backend and ignores its response.
     Mirror(Mirror),
     /// Responds with this status without contacting a backend.
-    Answer(u16),
+    #[serde(rename = "answer")]
+    Respond(u16),
     /// Responds to an ACME challenge with the captured token and this account thumbprint (RFC 8555, section 8.1).
     Challenge(String),
     /// Applies a CORS policy.

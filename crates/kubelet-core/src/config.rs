@@ -127,6 +127,26 @@ impl Retention {
     }
 }
 
+fn read_unsafe_sysctls(fields: &Value, errors: &mut Vec<String>) -> Vec<String> {
+    let mut allowed = Vec::new();
+    let patterns = match &fields["allowedUnsafeSysctls"] {
+        Value::Null => &[],
+        Value::Array(patterns) => patterns.as_slice(),
+        other => {
+            errors.push(format!("allowedUnsafeSysctls: {other} is not a list"));
+            &[]
+        }
+    };
+    for pattern in patterns {
+        match pattern.as_str().map(sysctls::dotted).map(|name| sysctls::check(&name).map(|()| name)) {
+            Some(Ok(pattern)) => allowed.push(pattern),
+            Some(Err(why)) => errors.push(format!("allowedUnsafeSysctls: {why}")),
+            None => errors.push(format!("allowedUnsafeSysctls: {pattern} is not a string")),
+        }
+    }
+    allowed
+}
+
 fn read_congestion(fields: &Value, to: &mut Option<String>, errors: &mut Vec<String>) {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     match &fields["podCongestionControl"] {
@@ -275,25 +295,11 @@ impl Config {
         switch("seccompDefault", &mut config.seccomp_default);
         switch("enableSystemLogHandler", &mut config.system_logs);
         switch("enableSystemLogQuery", &mut config.system_log_query);
-        let patterns = match &fields["allowedUnsafeSysctls"] {
-            Value::Null => &[],
-            Value::Array(patterns) => patterns.as_slice(),
-            other => {
-                errors.push(format!("allowedUnsafeSysctls: {other} is not a list"));
-                &[]
-            }
-        };
-        for pattern in patterns {
-            match pattern.as_str().map(sysctls::dotted).map(|name| sysctls::check(&name).map(|()| name)) {
-                Some(Ok(pattern)) => config.allowed_unsafe_sysctls.push(pattern),
-                Some(Err(why)) => errors.push(format!("allowedUnsafeSysctls: {why}")),
-                None => errors.push(format!("allowedUnsafeSysctls: {pattern} is not a string")),
-            }
-        }
+        config.allowed_unsafe_sysctls = read_unsafe_sysctls(&fields, &mut errors);
         match &fields["evictionHard"] {
             Value::Null => {}
             all => match EvictionThresholds::read(all) {
-                Ok(marks) => config.eviction_thresholds = marks,
+                Ok(thresholds) => config.eviction_thresholds = thresholds,
                 Err(why) => errors.push(format!("evictionHard: {why}")),
             },
         }

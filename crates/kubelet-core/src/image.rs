@@ -121,7 +121,7 @@ pub(crate) fn record_pull_failure(backoff: &mut Backoff, message: String, now: T
         last_at: Some(now),
         until: Some(later(now, wait)),
         message,
-        told: false,
+        reported: false,
     };
 }
 

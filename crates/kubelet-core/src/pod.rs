@@ -124,11 +124,11 @@ fn update_history(run: &mut PlanRun<'_>) {
         run.history.first_seen = Some(reported.unwrap_or(input.now));
     }
     if let Some(rejection) =
-        input.rejection.filter(|_| run.history.verdict.is_none() && input.observed.sandboxes.is_empty())
+        input.rejection.filter(|_| run.history.failure.is_none() && input.observed.sandboxes.is_empty())
     {
         let text = rejection.message.strip_prefix(node::REJECTED).unwrap_or(&rejection.message);
         run.event(PodEvent::of_pod(true, node::reason(&rejection.reason), text));
-        run.history.verdict = Some(rejection.clone());
+        run.history.failure = Some(rejection.clone());
     }
     crate::resize::record_allocation(input.pod, &mut run.history);
     let sandboxes = input.observed.sandboxes.iter().map(|one| one.attempt.saturating_add(1));

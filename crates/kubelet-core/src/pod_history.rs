@@ -29,13 +29,15 @@ pub struct PodHistory {
     /// Pull backoff by image reference.
     pub images: BTreeMap<String, Backoff>,
     /// Backoff of other failed steps: `volumes`, `sandbox`, `teardown`, `container/<name>`, `start/<name>`.
-    pub lanes: BTreeMap<String, Backoff>,
+    #[serde(rename = "lanes")]
+    pub step_backoffs: BTreeMap<String, Backoff>,
     /// Set once the pod is terminating.
     pub ending: Option<PodTermination>,
     /// The lowest attempt number for the next sandbox.
     pub sandboxes: u32,
     /// Set if the kubelet has failed the pod permanently.
-    pub verdict: Option<PodFailure>,
+    #[serde(rename = "verdict")]
+    pub failure: Option<PodFailure>,
     /// The most recently computed status.
     pub last_status: Option<Value>,
     /// The sandbox attempt in which all init containers succeeded.
@@ -70,7 +72,8 @@ pub struct ContainerHistory {
     pub waiting: Option<(String, String)>,
     /// When an Event last reported the waiting reason.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub told_at: Option<Timestamp>,
+    #[serde(rename = "toldAt")]
+    pub reported_at: Option<Timestamp>,
     /// The latest attempt for which the image was pulled under policy `Always`.
     pub pulled_for: Option<u32>,
     /// Termination messages of the latest attempts, by attempt.
@@ -84,7 +87,8 @@ pub struct ContainerHistory {
     /// The state of each probe.
     pub probes: BTreeMap<ProbeKind, State>,
     /// The attempt for which a `Killing` Event was recorded.
-    pub killing_told: Option<u32>,
+    #[serde(rename = "killingTold")]
+    pub killing_reported: Option<u32>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
@@ -117,7 +121,8 @@ pub struct Backoff {
     /// The last error message.
     pub message: String,
     /// Whether an Event has reported the backoff.
-    pub told: bool,
+    #[serde(rename = "told")]
+    pub reported: bool,
 }
 
 impl Backoff {
@@ -126,7 +131,7 @@ impl Backoff {
         let wait = RETRY_FIRST.saturating_mul(1 << self.failures.min(8)).min(max_delay);
         let failures = self.failures.saturating_add(1);
         let (last_at, until) = (Some(now), Some(later(now, wait)));
-        *self = Self { failures, last_at, until, message: message.to_owned(), told: true };
+        *self = Self { failures, last_at, until, message: message.to_owned(), reported: true };
     }
 }
 

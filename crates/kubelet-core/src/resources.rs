@@ -9,7 +9,7 @@ use api::quantity::Quantity;
 use container_types::Resources;
 use serde_json::Value;
 
-use crate::model::{Container, Pod, Resources as Wanted};
+use crate::model::{Container, Pod, Resources as ResourceRequirements};
 
 pub(crate) mod total;
 
@@ -63,11 +63,11 @@ fn positive(list: &BTreeMap<String, Value>, resource: &str) -> Option<Quantity> 
 #[must_use]
 pub fn qos(pod: &Pod) -> Qos {
     let whole = pod.spec.resources.iter().filter(|one| !one.limits.is_empty() || !one.requests.is_empty());
-    let mut all: Vec<&Wanted> = whole.collect();
+    let mut all: Vec<&ResourceRequirements> = whole.collect();
     if all.is_empty() {
         all = pod.spec.init_containers.iter().chain(&pod.spec.containers).map(|one| &one.resources).collect();
     }
-    let some = |one: &&Wanted| {
+    let some = |one: &&ResourceRequirements| {
         let given =
             |list: &BTreeMap<String, Value>| ["cpu", "memory"].iter().any(|name| positive(list, name).is_some());
         given(&one.requests) || given(&one.limits)
@@ -75,7 +75,7 @@ pub fn qos(pod: &Pod) -> Qos {
     if !all.iter().any(some) {
         return Qos::BestEffort;
     }
-    let fixed = |one: &Wanted| {
+    let fixed = |one: &ResourceRequirements| {
         ["cpu", "memory"].iter().all(|name| {
             let limit = positive(&one.limits, name);
             // The API server defaults a missing request to the limit.
@@ -119,7 +119,7 @@ pub fn cgroup_parent(root: &Path, pod: &Pod) -> PathBuf {
 /// Returns a container's cgroup settings.
 #[must_use]
 pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i64, pids_max: Option<i64>) -> Resources {
-    let Wanted { limits, requests } = &container.resources;
+    let ResourceRequirements { limits, requests } = &container.resources;
     let milli = |list, name| positive(list, name).map(|quantity| quantity.milli_value());
     let limit = milli(limits, "cpu");
     let whole = pod.spec.resources.as_ref();

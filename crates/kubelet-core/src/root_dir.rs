@@ -72,9 +72,9 @@ mod tests {
     #[test]
     fn maps_paths_between_standard_and_actual_root() {
         let root = Root::new(Path::new("/n1/kubelet"));
-        let check = |told: &str, here: &str| {
-            assert_eq!(root.host_path(Path::new(told)), Path::new(here));
-            assert_eq!(root.container_path(Path::new(here)), Path::new(told));
+        let check = |in_container: &str, on_host: &str| {
+            assert_eq!(root.host_path(Path::new(in_container)), Path::new(on_host));
+            assert_eq!(root.container_path(Path::new(on_host)), Path::new(in_container));
         };
         check("/var/lib/kubelet", "/n1/kubelet");
         check("/var/lib/kubelet/plugins/a.sock", "/n1/kubelet/plugins/a.sock");

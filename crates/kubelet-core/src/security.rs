@@ -147,14 +147,14 @@ mod tests {
         check(must.clone(), json!({"runAsUser": 1}), "", Ok((Some(1), None)));
         check(must.clone(), json!({"runAsNonRoot": false}), "", Ok((None, None)));
         check(must.clone(), json!({}), "1000:0", Ok((None, None)));
-        let place = "(pod: \"p_n(u)\", container: c)";
-        let root = format!("container's runAsUser breaks non-root policy {place}");
+        let suffix = "(pod: \"p_n(u)\", container: c)";
+        let root = format!("container's runAsUser breaks non-root policy {suffix}");
         check(must.clone(), json!({"runAsUser": 0}), "", Err(&root));
-        let image = format!("container has runAsNonRoot and image will run as root {place}");
+        let image = format!("container has runAsNonRoot and image will run as root {suffix}");
         check(must.clone(), json!({}), "", Err(&image));
         check(must.clone(), json!({}), "0:5", Err(&image));
         let name = "container has runAsNonRoot and image has non-numeric user (www), cannot verify user is non-root";
-        check(must, json!({}), "www:www", Err(&format!("{name} {place}")));
+        check(must, json!({}), "www:www", Err(&format!("{name} {suffix}")));
     }
 
     #[test]

@@ -21,7 +21,7 @@ mod summary;
 mod usage;
 
 pub use cadvisor::cadvisor;
-pub use container_types::GroupUsage as Usage;
+pub use container_types::CgroupUsage as Usage;
 pub use kubelet_metrics::kubelet_metrics;
 pub use resource::resource;
 pub use samples::{Sample, samples};

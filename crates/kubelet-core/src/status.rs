@@ -50,7 +50,7 @@ fn phase(run: &PlanRun<'_>, views: &[View<'_>]) -> Phase {
     // Another pod may get the devices as soon as a terminal phase is reported.
     if ending && !run.input.observed.has_devices && !views.iter().any(busy) {
         let phase = phase::of(run, views, true);
-        let failed = run.history.verdict.is_some() || !phase.is_terminal();
+        let failed = run.history.failure.is_some() || !phase.is_terminal();
         return if failed { Phase::Failed } else { phase };
     }
     // Never report a terminal phase while anything is still running.
@@ -72,7 +72,7 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     }
     reasons(run, phase, &mut status);
     // A rejected pod has only a reason and a message, which kubectl shows.
-    if !run.history.verdict.as_ref().is_some_and(|failure| failure.message.starts_with(REJECTED)) {
+    if !run.history.failure.as_ref().is_some_and(|failure| failure.message.starts_with(REJECTED)) {
         parts(run, &views, phase, &mut status);
     }
     let status = without_nulls(Value::Object(status));
@@ -134,7 +134,7 @@ fn prior<'a>(run: &'a PlanRun<'_>, field: &str, name: &str) -> Option<&'a Value>
 }
 
 fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map<String, Value>) {
-    let failure = run.history.verdict.as_ref().filter(|_| phase == Phase::Failed);
+    let failure = run.history.failure.as_ref().filter(|_| phase == Phase::Failed);
     for (field, text) in [("reason", failure.map(|one| &one.reason)), ("message", failure.map(|one| &one.message))] {
         match text {
             Some(text) => _ = status.insert(field.into(), text.as_str().into()),

@@ -270,12 +270,13 @@ echo "{\"cacheKeyType\":\"Global\",\"auth\":{\"*.test\":{\"username\":\"u\",\"pa
         let required = "serviceAccountTokenAudience: aud, cacheType: ServiceAccount, requireServiceAccount: true";
         assert_eq!(invoke(required, "").await, None);
         assert_eq!(invoke(&format!("{required}, requiredServiceAccountAnnotationKeys: [none]"), "sa").await, None);
-        let told = invoke(&format!("{required}, requiredServiceAccountAnnotationKeys: [role]"), "sa")
+        let request_text = invoke(&format!("{required}, requiredServiceAccountAnnotationKeys: [role]"), "sa")
             .await
             .expect("the provider is called");
         assert!(
-            told.contains("serviceAccountToken:ey") && told.contains("serviceAccountAnnotations:{role:r}"),
-            "{told}"
+            request_text.contains("serviceAccountToken:ey")
+                && request_text.contains("serviceAccountAnnotations:{role:r}"),
+            "{request_text}"
         );
         let optional = "serviceAccountTokenAudience: aud, cacheType: Token, requireServiceAccount: false";
         let bare = invoke(optional, "").await.expect("the provider is called");

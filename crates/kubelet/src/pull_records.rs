@@ -71,7 +71,8 @@ struct RecordsFile {
     #[serde(skip)]
     is_lost: bool,
     /// Repositories with an authenticated pull in progress. An entry remains after a crash.
-    under_way: BTreeSet<String>,
+    #[serde(rename = "underWay")]
+    in_progress: BTreeSet<String>,
     /// Records by digest, then by repository.
     images: BTreeMap<String, BTreeMap<String, Origin>>,
 }
@@ -107,7 +108,7 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error, in which case the pull must not start.
     pub fn record_start(&self, reference: &str) -> io::Result<()> {
-        self.change(|known| known.under_way.insert(short(reference).to_owned()))
+        self.change(|known| known.in_progress.insert(short(reference).to_owned()))
     }
 
     /// Records that a pull failed. Blocking.
@@ -115,7 +116,7 @@ impl PullRecords {
     /// # Errors
     /// Returns the I/O error.
     pub fn record_failure(&self, reference: &str) -> io::Result<()> {
-        self.change(|known| known.under_way.remove(short(reference)))
+        self.change(|known| known.in_progress.remove(short(reference)))
     }
 
     /// Records a successful pull with the given credentials, or an anonymous one. Blocking.
@@ -124,7 +125,7 @@ impl PullRecords {
     /// Returns the I/O error.
     pub fn record_pull(&self, reference: &str, image: &Image, who: Option<&Credentials>) -> io::Result<()> {
         self.change(|known| {
-            let was_pending = known.under_way.remove(short(reference));
+            let was_pending = known.in_progress.remove(short(reference));
             let names = known.images.entry(image.digest.clone()).or_default();
             let origin = names.entry(repository(&image.reference).to_owned()).or_default();
             let changed = match who {
@@ -164,7 +165,7 @@ impl PullRecords {
     pub fn may_use(&self, reference: &str, image: &Image, has: &[Credentials]) -> bool {
         let known = self.known.lock();
         let Some(names) = known.images.get(&image.digest) else {
-            return !known.is_lost && !known.under_way.contains(short(reference));
+            return !known.is_lost && !known.in_progress.contains(short(reference));
         };
         let origin = names.get(repository(&image.reference));
         origin.is_some_and(|origin| {
@@ -176,7 +177,7 @@ impl PullRecords {
     pub fn image_source(&self, reference: &str, digest: &str) -> Option<ImageSource> {
         let known = self.known.lock();
         match known.images.get(digest) {
-            None => (!known.is_lost && !known.under_way.contains(short(reference))).then_some(ImageSource::Imported),
+            None => (!known.is_lost && !known.in_progress.contains(short(reference))).then_some(ImageSource::Imported),
             Some(names) => match names.get(repository(reference)) {
                 Some(origin) if origin.imported => Some(ImageSource::Imported),
                 Some(origin) if origin.anybody => Some(ImageSource::Public),

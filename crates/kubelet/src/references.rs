@@ -141,12 +141,12 @@ impl ReferenceCache {
 
     /// Returns the Services in these namespaces, plus `default/kubernetes`.
     fn services_in(&self, namespaces: &BTreeSet<&str>) -> Vec<Arc<Value>> {
-        let (home, name) = ("default", "kubernetes");
+        let (api_namespace, name) = ("default", "kubernetes");
         if self.services.synced() {
-            let api = self.services.get(home, name).filter(|_| !namespaces.contains(home));
+            let api = self.services.get(api_namespace, name).filter(|_| !namespaces.contains(api_namespace));
             return namespaces.iter().flat_map(|namespace| self.services.within(namespace)).chain(api).collect();
         }
-        let is_api = |service: &Value| (meta::namespace(service), meta::name(service)) == (home, name);
+        let is_api = |service: &Value| (meta::namespace(service), meta::name(service)) == (api_namespace, name);
         let known = self.last_known.objects("Service").into_iter();
         known.filter(|service| namespaces.contains(meta::namespace(service)) || is_api(service)).collect()
     }

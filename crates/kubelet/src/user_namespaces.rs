@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
-use container_runtime::Users;
+use container_runtime::UserNamespaceSpec;
 use kubelet_core::user_namespaces::{self, IdRange};
 use parking_lot::Mutex;
 
@@ -34,7 +34,7 @@ impl UserRanges {
     ///
     /// # Errors
     /// Fails if no range is free, or on an I/O error.
-    pub fn get_or_allocate(&self, uid: &str, count: u32) -> io::Result<Users> {
+    pub fn get_or_allocate(&self, uid: &str, count: u32) -> io::Result<UserNamespaceSpec> {
         let dir = self.pods.join(uid);
         let _guard = self.allocating.lock();
         let range = match self.known(uid) {
@@ -56,7 +56,7 @@ impl UserRanges {
                 range
             }
         };
-        Ok(Users { path: dir.join(NAMESPACE), first: range.first, count: range.count })
+        Ok(UserNamespaceSpec { path: dir.join(NAMESPACE), first: range.first, count: range.count })
     }
 
     fn known(&self, uid: &str) -> Option<IdRange> {

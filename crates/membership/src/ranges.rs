@@ -85,7 +85,7 @@ pub fn pools(view: &View) -> Vec<Pool> {
 }
 
 /// Builds the transaction that adds a pool. Without `node_prefix`, the cluster's default applies. A pool of the other
-/// IP family makes the cluster dual-stack; see [`complete`]. `services` are the Service ranges added after bootstrap.
+/// IP family makes the cluster dual-stack; see [`assign_missing_ranges`]. `services` are the Service ranges added after bootstrap.
 ///
 /// # Errors
 /// See [`RangeError`].
@@ -114,7 +114,7 @@ pub fn add(
 
 /// Builds a transaction that gives some members a range of the IP family that they lack, because it was added after
 /// they joined. Returns `None` if no member lacks one or no range is free.
-pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)> {
+pub fn assign_missing_ranges(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)> {
     let has = |ranges: &[IpNet], is_ipv4| ranges.iter().any(|range| range.addr().is_ipv4() == is_ipv4);
     let lacks = |member: &&Member| !(has(&member.pod_ranges, true) && has(&member.pod_ranges, false));
     let mut incomplete = members.iter().filter(lacks).peekable();
@@ -128,12 +128,12 @@ pub fn complete(view: &View, members: &[Member]) -> Option<(Vec<Guard>, Vec<Op>)
     let (mut guards, mut ops) = (Vec::new(), Vec::new());
     for member in incomplete.take(BATCH_SIZE) {
         let record = view.get(&keys::member(member.id))?;
-        let Some(part) = part(&pools, !has(&member.pod_ranges, true), &taken) else { break };
-        taken.insert(part);
-        let pod_ranges = member.pod_ranges.iter().copied().chain([part]).collect();
+        let Some(first_free_range) = first_free_range(&pools, !has(&member.pod_ranges, true), &taken) else { break };
+        taken.insert(first_free_range);
+        let pod_ranges = member.pod_ranges.iter().copied().chain([first_free_range]).collect();
         guards.push(Guard::Unchanged(record.key.clone(), record.modified));
         ops.push(put(record.key.clone(), &Member { pod_ranges, ..member.clone() }));
-        ops.push(Op::Claim { name: keys::pod_range_claim(part), owner: member.id.to_string().into() });
+        ops.push(Op::Claim { name: keys::pod_range_claim(first_free_range), owner: member.id.to_string().into() });
     }
     (!ops.is_empty()).then_some((guards, ops))
 }
@@ -151,14 +151,16 @@ fn check_overlap(view: &View, cluster: &Cluster, range: IpNet, more: &[IpNet]) -
 /// Returns the first free range of each IP family, in pool order, or `None` if a family is exhausted.
 pub(crate) fn free(pools: &[Pool], taken: &BTreeSet<IpNet>) -> Option<Vec<IpNet>> {
     let has = |v4| pools.iter().any(|pool| pool.range.addr().is_ipv4() == v4);
-    let family = |v4| has(v4).then(|| part(pools, v4, taken));
+    let family = |v4| has(v4).then(|| first_free_range(pools, v4, taken));
     let first_is_v4 = pools.first().is_none_or(|pool| pool.range.addr().is_ipv4());
     [family(first_is_v4), family(!first_is_v4)].into_iter().flatten().collect()
 }
 
 /// Returns the first free range of one IP family.
-fn part(pools: &[Pool], v4: bool, taken: &BTreeSet<IpNet>) -> Option<IpNet> {
-    let find = |pool: &Pool| pool.range.subnets(pool.node_prefix).ok()?.find(|part| !taken.contains(part));
+fn first_free_range(pools: &[Pool], v4: bool, taken: &BTreeSet<IpNet>) -> Option<IpNet> {
+    let find = |pool: &Pool| {
+        pool.range.subnets(pool.node_prefix).ok()?.find(|first_free_range| !taken.contains(first_free_range))
+    };
     pools.iter().filter(|pool| pool.range.addr().is_ipv4() == v4).find_map(find)
 }
 

@@ -1,4 +1,4 @@
-//! The transactions that start a new history after disks were lost: [`survive`] on an existing member, and [`restore`]
+//! The transactions that start a new history after disks were lost: [`from_survivor`] on an existing member, and [`restore`]
 //! on a new node. The `consensus` crate provides the starting state and advances its revision.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ pub enum RecoveryError {
 ///
 /// # Errors
 /// See [`RecoveryError`].
-pub fn survive(
+pub fn from_survivor(
     view: &View,
     survivor: NodeId,
     voters: &BTreeSet<NodeId>,

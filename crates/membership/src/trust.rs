@@ -14,7 +14,8 @@ use crate::{keys, member};
 #[serde(rename_all = "camelCase")]
 pub struct Rotation {
     /// When the rotation started, in Unix seconds.
-    pub begun: i64,
+    #[serde(rename = "begun")]
+    pub started_at: i64,
 }
 
 /// What nodes must know about the current CAs.

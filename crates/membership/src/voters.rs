@@ -63,8 +63,8 @@ pub enum RemovalError {
     Last(String),
     /// Too few of the remaining voters are reachable.
     #[error(
-        "without node {name}, {alive} of {wanted} voters would be alive, too few for a quorum: start {} \
-         again, or remove that first", silent.join(" or ")
+        "without node {name}, {alive} of {total} voters would be alive, too few for a quorum: start {} \
+         again, or remove that first", unreachable.join(" or ")
     )]
     Quorum {
         /// The member to remove.
@@ -72,9 +72,9 @@ pub enum RemovalError {
         /// Number of voters that would be reachable.
         alive: usize,
         /// Number of voters after the removal.
-        wanted: usize,
+        total: usize,
         /// Names of the voters that would be unreachable.
-        silent: Vec<String>,
+        unreachable: Vec<String>,
     },
 }
 
@@ -82,7 +82,7 @@ pub enum RemovalError {
 ///
 /// # Errors
 /// Returns the reason and a suggested fix.
-pub fn removable(
+pub fn check_removable(
     members: &[Member],
     quorum: &Quorum,
     unreachable: &BTreeSet<NodeId>,
@@ -96,11 +96,11 @@ pub fn removable(
     let voters = desired_voters(&rest, quorum, unreachable, max);
     let lost = rest.iter().filter(|member| voters.contains(&member.id) && unreachable.contains(&member.id));
     let lost: Vec<String> = lost.map(|member| member.name.clone()).collect();
-    let (wanted, alive) = (voters.len(), voters.len() - lost.len());
-    if alive * 2 > wanted {
+    let (total, alive) = (voters.len(), voters.len() - lost.len());
+    if alive * 2 > total {
         return Ok(());
     }
-    Err(RemovalError::Quorum { name: leaver.name.clone(), alive, wanted, silent: lost })
+    Err(RemovalError::Quorum { name: leaver.name.clone(), alive, total, unreachable: lost })
 }
 
 /// Returns the next step toward the desired voter set, or `None` if there is nothing to do. `dead` are the members that
@@ -126,8 +126,8 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     if voters != quorum.voters && ready && !voters.is_empty() {
         return Some(Step::SetVoters(voters));
     }
-    if let Some(stopgap) = stopgap(members, quorum, dead, max).filter(|_| !ready) {
-        return Some(Step::SetVoters(stopgap));
+    if let Some(interim_voters) = interim_voters(members, quorum, dead, max).filter(|_| !ready) {
+        return Some(Step::SetVoters(interim_voters));
     }
     let needed = |id: &NodeId| voters.contains(id) || learners.contains(id);
     if let Some(id) = quorum.learners.iter().find(|id| !needed(id)) {
@@ -158,14 +158,19 @@ fn without_rolled_back(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<BTree
 
 /// Replaces a dead voter immediately with any caught-up member, even if a better candidate is still catching up.
 /// Another failure in the meantime could lose the quorum.
-fn stopgap(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> Option<BTreeSet<NodeId>> {
+fn interim_voters(
+    members: &[Member],
+    quorum: &Quorum,
+    dead: &BTreeSet<NodeId>,
+    max: usize,
+) -> Option<BTreeSet<NodeId>> {
     // A leaving member keeps its vote a little longer.
     let is_suitable = |member: &&Member| {
         quorum.voters.contains(&member.id) || is_eligible(member) && quorum.caught_up.contains(&member.id)
     };
     let holders = members.iter().filter(is_suitable).collect();
     // Keep the current size, even if it is even.
-    let voters = best(holders, max.min(quorum.voters.len()), quorum, dead);
+    let voters = choose_best(holders, max.min(quorum.voters.len()), quorum, dead);
     let lost = |voters: &BTreeSet<NodeId>| voters.intersection(dead).count();
     (voters.len() == quorum.voters.len() && lost(&voters) < lost(&quorum.voters)).then_some(voters)
 }
@@ -188,7 +193,7 @@ fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, 
     let staying = members.iter().filter(|member| !member.leaving).count();
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
     let size = largest_odd(quorum_size(staying, max).min(eligible.len()));
-    best(eligible, size, quorum, dead)
+    choose_best(eligible, size, quorum, dead)
 }
 
 fn is_eligible(member: &&Member) -> bool {
@@ -196,7 +201,7 @@ fn is_eligible(member: &&Member) -> bool {
 }
 
 /// Chooses `size` members by their [`rank`].
-fn best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+fn choose_best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let mut zones = BTreeMap::<&str, usize>::new();
     let mut chosen = BTreeSet::new();
     while chosen.len() < size {

@@ -104,7 +104,8 @@ pub(crate) struct TrafficSelector {
     /// The peers. Empty means all other nodes.
     pub(crate) from: Vec<String>,
     /// The direction.
-    pub(crate) way: Direction,
+    #[serde(rename = "way")]
+    pub(crate) direction: Direction,
 }
 
 /// A traffic direction, relative to the affected node.
@@ -223,8 +224,8 @@ impl fmt::Display for Kind {
             Self::Readdress => Ok(()),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {
-                let way = if *ahead_millis < 0 { "behind" } else { "ahead" };
-                write!(f, " {} s {way}", ahead_millis.unsigned_abs() as f64 / 1000.0)
+                let direction = if *ahead_millis < 0 { "behind" } else { "ahead" };
+                write!(f, " {} s {direction}", ahead_millis.unsigned_abs() as f64 / 1000.0)
             }
         }
     }
@@ -233,7 +234,7 @@ impl fmt::Display for Kind {
 impl fmt::Display for TrafficSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let others = if self.from.is_empty() { "all other nodes".to_owned() } else { self.from.join(", ") };
-        match self.way {
+        match self.direction {
             Direction::Both => write!(f, " from {others}"),
             Direction::In => write!(f, " of traffic from {others}"),
             Direction::Out => write!(f, " of traffic to {others}"),
@@ -268,7 +269,7 @@ impl Chaos {
     /// # Errors
     /// Fails if a node does not exist or the fault cannot be applied.
     pub(crate) fn begin(&self, fault: &Fault) -> Result<()> {
-        let names: BTreeSet<String> = self.target.nodes()?.into_iter().map(|place| place.name).collect();
+        let names: BTreeSet<String> = self.target.nodes()?.into_iter().map(|node| node.name).collect();
         for node in std::iter::once(&fault.node).chain(fault.kind.others()) {
             ensure!(names.contains(node), "{} has no node {node:?}; its nodes are {}", self.target, join(&names));
         }
@@ -308,10 +309,10 @@ impl Chaos {
     /// Makes every node's packet filter, links and hooks match these faults.
     fn reconcile(&self, faults: &[Fault]) -> Result<()> {
         let nodes = self.target.nodes()?;
-        for place in nodes.iter().filter(|place| place.namespace.exists()) {
-            rules::install(place, &rules::of(place, &nodes, faults))?;
-            links::install(place, &self.target.dir(), &links::of(place, &nodes, faults))?;
-            Hooks::of(&place.name, faults).write(&place.hooks)?;
+        for node in nodes.iter().filter(|node| node.namespace.exists()) {
+            rules::install(node, &rules::of(node, &nodes, faults))?;
+            links::install(node, &self.target.dir(), &links::of(node, &nodes, faults))?;
+            Hooks::of(&node.name, faults).write(&node.hooks)?;
         }
         Ok(())
     }

@@ -35,14 +35,16 @@ pub(crate) enum State {
 /// The result of evaluating a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct Verdict {
+pub(crate) struct CheckResult {
     /// The outcome.
     pub(crate) state: State,
     /// What was measured or observed.
-    pub(crate) figure: String,
+    #[serde(rename = "figure")]
+    pub(crate) message: String,
     /// The suggested fix. Empty if the check passed.
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) remedy: String,
+    #[serde(rename = "remedy")]
+    pub(crate) suggested_fix: String,
 }
 
 /// A named check result, printed as one line.
@@ -52,7 +54,7 @@ pub(crate) struct Finding {
     /// The name of the check.
     pub(crate) name: &'static str,
     #[serde(flatten)]
-    pub(crate) verdict: Verdict,
+    pub(crate) result: CheckResult,
 }
 
 /// A check on state of type `F`.
@@ -60,49 +62,49 @@ pub(crate) struct Check<F> {
     /// The name of the check. Scripts match on it in JSON output.
     pub(crate) name: &'static str,
     /// Evaluates the check. Returns `None` if it does not apply to this node.
-    pub(crate) evaluate: fn(&F) -> Option<Verdict>,
+    pub(crate) evaluate: fn(&F) -> Option<CheckResult>,
 }
 
 /// The checks for a running node, in output order.
 const GROUPS: &[&[Check<Diagnostics>]] = &[consensus::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS];
 
 /// Runs all checks for a running node.
-pub(crate) fn running(facts: &Diagnostics) -> Vec<Finding> {
-    GROUPS.iter().flat_map(|rows| evaluate_all(rows, facts)).collect()
+pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {
+    GROUPS.iter().flat_map(|checks| evaluate_all(checks, diagnostics)).collect()
 }
 
 /// Runs these checks.
-pub(crate) fn evaluate_all<F>(checks: &[Check<F>], facts: &F) -> Vec<Finding> {
-    let found = checks.iter().filter_map(|row| Some(Finding { name: row.name, verdict: (row.evaluate)(facts)? }));
+pub(crate) fn evaluate_all<F>(checks: &[Check<F>], input: &F) -> Vec<Finding> {
+    let found = checks.iter().filter_map(|check| Some(Finding { name: check.name, result: (check.evaluate)(input)? }));
     found.collect()
 }
 
-fn ok(message: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Ok, figure: message.into(), remedy: String::new() })
+fn ok(message: impl Into<String>) -> Option<CheckResult> {
+    Some(CheckResult { state: State::Ok, message: message.into(), suggested_fix: String::new() })
 }
 
-fn warn(message: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Warn, figure: message.into(), remedy: remedy.into() })
+fn warn(message: impl Into<String>, fix: impl Into<String>) -> Option<CheckResult> {
+    Some(CheckResult { state: State::Warn, message: message.into(), suggested_fix: fix.into() })
 }
 
-fn fail(message: impl Into<String>, remedy: impl Into<String>) -> Option<Verdict> {
-    Some(Verdict { state: State::Fail, figure: message.into(), remedy: remedy.into() })
+fn fail(message: impl Into<String>, fix: impl Into<String>) -> Option<CheckResult> {
+    Some(CheckResult { state: State::Fail, message: message.into(), suggested_fix: fix.into() })
 }
 
 /// Grades a value for which higher is worse. `limits` holds the warning and failure thresholds.
-fn high(value: u64, limits: (u64, u64), message: String, remedy: &str) -> Option<Verdict> {
+fn high(value: u64, limits: (u64, u64), message: String, fix: &str) -> Option<CheckResult> {
     match value {
-        value if value >= limits.1 => fail(message, remedy),
-        value if value >= limits.0 => warn(message, remedy),
+        value if value >= limits.1 => fail(message, fix),
+        value if value >= limits.0 => warn(message, fix),
         _ => ok(message),
     }
 }
 
 /// Grades a value for which lower is worse. `limits` holds the warning and failure thresholds.
-fn low(value: u64, limits: (u64, u64), message: String, remedy: &str) -> Option<Verdict> {
+fn low(value: u64, limits: (u64, u64), message: String, fix: &str) -> Option<CheckResult> {
     match value {
-        value if value < limits.1 => fail(message, remedy),
-        value if value < limits.0 => warn(message, remedy),
+        value if value < limits.1 => fail(message, fix),
+        value if value < limits.0 => warn(message, fix),
         _ => ok(message),
     }
 }

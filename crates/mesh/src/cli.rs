@@ -82,7 +82,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "60")]
         wait: Option<u64>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Print a kubeconfig for the cluster administrator or for another user
     Kubeconfig {
@@ -92,7 +92,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         holder: IdentityArgs,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Print a URL that signs you in to the dashboard as an administrator
     Ui {
@@ -103,7 +103,7 @@ pub(crate) enum Command {
         #[arg(long, default_value = "8h", value_parser = crate::text::seconds)]
         ttl: i64,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Search and follow container logs across all nodes, including those of deleted pods
     Logs(crate::command::logs::LogsArgs),
@@ -120,7 +120,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "FILE", group = "which")]
         file: Option<PathBuf>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
     #[command(subcommand)]
@@ -142,7 +142,7 @@ pub(crate) enum Command {
         #[arg(short, long, default_value = "1s", value_parser = crate::chaos::flags::period)]
         interval: std::time::Duration,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Trace a pod's connection through network policies, Services and tunnels. Exits with 1 if it would be dropped
     Inspect(crate::command::inspect::InspectArgs),
@@ -194,7 +194,7 @@ pub(crate) enum Command {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Recover from permanent quorum loss by making this node the only voter. Stop mesh on this node first
     Recover {
@@ -202,7 +202,7 @@ pub(crate) enum Command {
         #[arg(long)]
         yes_lose_data: bool,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Transfer Raft leadership to another voter
     #[command(subcommand)]
@@ -211,7 +211,7 @@ pub(crate) enum Command {
     /// `mesh backup`
     Snapshot {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Back up the running cluster's state to a file. Run it on a voter. The file contains Secrets and keys unencrypted
     #[command(args_conflicts_with_subcommands = true)]
@@ -245,7 +245,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         drain: DrainArgs,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Upgrade the cluster one node at a time, stopping if a node does not come back. Run it on a voter
     Upgrade(crate::command::upgrade::UpgradeArgs),
@@ -272,7 +272,7 @@ pub(crate) enum LeaderCommand {
         /// Name or ID of the new leader, as shown by `mesh status` [default: the most up-to-date voter]
         node: Option<String>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
 }
 
@@ -282,12 +282,12 @@ pub(crate) enum RotateCommand {
     /// them
     Begin {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Show what still depends on the old CAs
     Status {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Remove the old CAs and keys. Fails if they are known to be in use
     Finish {
@@ -295,7 +295,7 @@ pub(crate) enum RotateCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
 }
 

@@ -47,15 +47,17 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         }
         Command::Token(token) => cli_runtime()?.block_on(token::run(token)),
         Command::PodRange(command) => cli_runtime()?.block_on(pod_range::run(command)),
-        Command::Status { wait, ask } => cli_runtime()?.block_on(status::run(wait, &ask)),
-        Command::Kubeconfig { server, holder, ask } => cli_runtime()?.block_on(kubeconfig::run(server, holder, &ask)),
-        Command::Ui { server, ttl, ask } => cli_runtime()?.block_on(ui::run(server, ttl, &ask)),
+        Command::Status { wait, client_args } => cli_runtime()?.block_on(status::run(wait, &client_args)),
+        Command::Kubeconfig { server, holder, client_args } => {
+            cli_runtime()?.block_on(kubeconfig::run(server, holder, &client_args))
+        }
+        Command::Ui { server, ttl, client_args } => cli_runtime()?.block_on(ui::run(server, ttl, &client_args)),
         Command::Logs(args) => cli_runtime()?.block_on(logs::run(args)),
         Command::Events(args) => cli_runtime()?.block_on(events::run(args)),
         Command::Image(image) => cli_runtime()?.block_on(image::run(image)),
         Command::Dev(dev) => cli_runtime()?.block_on(dev::run(dev)),
-        Command::Ping { node, count, interval, ask } => {
-            cli_runtime()?.block_on(ping::run(&node, count, interval, &ask))
+        Command::Ping { node, count, interval, client_args } => {
+            cli_runtime()?.block_on(ping::run(&node, count, interval, &client_args))
         }
         Command::Inspect(asked) => cli_runtime()?.block_on(inspect::run(asked)),
         Command::Check { pre, output, node } => cli_runtime()?.block_on(check::run(pre, output, &node)),
@@ -65,18 +67,20 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Dataplane { here, by_node, packets, legacy_packets, .. } => {
             dataplane::run(here, by_node, dataplane::OverlayMode::choose(packets, legacy_packets)?)
         }
-        Command::Remove { node, force, ask } => cli_runtime()?.block_on(remove::run(node, force, &ask)),
-        Command::Recover { yes_lose_data, ask } => recover::run(yes_lose_data, &ask),
+        Command::Remove { node, force, client_args } => cli_runtime()?.block_on(remove::run(node, force, &client_args)),
+        Command::Recover { yes_lose_data, client_args } => recover::run(yes_lose_data, &client_args),
         Command::Backup { command: Some(BackupCommand::Verify { file, output }), .. } => verify::run(&file, output),
         Command::Backup { command: None, output, force, at } => {
             cli_runtime()?.block_on(backup::run(output, force, &at))
         }
         Command::Leader(leader) => cli_runtime()?.block_on(leader::run(leader)),
-        Command::Snapshot { ask } => cli_runtime()?.block_on(snapshot::run(&ask)),
+        Command::Snapshot { client_args } => cli_runtime()?.block_on(snapshot::run(&client_args)),
         Command::Restore { file, new_authorities, output, node } => restore::run(&file, new_authorities, output, &node),
         Command::Rotate(rotate) => cli_runtime()?.block_on(rotate::run(rotate)),
-        Command::Revoke { user, file, ask } => cli_runtime()?.block_on(revoke::run(user, file.as_deref(), &ask)),
-        Command::Leave { drain, ask } => cli_runtime()?.block_on(leave::run(&drain, &ask)),
+        Command::Revoke { user, file, client_args } => {
+            cli_runtime()?.block_on(revoke::run(user, file.as_deref(), &client_args))
+        }
+        Command::Leave { drain, client_args } => cli_runtime()?.block_on(leave::run(&drain, &client_args)),
         Command::Upgrade(args) => cli_runtime()?.block_on(upgrade::run(args)),
         Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
         Command::Completion { shell } => completion::complete(shell),

@@ -20,7 +20,7 @@ pub(crate) use node::{Component, Node};
 use serde::{Deserialize, Serialize};
 
 /// The directory for the nodes' persistent data.
-const HOME: &str = "/var/lib/mesh-dev";
+const PERSISTENT_DIR: &str = "/var/lib/mesh-dev";
 
 /// The directory for runtime state, which a reboot clears.
 const RUN: &str = "/run/mesh-dev";
@@ -78,7 +78,7 @@ impl Sandbox {
     }
 
     fn find(name: &str) -> Result<Option<Self>> {
-        let path = Path::new(HOME).join(name).join("dev.json");
+        let path = Path::new(PERSISTENT_DIR).join(name).join("dev.json");
         match fs::read(&path) {
             Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes).with_context(|| path.display().to_string())?)),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
@@ -88,7 +88,7 @@ impl Sandbox {
 
     /// Returns the names of all sandboxes on this machine.
     pub(crate) fn all() -> Result<Vec<String>> {
-        let Ok(entries) = fs::read_dir(HOME) else { return Ok(Vec::new()) };
+        let Ok(entries) = fs::read_dir(PERSISTENT_DIR) else { return Ok(Vec::new()) };
         let mut names: Vec<_> =
             entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
         names.sort();
@@ -97,18 +97,18 @@ impl Sandbox {
 
     /// Returns whether the sandbox's directory exists, even if it is incomplete.
     pub(crate) fn exists(name: &str) -> bool {
-        Path::new(HOME).join(name).exists()
+        Path::new(PERSISTENT_DIR).join(name).exists()
     }
 
     fn save(&self) -> Result<()> {
-        let home = self.home();
-        fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
-        Ok(fs::write(home.join("dev.json"), serde_json::to_vec_pretty(self)?)?)
+        let dir = self.persistent_dir();
+        fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        Ok(fs::write(dir.join("dev.json"), serde_json::to_vec_pretty(self)?)?)
     }
 
     /// Returns the directory for persistent data.
-    pub(crate) fn home(&self) -> PathBuf {
-        Path::new(HOME).join(&self.name)
+    pub(crate) fn persistent_dir(&self) -> PathBuf {
+        Path::new(PERSISTENT_DIR).join(&self.name)
     }
 
     /// Returns the directory for runtime state.
@@ -130,12 +130,12 @@ impl Sandbox {
 
     /// Returns the path of the optional configuration file that all nodes share.
     pub(crate) fn config(&self) -> PathBuf {
-        self.home().join("config.yaml")
+        self.persistent_dir().join("config.yaml")
     }
 
     /// Returns the path of the kubeconfig that `mesh dev up` wrote.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.home().join("kubeconfig")
+        self.persistent_dir().join("kubeconfig")
     }
 
     /// Creates any missing network namespaces and links.
@@ -150,11 +150,11 @@ impl Sandbox {
             killed += node.kill_all()?;
         }
         network::remove(self)?;
-        for dir in [self.run(), self.home()] {
+        for dir in [self.run(), self.persistent_dir()] {
             mounts::remove_all(&dir)?;
         }
         subnet::free(Path::new(RUN), self.subnet)?;
-        for dir in [RUN, HOME] {
+        for dir in [RUN, PERSISTENT_DIR] {
             // This succeeds only after the last sandbox is removed.
             let _ = fs::remove_dir(dir);
         }

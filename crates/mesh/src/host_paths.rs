@@ -94,8 +94,8 @@ fn forwards(family: &str) -> bool {
 
 /// Disables IP forwarding again, unless it was enabled before or other software's links may need it. Returns whether it
 /// changed anything.
-pub(crate) fn stop_forwarding(places: &HostPaths) -> std::io::Result<bool> {
-    let families = FORWARDING.into_iter().zip([places.forwarded, places.forwarded_v6]);
+pub(crate) fn stop_forwarding(paths: &HostPaths) -> std::io::Result<bool> {
+    let families = FORWARDING.into_iter().zip([paths.forwarded, paths.forwarded_v6]);
     let ours: Vec<&str> =
         families.filter(|(family, before)| !before && forwards(family)).map(|(family, _)| family).collect();
     if ours.is_empty() || others_have_links() {

@@ -1,6 +1,7 @@
 //! Keeps the public names of release 0.1.0 working: flags, environment variables, settings and JSON fields.
 
 pub(crate) mod json;
+pub(crate) mod log_filter;
 pub(crate) mod settings;
 
 use anyhow::{Result, bail};

@@ -5,8 +5,8 @@ use std::io::IsTerminal;
 use tracing_subscriber::EnvFilter;
 
 /// The default filter: `info` for Mesh's crates and `warn` for libraries.
-const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet_agent=info,node_api=info,apiserver=info,consensus=info,net=info,\
-     store=info,wal=info,openraft=error";
+const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet=info,api_client=info,apiserver=info,\
+                       consensus=info,net=info,store=info,wal=info,openraft=error";
 
 /// The default filter on a terminal, where only problems should interrupt a command's output.
 const AT_TERMINAL: &str = "warn,openraft=error";
@@ -19,7 +19,7 @@ pub(crate) fn install(filter: &str) {
         "" => DEFAULT,
         filter => filter,
     };
-    let parsed = EnvFilter::try_new(chosen);
+    let parsed = EnvFilter::try_new(crate::legacy::log_filter::translate(chosen));
     if let Err(error) = &parsed {
         eprintln!("warning: invalid --log filter {filter:?} ({error}); using {DEFAULT:?}");
     }

@@ -93,12 +93,12 @@ pub(crate) fn sources(root: &Path, node: &str, matcher: &LogMatcher) -> Vec<(Sou
         let Some(of_pod) = source(root, node, &name).filter(|pod| matcher.matches_namespace(&pod.namespace)) else {
             continue;
         };
-        let places = [PODS, ARCHIVE].map(|place| root.join(place).join(&name));
-        let containers: BTreeSet<String> = places.iter().flat_map(|place| dirs(place)).collect();
+        let pod_dirs = [PODS, ARCHIVE].map(|parent_dir| root.join(parent_dir).join(&name));
+        let containers: BTreeSet<String> = pod_dirs.iter().flat_map(|parent_dir| dirs(parent_dir)).collect();
         for container in containers {
             let source = Source { container, ..of_pod.clone() };
             if matcher.matches(&source) {
-                let mut logs = logs(&places, &source.container);
+                let mut logs = logs(&pod_dirs, &source.container);
                 if let Some(created) = matcher.created(&source.namespace) {
                     logs.retain(|log| i128::from(log.span.1) >= created.time.as_nanosecond());
                 }

@@ -133,9 +133,9 @@ fn operators_and_vector_matching() {
     check("mem and on(node) info{zone=\"z1\"}", "{__name__=mem,node=n1,pod=a} 6");
     check("mem unless on(node) info{zone=\"z1\"}", "{__name__=mem,node=n2,pod=b} 4");
     check("mem{pod=\"a\"} or mem", "{__name__=mem,node=n1,pod=a} 6; {__name__=mem,node=n2,pod=b} 4");
-    let told =
+    let expected_error =
         "! found several series for the match group {}: many-to-one matching must be explicit (group_left/group_right)";
-    check("mem + on() info", told);
+    check("mem + on() info", expected_error);
 }
 
 #[test]

@@ -103,10 +103,13 @@ macro_rules! containers {
                     });
                 }),
             ),
-            Family::of(concat!($name, "_status_ready"), Read::By(|pod, take| told(pod, $status, "/ready", take))),
+            Family::of(
+                concat!($name, "_status_ready"),
+                Read::By(|pod, take| emit_status_field(pod, $status, "/ready", take)),
+            ),
             Family::of(
                 concat!($name, "_status_restarts_total"),
-                Read::By(|pod, take| told(pod, $status, "/restartCount", take)),
+                Read::By(|pod, take| emit_status_field(pod, $status, "/restartCount", take)),
             ),
             Family::of(
                 concat!($name, "_status_running"),
@@ -139,13 +142,13 @@ macro_rules! containers {
             Family::of(
                 concat!($name, "_status_last_terminated_exitcode"),
                 Read::By(|pod, take| {
-                    told(pod, $status, "/lastState/terminated/exitCode", take);
+                    emit_status_field(pod, $status, "/lastState/terminated/exitCode", take);
                 }),
             ),
             Family::of(
                 concat!($name, "_status_last_terminated_timestamp"),
                 Read::By(|pod, take| {
-                    told(pod, $status, "/lastState/terminated/finishedAt", take);
+                    emit_status_field(pod, $status, "/lastState/terminated/finishedAt", take);
                 }),
             ),
         ]
@@ -164,7 +167,7 @@ fn each(pod: &Value, at: &str, take: &mut Take<'_>, emit: impl Fn(&Value, &mut T
 }
 
 /// Emits a numeric field of each container status that has it.
-fn told(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
+fn emit_status_field(pod: &Value, statuses: &str, at: &str, take: &mut Take<'_>) {
     each(pod, statuses, take, |one, take| {
         one.pointer(at).and_then(number).into_iter().for_each(|value| take(&[], value))
     });

@@ -273,10 +273,10 @@ fn policies_are_additive() {
 fn pod_rules_precede_enforcement_marker() {
     let mut world = World::new();
     let policy = json!({ "spec": { "podSelector": {}, "policyTypes": ["Ingress"] } });
-    for (now, place) in [(Some(&policy), 9), (None, 0)] {
+    for (now, expected_index) in [(Some(&policy), 9), (None, 0)] {
         world.compiler.set_policy(key("x", "p"), now);
         let changes = world.compiler.changes();
-        assert_eq!(changes.iter().position(|change| change.pod == Key::default()), Some(place));
+        assert_eq!(changes.iter().position(|change| change.pod == Key::default()), Some(expected_index));
     }
 }
 

@@ -77,11 +77,11 @@ fn select_victims(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Opti
     let taken: Vec<(BoundPod, bool)> =
         guarded.iter().filter_map(|(pod, guarded)| Some((snapshot.take(&pod.key())?, *guarded))).collect();
     let (mut evicted, mut violations) = (Vec::new(), 0);
-    let helps = fits_on(pod, node, snapshot);
+    let fits_after_eviction = fits_on(pod, node, snapshot);
     for (bound, is_guarded) in taken {
         let other = bound.pod.clone();
         snapshot.put(bound);
-        if helps && !fits_on(pod, node, snapshot) {
+        if fits_after_eviction && !fits_on(pod, node, snapshot) {
             violations += usize::from(is_guarded);
             evicted.extend(snapshot.take(&other.key()));
         }
@@ -89,7 +89,12 @@ fn select_victims(pod: &Pod, node: &str, snapshot: &mut ClusterSnapshot) -> Opti
     let mut victims: Vec<Arc<Pod>> = evicted.iter().map(|bound| bound.pod.clone()).collect();
     victims.sort_by(|one, other| importance(one).cmp(&importance(other)));
     evicted.into_iter().for_each(|bound| snapshot.put(bound));
-    (helps && !victims.is_empty()).then(|| Preemption { node: node.to_owned(), victims, displaced, violations })
+    (fits_after_eviction && !victims.is_empty()).then(|| Preemption {
+        node: node.to_owned(),
+        victims,
+        displaced,
+        violations,
+    })
 }
 
 /// Returns whether the pod currently fits on a node from [`candidate_nodes`].

@@ -308,8 +308,8 @@ fn preemption_minimizes_harm() {
     check(&full, 10, &half(), &Value::Null, "a: p1");
     check(&full, 10, &requests("2", "1Gi"), &Value::Null, "a: p0 p1");
     check(&full, 3, &half(), &Value::Null, "a: p1");
-    let nobody = unschedulable_message(2, "2 Insufficient cpu", &format!("2 {NO_VICTIMS}"));
-    check(&full, 1, &half(), &Value::Null, &nobody);
+    let no_victims = unschedulable_message(2, "2 Insufficient cpu", &format!("2 {NO_VICTIMS}"));
+    check(&full, 1, &half(), &Value::Null, &no_victims);
     let too_little = unschedulable_message(2, "2 Insufficient cpu", &format!("1 Insufficient cpu, 1 {NO_VICTIMS}"));
     check(&full, 3, &requests("2", "1Gi"), &Value::Null, &too_little);
     let budget = json!({ "metadata": { "namespace": "n" }, "status": { "disruptionsAllowed": 0 },

@@ -83,7 +83,7 @@ impl WatchHub {
     pub fn watch(&self, scope: Scope, after: Revision) -> Result<Watch, WatchError> {
         let inner = &mut *self.0.lock();
         if after < inner.compacted && inner.overflow.after(&scope.prefix, after).is_none() {
-            return Err(WatchError::Compacted { wanted: after, oldest: inner.compacted });
+            return Err(WatchError::Compacted { requested: after, oldest: inner.compacted });
         }
         let subscription = Arc::new(Subscription::new(inner.next_subscription, scope, after));
         inner.next_subscription += 1;

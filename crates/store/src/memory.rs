@@ -68,7 +68,7 @@ impl MemoryStorage {
         match (freshness, self.behind()) {
             (Freshness::Linearizable, Some(since)) => Err(ReadError::NoQuorum(since)),
             (Freshness::AtLeast(requested), _) if requested > view.revision() => {
-                Err(ReadError::Ahead { wanted: requested, newest: view.revision() })
+                Err(ReadError::Ahead { requested, newest: view.revision() })
             }
             _ => Ok(view),
         }
@@ -130,6 +130,6 @@ mod tests {
     fn reports_unreached_revision() {
         let (requested, newest) = (Revision(1), Revision(0));
         let read = block_on(MemoryStorage::default().read(Freshness::AtLeast(requested)));
-        assert_eq!(read, Err(ReadError::Ahead { wanted: requested, newest }));
+        assert_eq!(read, Err(ReadError::Ahead { requested, newest }));
     }
 }

@@ -163,10 +163,10 @@ fn totals(state: &State) -> Totals {
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     /// A chunk cannot be decoded.
-    #[error("chunk {place} of the snapshot cannot be read")]
+    #[error("chunk {chunk_index} of the snapshot cannot be read")]
     Chunk {
         /// The chunk's index in the stream.
-        place: usize,
+        chunk_index: usize,
         /// The decoding error.
         #[source]
         source: CodecError,
@@ -183,7 +183,7 @@ pub enum RestoreError {
 #[derive(Debug, Default)]
 pub struct Restore {
     state: State,
-    place: usize,
+    chunk_index: usize,
     ended: bool,
     /// The latest record of each key in the window so far.
     known: BTreeMap<Key, Arc<Record>>,
@@ -197,10 +197,10 @@ impl Restore {
     /// # Errors
     /// Fails if the chunk cannot be decoded or is inconsistent. The restore is unusable afterwards.
     pub fn push(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
-        let place = self.place;
-        let chunk = wire::decode_chunk(bytes).map_err(|source| RestoreError::Chunk { place, source })?;
-        self.place += 1;
-        match (self.ended, place, chunk) {
+        let chunk_index = self.chunk_index;
+        let chunk = wire::decode_chunk(bytes).map_err(|source| RestoreError::Chunk { chunk_index, source })?;
+        self.chunk_index += 1;
+        match (self.ended, chunk_index, chunk) {
             (true, ..) => Err(RestoreError::Damaged("chunks after the end")),
             (_, 0, Chunk::Start(start)) => {
                 self.start(start);
@@ -216,7 +216,7 @@ impl Restore {
     /// # Errors
     /// Returns [`RestoreError::Truncated`] if the last chunk is missing.
     pub fn finish(self) -> Result<State, RestoreError> {
-        if self.ended { Ok(self.state) } else { Err(RestoreError::Truncated(self.place)) }
+        if self.ended { Ok(self.state) } else { Err(RestoreError::Truncated(self.chunk_index)) }
     }
 
     fn start(&mut self, start: Start) {

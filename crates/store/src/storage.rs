@@ -36,10 +36,10 @@ pub enum ReadError {
     #[error("no quorum within {0:?}")]
     NoQuorum(Duration),
     /// The requested revision did not arrive in time. Maps to 504.
-    #[error("revision {} has not been reached, the newest is {}", wanted.0, newest.0)]
+    #[error("revision {} has not been reached, the newest is {}", requested.0, newest.0)]
     Ahead {
         /// The requested revision.
-        wanted: Revision,
+        requested: Revision,
         /// The latest revision on this node.
         newest: Revision,
     },
@@ -63,10 +63,10 @@ pub enum WriteError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// The revision is no longer in the window. Maps to 410 Gone, and the client must relist.
-    #[error("too old resource version: {} ({})", wanted.0, oldest.0)]
+    #[error("too old resource version: {} ({})", requested.0, oldest.0)]
     Compacted {
         /// The requested revision.
-        wanted: Revision,
+        requested: Revision,
         /// The oldest revision from which a watch can start.
         oldest: Revision,
     },

@@ -97,7 +97,8 @@ pub struct Observation {
     /// How often the work was rebuilt after a panic or a missed deadline.
     pub rebuilt: u64,
     /// Keys that are quarantined because they panicked repeatedly.
-    pub aside: Vec<String>,
+    #[serde(rename = "aside")]
+    pub quarantined: Vec<String>,
     /// The most recent error.
     pub last_error: Option<String>,
 }
@@ -327,9 +328,9 @@ impl<W: Work> Handler<Observe> for Host<W> {
     type Result = MessageResult<Observe>;
 
     fn handle(&mut self, _: Observe, _: &mut Self::Context) -> Self::Result {
-        let aside = self.queue.quarantined().map(|key| format!("{key:?}")).collect();
+        let quarantined = self.queue.quarantined().map(|key| format!("{key:?}")).collect();
         let waiting = self.queue.len() + self.inbox.lock().len();
-        MessageResult(Observation { waiting, aside, ..self.status.clone() })
+        MessageResult(Observation { waiting, quarantined, ..self.status.clone() })
     }
 }
 

@@ -207,11 +207,11 @@ fn full_disk_delays_writes_without_loss() {
     let (log, _) = common::open_with(&disk, config).expect("new");
     log.append(records(0..3)).expect("room");
     log.sync().expect("works");
-    for room in (0..1500).step_by(7) {
+    for free_bytes in (0..1500).step_by(7) {
         let disk = disk.fork();
         let (log, _) = common::open_with(&disk, config).expect("sound");
         let used: usize = disk.list().expect("live").iter().map(|name| disk.content(name).expect("there").len()).sum();
-        disk.set_faults(Faults { capacity: Some((used + room) as u64), ..Faults::default() });
+        disk.set_faults(Faults { capacity: Some((used + free_bytes) as u64), ..Faults::default() });
         let mut next = 3;
         let refused = loop {
             match log.append(vec![record(next)]) {

@@ -6,9 +6,9 @@
 //!
 //! Descriptions are omitted. The `api-openapi` crate serves them from the dependency itself.
 
-mod facts;
 mod openapi;
 mod proto;
+mod schema_table;
 
 use std::fs;
 use std::path::Path;
@@ -18,7 +18,7 @@ use anyhow::{Context, Result, bail};
 use crate::workspace::Workspace;
 
 /// The table's path, relative to the workspace root.
-const FACTS_PATH: &str = "crates/api/src/facts.txt";
+const SCHEMA_TABLE_PATH: &str = "crates/api/src/type_info.txt";
 
 /// The k8s-openapi module for the supported Kubernetes version. Must match the feature in the root `Cargo.toml`.
 const KUBERNETES_MODULE: &str = "v1_36";
@@ -28,16 +28,20 @@ const KUBERNETES_MODULE: &str = "v1_36";
 /// # Errors
 /// Fails if a source crate cannot be found or parsed, or with `check` if the table is out of date.
 pub(crate) fn run(workspace: &Workspace, check: bool) -> Result<()> {
-    let path = workspace.root.join(FACTS_PATH);
+    let path = workspace.root.join(SCHEMA_TABLE_PATH);
     let table = render(workspace)?;
     if !check {
         write_if_changed(&path, &table)?;
-        println!("codegen: {FACTS_PATH}: {} types, {} bytes", table.lines().filter(is_type).count(), table.len());
+        println!(
+            "codegen: {SCHEMA_TABLE_PATH}: {} types, {} bytes",
+            table.lines().filter(is_type).count(),
+            table.len()
+        );
         return Ok(());
     }
-    let existing = fs::read_to_string(&path).with_context(|| format!("{FACTS_PATH} is missing"))?;
+    let existing = fs::read_to_string(&path).with_context(|| format!("{SCHEMA_TABLE_PATH} is missing"))?;
     if let Some(difference) = first_difference(&existing, &table) {
-        bail!("{FACTS_PATH} is out of date, run `cargo xtask codegen` ({difference})");
+        bail!("{SCHEMA_TABLE_PATH} is out of date, run `cargo xtask codegen` ({difference})");
     }
     Ok(())
 }
@@ -45,7 +49,7 @@ pub(crate) fn run(workspace: &Workspace, check: bool) -> Result<()> {
 fn render(workspace: &Workspace) -> Result<String> {
     let schemas = openapi::read(&workspace.source_of("k8s-openapi")?.join("src").join(KUBERNETES_MODULE))?;
     let messages = proto::read(&workspace.source_of("k8s-pb")?.join("src"))?;
-    facts::render(&schemas, &messages)
+    schema_table::render(&schemas, &messages)
 }
 
 fn is_type(line: &&str) -> bool {

@@ -58,7 +58,8 @@ async fn over_udp(server: SocketAddr, packet: &[u8]) -> Vec<u8> {
     socket.connect(server).await.expect("an address");
     socket.send(packet).await.expect("sent");
     let mut buffer = vec![0; 65_535];
-    let received = tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response before the timeout");
+    let received =
+        tokio::time::timeout(TIMEOUT, socket.recv(&mut buffer)).await.expect("a response before the timeout");
     buffer.truncate(received.expect("an answer"));
     buffer
 }
@@ -131,14 +132,14 @@ async fn takeover_at_same_address_loses_no_query() {
         service(server, "web", &json!({ "type": "ClusterIP", "clusterIPs": ["10.43.0.7"] }));
     }
     let expect = ["web.shop.svc.cluster.local. 10.43.0.7"];
-    let asks = || check(&new, "web.shop.svc.cluster.local", RecordType::A, ResponseCode::NoError, &expect);
+    let check_lookup = || check(&new, "web.shop.svc.cluster.local", RecordType::A, ResponseCode::NoError, &expect);
     // Each query has its own source port, so the kernel spreads them over both servers.
     for _ in 0..20 {
-        asks().await;
+        check_lookup().await;
     }
     old.stop().await;
     for _ in 0..20 {
-        asks().await;
+        check_lookup().await;
     }
     assert!(new.metrics().local.get() >= 20, "the new server answers all queries once it is alone");
 }
@@ -218,9 +219,9 @@ async fn rejects_or_drops_invalid_packets() {
 #[tokio::test]
 async fn caches_responses_and_merges_identical_queries() {
     let (cluster, internet) = servers().await;
-    let asked = question("www.shop.svc.example.com", RecordType::A);
+    let sent_query = question("www.shop.svc.example.com", RecordType::A);
     for _ in 0..3 {
-        send_query(&cluster, &asked).await;
+        send_query(&cluster, &sent_query).await;
     }
     assert_eq!((cluster.metrics().forwarded.get(), cluster.metrics().cached.get()), (1, 2));
     let fresh = question("none.shop.svc.example.com", RecordType::A);

@@ -44,8 +44,8 @@ mod tests {
                     nameserver\t2001:db8::1\nnameserver 192.0.2.2\nnameserver 192.0.2.3\n";
         let own = ["10.43.0.10".parse().expect("an address")];
         let found = Upstream::from_resolv_conf(text, &own).servers;
-        let told: Vec<String> = found.iter().map(ToString::to_string).collect();
-        assert_eq!(told, ["192.0.2.1:53", "[2001:db8::1]:53", "192.0.2.2:53"]);
+        let actual: Vec<String> = found.iter().map(ToString::to_string).collect();
+        assert_eq!(actual, ["192.0.2.1:53", "[2001:db8::1]:53", "192.0.2.2:53"]);
         assert_eq!(Upstream::from_resolv_conf("", &own), Upstream::default());
     }
 }

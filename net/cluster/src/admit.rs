@@ -70,7 +70,7 @@ impl Gate {
         };
         let reply = self.decide(&frame, key, from).await;
         match &reply {
-            Ok(answer) => info!(%from, %key, already = answer.already, "node joined"),
+            Ok(response) => info!(%from, %key, already = response.already, "node joined"),
             Err(refusal) => info!(%from, %key, %refusal, "join request rejected"),
         }
         if let Err(error) = channel.send(&wire::encode_reply(reply)).await {

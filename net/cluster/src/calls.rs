@@ -64,7 +64,7 @@ calls! {
     Rpc 0x101 READ_INDEX: "nothing; sent to the leader" => "the index that a linearizable read waits for";
     Rpc 0x102 MOVE: "the requested leader" => "the resulting leader";
     Rpc 0x180 TAKE_KEY: "the cluster key, sent to a node that is about to become a voter" => "empty, once stored";
-    Rpc 0x181 ANSWERS: "a member's id" => "whether the callee can reach it";
+    Rpc 0x181 INDIRECT_PROBE: "a member's id" => "whether the callee can reach it";
     Rpc 0x182 GIVE_KEY: "nothing; sent by a node that has lost the cluster key" => "the key";
     Rpc 0x183 ROTATION: "nothing" => "the callee's view of the CA rotation";
 

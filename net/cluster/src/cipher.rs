@@ -148,11 +148,11 @@ mod tests {
         key.seal(header, &mut sealed);
         assert_eq!(Header::read(&sealed), Some(header));
         assert!(!is_quic(&sealed) && sealed[HEADER..].iter().any(|byte| *byte != 5));
-        for place in 0..sealed.len() {
+        for index in 0..sealed.len() {
             let mut other = sealed.clone();
-            other[place] ^= 1;
+            other[index] ^= 1;
             let opened = Header::read(&other).and_then(|header| key.open(header, &mut other));
-            assert_eq!(opened, None, "byte {place}");
+            assert_eq!(opened, None, "byte {index}");
         }
         let other = Key::new(&[8; 28]).expect("a key");
         assert_eq!(other.open(header, &mut sealed.clone()), None);

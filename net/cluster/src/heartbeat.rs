@@ -184,10 +184,12 @@ mod tests {
         // Two connections may share a key ID.
         let openers = Openers(Mutex::new(HashMap::from([(7, vec![opener(9), opener(3)])])));
         let [first, second, third] = [70, 80, 90].map(|payload| sealer.seal(payload));
-        let heard =
+        let expected_heartbeat =
             |payload| Some(ReceivedHeartbeat { from: KeyFingerprint([3; 32]), protocol: Protocol::Raft, payload });
         for (index, (datagram, expect)) in
-            [(&first, heard(70)), (&third, heard(90)), (&second, None), (&third, None)].into_iter().enumerate()
+            [(&first, expected_heartbeat(70)), (&third, expected_heartbeat(90)), (&second, None), (&third, None)]
+                .into_iter()
+                .enumerate()
         {
             assert_eq!(openers.open(datagram), expect, "{index}");
         }
@@ -198,6 +200,6 @@ mod tests {
             assert_eq!(openers.open(&other), None, "byte {index}");
         }
         assert_eq!(openers.open(&next[1..]), None);
-        assert_eq!(openers.open(&next), heard(100));
+        assert_eq!(openers.open(&next), expected_heartbeat(100));
     }
 }

@@ -130,7 +130,7 @@ pub async fn join(
 
 impl JoinError {
     fn voters(&self) -> Option<Vec<SocketAddr>> {
-        if let Self::Refused(refusal) = self { refusal.voters() } else { None }
+        if let Self::Refused(rejection) = self { rejection.voters() } else { None }
     }
 
     /// Returns the retry delay, or `None` if the error is permanent.

@@ -55,8 +55,8 @@ pub fn device_driver() -> Result<PathBuf> {
 fn beside(name: &str) -> Result<PathBuf> {
     let beside = mesh().with_file_name(name);
     if !beside.is_file() {
-        let (target, profile) =
-            target_and_profile(&std::env::current_exe()?).context("the test binary is not in <target>/<profile>/deps")?;
+        let (target, profile) = target_and_profile(&std::env::current_exe()?)
+            .context("the test binary is not in <target>/<profile>/deps")?;
         build(&target, &profile, name)?;
         return Ok(target.join(&profile).join(name));
     }

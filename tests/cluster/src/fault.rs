@@ -139,7 +139,7 @@ impl Sandbox {
 
     /// Finds the control process that uses this node's data directory.
     fn control(&self, node: &str) -> Result<Pid> {
-        let dir = self.home(node).join("data").display().to_string();
+        let dir = self.node_dir(node).join("data").display().to_string();
         let mut found = Vec::new();
         for entry in fs::read_dir("/proc")?.flatten() {
             let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<i32>().ok()) else { continue };

@@ -88,7 +88,8 @@ impl NoRetryClients {
         ensure!([201, 409].contains(&made.code), "{}", made.json());
         let proxy = kubectl.follow("proxy --port=0")?;
         let banner = proxy.wait_for_line("Starting to serve on ")?;
-        let proxy_address: SocketAddr = banner.rsplit(' ').next().context("kubectl proxy printed no address")?.trim().parse()?;
+        let proxy_address: SocketAddr =
+            banner.rsplit(' ').next().context("kubectl proxy printed no address")?.trim().parse()?;
         let now = first.request("GET", OBJECT, JSON, b"")?.json();
         let stop = Arc::new(AtomicBool::new(false));
         let (fresh, persistent, watching) = (access.clone(), access.clone(), access.clone());

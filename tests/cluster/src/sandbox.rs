@@ -84,7 +84,7 @@ impl Sandbox {
 
     /// Returns a `mesh` command for a node.
     pub fn on(&self, node: &str, arguments: &str) -> Program {
-        Program::new(mesh(), arguments).arg("--data-dir").arg(self.home(node).join("data"))
+        Program::new(mesh(), arguments).arg("--data-dir").arg(self.node_dir(node).join("data"))
     }
 
     /// Imports an image on every node.
@@ -114,7 +114,7 @@ impl Sandbox {
     }
 
     /// Returns the directory with a node's logs and its data directory, `data`.
-    pub fn home(&self, node: &str) -> PathBuf {
+    pub fn node_dir(&self, node: &str) -> PathBuf {
         Path::new("/var/lib/mesh-dev").join(&self.name).join(node)
     }
 
@@ -158,7 +158,7 @@ impl Sandbox {
     fn show_logs(&self) {
         for node in self.names() {
             for part in ["mesh", "data/dataplane"] {
-                let log = self.home(&node).join(format!("{part}.log"));
+                let log = self.node_dir(&node).join(format!("{part}.log"));
                 let Ok(text) = std::fs::read_to_string(&log) else { continue };
                 let lines: Vec<&str> = text.lines().collect();
                 let shown = &lines[lines.len().saturating_sub(SHOWN_LINES)..];

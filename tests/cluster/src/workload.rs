@@ -143,7 +143,8 @@ impl Workload {
         eventually("an acknowledged write", limit, || {
             let operations = self.history.lock();
             let later = operations.iter().rev().take_while(|one| one.called >= from).filter(|one| one.writes());
-            let first = later.filter_map(Operation::acknowledged_at).min().context("no write has been acknowledged yet")?;
+            let first =
+                later.filter_map(Operation::acknowledged_at).min().context("no write has been acknowledged yet")?;
             Ok(Duration::from_nanos(first - from))
         })
     }
@@ -231,7 +232,8 @@ fn list_objects(api: &mut Api) -> Result<BTreeMap<String, (u64, Token)>> {
     let mut list_objects = BTreeMap::new();
     for item in list["items"].as_array().context("the list has no items")? {
         let name = item["metadata"]["name"].as_str().context("an item has no name")?;
-        let revision = item["metadata"]["resourceVersion"].as_str().context("an item has no resourceVersion")?.parse()?;
+        let revision =
+            item["metadata"]["resourceVersion"].as_str().context("an item has no resourceVersion")?.parse()?;
         if writer::token(item) != 0 {
             list_objects.insert(name.to_owned(), (revision, writer::token(item)));
         }

@@ -70,12 +70,12 @@ fn restores_backup_taken_under_load() {
     steps.step("all disks are lost", || {
         for node in sandbox.names() {
             sandbox.dev(&format!("kill {node}"))?;
-            std::fs::remove_dir_all(sandbox.home(&node).join("data"))?;
+            std::fs::remove_dir_all(sandbox.node_dir(&node).join("data"))?;
         }
         Ok(())
     });
     steps.step("one machine restores the backup, and cannot restore it again", || {
-        let data = sandbox.home(VOTER).join("data");
+        let data = sandbox.node_dir(VOTER).join("data");
         let restored = restore(&sandbox, &file, &data)?;
         ensure!(restored.stderr.contains("Its former members (node-"), "{restored}");
         restored.prints(&["node node-1 is now the only member of its cluster", "mesh token create"])?;

@@ -113,10 +113,10 @@ fn failed_start_explains_and_changes_nothing() {
 fn join_to_unreachable_address_names_it() {
     let root = tempfile::tempdir().unwrap();
     let node = Node::new(root.path(), "lonely").unwrap();
-    let nobody = Node::new(root.path(), "nobody").unwrap().ports.control.to_string();
-    let line = format!("mesh join {nobody} --token {FOREIGN}");
+    let unused_address = Node::new(root.path(), "nobody").unwrap().ports.control.to_string();
+    let line = format!("mesh join {unused_address} --token {FOREIGN}");
     let ended = node.program(Launch::Join(&line), "").limit(Duration::from_secs(90)).run().unwrap();
-    expect_failure(ended, &["no member responds", &nobody, "its UDP port is open"]).unwrap();
+    expect_failure(ended, &["no member responds", &unused_address, "its UDP port is open"]).unwrap();
 }
 
 fn expect_failure(ended: ProgramOutput, parts: &[&str]) -> Result<()> {

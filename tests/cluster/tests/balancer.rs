@@ -119,8 +119,8 @@ fn addresses_work_externally_and_fail_over() {
         Ok(())
     });
     steps.step("a pod reaches the address from inside the cluster", || {
-        let look = format!("exec -n a daemonset/web -- wget -q -O - http://{subnet}.241/");
-        kubectl.prints(&look, "", &["web-on-"]).map(drop)
+        let fetch_command = format!("exec -n a daemonset/web -- wget -q -O - http://{subnet}.241/");
+        kubectl.prints(&fetch_command, "", &["web-on-"]).map(drop)
     });
     steps.step("the address fails over each time its node dies", || {
         (0..DEATHS).try_for_each(|_| kill_holder(&sandbox, format!("{subnet}.240").parse()?))

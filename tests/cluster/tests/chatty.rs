@@ -44,15 +44,15 @@ fn logging_continues_while_mesh_is_down() {
         Ok(())
     });
     steps.step("mesh is killed", || sandbox.dev(&format!("kill {NODE} --only mesh")).map(drop));
-    let mut kept = Files::default();
+    let mut rotated_files = Files::default();
     steps.step("the container prints 60 MiB, and its logger writes and rotates all of it", || {
         (0..CHAPTERS).try_for_each(|chapter| {
             chatty.print(chapter)?;
-            kept.hold(&chatty.log()?)
+            rotated_files.hold(&chatty.log()?)
         })?;
         chatty.without_mesh()
     });
-    steps.step("no line is missing from the log files", || kept.all(&chatty.log()?));
+    steps.step("no line is missing from the log files", || rotated_files.all(&chatty.log()?));
     steps.step("mesh starts and adopts the same container and logger", || {
         sandbox.dev(&format!("start {NODE}"))?;
         eventually("the pod is unchanged", LIMIT, || {
@@ -109,7 +109,7 @@ impl<'a> Chatty<'a> {
 
     /// Returns the path of the current log file.
     fn log(&self) -> Result<PathBuf> {
-        let pods = self.sandbox.home(NODE).join("data/logs/pods");
+        let pods = self.sandbox.node_dir(NODE).join("data/logs/pods");
         for entry in fs::read_dir(&pods)?.flatten() {
             if entry.file_name().to_string_lossy().starts_with("default_chatty_") {
                 return Ok(entry.path().join("chatty/0.log"));
@@ -129,7 +129,7 @@ impl<'a> Chatty<'a> {
     }
 
     fn without_mesh(&self) -> Result<()> {
-        let data_dir = self.sandbox.home(NODE).join("data");
+        let data_dir = self.sandbox.node_dir(NODE).join("data");
         let mesh = processes(&["up", "--data-dir", &data_dir.to_string_lossy()])?;
         ensure!(mesh.is_empty(), "mesh is running: {mesh:?}");
         Ok(())

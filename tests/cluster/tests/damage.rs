@@ -17,10 +17,10 @@ const OBJECTS: usize = 30;
 const RECOVERY: Duration = Duration::from_secs(90);
 
 /// A case's description, file, damage function and expected error parts.
-type Case = (&'static str, PathBuf, Harm, &'static [&'static str]);
+type Case = (&'static str, PathBuf, Damage, &'static [&'static str]);
 
 /// Damages a file.
-type Harm = fn(&Path) -> Result<()>;
+type Damage = fn(&Path) -> Result<()>;
 
 #[test]
 fn damaged_data_directory_is_reported_or_repaired() {
@@ -60,7 +60,7 @@ fn damaged_data_directory_is_reported_or_repaired() {
         ("a foreign file is in the log directory", dir.join("raft/notes.txt"), replace, &["notes.txt"]),
     ];
     for (name, path, harm, parts) in rows {
-        steps.step(name, || harmed(&mut cluster, &path, harm, parts));
+        steps.step(name, || start_damaged(&mut cluster, &path, harm, parts));
     }
     steps.step("a torn write at the end of the log is repaired", || {
         OpenOptions::new().append(true).open(segments(&dir)?.pop().context("no log")?)?.write_all(&[7; 100])?;
@@ -136,7 +136,7 @@ fn voter_refills_damaged_log_and_keeps_volumes() {
 }
 
 /// Damages a file, checks that the node fails to start with the right error, and restores the file.
-fn harmed(cluster: &mut Cluster, path: &Path, harm: Harm, parts: &[&str]) -> Result<()> {
+fn start_damaged(cluster: &mut Cluster, path: &Path, harm: Damage, parts: &[&str]) -> Result<()> {
     let before = std::fs::read(path).ok();
     harm(path).with_context(|| path.display().to_string())?;
     let ended = cluster.nodes[0].program(Launch::Up, "").run();

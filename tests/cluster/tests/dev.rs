@@ -46,7 +46,7 @@ fn state_dir(sandbox: &Sandbox, node: &str) -> PathBuf {
 fn start_as_supervisor(sandbox: &Sandbox, node: &str) -> Result<Child> {
     let state = state_dir(sandbox, node);
     let program = Program::new(Path::new("nsenter"), &format!("--net=/run/netns/{}", sandbox.namespace(node)));
-    let program = program.arg(mesh()).arg("dataplane").arg("--data-dir").arg(sandbox.home(node).join("data"));
+    let program = program.arg(mesh()).arg("dataplane").arg("--data-dir").arg(sandbox.node_dir(node).join("data"));
     let mut child = program.arg("--state-dir").arg(&state).spawn()?;
     eventually("the supervised data plane listens", DETECT_LIMIT, || {
         ensure!(child.try_wait()?.is_none(), "the data plane exited");
@@ -74,7 +74,7 @@ fn feeds(sandbox: &Sandbox, node: &str, child: &mut Child) -> Result<()> {
 
 /// Returns how many times `mesh` itself has started a data plane.
 fn starts(sandbox: &Sandbox, node: &str) -> Result<usize> {
-    let log = std::fs::read_to_string(sandbox.home(node).join("mesh.log"))?;
+    let log = std::fs::read_to_string(sandbox.node_dir(node).join("mesh.log"))?;
     Ok(log.matches("the data plane was started").count())
 }
 

@@ -58,7 +58,7 @@ fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
 
 /// Counts the calls of one kind that the first node's driver received for a pod's claim.
 fn driver_calls(sandbox: &Sandbox, what: &str, pod: &str) -> usize {
-    let journal = sandbox.home("node-1").join("kubelet/plugins/gpu.example.com/journal");
+    let journal = sandbox.node_dir("node-1").join("kubelet/plugins/gpu.example.com/journal");
     let start = format!("{what} default/{pod}");
     fs::read_to_string(journal).unwrap_or_default().lines().filter(|line| line.starts_with(&start)).count()
 }

@@ -179,7 +179,7 @@ fn by_token(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
 /// Checks that no password appears in the log or in Events.
 fn no_password_leaks(sandbox: &Sandbox, kubectl: &Kubectl, registry: &Registry) -> Result<()> {
     let [_, _, password] = registry.credentials();
-    let log = fs::read_to_string(sandbox.home("node-1").join("mesh.log"))?;
+    let log = fs::read_to_string(sandbox.node_dir("node-1").join("mesh.log"))?;
     let events = kubectl.prints("get events -A -o yaml", "", &[])?;
     for secret in [password, "a-guess"] {
         ensure!(!log.contains(secret) && !events.contains(secret), "{secret:?} was leaked");

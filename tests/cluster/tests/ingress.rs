@@ -252,7 +252,11 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         .run(kubectl, "a")?;
     let wild = "create ingress wild -n a --rule=*.wild.test/*=web:80,tls=wild --annotation=kubernetes.io/tls-acme=true";
     kubectl.prints(wild, "", &["created"])?;
-    becomes("get -n a events", &["CertificateFailed", "require a DNS-01 challenge, which cert-manager supports (*.wild.test)"]).run(kubectl, "a")?;
+    becomes(
+        "get -n a events",
+        &["CertificateFailed", "require a DNS-01 challenge, which cert-manager supports (*.wild.test)"],
+    )
+    .run(kubectl, "a")?;
     row("get -n a secret plain", &["kubernetes.io/tls"]).run(kubectl, "a")?;
     expect_on(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
 }

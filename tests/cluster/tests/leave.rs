@@ -28,7 +28,7 @@ fn cluster_continues_after_node_leaves() {
     steps.step("the third node leaves", || leave(&mut cluster, 2));
     steps.step("the other two nodes keep working", || works(&cluster, "after"));
     steps.step("a node that left cannot rejoin with its old data", || cannot_rejoin(&cluster, &saved_dir));
-    steps.step("the same machine joins as a new node", || join_anew(&mut cluster));
+    steps.step("the same machine joins as a new node", || join_as_new_node(&mut cluster));
     steps.step("the leader leaves", || {
         let leader = cluster.leader()?;
         leave(&mut cluster, leader)
@@ -82,7 +82,7 @@ fn leaving_node_drains_within_disruption_budget() {
 /// Checks that the node has no Node object, no containers and an empty data directory.
 fn gone(sandbox: &Sandbox, kubectl: &Kubectl, node: &str) -> Result<()> {
     eventually("the node is cleaned up", FORGET_LIMIT, || {
-        let data = std::fs::read_dir(sandbox.home(node).join("data"))?.count();
+        let data = std::fs::read_dir(sandbox.node_dir(node).join("data"))?.count();
         ensure!(data == 0, "its data directory has {data} entries");
         Ok(())
     })?;
@@ -149,7 +149,7 @@ fn cannot_rejoin(cluster: &Cluster, saved_dir: &Path) -> Result<()> {
 }
 
 /// Joins through the standby of a two-member cluster, which redirects the machine to the voter.
-fn join_anew(cluster: &mut Cluster) -> Result<()> {
+fn join_as_new_node(cluster: &mut Cluster) -> Result<()> {
     let [founder, standby] = [0, 1 - cluster.leader()?].map(|node| cluster.nodes[node].ports.control.to_string());
     let line = cluster.join_command.replace(&founder, &standby);
     cluster.nodes[2].start(Launch::Join(&line))?;

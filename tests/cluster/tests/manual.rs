@@ -103,7 +103,7 @@ fn follow(page: &str, blocks: &[Block], sandbox: &Sandbox, bin: &Path) -> Result
         true => Vec::new(),
         false => vec![
             ("KUBECONFIG", sandbox.kubeconfig("node-1").display().to_string()),
-            ("MESH_DATA_DIR", sandbox.home("node-1").join("data").display().to_string()),
+            ("MESH_DATA_DIR", sandbox.node_dir("node-1").join("data").display().to_string()),
         ],
     };
     let mut session = Session::start(dir.path(), bin, isolated, &variables)?;

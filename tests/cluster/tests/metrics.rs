@@ -141,8 +141,8 @@ fn deployments_scale_on_custom_and_external_metrics() {
     let sandbox = Sandbox::start("metrics", 2).unwrap();
     // This node is not a voter, so it forwards requests to another.
     let kubectl = sandbox.newest("node-2");
-    let tell = |name: &str, number: u32| fs::write(sandbox.root().join(name), number.to_string());
-    tell("requests", 25).and_then(|()| tell("queue", 1000)).unwrap();
+    let set_metric = |name: &str, number: u32| fs::write(sandbox.root().join(name), number.to_string());
+    set_metric("requests", 25).and_then(|()| set_metric("queue", 1000)).unwrap();
     let (_adapter, served) = start(&sandbox, "node-1").unwrap();
     let all = |rows: &[KubectlCase]| rows.iter().try_for_each(|row| row.run(&kubectl, "a"));
     let mut steps = Steps::new();
@@ -150,7 +150,7 @@ fn deployments_scale_on_custom_and_external_metrics() {
     steps.step("start", || all(START));
     steps.step("the Deployments scale up", || all(GROWN));
     steps.step("the Deployments scale down", || {
-        tell("requests", 5)?;
+        set_metric("requests", 5)?;
         becomes("get -n NS deployment pods", &["1/1"]).run(&kubectl, "a")
     });
     steps.end();

@@ -36,7 +36,10 @@ fn pack(binary: &Path, dir: &Path) -> Result<PathBuf> {
     let program = Program::new(&packager()?, "--time 1700000000 --output").arg(dir).arg("--root").arg(root);
     program.arg("--binary").arg(&small).limit(PACK_LIMIT).run()?.prints(&[".deb", ".rpm", ".tar.gz"])?;
     let files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
-    files.into_iter().find(|path| path.extension().is_some_and(|ending| ending == "deb")).context("no .deb package was built")
+    files
+        .into_iter()
+        .find(|path| path.extension().is_some_and(|ending| ending == "deb"))
+        .context("no .deb package was built")
 }
 
 fn is_removed(machine: &Machine) -> Result<()> {

@@ -67,8 +67,9 @@ fn partitions_affect_only_minority_and_heal() {
         recovered(&sandbox, &workload)?;
         calls_succeeded(&kubectl, cut_at..healed_at)
     });
-    let ways = [("cannot receive", Direction::In), ("cannot send", Direction::Out), ("is isolated", Direction::Both)];
-    for (name, direction) in ways {
+    let directions =
+        [("cannot receive", Direction::In), ("cannot send", Direction::Out), ("is isolated", Direction::Both)];
+    for (name, direction) in directions {
         steps.step(&format!("a leader that {name}: another node takes over, then the cluster recovers"), || {
             let leader = sandbox.leader("node-1")?;
             cut_and_heal(&sandbox, &workload, &leader, &others(&sandbox, &leader), direction)

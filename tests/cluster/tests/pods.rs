@@ -205,7 +205,7 @@ fn pods_match_their_manifests_through_every_node() {
 
 fn confined(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     for node in sandbox.names() {
-        let profiles = sandbox.home(&node).join(PROFILES);
+        let profiles = sandbox.node_dir(&node).join(PROFILES);
         std::fs::create_dir_all(&profiles)?;
         std::fs::write(profiles.join("no-mkdir.json"), PROFILE)?;
     }
@@ -243,7 +243,7 @@ fn deleted(kubectl: &cluster::Kubectl) -> Result<()> {
 fn cleaned(sandbox: &Sandbox, kubectl: &cluster::Kubectl) -> Result<()> {
     row("delete -n b pods --all --grace-period=1 --wait=true", &["deleted"]).run(kubectl, "")?;
     for node in sandbox.names() {
-        let pods = sandbox.home(&node).join("data/pods");
+        let pods = sandbox.node_dir(&node).join("data/pods");
         eventually("the pod directories are removed", POD_LIMIT, || {
             let left: Vec<_> =
                 std::fs::read_dir(&pods).context("the pods directory")?.flatten().map(|one| one.path()).collect();

@@ -48,7 +48,7 @@ fn wiped_machine_replaces_its_dead_member() {
     let mut joined = None;
     steps.step("the machine's disk is wiped, and it joins as a new member with the same name", || {
         sandbox.dev(&format!("kill {WIPED} --only mesh"))?;
-        joined = Some(Running(start(&sandbox, &line, &sandbox.home(WIPED).join("wiped"))?));
+        joined = Some(Running(start(&sandbox, &line, &sandbox.node_dir(WIPED).join("wiped"))?));
         eventually("a new id", LIMIT, || {
             ensure!(id(&sandbox)? != before, "the member still has the old ID");
             Ok(())

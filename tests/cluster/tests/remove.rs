@@ -39,12 +39,14 @@ fn removed_machine_cannot_disrupt_after_reboot() {
         others.iter().try_for_each(|node| forgotten(&sandbox, node))
     });
     let before = cluster_status(&sandbox, OBSERVER).unwrap_or_default();
-    steps.step("the removed node's Node object is deleted", || becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, ""));
+    steps.step("the removed node's Node object is deleted", || {
+        becomes("get nodes", &["node-1", "node-2", "!node-3"]).run(&kubectl, "")
+    });
     steps.step("when the machine boots again, it learns of its removal and exits", || {
         // Spawn it, because the command waits for readiness, which this node never reaches.
         let mut start = Program::new(mesh(), &format!("dev start {DEAD} --name {}", sandbox.name)).spawn()?;
         let cluster_status = eventually("the node logs its removal", LIMIT, || {
-            let log = std::fs::read_to_string(sandbox.home(DEAD).join("mesh.log"))?;
+            let log = std::fs::read_to_string(sandbox.node_dir(DEAD).join("mesh.log"))?;
             ensure!(log.contains("was removed from this cluster permanently"), "the log does not mention the removal");
             Ok(())
         });

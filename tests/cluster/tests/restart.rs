@@ -53,7 +53,7 @@ fn cluster_recovers_from_power_loss_and_lost_disk() {
     });
     steps.step("all machines lose power again and one loses its disk; the other two continue", || {
         off(&sandbox)?;
-        std::fs::remove_dir_all(sandbox.home(WIPED).join("data"))?;
+        std::fs::remove_dir_all(sandbox.node_dir(WIPED).join("data"))?;
         ["node-1", "node-3"].iter().try_for_each(|node| sandbox.dev(&format!("start {node}")).map(drop))?;
         back(&sandbox, &kubectl, &["node-1", "node-3"], &made)
     });
@@ -102,8 +102,8 @@ fn clients_wait_while_single_node_restarts() {
     steps.step("no request fails", || {
         let clients = NoRetryClients::start(&sandbox.newest(OBSERVER), &sandbox.access(OBSERVER)?)?;
         let restarted = sandbox.stop(OBSERVER, LIMIT).and_then(|()| sandbox.dev(&format!("start {OBSERVER}")));
-        let answered = clients.finish();
-        restarted.and(answered)
+        let clients_result = clients.finish();
+        restarted.and(clients_result)
     });
     steps.step("after a permanent stop, the port is closed", || {
         let server = sandbox.access(OBSERVER)?.server;

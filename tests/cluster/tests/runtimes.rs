@@ -99,7 +99,7 @@ fn supports_other_runtimes_and_cloud_controllers() {
         all(&kubectl, RUNS)
     });
     steps.step("the pod keeps running while its node restarts with a cloud provider", || {
-        let config = sandbox.home("node-1").with_file_name("config.yaml");
+        let config = sandbox.node_dir("node-1").with_file_name("config.yaml");
         let address = sandbox.address("node-1")?;
         fs::write(config, format!("cloudProvider: external\nproviderId: test://1\nadvertise: [{address}]\n"))?;
         sandbox.dev("kill node-1 --only mesh")?;

@@ -112,7 +112,8 @@ fn proxied(kubectl: &Kubectl) -> Result<()> {
     kubectl.fails_with(&raw("services/web:81"), "", &["no service port 81 found for service"])?;
     let proxy = kubectl.follow("proxy --port=0")?;
     let banner = proxy.wait_for_line("Starting to serve on")?;
-    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("kubectl proxy printed no port")?;
+    let port =
+        banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("kubectl proxy printed no port")?;
     let path = "/api/v1/namespaces/a/services/web:80/proxy/index.html";
     let response = outside("127.0.0.1", port, &format!("GET {path}"))?;
     ensure!(response.contains(" 200 ") && response.contains("web-"), "{response}");

@@ -97,7 +97,7 @@ fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
 
 /// Returns the volume directories on all nodes.
 fn dirs(sandbox: &Sandbox) -> Vec<String> {
-    let names = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("data/volumes"));
+    let names = sandbox.names().into_iter().map(|node| sandbox.node_dir(&node).join("data/volumes"));
     let entries = names.flat_map(std::fs::read_dir).flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
@@ -147,8 +147,8 @@ fn lost(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     eventually("the volume is marked as used", GONE, || {
         kubectl.prints(&format!("get pv {volume} -o yaml"), "", &["local.mesh.dev/initialized"])
     })?;
-    let home = sandbox.home(node.trim());
-    let (directory, moved) = (home.join("data/volumes").join(volume.trim()), home.join("data/moved"));
+    let node_dir = sandbox.node_dir(node.trim());
+    let (directory, moved) = (node_dir.join("data/volumes").join(volume.trim()), node_dir.join("data/moved"));
     std::fs::rename(&directory, &moved)?;
     row("delete pod db-0 --timeout=60s", &["deleted"]).run(kubectl, "")?;
     becomes("describe pod db-0", &["FailedMount", "the volume's data is missing"]).run(kubectl, "")?;

@@ -159,7 +159,7 @@ fn all(rows: &[KubectlCase], kubectl: &Kubectl) -> Result<()> {
 
 /// Returns the log of the calls to a node's driver.
 fn journal(sandbox: &Sandbox, node: &str) -> String {
-    let journal = sandbox.home(node).join("kubelet/plugins/csi.mesh.test/journal");
+    let journal = sandbox.node_dir(node).join("kubelet/plugins/csi.mesh.test/journal");
     fs::read_to_string(journal).unwrap_or_default()
 }
 
@@ -174,7 +174,7 @@ fn wait_for_calls(sandbox: &Sandbox, node: &str, parts: &[&str]) -> Result<()> {
 
 /// Returns a node's mounted volumes.
 fn mounted(sandbox: &Sandbox, node: &str) -> Vec<String> {
-    let dir = sandbox.home(node).join("kubelet");
+    let dir = sandbox.node_dir(node).join("kubelet");
     let table = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let points = table.lines().filter_map(|line| line.split(' ').nth(4)).filter(|point| point.contains("mount"));
     points.filter(|point| Path::new(point).starts_with(&dir)).map(str::to_owned).collect()

@@ -47,7 +47,10 @@ fn forward(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     for target in [format!("{pod} :8080"), "deployment/web :8080".into(), "service/web :80".into()] {
         let forwarding = kubectl.follow(&format!("port-forward -n {namespace} {target}"))?;
         let banner = forwarding.wait_for_line("Forwarding from 127.0.0.1:")?;
-        let port = banner.split(&[':', ' '][..]).find_map(|word| word.parse::<u16>().ok()).context("kubectl port-forward printed no port")?;
+        let port = banner
+            .split(&[':', ' '][..])
+            .find_map(|word| word.parse::<u16>().ok())
+            .context("kubectl port-forward printed no port")?;
         for _ in 0..2 {
             let response = http_get(port, "/").with_context(|| target.clone())?;
             ensure!(response.contains("web-"), "{target}: {response}");
@@ -59,7 +62,8 @@ fn forward(kubectl: &Kubectl, namespace: &str) -> Result<()> {
 fn proxy(kubectl: &Kubectl, namespace: &str) -> Result<()> {
     let proxy = kubectl.follow("proxy --port=0")?;
     let banner = proxy.wait_for_line("Starting to serve on")?;
-    let port = banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("kubectl proxy printed no port")?;
+    let port =
+        banner.rsplit(':').next().and_then(|port| port.trim().parse().ok()).context("kubectl proxy printed no port")?;
     let response = http_get(port, &format!("/api/v1/namespaces/{namespace}/pods/client"))?;
     ensure!(response.contains("\"name\":\"client\"") || response.contains("\"name\": \"client\""), "{response}");
     Ok(())

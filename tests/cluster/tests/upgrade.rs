@@ -65,8 +65,8 @@ fn rolling_upgrade_drops_no_calls_and_keeps_pods() {
                     named.is_none().then(|| NoRetryClients::start(&sandbox.newest(&node), &sandbox.access(&node)?));
                 let own = own.transpose()?;
                 let upgraded = upgrade(&sandbox, &node);
-                let answered = own.map_or(Ok(()), NoRetryClients::finish);
-                upgraded.and(answered)
+                let clients_result = own.map_or(Ok(()), NoRetryClients::finish);
+                upgraded.and(clients_result)
             });
         }
         stop.store(true, Ordering::Relaxed);
@@ -107,7 +107,7 @@ fn is_newest(sandbox: &Sandbox, node: &str) -> Result<()> {
 
 /// Checks that the node's data plane took over from another build.
 fn followed(sandbox: &Sandbox, node: &str) -> Result<()> {
-    let log = std::fs::read_to_string(sandbox.home(node).join("data/dataplane.log"))?;
+    let log = std::fs::read_to_string(sandbox.node_dir(node).join("data/dataplane.log"))?;
     ensure!(log.contains("taking over from a data plane"), "{node}: {log}");
     Ok(())
 }

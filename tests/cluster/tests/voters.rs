@@ -78,8 +78,11 @@ impl Group {
         for node in self.cluster.nodes.iter().filter(|node| node.is_running()) {
             eventually(&format!("the expected quorum according to {}", node.name), REPLACED, || {
                 let status = node.status()?;
-                let (voting, standing_by) = (named(&status, "voter"), named(&status, "standby"));
-                ensure!(voting == voters && standing_by == standbys, "voters {voting:?}, standbys {standing_by:?}");
+                let (actual_voters, actual_standbys) = (named(&status, "voter"), named(&status, "standby"));
+                ensure!(
+                    actual_voters == voters && actual_standbys == standbys,
+                    "voters {actual_voters:?}, standbys {actual_standbys:?}"
+                );
                 Ok(())
             })?;
         }

@@ -71,8 +71,8 @@ impl Mutations {
         let (edge, width) = (EDGES[self.index(EDGES.len())], 1 << self.below(4));
         let bytes = if self.below(2) == 0 { edge.to_le_bytes() } else { edge.to_be_bytes() };
         let bytes = if self.below(2) == 0 { &bytes[..width] } else { &bytes[8 - width..] };
-        for (place, byte) in self.input[at..].iter_mut().zip(bytes) {
-            *place = *byte;
+        for (slot, byte) in self.input[at..].iter_mut().zip(bytes) {
+            *slot = *byte;
         }
     }
 

@@ -9,6 +9,7 @@ mod monitoring;
 mod names;
 mod nodes;
 mod routes;
+mod settings;
 mod streams;
 
 use crate::Target;
@@ -36,6 +37,7 @@ pub const TARGETS: &[Target] = &[
     nodes::ANNOUNCEMENT,
     names::PACKET,
     names::IMAGE,
+    settings::DURATION,
     routes::REGEX,
     routes::SOURCE,
     expressions::EXPRESSION,

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::disk::Machine;
-use crate::fault::Act;
+use crate::fault::FaultAction;
 use crate::hosts::Hosts;
+use crate::machine::Machine;
 use crate::network_faults::NetworkFaults;
 use crate::trace;
 
@@ -14,7 +14,7 @@ use crate::trace;
 pub(crate) const LATENCY: Duration = Duration::from_millis(12);
 
 /// A torn write stops the node by itself. After this time it is stopped regardless.
-const TEARING: Duration = Duration::from_millis(300);
+const TORN_WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How long all nodes must have been up before a disk is rolled back, so that its peers know its position. The second
 /// value applies if they all restart too, and must have persisted it. More recent promises may be lost unnoticed.
@@ -26,11 +26,11 @@ enum FollowUp {
     Up(u64),
     Down(u64, Duration),
     Cut(u64, u64),
-    Join(u64, u64),
+    Repair(u64, u64),
     Release(u64),
     Wake(u64, Duration),
     FreeSpace(u64),
-    Expose(u64, Duration),
+    DropIgnoredSyncs(u64, Duration),
     RollBack(u64, Duration, bool),
 }
 
@@ -41,7 +41,7 @@ pub(crate) struct Chaos<'a> {
     /// Called when a node stops.
     on_stop: Box<dyn Fn(u64) + 'a>,
     /// Returns whether the other nodes hold everything on this machine's disk, so that it may be lost.
-    spare: Box<dyn Fn(u64) -> bool + 'a>,
+    may_lose_disk: Box<dyn Fn(u64) -> bool + 'a>,
     /// Returns whether all followers have the whole log.
     is_replicated: Box<dyn Fn() -> bool + 'a>,
     down: BTreeSet<u64>,
@@ -60,7 +60,7 @@ impl<'a> Chaos<'a> {
         machines: &'a BTreeMap<u64, Arc<Machine>>,
         network_faults: &'a NetworkFaults,
         on_stop: impl Fn(u64) + 'a,
-        spare: impl Fn(u64) -> bool + 'a,
+        may_lose_disk: impl Fn(u64) -> bool + 'a,
         is_replicated: impl Fn() -> bool + 'a,
     ) -> Self {
         let (down, follow_ups, counts) = Default::default();
@@ -68,7 +68,7 @@ impl<'a> Chaos<'a> {
             machines,
             network_faults,
             on_stop: Box::new(on_stop),
-            spare: Box::new(spare),
+            may_lose_disk: Box::new(may_lose_disk),
             is_replicated: Box::new(is_replicated),
             down,
             last_up: Duration::ZERO,
@@ -85,80 +85,85 @@ impl<'a> Chaos<'a> {
     }
 
     /// Starts a fault.
-    pub(crate) fn perform(&mut self, sim: &mut Hosts<'_>, act: &Act) {
-        tracing::info!(at = ?sim.elapsed(), ?act, "fault");
-        trace::record("fault", (sim.elapsed(), act));
-        *self.counts.entry(act.kind()).or_default() += 1;
+    pub(crate) fn inject(&mut self, sim: &mut Hosts<'_>, action: &FaultAction) {
+        tracing::info!(at = ?sim.elapsed(), ?action, "fault");
+        trace::record("fault", (sim.elapsed(), action));
+        *self.counts.entry(action.kind()).or_default() += 1;
         let now = sim.elapsed();
-        match act {
-            Act::Crash(ids, length) => ids.iter().for_each(|id| self.stop_node(sim, *id, *length, Machine::cut_power)),
-            Act::Kill(ids, length) => ids.iter().for_each(|id| self.stop_node(sim, *id, *length, Machine::kill)),
-            Act::Torn(id, changes, length) => {
+        match action {
+            FaultAction::Crash(ids, length) => {
+                ids.iter().for_each(|id| self.stop_node(sim, *id, *length, Machine::cut_power))
+            }
+            FaultAction::Kill(ids, length) => {
+                ids.iter().for_each(|id| self.stop_node(sim, *id, *length, Machine::kill))
+            }
+            FaultAction::TornWrite(id, changes, length) => {
                 if !self.down.contains(id) {
                     self.machines[id].cut_power_after(*changes);
-                    self.schedule(now + TEARING, FollowUp::Down(*id, *length));
+                    self.schedule(now + TORN_WRITE_TIMEOUT, FollowUp::Down(*id, *length));
                 }
             }
-            Act::Cut(pairs) => {
+            FaultAction::Cut(pairs) => {
                 for (from, to) in pairs {
                     sim.wire.cut(*from, *to);
                 }
             }
-            Act::Flap(a, b, period, times) => {
+            FaultAction::Flap(a, b, period, times) => {
                 for time in 0..*times {
                     self.schedule(now + *period * (2 * time), FollowUp::Cut(*a, *b));
-                    self.schedule(now + *period * (2 * time + 1), FollowUp::Join(*a, *b));
+                    self.schedule(now + *period * (2 * time + 1), FollowUp::Repair(*a, *b));
                 }
             }
-            Act::Stall(id, length) => {
+            FaultAction::Stall(id, length) => {
                 self.hold(sim, *id);
                 self.schedule(now + *length, FollowUp::Release(*id));
             }
-            Act::Delay(a, b, delay) => both(*a, *b, |from, to| sim.wire.slow_down(from, to, *delay)),
-            Act::Slow(id, delay) => self.machines[id].slow_down(*delay),
-            Act::Fill(id, length) => {
+            FaultAction::Delay(a, b, delay) => both_directions(*a, *b, |from, to| sim.wire.slow_down(from, to, *delay)),
+            FaultAction::SlowDisk(id, delay) => self.machines[id].slow_down(*delay),
+            FaultAction::FullDisk(id, length) => {
                 self.machines[id].fill();
                 self.schedule(now + *length, FollowUp::FreeSpace(*id));
             }
-            Act::Pause(id, length) => {
+            FaultAction::Pause(id, length) => {
                 self.hold(sim, *id);
                 self.schedule(now + *length, FollowUp::Wake(*id, *length));
             }
-            Act::Jump(id, by) => self.machines[id].jump(*by),
-            Act::Drift(id, percent) => self.machines[id].drift(*percent),
-            Act::Lose(rate) => self.network_faults.change(|rates| rates.loss = *rate),
-            Act::Shuffle(longest) => self.network_faults.change(|rates| rates.shuffle = *longest),
-            Act::Repeat(rate) => self.network_faults.change(|rates| rates.repeat = *rate),
-            Act::Wipe(id, length) => self.lose_disk(sim, *id, *length, Machine::wipe),
-            Act::Lie(id, lying, length) => {
-                if self.is_spare(*id) && (self.is_replicated)() {
-                    self.machines[id].lie();
-                    self.schedule(now + *lying, FollowUp::Expose(*id, *length));
+            FaultAction::ClockJump(id, by) => self.machines[id].jump(*by),
+            FaultAction::ClockDrift(id, percent) => self.machines[id].drift(*percent),
+            FaultAction::Loss(rate) => self.network_faults.change(|rates| rates.loss = *rate),
+            FaultAction::Reorder(longest) => self.network_faults.change(|rates| rates.reorder_delay = *longest),
+            FaultAction::Duplicate(rate) => self.network_faults.change(|rates| rates.duplicate = *rate),
+            FaultAction::Wipe(id, length) => self.lose_disk(sim, *id, *length, Machine::wipe),
+            FaultAction::IgnoreSyncs(id, lying, length) => {
+                if self.can_lose_disk(*id) && (self.is_replicated)() {
+                    self.machines[id].ignore_syncs();
+                    self.schedule(now + *lying, FollowUp::DropIgnoredSyncs(*id, *length));
                 }
             }
-            Act::Rot(id, length) => self.lose_disk(sim, *id, *length, Machine::rot),
-            Act::Rewind(id, length, down, all) => {
+            FaultAction::BitRot(id, length) => self.lose_disk(sim, *id, *length, Machine::flip_bit),
+            FaultAction::RollBack(id, length, down, all) => {
                 if self.machines[id].copy() {
                     self.copied.insert(*id, now);
                 }
                 self.schedule(now + *length, FollowUp::RollBack(*id, *down, *all));
             }
-            Act::Heal => self.heal(sim),
+            FaultAction::Heal => self.heal(sim),
         }
     }
 
-    fn lose_disk(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, how: impl Fn(&Machine)) {
-        if self.is_spare(id) {
+    fn lose_disk(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, fail: impl Fn(&Machine)) {
+        if self.can_lose_disk(id) {
             self.stop_node(sim, id, length, |machine| {
                 machine.cut_power();
-                how(machine);
+                fail(machine);
             });
         }
     }
 
-    fn is_spare(&self, id: u64) -> bool {
-        let bad = |machine: &Arc<Machine>| machine.is_rotten() || machine.is_lying() || machine.is_rolled_back();
-        (self.spare)(id) && !self.machines.values().any(bad)
+    fn can_lose_disk(&self, id: u64) -> bool {
+        let bad =
+            |machine: &Arc<Machine>| machine.is_corrupted() || machine.is_ignoring_syncs() || machine.is_rolled_back();
+        (self.may_lose_disk)(id) && !self.machines.values().any(bad)
     }
 
     fn others(&self, id: u64) -> impl Iterator<Item = u64> + use<> {
@@ -166,9 +171,9 @@ impl<'a> Chaos<'a> {
         all.into_iter().filter(move |other| *other != id)
     }
 
-    fn stop_node(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, how: impl Fn(&Machine)) {
+    fn stop_node(&mut self, sim: &mut Hosts<'_>, id: u64, length: Duration, fail: impl Fn(&Machine)) {
         if self.down.insert(id) {
-            how(&self.machines[&id]);
+            fail(&self.machines[&id]);
             sim.stop(id);
             (self.on_stop)(id);
             self.schedule(sim.elapsed() + length, FollowUp::Up(id));
@@ -185,14 +190,14 @@ impl<'a> Chaos<'a> {
                     sim.start(id).expect("building a runtime does not fail");
                 }
                 FollowUp::Down(id, length) => self.stop_node(sim, id, length, Machine::cut_power),
-                FollowUp::Cut(a, b) => both(a, b, |from, to| sim.wire.cut(from, to)),
-                FollowUp::Join(a, b) => both(a, b, |from, to| sim.wire.repair(from, to)),
+                FollowUp::Cut(a, b) => both_directions(a, b, |from, to| sim.wire.cut(from, to)),
+                FollowUp::Repair(a, b) => both_directions(a, b, |from, to| sim.wire.repair(from, to)),
                 FollowUp::Release(id) => self.release(sim, id),
                 FollowUp::Wake(id, length) => {
                     self.machines[&id].jump(length);
                     self.release(sim, id);
                 }
-                FollowUp::Expose(id, length) => self.stop_node(sim, id, length, Machine::expose),
+                FollowUp::DropIgnoredSyncs(id, length) => self.stop_node(sim, id, length, Machine::drop_ignored_syncs),
                 FollowUp::FreeSpace(id) => self.machines[&id].free_space(),
                 FollowUp::RollBack(id, length, all) => self.roll_back(sim, id, length, all),
             }
@@ -203,7 +208,8 @@ impl<'a> Chaos<'a> {
         let known = self.last_up + if all { REPORT_DELAY.1 } else { REPORT_DELAY.0 };
         // A more recent copy, made for another rollback, may hold everything that the peers know about.
         let old = self.copied.get(&id).is_some_and(|copied| sim.elapsed() >= *copied + REPORT_DELAY.1);
-        if !old || !self.down.is_empty() || sim.elapsed() < known || !self.is_spare(id) || !(self.is_replicated)() {
+        if !old || !self.down.is_empty() || sim.elapsed() < known || !self.can_lose_disk(id) || !(self.is_replicated)()
+        {
             return;
         }
         self.stop_node(sim, id, length, Machine::roll_back);
@@ -213,11 +219,11 @@ impl<'a> Chaos<'a> {
     }
 
     fn hold(&self, sim: &Hosts<'_>, id: u64) {
-        self.others(id).for_each(|other| both(id, other, |from, to| sim.wire.hold(from, to)));
+        self.others(id).for_each(|other| both_directions(id, other, |from, to| sim.wire.hold(from, to)));
     }
 
     fn release(&self, sim: &Hosts<'_>, id: u64) {
-        self.others(id).for_each(|other| both(id, other, |from, to| sim.wire.release(from, to)));
+        self.others(id).for_each(|other| both_directions(id, other, |from, to| sim.wire.release(from, to)));
     }
 
     fn heal(&self, sim: &Hosts<'_>) {
@@ -242,7 +248,7 @@ impl<'a> Chaos<'a> {
 }
 
 /// Applies `act` to both directions of a path.
-fn both(a: u64, b: u64, act: impl Fn(u64, u64)) {
+fn both_directions(a: u64, b: u64, act: impl Fn(u64, u64)) {
     act(a, b);
     act(b, a);
 }

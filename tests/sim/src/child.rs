@@ -121,7 +121,7 @@ pub fn print(seed: u64, scenario: Scenario) -> bool {
 }
 
 fn summary(report: &Report) -> String {
-    let Report { operations, simulated, real, faults, before, .. } = report;
+    let Report { operations, simulated, real, faults, pre_recovery: before, .. } = report;
     let lost = before.as_ref().map_or(0, PreRecovery::lost);
     let times = simulated.as_secs_f64() / real.as_secs_f64();
     format!(

@@ -72,9 +72,9 @@ async fn write_once(node: &Node, history: &History, register: u32, value: Value,
     }
     match outcome {
         Ok(Outcome::Applied { .. }) => history.acknowledged(index),
-        Ok(Outcome::Refused(_)) | Err(WriteError::NotAccepted(_) | WriteError::Full(_)) => history.denied(index),
-        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::AcknowledgeUnclear) => history.acknowledged(index),
-        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::DenyUnclear) => history.denied(index),
+        Ok(Outcome::Refused(_)) | Err(WriteError::NotAccepted(_) | WriteError::Full(_)) => history.rejected(index),
+        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::AcknowledgeUnknown) => history.acknowledged(index),
+        Err(WriteError::Unknown(_)) if flaw == Some(Flaw::RejectUnknown) => history.rejected(index),
         Err(WriteError::Unknown(_)) => {}
     }
 }
@@ -84,6 +84,6 @@ async fn read_once(node: &Node, history: &History, register: u32, flaw: Option<F
     let freshness = if flaw == Some(Flaw::StaleReads) { Freshness::Any } else { Freshness::Linearizable };
     match node.read(freshness).await {
         Ok(view) => history.read(index, value(&view, register)),
-        Err(_) => history.denied(index),
+        Err(_) => history.rejected(index),
     }
 }

@@ -9,9 +9,9 @@ pub enum Fault {
     /// A node's process is killed and restarts. Its writes are kept, synced or not.
     Kill,
     /// A node loses power during one of its next disk changes, and restarts.
-    Torn,
+    TornWrite,
     /// Two nodes cannot reach each other, but all others can.
-    Partial,
+    PartialPartition,
     /// The path between two nodes fails and recovers several times.
     Flap,
     /// All messages of one node are held back and then delivered at once.
@@ -25,9 +25,9 @@ pub enum Fault {
     /// One node is isolated from all others.
     Isolate,
     /// The nodes are partitioned into two groups.
-    Split,
+    Partition,
     /// Messages from one node to another are lost, but not the reverse.
-    OneWay,
+    OneWayPartition,
     /// The network is healed.
     Heal,
     /// A disk syncs slowly.
@@ -37,9 +37,9 @@ pub enum Fault {
     /// A process is paused: no messages pass, and afterwards all its timers fire at once.
     Pause,
     /// A node's clock jumps ahead.
-    Jump,
+    ClockJump,
     /// A node's clock runs fast for some time.
-    Drift,
+    ClockDrift,
     /// Streams break, which is how packet loss appears above a reliable transport.
     Loss,
     /// Calls are reordered.
@@ -49,22 +49,22 @@ pub enum Fault {
     /// A disk is lost. The machine comes back as a new node that replaces the old one.
     Wipe,
     /// A disk ignores syncs until the power fails.
-    Lie,
+    IgnoreSyncs,
     /// A disk is rolled back to an earlier state, like a VM snapshot.
-    Rewind,
-    /// Like [`Fault::Rewind`], and all nodes lose power at that moment.
-    RewindAll,
+    RollBack,
+    /// Like [`Fault::RollBack`], and all nodes lose power at that moment.
+    RollBackAll,
     /// A bit on a disk flips while the power is off. The node refuses to start and is replaced as if wiped.
-    Rot,
+    BitRot,
 }
 
 /// A fault with its parameters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Act {
+pub enum FaultAction {
     /// Kill these processes for this long.
     Kill(Vec<u64>, Duration),
     /// Cut this node's power after this many more disk changes, for this long.
-    Torn(u64, u64, Duration),
+    TornWrite(u64, u64, Duration),
     /// Cut and restore the path between two nodes with this period, this many times.
     Flap(u64, u64, Duration, u32),
     /// Hold back this node's messages for this long.
@@ -78,39 +78,39 @@ pub enum Act {
     /// Heal the network.
     Heal,
     /// Add this delay to each sync of this node's disk.
-    Slow(u64, Duration),
+    SlowDisk(u64, Duration),
     /// Fill this node's disk for this long.
-    Fill(u64, Duration),
+    FullDisk(u64, Duration),
     /// Pause this node for this long.
     Pause(u64, Duration),
     /// Advance this node's clock by this much.
-    Jump(u64, Duration),
+    ClockJump(u64, Duration),
     /// Run this node's clock fast by this percentage, until healed.
-    Drift(u64, u32),
+    ClockDrift(u64, u32),
     /// Break a stream in this many of 1,000 reads, until healed.
-    Lose(u32),
+    Loss(u32),
     /// Delay opening each call by up to this much, until healed.
-    Shuffle(Duration),
+    Reorder(Duration),
     /// Duplicate this many of 1,000 calls, until healed.
-    Repeat(u32),
+    Duplicate(u32),
     /// Wipe this machine's disk and keep it down for this long. Skipped while another disk awaits replacement.
     Wipe(u64, Duration),
     /// Make this machine's disk ignore syncs for the first duration, then cut its power for the second. Skipped while
     /// another disk awaits replacement or a follower lags.
-    Lie(u64, Duration, Duration),
+    IgnoreSyncs(u64, Duration, Duration),
     /// Copy this machine's disk now, roll it back after the first duration, and keep it down for the second, with all
     /// other nodes if the flag is set. Skipped while another disk awaits replacement or a follower lags.
-    Rewind(u64, Duration, Duration, bool),
+    RollBack(u64, Duration, Duration, bool),
     /// Corrupt this machine's disk and keep it down for this long. Skipped while another disk awaits replacement.
-    Rot(u64, Duration),
+    BitRot(u64, Duration),
 }
 
-impl Act {
+impl FaultAction {
     /// Returns the fault's name for the statistics.
     pub(crate) fn kind(&self) -> &'static str {
         match self {
             Self::Kill(..) => "kill",
-            Self::Torn(..) => "torn write",
+            Self::TornWrite(..) => "torn write",
             Self::Flap(..) => "flapping",
             Self::Stall(..) => "stall",
             Self::Delay(..) => "delay",
@@ -119,19 +119,19 @@ impl Act {
             Self::Cut(pairs) if pairs.len() == 1 => "one-way",
             Self::Cut(_) => "partition",
             Self::Heal => "heal",
-            Self::Slow(..) => "slow disk",
-            Self::Fill(..) => "full disk",
+            Self::SlowDisk(..) => "slow disk",
+            Self::FullDisk(..) => "full disk",
             Self::Pause(..) => "pause",
-            Self::Jump(..) => "clock jump",
-            Self::Drift(..) => "clock drift",
-            Self::Lose(_) => "loss",
-            Self::Shuffle(_) => "reorder",
-            Self::Repeat(_) => "duplicate",
+            Self::ClockJump(..) => "clock jump",
+            Self::ClockDrift(..) => "clock drift",
+            Self::Loss(_) => "loss",
+            Self::Reorder(_) => "reorder",
+            Self::Duplicate(_) => "duplicate",
             Self::Wipe(..) => "wipe",
-            Self::Lie(..) => "fsync lie",
-            Self::Rot(..) => "bit rot",
-            Self::Rewind(.., false) => "rewound disk",
-            Self::Rewind(.., true) => "blackout with a rewound disk",
+            Self::IgnoreSyncs(..) => "fsync lie",
+            Self::BitRot(..) => "bit rot",
+            Self::RollBack(.., false) => "rewound disk",
+            Self::RollBack(.., true) => "blackout with a rewound disk",
         }
     }
 }

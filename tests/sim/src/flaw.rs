@@ -18,9 +18,9 @@ pub enum Flaw {
     /// A write with an unknown outcome is retried under a new request ID.
     RetryUnderNewId,
     /// A write with an unknown outcome is acknowledged.
-    AcknowledgeUnclear,
+    AcknowledgeUnknown,
     /// A write with an unknown outcome is reported as not applied.
-    DenyUnclear,
+    RejectUnknown,
     /// A resumed watch skips the next change.
     WatchSkips,
     /// A resumed watch repeats the last change.
@@ -39,8 +39,8 @@ impl Flaw {
         Self::ResumeLeadership,
         Self::StaleReads,
         Self::RetryUnderNewId,
-        Self::AcknowledgeUnclear,
-        Self::DenyUnclear,
+        Self::AcknowledgeUnknown,
+        Self::RejectUnknown,
         Self::WatchSkips,
         Self::WatchRepeats,
         Self::ShrinkVoters,
@@ -55,8 +55,8 @@ impl Flaw {
             Self::ResumeLeadership => "resume-leadership",
             Self::StaleReads => "stale-reads",
             Self::RetryUnderNewId => "retry-under-new-id",
-            Self::AcknowledgeUnclear => "acknowledge-unclear",
-            Self::DenyUnclear => "deny-unclear",
+            Self::AcknowledgeUnknown => "acknowledge-unclear",
+            Self::RejectUnknown => "deny-unclear",
             Self::WatchSkips => "watch-skips",
             Self::WatchRepeats => "watch-repeats",
             Self::ShrinkVoters => "shrink-voters",

@@ -20,13 +20,13 @@ pub enum Action {
 
 /// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Ending {
+pub enum Completion {
     /// It completed at this logical time.
     Completed(u64),
     /// It was reported as not applied.
-    Denied,
+    Rejected,
     /// The outcome is unknown, and it may take effect at any later time.
-    Open,
+    Unknown,
 }
 
 /// One request of one client.
@@ -37,9 +37,9 @@ pub struct Operation {
     /// The operation.
     pub action: Action,
     /// The logical time at which it was sent.
-    pub called: u64,
+    pub called_at: u64,
     /// The outcome.
-    pub ending: Ending,
+    pub completion: Completion,
 }
 
 /// All operations of a run, with logical timestamps.
@@ -48,7 +48,7 @@ pub struct History(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    moment: u64,
+    logical_time: u64,
     operations: Vec<Operation>,
 }
 
@@ -56,29 +56,29 @@ impl History {
     /// Records the start of an operation and returns its index.
     pub fn call(&self, key: u32, action: Action) -> usize {
         let mut inner = self.0.lock();
-        inner.moment += 1;
-        let called = inner.moment;
+        inner.logical_time += 1;
+        let called = inner.logical_time;
         trace::record("call", (key, action));
-        inner.operations.push(Operation { key, action, called, ending: Ending::Open });
+        inner.operations.push(Operation { key, action, called_at: called, completion: Completion::Unknown });
         inner.operations.len() - 1
     }
 
     /// Records that a write was acknowledged.
     pub fn acknowledged(&self, index: usize) {
-        self.end(index, |inner, moment| inner.operations[index].ending = Ending::Completed(moment));
+        self.end(index, |inner, logical_time| inner.operations[index].completion = Completion::Completed(logical_time));
     }
 
     /// Records a read's result.
     pub fn read(&self, index: usize, value: Value) {
-        self.end(index, |inner, moment| {
+        self.end(index, |inner, logical_time| {
             inner.operations[index].action = Action::Read(value);
-            inner.operations[index].ending = Ending::Completed(moment);
+            inner.operations[index].completion = Completion::Completed(logical_time);
         });
     }
 
     /// Records that the store reported an operation as not applied.
-    pub fn denied(&self, index: usize) {
-        self.end(index, |inner, _| inner.operations[index].ending = Ending::Denied);
+    pub fn rejected(&self, index: usize) {
+        self.end(index, |inner, _| inner.operations[index].completion = Completion::Rejected);
     }
 
     /// Starts a new history and returns the previous operations.
@@ -88,9 +88,9 @@ impl History {
 
     fn end(&self, index: usize, note: impl FnOnce(&mut Inner, u64)) {
         let mut inner = self.0.lock();
-        inner.moment += 1;
-        let moment = inner.moment;
-        note(&mut inner, moment);
+        inner.logical_time += 1;
+        let logical_time = inner.logical_time;
+        note(&mut inner, logical_time);
         trace::record("end", inner.operations[index]);
     }
 

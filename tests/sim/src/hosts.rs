@@ -19,12 +19,12 @@ use crate::wire::Wire;
 const STEP: Duration = Duration::from_millis(8);
 
 /// The program that a host runs from power-on.
-type Software<'a> = Box<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a>;
+type HostMain<'a> = Box<dyn Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a>;
 
 /// The hosts of a run and the network between them.
 pub(crate) struct Hosts<'a> {
     pub(crate) wire: Wire,
-    software: Software<'a>,
+    host_main: HostMain<'a>,
     /// `None` if the host is powered off.
     hosts: BTreeMap<u64, Option<Host>>,
     elapsed: Duration,
@@ -37,8 +37,8 @@ struct Host {
 
 impl<'a> Hosts<'a> {
     /// Creates an empty set of hosts.
-    pub(crate) fn new(wire: Wire, software: impl Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a) -> Self {
-        Self { wire, software: Box::new(software), hosts: BTreeMap::new(), elapsed: Duration::ZERO }
+    pub(crate) fn new(wire: Wire, host_main: impl Fn(u64) -> BoxFuture<'static, io::Result<()>> + 'a) -> Self {
+        Self { wire, host_main: Box::new(host_main), hosts: BTreeMap::new(), elapsed: Duration::ZERO }
     }
 
     /// Returns the virtual time since the start.
@@ -53,7 +53,7 @@ impl<'a> Hosts<'a> {
     pub(crate) fn start(&mut self, host: u64) -> io::Result<()> {
         self.stop(host);
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
-        let life = Some(runtime.spawn((self.software)(host)));
+        let life = Some(runtime.spawn((self.host_main)(host)));
         self.hosts.insert(host, Some(Host { runtime, life }));
         Ok(())
     }

@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use crate::history::{Action, Ending, Operation, Value};
+use crate::history::{Action, Completion, Operation, Value};
 
 /// Configurations visited before a history counts as undecided. Far more than short runs need.
 const VISITED_LIMIT: usize = 2_000_000;
@@ -29,14 +29,16 @@ pub struct Violation {
 pub fn check(operations: &[Operation]) -> Result<(), Box<Violation>> {
     let mut registers: BTreeMap<u32, Vec<Operation>> = BTreeMap::new();
     for operation in operations {
-        let moot =
-            matches!((operation.action, operation.ending), (_, Ending::Denied) | (Action::Read(_), Ending::Open));
+        let moot = matches!(
+            (operation.action, operation.completion),
+            (_, Completion::Rejected) | (Action::Read(_), Completion::Unknown)
+        );
         if !moot {
             registers.entry(operation.key).or_default().push(*operation);
         }
     }
     for (key, operations) in registers {
-        match explains(&operations) {
+        match is_linearizable(&operations) {
             Some(true) => {}
             found => return Err(Box::new(Violation { key, operations, undecided: found.is_none() })),
         }
@@ -48,7 +50,7 @@ pub fn check(operations: &[Operation]) -> Result<(), Box<Violation>> {
 type Configuration = (Vec<u64>, Value);
 
 /// Returns whether some order explains the results, or `None` if the search gave up.
-fn explains(operations: &[Operation]) -> Option<bool> {
+fn is_linearizable(operations: &[Operation]) -> Option<bool> {
     let mut visited: HashSet<Configuration> = HashSet::new();
     let mut stack: Vec<Configuration> = vec![(vec![0; operations.len().div_ceil(64)], 0)];
     while let Some((done, value)) = stack.pop() {
@@ -75,20 +77,20 @@ fn is_done(done: &[u64], index: usize) -> bool {
 }
 
 fn completed_are_done(operations: &[Operation], done: &[u64]) -> bool {
-    let completed = |operation: &Operation| matches!(operation.ending, Ending::Completed(_));
+    let completed = |operation: &Operation| matches!(operation.completion, Completion::Completed(_));
     operations.iter().enumerate().all(|(index, operation)| is_done(done, index) || !completed(operation))
 }
 
 /// Returns the operations that may take effect next: those called before any remaining one completed.
 fn candidates(operations: &[Operation], done: &[u64], value: Value) -> Vec<(usize, Value)> {
     let left = || operations.iter().enumerate().filter(|(index, _)| !is_done(done, *index));
-    let horizon = left().filter_map(|(_, operation)| match operation.ending {
-        Ending::Completed(moment) => Some(moment),
-        Ending::Denied | Ending::Open => None,
+    let horizon = left().filter_map(|(_, operation)| match operation.completion {
+        Completion::Completed(moment) => Some(moment),
+        Completion::Rejected | Completion::Unknown => None,
     });
     let horizon = horizon.min().unwrap_or(u64::MAX);
     let mut found = Vec::new();
-    for (index, operation) in left().take_while(|(_, operation)| operation.called < horizon) {
+    for (index, operation) in left().take_while(|(_, operation)| operation.called_at < horizon) {
         match operation.action {
             Action::Write(written) => found.push((index, written)),
             // A matching read changes nothing, so it can always go first.
@@ -104,10 +106,15 @@ mod tests {
     use super::*;
 
     fn operation(action: Action, called: u64, completed: Option<u64>) -> Operation {
-        Operation { key: 0, action, called, ending: completed.map_or(Ending::Open, Ending::Completed) }
+        Operation {
+            key: 0,
+            action,
+            called_at: called,
+            completion: completed.map_or(Completion::Unknown, Completion::Completed),
+        }
     }
 
-    fn verdict(operations: &[Operation], expect: bool) {
+    fn assert_linearizable(operations: &[Operation], expect: bool) {
         assert_eq!(check(operations).is_ok(), expect, "{operations:?}");
     }
 
@@ -115,18 +122,18 @@ mod tests {
     fn distinguishes_linearizable_histories() {
         use Action::{Read, Write};
         // A read concurrent with a write may see either value.
-        verdict(&[operation(Write(1), 1, Some(4)), operation(Read(0), 2, Some(3))], true);
-        verdict(&[operation(Write(1), 1, Some(4)), operation(Read(1), 2, Some(3))], true);
+        assert_linearizable(&[operation(Write(1), 1, Some(4)), operation(Read(0), 2, Some(3))], true);
+        assert_linearizable(&[operation(Write(1), 1, Some(4)), operation(Read(1), 2, Some(3))], true);
         // After the write has completed, only the new value.
-        verdict(&[operation(Write(1), 1, Some(2)), operation(Read(0), 3, Some(4))], false);
+        assert_linearizable(&[operation(Write(1), 1, Some(2)), operation(Read(0), 3, Some(4))], false);
         // A later read must not see the older value again.
         let back = [operation(Write(1), 1, Some(9)), operation(Read(1), 2, Some(3)), operation(Read(0), 4, Some(5))];
-        verdict(&back, false);
+        assert_linearizable(&back, false);
         // A write with an unknown outcome may take effect late, or never.
         let late = [operation(Write(1), 1, None), operation(Read(0), 2, Some(3)), operation(Read(1), 4, Some(5))];
-        verdict(&late, true);
-        verdict(&[operation(Write(1), 1, None), operation(Read(0), 2, Some(3))], true);
+        assert_linearizable(&late, true);
+        assert_linearizable(&[operation(Write(1), 1, None), operation(Read(0), 2, Some(3))], true);
         // A value that was never written.
-        verdict(&[operation(Read(7), 1, Some(2))], false);
+        assert_linearizable(&[operation(Read(7), 1, Some(2))], false);
     }
 }

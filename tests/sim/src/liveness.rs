@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::chaos::Chaos;
-use crate::fault::Act;
+use crate::fault::FaultAction;
 use crate::hosts::Hosts;
 use crate::world::World;
 
@@ -35,7 +35,7 @@ const PROBE_PAUSE: Duration = Duration::from_millis(100);
 const BURST: (u64, usize) = (6, 900_000);
 
 /// 1 Mbit/s in bytes per second.
-const THIN: u32 = 125_000;
+const LOW_BANDWIDTH: u32 = 125_000;
 
 /// A condition that lasts for a whole run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub enum Condition {
     /// One node's syncs take 1 s.
     OneSlowDisk,
     /// Links of 1 Mbit/s, with a burst of large writes.
-    Thin,
+    LowBandwidth,
     /// Five voters with the long round trip, the slow disks and the slow links at once.
     Worst,
 }
@@ -67,7 +67,7 @@ impl Condition {
         Self::OneFar,
         Self::SlowDisks,
         Self::OneSlowDisk,
-        Self::Thin,
+        Self::LowBandwidth,
         Self::Worst,
     ];
 
@@ -80,7 +80,7 @@ impl Condition {
             Self::OneFar => "one-far",
             Self::SlowDisks => "slow-disks",
             Self::OneSlowDisk => "one-slow-disk",
-            Self::Thin => "thin",
+            Self::LowBandwidth => "thin",
             Self::Worst => "worst",
         }
     }
@@ -94,7 +94,7 @@ impl Condition {
     fn failover_limit(self) -> Duration {
         Duration::from_millis(match self {
             Self::Lan => 700,
-            Self::Thin => 2_000,
+            Self::LowBandwidth => 2_000,
             Self::Far | Self::Asymmetric | Self::OneFar => 6_000,
             Self::SlowDisks | Self::OneSlowDisk => 12_000,
             Self::Worst => 20_000,
@@ -112,8 +112,8 @@ impl Condition {
         }
     }
 
-    fn is_thin(self) -> bool {
-        matches!(self, Self::Thin | Self::Worst)
+    fn has_low_bandwidth(self) -> bool {
+        matches!(self, Self::LowBandwidth | Self::Worst)
     }
 
     fn has_slow_disk(self, node: u64, odd: u64) -> bool {
@@ -197,7 +197,7 @@ impl World {
             }
             for to in self.machines.keys().filter(|to| *to != from) {
                 let delay = Duration::from_millis(condition.delay(*from, *to, odd));
-                self.wire.shape(*from, *to, delay, condition.is_thin().then_some(THIN));
+                self.wire.shape(*from, *to, delay, condition.has_low_bandwidth().then_some(LOW_BANDWIDTH));
             }
         }
     }
@@ -207,13 +207,14 @@ impl World {
         let mut rng = StdRng::seed_from_u64(self.seed);
         let mut checked = Ok(());
         for round in 0..KILLS {
-            let burst_from = (condition.is_thin() && round == 0).then(|| rng.random_range(1..=self.plan.nodes));
+            let burst_from =
+                (condition.has_low_bandwidth() && round == 0).then(|| rng.random_range(1..=self.plan.nodes));
             checked = checked
                 .and_then(|()| self.steady_phase(sim, burst_from, STEADY.mul_f64(1.0 + rng.random::<f64>() / 10.0)))
                 .and_then(|()| self.failover(sim, chaos, condition.failover_limit()));
         }
         if let Err(message) = checked {
-            self.observe("liveness", format!("at {:?}: {message}", sim.elapsed()));
+            self.record_violation("liveness", format!("at {:?}: {message}", sim.elapsed()));
         }
     }
 
@@ -254,7 +255,7 @@ impl World {
     fn failover(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>, limit: Duration) -> Result<(), String> {
         let (_, leader) = self.leader().ok_or("there is no leader")?;
         let killed = sim.elapsed();
-        chaos.perform(sim, &Act::Kill(vec![leader], Duration::ZERO));
+        chaos.inject(sim, &FaultAction::Kill(vec![leader], Duration::ZERO));
         let writes = || self.probes.0.lock().last_write.clone();
         // Replies that the old leader had sent may still arrive.
         let elected = self.step_until(sim, "an election", || self.leader().is_some());

@@ -10,8 +10,8 @@ use net_cluster::NodeId;
 use store::{Freshness, Storage};
 use tokio::time::sleep;
 
-use crate::disk::machine_of;
 use crate::flaw::Flaw;
+use crate::machine::machine_of;
 use crate::network::{SimDial, serve};
 use crate::plan::Plan;
 use crate::world::{Stage, World};
@@ -57,15 +57,15 @@ fn config(plan: &Plan) -> Config {
 pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()> {
     let flaw = world.plan.flaw;
     let machine = world.machines[&number].clone();
-    tokio::spawn(machine.clone().keep_time());
+    tokio::spawn(machine.clone().run_clock());
     let node = loop {
         let id = machine.id();
         let dial = Arc::new(SimDial::new(id, flaw, world.network_faults.clone(), world.wire.clone()));
         match Node::start(id, config(&world.plan), machine.power_on(), dial).await {
             Ok(node) => break Arc::new(node),
             Err(_) if machine.is_full() => sleep(RESTART_PAUSE).await,
-            Err(_) if machine.is_rotten() || machine.has_lied() => machine.wipe(), // This is what the error tells the operator to do.
-            Err(error) => return world.breaks(number, &error.to_string()).await,
+            Err(_) if machine.is_corrupted() || machine.has_ignored_syncs() => machine.wipe(), // This is what the error tells the operator to do.
+            Err(error) => return world.report_raft_stopped(number, &error.to_string()).await,
         }
     };
     let id = machine.id();
@@ -83,7 +83,7 @@ pub(crate) async fn run_machine(world: Arc<World>, number: u64) -> io::Result<()
     let served = serve(id, node.raft_service(), node.rpc_service(), world.network_faults.clone(), world.wire.clone());
     tokio::select! {
         biased;
-        broken = node.broken() => world.breaks(number, &broken.to_string()).await,
+        broken = node.broken() => world.report_raft_stopped(number, &broken.to_string()).await,
         () = served => Ok(()),
     }
 }
@@ -95,13 +95,13 @@ async fn reconcile_members(world: Arc<World>, node: Arc<Node>) {
             shrink(&node, &node.status()).await;
         }
         if node.status().rolled_back {
-            world.machines[&machine_of(node.id())].notice();
+            world.machines[&machine_of(node.id())].mark_rollback_detected();
         }
         if node.leadership().borrow().own_first_entry_applied {
             let (voters, status) = (world.voters(), node.status());
             // A delayed report counts too.
             let rolled_back = rolled_back(&status);
-            rolled_back.iter().for_each(|id| world.machines[&machine_of(*id)].notice());
+            rolled_back.iter().for_each(|id| world.machines[&machine_of(*id)].mark_rollback_detected());
             status.learners.iter().for_each(|id| world.machines[&machine_of(*id)].demote());
             if rolled_back.is_empty() && world.all_vote() {
                 world.machines.values().for_each(|machine| machine.promote());
@@ -156,7 +156,7 @@ async fn check_invariants(world: Arc<World>, number: u64, node: Arc<Node>) {
     loop {
         sleep(CHECK_PERIOD).await;
         if let Err(broken) = node.check_invariants().await {
-            let _ = world.breaks(number, &broken.to_string()).await; // Never returns.
+            let _ = world.report_raft_stopped(number, &broken.to_string()).await; // Never returns.
         }
     }
 }
@@ -187,7 +187,7 @@ async fn final_read(world: Arc<World>, id: u64, node: Arc<Node>) {
     sleep(PROPOSE_TIMEOUT + Duration::from_secs(1)).await; // Let the last proposals finish.
     loop {
         if let Ok(view) = node.read(Freshness::Linearizable).await {
-            world.finals.lock().insert(id, view);
+            world.final_states.lock().insert(id, view);
             return;
         }
     }

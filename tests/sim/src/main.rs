@@ -19,7 +19,7 @@ fn main() -> ExitCode {
     }
     let mut arguments = std::env::args().skip(1);
     let seed = arguments.next().and_then(|seed| seed.parse().ok());
-    let scenario = arguments.next().map_or(Some(Scenario::Sound), |name| Scenario::named(&name));
+    let scenario = arguments.next().map_or(Some(Scenario::Standard), |name| Scenario::named(&name));
     let (Some(seed), Some(scenario)) = (seed, scenario) else {
         let names: Vec<&str> = Scenario::all().map(Scenario::name).collect();
         eprintln!("usage: sim SEED [SCENARIO], where SEED is a number and SCENARIO is one of: {}", names.join(", "));

@@ -14,9 +14,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 
-use crate::disk::machine_of;
 use crate::flaw::Flaw;
-use crate::network_faults::{Copied, FaultyReader, NetworkFaults};
+use crate::machine::machine_of;
+use crate::network_faults::{FaultyReader, NetworkFaults, Recording};
 use crate::stream::{Reader, Writer};
 use crate::trace;
 use crate::wire::Wire;
@@ -50,7 +50,7 @@ impl SimDial {
 
     async fn connect(&self, to: NodeId, protocol: Protocol, method: Method) -> io::Result<Channel> {
         let (here, there) = (machine_of(self.from), machine_of(to));
-        let life = self.wire.life(there);
+        let life = self.wire.start_count(there);
         if self.connected.lock().get(&there) != Some(&life) {
             let (mut reader, mut writer) = self.wire.open(here, there);
             writer.write_all(&[HANDSHAKE; PREAMBLE]).await?;
@@ -75,7 +75,7 @@ impl SimDial {
 impl Dial for SimDial {
     fn send_heartbeat(&self, to: NodeId, _: Protocol, payload: u64) -> bool {
         let (here, there) = (machine_of(self.from), machine_of(to));
-        if self.connected.lock().get(&there) != Some(&self.wire.life(there)) {
+        if self.connected.lock().get(&there) != Some(&self.wire.start_count(there)) {
             return false;
         }
         // A datagram is lost on a broken link, whereas a stream is retransmitted.
@@ -89,7 +89,7 @@ impl Dial for SimDial {
 
     fn open(&self, to: NodeId, protocol: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         Box::pin(async move {
-            let late = self.network_faults.lateness();
+            let late = self.network_faults.open_delay();
             if !late.is_zero() {
                 sleep(late).await;
             }
@@ -151,10 +151,10 @@ async fn handle(
     trace::record("call", preamble);
     // Duplicate only Raft calls, which must tolerate it. The guarantee that a rejected proposal is never applied relies
     // on at-most-once delivery.
-    let repeats = network_faults.repeats().filter(|_| is_raft);
-    let copied = repeats.map(|_| Copied::default());
+    let repeats = network_faults.duplicate_delay().filter(|_| is_raft);
+    let copied = repeats.map(|_| Recording::default());
     let caller = || Caller::Member(from, Role::Voter);
-    let reader = FaultyReader { inner, network_faults, copied: copied.clone() };
+    let reader = FaultyReader { inner, network_faults, recording: copied.clone() };
     service.clone().serve(caller(), method, Channel::new(reader, writer)).await;
     if let (Some(late), Some(copied)) = (repeats, copied) {
         sleep(late).await;

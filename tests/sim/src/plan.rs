@@ -7,7 +7,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 
 use crate::chaos::LATENCY;
-use crate::fault::{Act, Fault};
+use crate::fault::{Fault, FaultAction};
 use crate::flaw::Flaw;
 use crate::liveness::Condition;
 
@@ -33,7 +33,7 @@ const DELAY: Duration = Duration::from_millis(400);
 const JUMP: Duration = Duration::from_secs(20);
 
 /// Minimum and maximum time for which a disk ignores syncs.
-const LYING: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const IGNORED_SYNCS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
 /// Minimum and maximum age of a disk rollback, long enough that the peers have persisted the node's position.
 const ROLLBACK_AGE: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(14));
@@ -43,7 +43,7 @@ const ROLLBACK_AGE: (Duration, Duration) = (Duration::from_secs(8), Duration::fr
 const REBOOT: Duration = Duration::from_secs(2);
 
 /// Maximum delay of opening a call for reordering. It is below the open timeout.
-const SHUFFLE: Duration = Duration::from_millis(250);
+const REORDER_DELAY: Duration = Duration::from_millis(250);
 
 /// Returns the seeds of a test: only `SIM_SEED` if it is set, or a fixed range.
 ///
@@ -60,15 +60,15 @@ pub fn seeds() -> Vec<u64> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
     /// Three voters, any of which may be lost.
-    Sound,
+    Standard,
     /// One voter and one learner, which may be lost.
     Pair,
     /// Two members. The only voter's disk is lost halfway, and the other member recovers alone.
     Recovered,
     /// Three voters whose disks ignore syncs, one after another.
-    Liar,
+    IgnoredSyncs,
     /// Three voters whose disks are rolled back, one after another.
-    Rewound,
+    RolledBack,
     /// Three voters with a deliberate bug.
     Flawed(Flaw),
     /// A lasting bad condition, under which the cluster must make progress.
@@ -78,7 +78,7 @@ pub enum Scenario {
 impl Scenario {
     /// Returns all scenarios.
     pub fn all() -> impl Iterator<Item = Self> {
-        [Self::Sound, Self::Pair, Self::Recovered, Self::Liar, Self::Rewound]
+        [Self::Standard, Self::Pair, Self::Recovered, Self::IgnoredSyncs, Self::RolledBack]
             .into_iter()
             .chain(Flaw::ALL.map(Self::Flawed))
             .chain(Condition::ALL.map(Self::Lasting))
@@ -87,11 +87,11 @@ impl Scenario {
     /// Returns its name on the command line.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Sound => "sound",
+            Self::Standard => "sound",
             Self::Pair => "pair",
             Self::Recovered => "recovered",
-            Self::Liar => "liar",
-            Self::Rewound => "rewound",
+            Self::IgnoredSyncs => "liar",
+            Self::RolledBack => "rewound",
             Self::Flawed(flaw) => flaw.name(),
             Self::Lasting(condition) => condition.name(),
         }
@@ -128,8 +128,33 @@ impl Default for Plan {
     fn default() -> Self {
         use Fault::*;
         let faults = vec![
-            Crash, Crash, Kill, Kill, Torn, Isolate, Split, OneWay, Partial, Flap, Stall, Delay, Heal, Heal, Heal,
-            Heal, SlowDisk, Blackout, FullDisk, Pause, Jump, Drift, Loss, Reorder, Duplicate, Wipe, Rot,
+            Crash,
+            Crash,
+            Kill,
+            Kill,
+            TornWrite,
+            Isolate,
+            Partition,
+            OneWayPartition,
+            PartialPartition,
+            Flap,
+            Stall,
+            Delay,
+            Heal,
+            Heal,
+            Heal,
+            Heal,
+            SlowDisk,
+            Blackout,
+            FullDisk,
+            Pause,
+            ClockJump,
+            ClockDrift,
+            Loss,
+            Reorder,
+            Duplicate,
+            Wipe,
+            BitRot,
         ];
         Self {
             nodes: 3,
@@ -149,15 +174,22 @@ impl Plan {
     pub fn of(scenario: Scenario) -> Self {
         let plan = Self::default();
         match scenario {
-            Scenario::Sound => plan,
+            Scenario::Standard => plan,
             Scenario::Pair => Self { nodes: 2, voters: 1, ..plan },
             Scenario::Recovered => Self { nodes: 2, voters: 1, chaos: plan.chaos / 2, recovers: true, ..plan },
-            Scenario::Liar => {
-                Self { faults: vec![Fault::Lie, Fault::Lie, Fault::Lie, Fault::SlowDisk, Fault::Duplicate], ..plan }
-            }
-            Scenario::Rewound => {
+            Scenario::IgnoredSyncs => Self {
+                faults: vec![
+                    Fault::IgnoreSyncs,
+                    Fault::IgnoreSyncs,
+                    Fault::IgnoreSyncs,
+                    Fault::SlowDisk,
+                    Fault::Duplicate,
+                ],
+                ..plan
+            },
+            Scenario::RolledBack => {
                 use Fault::*;
-                let faults = vec![Rewind, Rewind, RewindAll, RewindAll, Kill, Crash, SlowDisk, Duplicate];
+                let faults = vec![RollBack, RollBack, RollBackAll, RollBackAll, Kill, Crash, SlowDisk, Duplicate];
                 Self { faults, chaos: plan.chaos * 2, ..plan }
             }
             Scenario::Lasting(condition) => {
@@ -182,42 +214,47 @@ impl Plan {
     }
 
     /// Returns a random fault.
-    pub(crate) fn draw(&self, rng: &mut StdRng) -> Act {
+    pub(crate) fn random_fault(&self, rng: &mut StdRng) -> FaultAction {
         let fault = self.faults.iter().choose(rng).copied().unwrap_or(Fault::Heal);
         let nodes = 1..=self.nodes;
         let one = rng.random_range(nodes.clone());
         let other = (one + rng.random_range(0..self.nodes - 1)) % self.nodes + 1;
         let down = DOWN.mul_f64(rng.random());
         match fault {
-            Fault::Crash => Act::Crash(vec![one], down),
-            Fault::Kill => Act::Kill(vec![one], down),
-            Fault::Torn => Act::Torn(one, rng.random_range(0..8), down),
-            Fault::Partial => Act::Cut(vec![(one, other), (other, one)]),
-            Fault::Flap => Act::Flap(one, other, FLAP.mul_f64(rng.random()), rng.random_range(2..6)),
-            Fault::Stall => Act::Stall(one, STALL.mul_f64(rng.random())),
-            Fault::Delay => Act::Delay(one, other, DELAY.mul_f64(rng.random()).max(LATENCY)),
-            Fault::Blackout => Act::Crash(nodes.collect(), down),
-            Fault::Isolate => Act::Cut(between(nodes, |node| node == one)),
-            Fault::Split => {
+            Fault::Crash => FaultAction::Crash(vec![one], down),
+            Fault::Kill => FaultAction::Kill(vec![one], down),
+            Fault::TornWrite => FaultAction::TornWrite(one, rng.random_range(0..8), down),
+            Fault::PartialPartition => FaultAction::Cut(vec![(one, other), (other, one)]),
+            Fault::Flap => FaultAction::Flap(one, other, FLAP.mul_f64(rng.random()), rng.random_range(2..6)),
+            Fault::Stall => FaultAction::Stall(one, STALL.mul_f64(rng.random())),
+            Fault::Delay => FaultAction::Delay(one, other, DELAY.mul_f64(rng.random()).max(LATENCY)),
+            Fault::Blackout => FaultAction::Crash(nodes.collect(), down),
+            Fault::Isolate => FaultAction::Cut(between(nodes, |node| node == one)),
+            Fault::Partition => {
                 let sides: u64 = rng.random();
-                Act::Cut(between(nodes, |node| sides >> node & 1 == 1))
+                FaultAction::Cut(between(nodes, |node| sides >> node & 1 == 1))
             }
-            Fault::OneWay => Act::Cut(vec![(one, other)]),
-            Fault::Heal => Act::Heal,
-            Fault::SlowDisk => Act::Slow(one, Duration::from_millis(rng.random_range(0..60))),
-            Fault::FullDisk => Act::Fill(one, down),
-            Fault::Pause => Act::Pause(one, STALL.mul_f64(rng.random())),
-            Fault::Jump => Act::Jump(one, JUMP.mul_f64(rng.random())),
-            Fault::Drift => Act::Drift(one, rng.random_range(1..50)),
-            Fault::Loss => Act::Lose(rng.random_range(1..80)),
-            Fault::Reorder => Act::Shuffle(SHUFFLE.mul_f64(rng.random())),
-            Fault::Wipe => Act::Wipe(one, down),
-            Fault::Lie => Act::Lie(one, rng.random_range(LYING.0..LYING.1), REBOOT + down),
-            Fault::Rot => Act::Rot(one, down),
-            Fault::Rewind | Fault::RewindAll => {
-                Act::Rewind(one, rng.random_range(ROLLBACK_AGE.0..ROLLBACK_AGE.1), down, fault == Fault::RewindAll)
+            Fault::OneWayPartition => FaultAction::Cut(vec![(one, other)]),
+            Fault::Heal => FaultAction::Heal,
+            Fault::SlowDisk => FaultAction::SlowDisk(one, Duration::from_millis(rng.random_range(0..60))),
+            Fault::FullDisk => FaultAction::FullDisk(one, down),
+            Fault::Pause => FaultAction::Pause(one, STALL.mul_f64(rng.random())),
+            Fault::ClockJump => FaultAction::ClockJump(one, JUMP.mul_f64(rng.random())),
+            Fault::ClockDrift => FaultAction::ClockDrift(one, rng.random_range(1..50)),
+            Fault::Loss => FaultAction::Loss(rng.random_range(1..80)),
+            Fault::Reorder => FaultAction::Reorder(REORDER_DELAY.mul_f64(rng.random())),
+            Fault::Wipe => FaultAction::Wipe(one, down),
+            Fault::IgnoreSyncs => {
+                FaultAction::IgnoreSyncs(one, rng.random_range(IGNORED_SYNCS.0..IGNORED_SYNCS.1), REBOOT + down)
             }
-            Fault::Duplicate => Act::Repeat(rng.random_range(10..500)),
+            Fault::BitRot => FaultAction::BitRot(one, down),
+            Fault::RollBack | Fault::RollBackAll => FaultAction::RollBack(
+                one,
+                rng.random_range(ROLLBACK_AGE.0..ROLLBACK_AGE.1),
+                down,
+                fault == Fault::RollBackAll,
+            ),
+            Fault::Duplicate => FaultAction::Duplicate(rng.random_range(10..500)),
         }
     }
 }

@@ -13,7 +13,7 @@ pub struct Size {
     /// Initial number of machines.
     pub nodes: u64,
     /// Simulated duration.
-    pub life: Duration,
+    pub duration: Duration,
 }
 
 /// Statistics of a simulation.

@@ -18,10 +18,10 @@ use store::{Command, Incarnation, RequestId, Revision, View};
 
 use crate::chaos::Chaos;
 use crate::client;
-use crate::disk::Machine;
-use crate::history::{Action, Ending, Operation, Value};
+use crate::history::{Action, Completion, Operation, Value};
 use crate::hosts::Hosts;
 use crate::invariants::{disturbs_nobody, recovers};
+use crate::machine::Machine;
 use crate::watcher::Change;
 use crate::world::World;
 
@@ -30,10 +30,10 @@ const LOST: u64 = 1;
 pub(crate) const SURVIVOR: u64 = 2;
 
 /// Maximum time for which the survivor is cut off before the loss. Writes acknowledged in that time are lost.
-const BEHIND: Duration = Duration::from_secs(3);
+const MAX_SURVIVOR_LAG: Duration = Duration::from_secs(3);
 
 /// How long the old member runs next to the new history: many elections.
-const OLD_MEMBER_RUNS: Duration = Duration::from_secs(5);
+const OLD_MEMBER_RUN_TIME: Duration = Duration::from_secs(5);
 
 /// The history before a recovery, and the state that the new history started from.
 #[derive(Debug, Default)]
@@ -65,8 +65,8 @@ impl PreRecovery {
         held.filter(|(_, value)| *value != 0).map(|(key, value)| Operation {
             key,
             action: Action::Write(value),
-            called: 0,
-            ending: Ending::Completed(1),
+            called_at: 0,
+            completion: Completion::Completed(1),
         })
     }
 
@@ -74,7 +74,7 @@ impl PreRecovery {
     pub fn lost(&self) -> usize {
         let later = self.watched.iter().filter(|change| change.revision > self.revision);
         let later: BTreeSet<Value> = later.map(|change| change.value).collect();
-        let acknowledged = |operation: &&Operation| matches!((operation.action, operation.ending), (Action::Write(value), Ending::Completed(_)) if later.contains(&value));
+        let acknowledged = |operation: &&Operation| matches!((operation.action, operation.completion), (Action::Write(value), Completion::Completed(_)) if later.contains(&value));
         self.operations.iter().filter(acknowledged).count()
     }
 }
@@ -92,7 +92,7 @@ pub fn began_with_a_prefix(before: &PreRecovery) -> Result<(), String> {
     // The last entries may have reached the survivor before the voter itself had persisted them.
     let ahead = before.watched.last().map_or(0, |change| change.revision) < before.revision;
     let open = |key, value| {
-        let unanswered = |operation: &Operation| operation.ending == Ending::Open && operation.key == key;
+        let unanswered = |operation: &Operation| operation.completion == Completion::Unknown && operation.key == key;
         before.operations.iter().any(|operation| unanswered(operation) && operation.action == Action::Write(value))
     };
     for register in 0..client::KEYS {
@@ -111,13 +111,13 @@ pub fn began_with_a_prefix(before: &PreRecovery) -> Result<(), String> {
 impl World {
     /// Loses the voter's disk and recovers from the other member. The old member then reappears, is wiped and rejoins.
     /// All faults are reverted first.
-    pub(crate) fn lose_the_voter(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
+    pub(crate) fn lose_voter_and_recover(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
         let mut rng = StdRng::seed_from_u64(self.seed);
         chaos.revert_all(sim);
         // The survivor may just have been wiped, and then both disks would be lost.
         self.step_until(sim, "the survivor's log", || self.all_caught_up());
         sim.wire.cut(LOST, SURVIVOR);
-        self.pass(sim, BEHIND.mul_f64(rng.random()));
+        self.run_for(sim, MAX_SURVIVOR_LAG.mul_f64(rng.random()));
         for number in [LOST, SURVIVOR] {
             self.machines[&number].cut_power();
             sim.stop(number);
@@ -126,7 +126,7 @@ impl World {
         sim.wire.repair(LOST, SURVIVOR);
         sim.wire.refuse(self.machines[&LOST].id());
         if let Err(why) = self.recover(&self.machines[&SURVIVOR]) {
-            return self.observe("recovers", recovers::refused(why));
+            return self.record_violation("recovers", recovers::failure_message(why));
         }
         let start = |sim: &mut Hosts<'_>, number| sim.start(number).expect("building a runtime does not fail");
         start(sim, SURVIVOR);
@@ -135,9 +135,9 @@ impl World {
         self.step_until(sim, "the survivor's leadership", leads);
         let term = self.term();
         start(sim, LOST);
-        self.pass(sim, OLD_MEMBER_RUNS);
+        self.run_for(sim, OLD_MEMBER_RUN_TIME);
         if let Err(message) = disturbs_nobody::check(&(term, true), &(self.term(), leads())) {
-            self.observe("disturbs_nobody", message);
+            self.record_violation("disturbs_nobody", message);
         }
         self.nodes.lock().remove(&LOST);
         self.machines[&LOST].wipe();
@@ -155,7 +155,7 @@ impl World {
         survivor.kill();
         let Revision(beginning) = state.revision();
         self.seen.values().for_each(|seen| seen.restart(beginning));
-        *self.before.lock() = Some(before);
+        *self.pre_recovery.lock() = Some(before);
         Ok(())
     }
 
@@ -164,7 +164,7 @@ impl World {
     }
 
     /// Lets time pass without new faults.
-    fn pass(&self, sim: &mut Hosts<'_>, length: Duration) {
+    fn run_for(&self, sim: &mut Hosts<'_>, length: Duration) {
         let end = sim.elapsed() + length;
         while sim.elapsed() < end {
             self.step(sim);

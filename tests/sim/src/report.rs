@@ -25,9 +25,9 @@ pub struct Report {
     /// The changes seen by the watcher of each node on which Raft did not stop.
     pub watchers: Vec<Vec<Change>>,
     /// Each node's final state.
-    pub finals: Vec<View>,
+    pub final_states: Vec<View>,
     /// The history before the recovery, if there was one.
-    pub before: Option<PreRecovery>,
+    pub pre_recovery: Option<PreRecovery>,
     /// Elapsed virtual time.
     pub simulated: Duration,
     /// Elapsed real time.

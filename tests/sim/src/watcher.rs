@@ -79,7 +79,7 @@ impl WatchLog {
                             trace::record("told", &changes);
                             self.0.lock().changes.extend(changes);
                         }
-                        Err(WatchError::Compacted { wanted, oldest }) => {
+                        Err(WatchError::Compacted { requested: wanted, oldest }) => {
                             panic!("window lost: wanted {wanted:?}, oldest {oldest:?}")
                         }
                         Err(WatchError::Lagged | WatchError::Disconnected) => break,

@@ -19,7 +19,7 @@ use crate::bottleneck::Bottleneck;
 use crate::stream::{Pipe, Reader, Writer};
 
 /// Minimum latency.
-const LEAST_LATENCY: Duration = Duration::from_micros(200);
+const MIN_LATENCY: Duration = Duration::from_micros(200);
 
 /// Latencies follow an exponential distribution whose mean is this fraction of the maximum.
 const MEAN_LATENCY: f64 = 0.2;
@@ -62,7 +62,7 @@ enum Condition {
 #[derive(Debug)]
 struct Link {
     condition: Condition,
-    slowest: Duration,
+    max_latency: Duration,
     /// Fixed delay added to every message.
     delay: Duration,
     bottleneck: Option<Bottleneck>,
@@ -78,11 +78,11 @@ struct Inner {
     now: Duration,
     rng: StdRng,
     sent: u64,
-    slowest: Duration,
+    max_latency: Duration,
     links: BTreeMap<(u64, u64), Link>,
     listeners: BTreeMap<u64, mpsc::Sender<(Reader, Writer)>>,
     /// How often each host has started listening.
-    lives: BTreeMap<u64, u64>,
+    start_counts: BTreeMap<u64, u64>,
     /// Nodes whose calls are rejected.
     refused: BTreeSet<NodeId>,
 }
@@ -92,18 +92,18 @@ struct Inner {
 pub(crate) struct Wire(Arc<Mutex<Inner>>);
 
 impl Wire {
-    /// Creates a healthy network with a maximum latency of `slowest`.
-    pub(crate) fn new(seed: u64, slowest: Duration) -> Self {
+    /// Creates a healthy network with a maximum latency of `max_latency`.
+    pub(crate) fn new(seed: u64, max_latency: Duration) -> Self {
         let (links, listeners, lives, refused) = Default::default();
         let rng = StdRng::seed_from_u64(seed);
         Self(Arc::new(Mutex::new(Inner {
             now: Duration::ZERO,
             rng,
             sent: 0,
-            slowest,
+            max_latency,
             links,
             listeners,
-            lives,
+            start_counts: lives,
             refused,
         })))
     }
@@ -136,13 +136,13 @@ impl Wire {
         let (sender, receiver) = mpsc::channel(BACKLOG);
         let mut inner = self.0.lock();
         inner.listeners.insert(host, sender);
-        *inner.lives.entry(host).or_default() += 1;
+        *inner.start_counts.entry(host).or_default() += 1;
         receiver
     }
 
     /// Returns the host's start count. A connection made before a restart is invalid.
-    pub(crate) fn life(&self, host: u64) -> u64 {
-        self.0.lock().lives.get(&host).copied().unwrap_or(0)
+    pub(crate) fn start_count(&self, host: u64) -> u64 {
+        self.0.lock().start_counts.get(&host).copied().unwrap_or(0)
     }
 
     /// Rejects all calls of this node from now on, as `net` does for removed members.
@@ -159,11 +159,11 @@ impl Wire {
     pub(crate) fn open(&self, from: u64, to: u64) -> (Reader, Writer) {
         let (there, back) = <(Arc<Pipe>, Arc<Pipe>)>::default();
         self.send(from, to, Packet::Open(there.clone(), back.clone()));
-        self.ends(from, to, back, there)
+        self.stream_halves(from, to, back, there)
     }
 
     /// Returns the host `from`'s ends of a stream with `to`.
-    fn ends(&self, from: u64, to: u64, read: Arc<Pipe>, written: Arc<Pipe>) -> (Reader, Writer) {
+    fn stream_halves(&self, from: u64, to: u64, read: Arc<Pipe>, written: Arc<Pipe>) -> (Reader, Writer) {
         (Reader(read), Writer { pipe: written, wire: self.clone(), from, to, finished: false })
     }
 
@@ -195,7 +195,7 @@ impl Wire {
         match packet {
             Packet::Open(there, back) => {
                 let listener = self.0.lock().listeners.get(&host).cloned();
-                let ends = self.ends(host, from, there.clone(), back.clone());
+                let ends = self.stream_halves(host, from, there.clone(), back.clone());
                 if listener.is_none_or(|listener| listener.try_send(ends).is_err()) {
                     self.send(host, from, Packet::Reset(there));
                     self.send(host, from, Packet::Reset(back));
@@ -251,8 +251,8 @@ impl Wire {
     }
 
     /// Sets a link's maximum latency.
-    pub(crate) fn slow_down(&self, from: u64, to: u64, slowest: Duration) {
-        self.change(from, to, |link| link.slowest = slowest);
+    pub(crate) fn slow_down(&self, from: u64, to: u64, max_latency: Duration) {
+        self.change(from, to, |link| link.max_latency = max_latency);
     }
 
     fn change<T>(&self, from: u64, to: u64, change: impl FnOnce(&mut Link) -> T) -> T {
@@ -264,7 +264,7 @@ impl Inner {
     fn link(&mut self, from: u64, to: u64) -> &mut Link {
         let new = || Link {
             condition: Condition::Healthy,
-            slowest: self.slowest,
+            max_latency: self.max_latency,
             delay: Duration::ZERO,
             bottleneck: None,
             in_flight: BTreeMap::new(),
@@ -282,7 +282,7 @@ impl Inner {
             (Condition::Healthy, Some(bottleneck)) => bottleneck.push(packet),
             (Condition::Healthy, None) => {
                 let part = (-(1.0 - chance).ln() * MEAN_LATENCY).min(1.0);
-                let due = now + link.delay + LEAST_LATENCY + link.slowest.saturating_sub(LEAST_LATENCY).mul_f64(part);
+                let due = now + link.delay + MIN_LATENCY + link.max_latency.saturating_sub(MIN_LATENCY).mul_f64(part);
                 self.schedule(from, to, due, packet);
             }
         }
@@ -290,7 +290,7 @@ impl Inner {
 
     fn schedule(&mut self, from: u64, to: u64, due: Duration, packet: Packet) {
         self.sent += 1;
-        let place = (packet.pipe().in_order(due), self.sent);
-        self.link(from, to).in_flight.insert(place, packet);
+        let order = (packet.pipe().in_order(due), self.sent);
+        self.link(from, to).in_flight.insert(order, packet);
     }
 }

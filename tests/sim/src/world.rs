@@ -15,12 +15,12 @@ use store::View;
 use tokio::sync::watch;
 
 use crate::chaos::{Chaos, LATENCY};
-use crate::disk::Machine;
 use crate::flaw::Flaw;
 use crate::history::History;
 use crate::hosts::Hosts;
 use crate::invariants::{one_leader_a_term, quorum_reforms, survival, voters_stay};
 use crate::liveness::Probes;
+use crate::machine::Machine;
 use crate::machine_main::run_machine;
 use crate::network_faults::NetworkFaults;
 use crate::plan::Plan;
@@ -56,17 +56,17 @@ pub(crate) struct World {
     pub(crate) machines: BTreeMap<u64, Arc<Machine>>,
     pub(crate) seen: BTreeMap<u64, WatchLog>,
     pub(crate) nodes: Mutex<BTreeMap<u64, Arc<Node>>>,
-    pub(crate) finals: Mutex<BTreeMap<u64, View>>,
+    pub(crate) final_states: Mutex<BTreeMap<u64, View>>,
     pub(crate) lives: Mutex<u32>,
-    pub(crate) before: Mutex<Option<PreRecovery>>,
+    pub(crate) pre_recovery: Mutex<Option<PreRecovery>>,
     steps: Mutex<u64>,
     /// Each node's last traced progress and term.
-    noted: Mutex<BTreeMap<u64, (u64, u64)>>,
+    last_traced: Mutex<BTreeMap<u64, (u64, u64)>>,
     /// The leader of each term.
     leaders: Mutex<BTreeMap<u64, u64>>,
     /// Nodes on which Raft stopped by itself.
-    broken: Mutex<BTreeSet<u64>>,
-    observed: Mutex<Vec<(&'static str, String)>>,
+    raft_stopped: Mutex<BTreeSet<u64>>,
+    violations: Mutex<Vec<(&'static str, String)>>,
 }
 
 /// Runs one cluster through faults and healing. Violations are in the report.
@@ -94,7 +94,7 @@ pub fn run(seed: u64, plan: &Plan) -> Report {
             None => world.inject_faults(&mut sim, &mut chaos),
         }
         if plan.recovers {
-            world.lose_the_voter(&mut sim, &mut chaos);
+            world.lose_voter_and_recover(&mut sim, &mut chaos);
             world.inject_faults(&mut sim, &mut chaos);
         }
         world.stage.send_replace(Stage::Converge);
@@ -134,14 +134,14 @@ impl World {
                 .collect(),
             seen: ids.map(|id| (id, WatchLog::default())).collect(),
             nodes: Mutex::default(),
-            finals: Mutex::default(),
+            final_states: Mutex::default(),
             lives: Mutex::default(),
-            before: Mutex::default(),
+            pre_recovery: Mutex::default(),
             steps: Mutex::default(),
-            noted: Mutex::default(),
+            last_traced: Mutex::default(),
             leaders: Mutex::default(),
-            broken: Mutex::default(),
-            observed: Mutex::default(),
+            raft_stopped: Mutex::default(),
+            violations: Mutex::default(),
         }
     }
 
@@ -152,19 +152,19 @@ impl World {
 
     /// Returns the desired voters.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
-        let voters = self.machines.iter().filter(|(number, _)| self.votes(**number));
+        let voters = self.machines.iter().filter(|(number, _)| self.should_vote(**number));
         voters.map(|(_, machine)| machine.id()).collect()
     }
 
     /// Returns whether this machine's node should be a voter.
-    fn votes(&self, number: u64) -> bool {
-        if self.before.lock().is_some() { number == SURVIVOR } else { number <= self.plan.voters }
+    fn should_vote(&self, number: u64) -> bool {
+        if self.pre_recovery.lock().is_some() { number == SURVIVOR } else { number <= self.plan.voters }
     }
 
     /// Returns whether this machine's disk may be lost: it is a learner, or a leader has the full set of more than two
     /// voters.
     fn may_be_lost(&self, number: u64) -> bool {
-        if !self.votes(number) {
+        if !self.should_vote(number) {
             return true;
         }
         let all = self.voters();
@@ -195,18 +195,18 @@ impl World {
         nodes.len() == self.ids().len() && nodes.values().all(|node| agrees(&node.status()))
     }
 
-    pub(crate) fn observe(&self, invariant: &'static str, message: String) {
-        let mut observed = self.observed.lock();
+    pub(crate) fn record_violation(&self, invariant: &'static str, message: String) {
+        let mut observed = self.violations.lock();
         if !observed.iter().any(|(name, _)| *name == invariant) {
             observed.push((invariant, message));
         }
     }
 
     /// Records that Raft stopped on a node, unless its machine lost power. Never returns.
-    pub(crate) async fn breaks(&self, id: u64, why: &str) -> io::Result<()> {
+    pub(crate) async fn report_raft_stopped(&self, id: u64, why: &str) -> io::Result<()> {
         if !self.machines[&id].is_off() {
-            self.observe("survival", survival::ended(id, why));
-            self.broken.lock().insert(id);
+            self.record_violation("survival", survival::raft_stopped(id, why));
+            self.raft_stopped.lock().insert(id);
         }
         std::future::pending().await
     }
@@ -218,7 +218,7 @@ impl World {
             self.step(sim);
             if sim.elapsed() >= end {
                 let states: Vec<_> = self.nodes.lock().iter().map(|(id, node)| (*id, node.status())).collect();
-                self.observe("quorum_reforms", quorum_reforms::timed_out(what, TIMEOUT, states));
+                self.record_violation("quorum_reforms", quorum_reforms::timed_out(what, TIMEOUT, states));
                 return false;
             }
         }
@@ -227,14 +227,14 @@ impl World {
 
     pub(crate) fn step(&self, sim: &mut Hosts<'_>) {
         if let Err(error) = sim.step() {
-            self.observe("survival", survival::died(sim.elapsed(), error));
+            self.record_violation("survival", survival::host_exited(sim.elapsed(), error));
         }
         *self.steps.lock() += 1;
         let check_voters = self.steps.lock().is_multiple_of(CHECK_STEPS);
         for (id, node) in &*self.nodes.lock() {
             let leadership = *node.leadership().borrow();
             let progress = (node.progress().borrow().index, leadership.term);
-            if self.noted.lock().insert(*id, progress) != Some(progress) {
+            if self.last_traced.lock().insert(*id, progress) != Some(progress) {
                 trace::record("progress", (id, progress));
             }
             if leadership.leader == Some(self.machines[id].id()) {
@@ -245,13 +245,13 @@ impl World {
 
     fn check_leader(&self, id: u64, node: &Node, term: u64, check_voters: bool) {
         if let Err(message) = one_leader_a_term::check(&mut self.leaders.lock(), term, id) {
-            self.observe("one_leader_a_term", message);
+            self.record_violation("one_leader_a_term", message);
         }
         if check_voters
             && *self.stage.borrow() > Stage::Bootstrap
             && let Err(message) = voters_stay::check(&node.status(), self.plan.voters - self.rolled_back())
         {
-            self.observe("voters_stay", message);
+            self.record_violation("voters_stay", message);
         }
     }
 
@@ -275,13 +275,13 @@ impl World {
     }
 
     fn inject_faults(&self, sim: &mut Hosts<'_>, chaos: &mut Chaos<'_>) {
-        let again = u64::from(self.before.lock().is_some()); // Use different faults than before the recovery.
+        let again = u64::from(self.pre_recovery.lock().is_some()); // Use different faults than before the recovery.
         let mut rng = StdRng::seed_from_u64(self.seed.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(again));
         let end = sim.elapsed() + self.plan.chaos;
         let mut next = sim.elapsed();
         while sim.elapsed() < end {
             if sim.elapsed() >= next {
-                chaos.perform(sim, &self.plan.draw(&mut rng));
+                chaos.inject(sim, &self.plan.random_fault(&mut rng));
                 next = sim.elapsed() + self.plan.pause(&mut rng);
             }
             let now = sim.elapsed();
@@ -291,8 +291,9 @@ impl World {
     }
 
     fn converge(&self, sim: &mut Hosts<'_>) {
-        let whole = |id: &u64| !self.broken.lock().contains(id);
-        let all_read = || self.machines.keys().filter(|id| whole(id)).all(|id| self.finals.lock().contains_key(id));
+        let whole = |id: &u64| !self.raft_stopped.lock().contains(id);
+        let all_read =
+            || self.machines.keys().filter(|id| whole(id)).all(|id| self.final_states.lock().contains_key(id));
         if !self.step_until(sim, "converging", all_read) {
             return;
         }
@@ -309,16 +310,16 @@ impl World {
     }
 
     fn report(&self, simulated: Duration, real: Duration, faults: BTreeMap<&'static str, u64>) -> Report {
-        let broken = self.broken.lock().clone();
+        let broken = self.raft_stopped.lock().clone();
         Report {
             seed: self.seed,
             operations: self.history.operations(),
-            observed: self.observed.lock().clone(),
+            observed: self.violations.lock().clone(),
             trace: trace::finish(),
             faults,
             watchers: self.seen.iter().filter(|(id, _)| !broken.contains(id)).map(|(_, seen)| seen.changes()).collect(),
-            finals: self.finals.lock().values().cloned().collect(),
-            before: self.before.lock().take(),
+            final_states: self.final_states.lock().values().cloned().collect(),
+            pre_recovery: self.pre_recovery.lock().take(),
             simulated,
             real,
         }

@@ -22,7 +22,7 @@ fn check_some(scenario: Scenario) {
 
 #[test]
 fn invariants_hold_under_all_faults() {
-    check(Scenario::Sound, &sim::seeds());
+    check(Scenario::Standard, &sim::seeds());
 }
 
 #[test]
@@ -37,10 +37,10 @@ fn survivor_recovers_prefix_and_old_member_has_no_effect() {
 
 #[test]
 fn one_disk_ignoring_syncs_loses_nothing() {
-    check_some(Scenario::Liar);
+    check_some(Scenario::IgnoredSyncs);
 }
 
 #[test]
 fn rolled_back_disk_loses_nothing_even_if_all_restart() {
-    check_some(Scenario::Rewound);
+    check_some(Scenario::RolledBack);
 }

@@ -9,14 +9,14 @@ const WORLDS: u64 = 100;
 
 #[test]
 fn keeps_enough_voters_and_replaces_dead_ones() {
-    let size = Size { nodes: 1, life: Duration::from_secs(4 * 3600) };
+    let size = Size { nodes: 1, duration: Duration::from_secs(4 * 3600) };
     let decisions: u64 = (1..=WORLDS).map(|seed| decisions(seed, size)).sum();
     assert!(decisions > WORLDS, "too few decisions to be meaningful: {decisions}");
 }
 
 #[test]
 fn holds_with_5000_members() {
-    let decisions = decisions(1, Size { nodes: 5000, life: Duration::from_secs(3600) });
+    let decisions = decisions(1, Size { nodes: 5000, duration: Duration::from_secs(3600) });
     assert!(decisions > 30, "too few decisions to be meaningful: {decisions}");
 }
 

@@ -9,14 +9,14 @@ const WORLDS: u64 = 50;
 
 #[test]
 fn withdraws_only_dead_peers_and_freezes_when_isolated() {
-    let size = |seed| Size { nodes: 2 + seed % 8, life: Duration::from_secs(3600) };
+    let size = |seed| Size { nodes: 2 + seed % 8, duration: Duration::from_secs(3600) };
     let decisions: u64 = (1..=WORLDS).map(|seed| decisions(seed, size(seed))).sum();
     assert!(decisions > WORLDS, "too few decisions to be meaningful: {decisions}");
 }
 
 #[test]
 fn holds_with_5000_nodes() {
-    let decisions = decisions(1, Size { nodes: 5000, life: Duration::from_secs(300) });
+    let decisions = decisions(1, Size { nodes: 5000, duration: Duration::from_secs(300) });
     assert!(decisions > 1000, "too few decisions to be meaningful: {decisions}");
 }
 

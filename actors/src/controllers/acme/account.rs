@@ -57,8 +57,8 @@ pub(super) async fn load_or_register(client: &Client, view: &View, settings: &Se
     let of_this = secret.as_ref().filter(|one| meta::annotation(one, DIRECTORY) == Some(&settings.directory));
     let stored = of_this.and_then(|secret| serde_json::from_slice(&decoded(secret, "account")?).ok());
     let named = |error| {
-        let IssueError { words, pause } = from_acme_error(&error);
-        IssueError { words: format!("{}: {words}", settings.directory), pause }
+        let IssueError { message, pause } = from_acme_error(&error);
+        IssueError { message: format!("{}: {message}", settings.directory), pause }
     };
     if let Some(stored) = stored {
         return Account::builder_with_http(http_client()).from_credentials(stored).await.map_err(named);

@@ -81,7 +81,7 @@ pub(super) fn from_acme_error(error: &Error) -> IssueError {
     match error {
         Error::Api(problem) => from_problem(problem),
         Error::Timeout(_) => IssueError::new("timed out waiting for the CA"),
-        Error::Other(cause) => IssueError { words: cause.to_string(), pause: BACKOFF_UNREACHABLE },
+        Error::Other(cause) => IssueError { message: cause.to_string(), pause: BACKOFF_UNREACHABLE },
         other => IssueError::new(other.to_string()),
     }
 }
@@ -94,5 +94,5 @@ fn from_problem(problem: &Problem) -> IssueError {
     let detail = [detail].into_iter().chain(details).collect::<Vec<_>>().join("; ");
     let remedy = REMEDIES.iter().find(|(known, _)| *known == kind).map(|(_, remedy)| format!(": {remedy}"));
     let pause = if kind == "rateLimited" { BACKOFF_RATE_LIMITED } else { BACKOFF };
-    IssueError { words: format!("{detail} ({kind}){}", remedy.unwrap_or_default()), pause }
+    IssueError { message: format!("{detail} ({kind}){}", remedy.unwrap_or_default()), pause }
 }

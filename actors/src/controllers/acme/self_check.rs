@@ -48,7 +48,7 @@ pub(super) async fn wait_for_nodes(
     match results.contains(&true) {
         true => Ok(()),
         false => Err(IssueError {
-            words: format!(
+            message: format!(
                 "no node serves the ACME challenge on port {HTTP}: another process or a Service of type \
                  LoadBalancer uses that port"
             ),

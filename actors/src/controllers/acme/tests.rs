@@ -136,9 +136,9 @@ fn sign(request: &str) -> String {
 #[tokio::test]
 async fn order_returns_certificate_or_explains_failure() {
     let authority = FakeCa::start().await;
-    let asking = Box::new(account::AcmeHttpClient(Arc::new(Http::trusting("").unwrap())));
+    let http_client = Box::new(account::AcmeHttpClient(Arc::new(Http::trusting("").unwrap())));
     let new = NewAccount { contact: &[], terms_of_service_agreed: true, only_return_existing: false };
-    let made = Account::builder_with_http(asking).create(&new, format!("{}/directory", authority.url), None).await;
+    let made = Account::builder_with_http(http_client).create(&new, format!("{}/directory", authority.url), None).await;
     let (account, _) = made.unwrap();
     let order = async |hosts: &[&str]| {
         let hosts = hosts.iter().map(|host| (*host).to_owned()).collect();
@@ -149,7 +149,7 @@ async fn order_returns_certificate_or_explains_failure() {
     let secret = json!({ "metadata": { "annotations": { acme::DIRECTORY: "x" } }, "data": data });
     assert!(matches!(acme::due(&secret, &hosts, "x", "2026-12-01T00:00:00Z".parse().unwrap()), Due::At(_)), "{had:?}");
     assert!(had.key.starts_with("-----BEGIN PRIVATE KEY-----"));
-    for (hosts, words, pause) in [
+    for (hosts, message, pause) in [
         (
             &["a.test", "lost.test"][..],
             "no address for lost.test (dns): point the host's DNS record at the nodes",
@@ -157,7 +157,7 @@ async fn order_returns_certificate_or_explains_failure() {
         ),
         (&["often.test"], "too many (rateLimited): the CA's rate limit was reached", BACKOFF_RATE_LIMITED),
     ] {
-        let trouble = order(hosts).await.unwrap_err();
-        assert!(trouble.words.starts_with(words) && trouble.pause == pause, "{trouble:?}");
+        let error = order(hosts).await.unwrap_err();
+        assert!(error.message.starts_with(message) && error.pause == pause, "{error:?}");
     }
 }

@@ -42,7 +42,8 @@ pub struct ConnectionTrace {
     /// Whether every path reaches its destination.
     pub reached: bool,
     /// The possible paths, one per endpoint of a Service.
-    pub ways: Vec<TracePath>,
+    #[serde(rename = "ways")]
+    pub paths: Vec<TracePath>,
 }
 
 /// One path of a connection.
@@ -50,7 +51,8 @@ pub struct ConnectionTrace {
 #[serde(rename_all = "camelCase")]
 pub struct TracePath {
     /// The destination after Service address translation.
-    pub end: String,
+    #[serde(rename = "end")]
+    pub destination: String,
     /// Whether the connection reaches the destination.
     pub reached: bool,
     /// The steps on the path. The last one may drop the packet.
@@ -84,15 +86,18 @@ pub(super) fn trace(inputs: &TraceInputs, from: &str, to: &str, protocol: &str) 
     let target = TargetPort { protocol: Protocol::read(&protocol.to_uppercase()), port };
     let source = inputs.node_of(pod);
     let ends = ends(inputs, (&from, pod), what, &target, source)?;
-    let ways = |ends| match ends {
-        Destinations::At { first, ends } => {
-            ends.into_iter().map(|end| way(inputs, (&from, pod), end, &target, first.clone())).collect::<Vec<_>>()
+    let paths = |ends| match ends {
+        Destinations::At { first, ends } => ends
+            .into_iter()
+            .map(|end| trace_path(inputs, (&from, pod), end, &target, first.clone()))
+            .collect::<Vec<_>>(),
+        Destinations::Unreachable(step) => {
+            vec![TracePath { destination: to.to_owned(), reached: false, steps: vec![step] }]
         }
-        Destinations::Nowhere(step) => vec![TracePath { end: to.to_owned(), reached: false, steps: vec![step] }],
     };
-    let ways: Vec<TracePath> = ends.into_iter().flat_map(ways).collect();
-    let reached = !ways.is_empty() && ways.iter().all(|way| way.reached);
-    Ok(ConnectionTrace { from: from.to_string(), to: format!("{to} over {}", protocol.to_uppercase()), reached, ways })
+    let paths: Vec<TracePath> = ends.into_iter().flat_map(paths).collect();
+    let reached = !paths.is_empty() && paths.iter().all(|path| path.reached);
+    Ok(ConnectionTrace { from: from.to_string(), to: format!("{to} over {}", protocol.to_uppercase()), reached, paths })
 }
 
 struct TargetPort<'a> {
@@ -117,7 +122,7 @@ impl TargetPort<'_> {
 /// The possible destinations of a connection.
 enum Destinations {
     At { first: Vec<Step>, ends: Vec<SocketAddr> },
-    Nowhere(Step),
+    Unreachable(Step),
 }
 
 fn named(text: &str, namespace: &str) -> ObjectKey {
@@ -222,13 +227,13 @@ fn through_service(
             let why = format!("{} port {} has endpoints: {}", front.address, front.port, endpoints.len());
             Destinations::At { first: vec![Step::new(&at, true, why)], ends: endpoints }
         }
-        Some(Verdict::Refuse) => Destinations::Nowhere(Step::new(&at, false, "no endpoint is ready: refused")),
-        Some(Verdict::Drop) => Destinations::Nowhere(Step::new(
+        Some(Verdict::Refuse) => Destinations::Unreachable(Step::new(&at, false, "no endpoint is ready: refused")),
+        Some(Verdict::Drop) => Destinations::Unreachable(Step::new(
             &at,
             false,
             "its traffic policy is Local and no endpoint is on this node: dropped",
         )),
-        None => Destinations::Nowhere(Step::new(
+        None => Destinations::Unreachable(Step::new(
             &at,
             false,
             format!("it has no port {} over this protocol: refused", front.port),
@@ -245,7 +250,7 @@ fn has_address(node: &Member, address: IpAddr) -> bool {
 }
 
 /// Traces one path: the source's egress policies, the tunnel, and the destination's ingress policies.
-fn way(
+fn trace_path(
     inputs: &TraceInputs,
     (from, pod): (&ObjectKey, &Pod),
     end: SocketAddr,
@@ -287,11 +292,11 @@ fn way(
     // The path ends at the step that drops the packet.
     let dropped = steps.iter().position(|step| !step.passes);
     steps.truncate(dropped.map_or(steps.len(), |at| at + 1));
-    TracePath { end: label, reached: dropped.is_none(), steps }
+    TracePath { destination: label, reached: dropped.is_none(), steps }
 }
 
-fn policy_step(at: &str, judgement: PolicyVerdict) -> Step {
-    match judgement {
+fn policy_step(at: &str, verdict: PolicyVerdict) -> Step {
+    match verdict {
         PolicyVerdict::Open => Step::new(at, true, "no policy applies"),
         PolicyVerdict::Passes(by) => Step::new(at, true, format!("allowed by {}", by.join(", "))),
         PolicyVerdict::Denied(by) => Step::new(at, false, format!("dropped: denied by {by}")),

@@ -58,8 +58,8 @@ pub(super) async fn handle(port: &KubeletServer, request: Request<Incoming>) -> 
         ["logs", ..] if port.kubelet.node_info().config.system_logs => {
             let path = decode(request.uri().path(), false);
             let below = path.trim_start_matches('/').strip_prefix("logs").unwrap_or_default();
-            let (places, below) = (&port.kubelet.paths, below.trim_start_matches('/'));
-            logs(port, &[places.collected.clone(), places.logs.clone()], below, &query).await
+            let (paths, below) = (&port.kubelet.paths, below.trim_start_matches('/'));
+            logs(port, &[paths.collected.clone(), paths.logs.clone()], below, &query).await
         }
         ["logs", ..] => text(StatusCode::METHOD_NOT_ALLOWED, "logs endpoint is disabled.\n".to_owned()),
         _ => text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned()),
@@ -152,10 +152,10 @@ async fn running(port: &KubeletServer) -> Result<Response<ReplyBody>, Error> {
 
 /// Returns the kubelet settings that have an upstream name.
 fn configuration(port: &KubeletServer) -> Value {
-    let facts = port.kubelet.node_info();
-    let (config, known) = (&facts.config, port.kubelet.membership.borrow().clone().unwrap_or_default());
+    let node_info = port.kubelet.node_info();
+    let (config, known) = (&node_info.config, port.kubelet.membership.borrow().clone().unwrap_or_default());
     json!({ "kubeletconfig": {
-        "port": port.kubelet.port, "maxPods": kubelet::host_info::PODS_MAX, "podPidsLimit": facts.pids_max,
+        "port": port.kubelet.port, "maxPods": kubelet::host_info::PODS_MAX, "podPidsLimit": node_info.pids_max,
         "clusterDomain": known.domain, "clusterDNS": known.dns,
         "seccompDefault": config.seccomp_default, "allowedUnsafeSysctls": config.allowed_unsafe_sysctls,
         "imageGCHighThresholdPercent": config.images.high, "imageGCLowThresholdPercent": config.images.low,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use apiserver::streams::{Command, Duplex, Exit, LogOptions, Process, Seat, Size, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, LogOptions, PodTarget, Process, Size, StreamError};
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
@@ -30,7 +30,7 @@ async fn open_stream(
     method: Method,
     request: StreamRequest,
 ) -> Result<Channel, StreamError> {
-    let name = request.place.node.clone();
+    let name = request.target.node.clone();
     let unreachable = |error: &dyn std::fmt::Display| StreamError::Unreachable(format!("node {name:?}: {error}"));
     let exchange = async {
         let opened = dial.open(node, Protocol::Rpc, method).await;
@@ -50,10 +50,10 @@ async fn open_stream(
 pub(super) async fn logs(
     dial: &impl Dial,
     node: NodeId,
-    place: &Seat,
+    target: &PodTarget,
     options: &LogOptions,
 ) -> Result<BoxStream<'static, Bytes>, StreamError> {
-    let request = StreamRequest { place: place.clone(), log: options.clone(), ..StreamRequest::default() };
+    let request = StreamRequest { target: target.clone(), log: options.clone(), ..StreamRequest::default() };
     let channel = open_stream(dial, node, LOGS, request).await?;
     // Keep both directions open: the node stops when our side closes.
     Ok(stream::unfold(channel, |mut channel| async move {
@@ -67,30 +67,30 @@ pub(super) async fn logs(
 pub(super) async fn exec(
     dial: &impl Dial,
     node: NodeId,
-    place: &Seat,
+    target: &PodTarget,
     command: &Command,
 ) -> Result<Process, StreamError> {
-    run(dial, node, EXEC, place, command).await
+    run(dial, node, EXEC, target, command).await
 }
 
 /// See [`apiserver::streams::Kubelets::attach`].
 pub(super) async fn attach(
     dial: &impl Dial,
     node: NodeId,
-    place: &Seat,
+    target: &PodTarget,
     command: &Command,
 ) -> Result<Process, StreamError> {
-    run(dial, node, ATTACH, place, command).await
+    run(dial, node, ATTACH, target, command).await
 }
 
 /// See [`apiserver::streams::Kubelets::port_forward`].
 pub(super) async fn port_forward(
     dial: &impl Dial,
     node: NodeId,
-    place: &Seat,
+    target: &PodTarget,
     port: u16,
 ) -> Result<Box<dyn Duplex>, StreamError> {
-    let request = StreamRequest { place: place.clone(), port, ..StreamRequest::default() };
+    let request = StreamRequest { target: target.clone(), port, ..StreamRequest::default() };
     let (reader, writer) = open_stream(dial, node, PORT_FORWARD, request).await?.into_raw();
     Ok(Box::new(tokio::io::join(reader, writer)))
 }
@@ -99,10 +99,10 @@ async fn run(
     dial: &impl Dial,
     node: NodeId,
     method: Method,
-    place: &Seat,
+    target: &PodTarget,
     command: &Command,
 ) -> Result<Process, StreamError> {
-    let request = StreamRequest { place: place.clone(), command: command.clone(), ..StreamRequest::default() };
+    let request = StreamRequest { target: target.clone(), command: command.clone(), ..StreamRequest::default() };
     let channel = open_stream(dial, node, method, request).await?;
     let (stdin, input) = tokio::io::duplex(STREAM_BYTES);
     let (stdout, output) = tokio::io::duplex(STREAM_BYTES);

@@ -27,23 +27,23 @@ const QUEUE: usize = 4;
 pub async fn serve(local: &LocalStreams, method: Method, mut channel: Channel) -> Result<(), Error> {
     let request = timeout(REQUEST_TIMEOUT, channel.receive_within(MAX_REQUEST_BYTES)).await??;
     let request: StreamRequest = serde_json::from_slice(&request.ok_or("no request received")?)?;
-    let StreamRequest { place, log, command, port } = &request;
+    let StreamRequest { target, log, command, port } = &request;
     match method {
-        LOGS => match local.logs(place, log).await {
+        LOGS => match local.logs(target, log).await {
             Ok(log) => send_log(accept(channel).await?, log).await,
             Err(error) => reject(channel, Err(error)).await,
         },
         EXEC | ATTACH => {
             let started = match method {
-                EXEC => local.exec(place, command).await,
-                _ => local.attach(place, command).await,
+                EXEC => local.exec(target, command).await,
+                _ => local.attach(target, command).await,
             };
             match started {
                 Ok(process) => relay(accept(channel).await?, process).await,
                 Err(error) => reject(channel, Err(error)).await,
             }
         }
-        PORT_FORWARD => match local.port_forward(place, *port).await {
+        PORT_FORWARD => match local.port_forward(target, *port).await {
             Ok(mut connection) => {
                 let (reader, writer) = accept(channel).await?.into_raw();
                 let mut raw = tokio::io::join(reader, writer);

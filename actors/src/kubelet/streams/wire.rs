@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use apiserver::streams::{Command, LogOptions, Seat, StreamError};
+use apiserver::streams::{Command, LogOptions, PodTarget, StreamError};
 use serde::{Deserialize, Serialize};
 
 /// The RPC methods of this protocol.
@@ -19,7 +19,8 @@ pub(super) const FRAME_BYTES_MAX: usize = 64 << 10;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct StreamRequest {
-    pub(super) place: Seat,
+    #[serde(rename = "place")]
+    pub(super) target: PodTarget,
     pub(super) log: LogOptions,
     pub(super) command: Command,
     pub(super) port: u16,
@@ -70,11 +71,11 @@ mod tests {
         let request: StreamRequest = serde_json::from_str(SAMPLE).expect("a valid request");
         assert_eq!((request.port, request.log.tail), (80, Some(5)));
         assert_eq!(serde_json::to_string(&request).expect("JSON"), SAMPLE);
-        let place = Seat { address: "10.0.0.1".into(), ..Seat::default() };
-        let addressed = serde_json::to_string(&StreamRequest { place, ..StreamRequest::default() }).expect("JSON");
+        let target = PodTarget { address: "10.0.0.1".into(), ..PodTarget::default() };
+        let addressed = serde_json::to_string(&StreamRequest { target, ..StreamRequest::default() }).expect("JSON");
         assert!(addressed.contains(r#""container":"","address":"10.0.0.1"}"#), "{addressed}");
-        let answer: StreamResponse = Err(StreamError::NoContainer("c".into()));
-        assert_eq!(serde_json::to_string(&answer).expect("JSON"), r#"{"Err":{"NoContainer":"c"}}"#);
+        let response: StreamResponse = Err(StreamError::NoContainer("c".into()));
+        assert_eq!(serde_json::to_string(&response).expect("JSON"), r#"{"Err":{"NoContainer":"c"}}"#);
     }
 
     #[test]

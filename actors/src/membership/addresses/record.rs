@@ -31,7 +31,7 @@ const FEED_DELAY: Duration = Duration::from_secs(5);
 const RESPONSE_MAX: usize = 4 << 10;
 
 /// The response to [`SET_ADDRESSES`]. The error is the voter's reason for rejecting the addresses.
-pub(crate) type Verdict = Result<(), String>;
+pub(crate) type SetAddressesResponse = Result<(), String>;
 
 /// Updates this node's record whenever it differs from the node's addresses.
 pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<OwnAddresses>) {
@@ -59,7 +59,7 @@ pub(super) async fn keep_current(context: &Context, mut own: watch::Receiver<Own
 }
 
 /// Tries the voters in turn, this node first and unreachable ones last, until one of them accepts.
-async fn request(context: &Context, own: &OwnAddresses) -> Result<Verdict, Error> {
+async fn request(context: &Context, own: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
     let mut voters: Vec<NodeId> = context.peers.load().voters().map(|peer| peer.id).collect();
     voters.sort_by_cached_key(|id| (*id != context.id(), context.liveness.unreachable_for(*id).is_some()));
     let mut last = Err("no voter is known".into());
@@ -75,7 +75,7 @@ async fn request(context: &Context, own: &OwnAddresses) -> Result<Verdict, Error
     last
 }
 
-async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> Result<Verdict, Error> {
+async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> Result<SetAddressesResponse, Error> {
     let OwnAddresses { current, recorded } = own;
     if voter == context.id() {
         return set(context, voter, current.clone()).await;
@@ -97,7 +97,7 @@ async fn request_from(context: &Context, voter: NodeId, own: &OwnAddresses) -> R
 ///
 /// # Errors
 /// If there is no quorum, or `id` is not a member.
-pub(crate) async fn set(context: &Context, id: NodeId, requested: Addresses) -> Result<Verdict, Error> {
+pub(crate) async fn set(context: &Context, id: NodeId, requested: Addresses) -> Result<SetAddressesResponse, Error> {
     if requested.control.is_empty() {
         return Ok(Err("a member needs a control address".into()));
     }
@@ -112,7 +112,11 @@ pub(crate) async fn set_pods(context: &Context, id: NodeId, pods: Vec<SocketAddr
     Ok(update(context, id, |recorded| Addresses { pods, ..recorded }).await??)
 }
 
-async fn update(context: &Context, id: NodeId, change: impl FnOnce(Addresses) -> Addresses) -> Result<Verdict, Error> {
+async fn update(
+    context: &Context,
+    id: NodeId,
+    change: impl FnOnce(Addresses) -> Addresses,
+) -> Result<SetAddressesResponse, Error> {
     let view = context.raft.read(Freshness::Linearizable).await?;
     let key = keys::member(id);
     let record = view.get(&key).ok_or("no such member")?;

@@ -28,7 +28,7 @@ impl HostNetwork for Kernel<'_> {
     }
 
     fn was_local(&self, ip: IpAddr) -> bool {
-        super::seen::load(self.0).contains(&ip)
+        super::local_history::load(self.0).contains(&ip)
     }
 
     fn source_towards(&self, destination: IpAddr) -> Option<IpAddr> {
@@ -60,9 +60,9 @@ pub(super) fn addresses(
         let is_usable = |ip: &IpAddr| policy.check(SocketAddr::new(*ip, listen.port())).is_ok();
         // Loopback was only the fallback of a machine without a network.
         let is_current = |ip: IpAddr| !ip.is_loopback() && (host.is_local(ip) || !host.was_local(ip));
-        let kept = old.filter(|ip| !config.advertise.is_empty() || is_current(*ip));
+        let retained = old.filter(|ip| !config.advertise.is_empty() || is_current(*ip));
         let routed = || old.into_iter().chain([OUTSIDE]).filter_map(|to| host.source_towards(to)).find(is_usable);
-        kept.or_else(routed).or(old).map(|ip| SocketAddr::new(ip, listen.port())).into_iter().collect()
+        retained.or_else(routed).or(old).map(|ip| SocketAddr::new(ip, listen.port())).into_iter().collect()
     };
     let has_overlay = config.pods || !recorded.pods.is_empty();
     Addresses {

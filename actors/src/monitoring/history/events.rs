@@ -40,7 +40,7 @@ const TRIM_PERIOD: Duration = Duration::from_secs(3600);
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// Archives Events until the future is dropped.
-pub(crate) async fn keep(context: Arc<Context>) {
+pub(crate) async fn record_events(context: Arc<Context>) {
     let root = context.config.data_dir.join("logs");
     let journal = match tokio::task::spawn_blocking(move || Journal::open(root)).await {
         Ok(Ok(journal)) => Arc::new(Mutex::new(journal)),

@@ -55,7 +55,7 @@ struct Files {
 }
 
 /// Collects samples until the future is dropped.
-pub(crate) async fn keep(context: Arc<Context>, kubelet: Arc<KubeletContext>) {
+pub(crate) async fn record_metrics(context: Arc<Context>, kubelet: Arc<KubeletContext>) {
     let dir = context.config.data_dir.join("history");
     let objects = Arc::new(Mutex::new(ObjectRecorder::new(dir.clone())));
     let store: MetricStore = match tokio::task::spawn_blocking(move || Store::open(dir)).await {

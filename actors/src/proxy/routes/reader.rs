@@ -30,7 +30,7 @@ use tracing::warn;
 use super::claims::{self, CLAIMS, ENFORCED};
 use super::policies::Policies;
 use super::{ExcludedNodes, workers};
-use crate::context::{Published, Wanted};
+use crate::context::{Published, RequestedCertificates};
 use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
 
@@ -74,7 +74,7 @@ pub(super) struct RouteReader {
     /// Evaluates Gateways and their routes.
     pub(super) evaluator: GatewayEvaluator,
     /// The requested ACME certificates.
-    pub(super) requested: Arc<Wanted>,
+    pub(super) requested: Arc<RequestedCertificates>,
     /// Host ownership and the memory budget of regular expressions.
     pub(super) registry: Registry,
     /// The revision that was read last.

@@ -45,8 +45,8 @@ fn conflicts_unless_forced() {
     let mut live = config_map(&json!({"k": "v"}));
     managed::update(None, &mut live, ty("ConfigMap"), &by("editor"));
     let refused = applied(Some(&live), &json!({"k": "other"}), "a", false).unwrap_err();
-    let words = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
-    assert_eq!((refused.code, refused.reason.as_str(), refused.message.as_str()), (409, "Conflict", words));
+    let message = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
+    assert_eq!((refused.code, refused.reason.as_str(), refused.message.as_str()), (409, "Conflict", message));
     let cause = &refused.details.unwrap().causes[0];
     assert_eq!((cause.reason.as_str(), cause.field.as_str()), ("FieldManagerConflict", ".data.k"));
     let forced = applied(Some(&live), &json!({"k": "other"}), "a", true).unwrap();
@@ -81,8 +81,8 @@ fn client_side_fields_do_not_conflict_with_kubectl() {
     assert_eq!(applied(Some(&live), &new, "other", false).unwrap_err().code, 409);
     let after = applied(Some(&live), &new, "kubectl", false).unwrap();
     assert_eq!(after["data"], json!({"k": "new", "l": "w"}));
-    let said: Value = serde_json::from_str(meta::annotation(&after, LAST).unwrap()).unwrap();
-    assert_eq!(said, config_map(&new));
+    let last_applied: Value = serde_json::from_str(meta::annotation(&after, LAST).unwrap()).unwrap();
+    assert_eq!(last_applied, config_map(&new));
     let mut without = client_side(&json!({"k": "v"}));
     without["metadata"]["annotations"] = json!({ "a": "b" });
     assert_eq!(applied(Some(&without), &new, "kubectl", false).unwrap_err().code, 409);
@@ -95,8 +95,8 @@ fn fields_changed_since_client_side_apply_conflict() {
     live["data"]["k"] = "edited".into();
     managed::update(Some(&before), &mut live, ty("ConfigMap"), &by("editor"));
     let refused = applied(Some(&live), &json!({"k": "new", "l": "new"}), "kubectl", false).unwrap_err();
-    let words = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
-    assert_eq!(refused.message, words);
+    let message = "Apply failed with 1 conflict: conflict with \"editor\" using v1 at 2026-01-01T00:00:00Z: .data.k";
+    assert_eq!(refused.message, message);
 }
 
 fn pod(containers: &Value) -> Value {

@@ -9,8 +9,8 @@ fn at(time: &str) -> Timestamp {
 #[test]
 fn rejects_invalid_schedules_with_upstream_messages() {
     let check = |text: &str, expect: &str| {
-        let told = Schedule::parse(text, &TimeZone::UTC).map_err(|error| error.to_string());
-        assert_eq!(told.err().as_deref(), Some(expect), "{text}");
+        let result = Schedule::parse(text, &TimeZone::UTC).map_err(|error| error.to_string());
+        assert_eq!(result.err().as_deref(), Some(expect), "{text}");
     };
     check("", "empty spec string");
     check("* * *", "expected exactly 5 fields, found 3: [* * *]");

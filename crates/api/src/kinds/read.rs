@@ -122,7 +122,8 @@ mod tests {
         let object = serde_json::json!({ "a": inner, "": inner, "~": inner });
         let parts = ["", "/", "a", "/a", "/0", "~0", "~1", "/ä"];
         for number in 0..parts.len().pow(5) {
-            let pointer: String = (0..5).map(|place| parts[number / parts.len().pow(place) % parts.len()]).collect();
+            let pointer: String =
+                (0..5).map(|position| parts[number / parts.len().pow(position) % parts.len()]).collect();
             assert_eq!(at(&object, &pointer), object.pointer(&pointer), "{pointer}");
         }
     }

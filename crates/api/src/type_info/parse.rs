@@ -1,4 +1,4 @@
-//! Parses `facts.txt`. The file is compiled in and tests parse every line, so a malformed line is a bug and panics.
+//! Parses `type_info.txt`. The file is compiled in and tests parse every line, so a malformed line is a bug and panics.
 
 use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value};
 
@@ -6,7 +6,7 @@ use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_v
 const NAME_PREFIX: &str = "io.k8s.";
 
 /// The panic message for a malformed table.
-const TESTED: &str = "facts.txt is generated and checked by tests";
+const TESTED: &str = "type_info.txt is generated and checked by tests";
 
 /// Parses the whole table.
 pub(super) fn table(text: &'static str) -> Table {

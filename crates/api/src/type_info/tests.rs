@@ -39,7 +39,7 @@ fn show_attributes(field: &Field) -> String {
 
 #[test]
 fn fields_match_upstream() {
-    let core = |path: &str, shape: &str, facts: &str| check(&format!("api.core.v1.{path}"), shape, facts);
+    let core = |path: &str, shape: &str, expected: &str| check(&format!("api.core.v1.{path}"), shape, expected);
     core("PodSpec.containers", "[]Container", "2 map(name) merge by name required");
     core("PodSpec.tolerations", "[]Toleration", "22 atomic");
     core("PodSpec.volumes", "[]Volume", "1 map(name) merge,retainKeys by name");
@@ -72,8 +72,9 @@ fn fields_match_upstream() {
     check("api.apps.v1.DeploymentSpec.strategy", "DeploymentStrategy", "4 retainKeys");
     check("api.authentication.v1.UserInfo.extra", "{}[]String", "4");
     check("api.autoscaling.v1.ScaleSpec.replicas", "Int32", "1 = 0");
-    let meta =
-        |path: &str, shape: &str, facts: &str| check(&format!("apimachinery.pkg.apis.meta.v1.{path}"), shape, facts);
+    let meta = |path: &str, shape: &str, expected: &str| {
+        check(&format!("apimachinery.pkg.apis.meta.v1.{path}"), shape, expected)
+    };
     meta("ObjectMeta.finalizers", "[]String", "14 set merge");
     meta("ObjectMeta.ownerReferences", "[]OwnerReference", "13 map(uid) merge by uid");
     meta("ObjectMeta.managedFields", "[]ManagedFieldsEntry", "17 atomic");

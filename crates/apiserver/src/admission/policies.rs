@@ -237,14 +237,14 @@ impl policies::Validation {
     fn failure(&self, activation: &Activation, may_fail: bool) -> Option<(String, &'static str)> {
         let why = match activation.evaluate(&self.rule) {
             Ok(evaluated) if evaluated.as_bool() == Some(true) => return None,
-            Ok(_) => self.told(activation),
+            Ok(_) => self.failure_message(activation),
             Err(_) if may_fail => return None,
             Err(why) => format!("expression '{}' resulted in error: {why}", self.text),
         };
         Some((why, self.reason))
     }
 
-    fn told(&self, activation: &Activation) -> String {
+    fn failure_message(&self, activation: &Activation) -> String {
         let made = self.message_expression.as_ref().and_then(|rule| activation.evaluate(rule).ok());
         let made = made.as_ref().and_then(Datum::as_message);
         match (made, self.message.as_str()) {

@@ -18,7 +18,7 @@ use serde_json::Value;
 use store::{Freshness, View};
 
 use super::dial;
-use crate::node_client::kubelet::{self, Seat};
+use crate::node_client::kubelet::{self, PodTarget};
 use crate::object;
 use crate::request::route::Target;
 use crate::state::ServerState;
@@ -27,7 +27,7 @@ use crate::status::ApiError;
 /// A port of a pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Backend {
-    pub(crate) destination: Seat,
+    pub(crate) destination: PodTarget,
     pub(crate) ip: IpAddr,
     pub(crate) port: u16,
     /// Whether to connect with TLS.
@@ -138,7 +138,7 @@ fn port_of_node(node: &Value, named: ProxyId<'_>) -> Result<Backend, ApiError> {
     let ip = ip.ok_or_else(|| dial::unreachable("no preferred addresses found; known addresses: []"))?;
     let port = if named.port.is_empty() { 0 } else { number(named.port)? };
     let is_own = port == 0 || own == Some(port.into());
-    let destination = Seat { node: named.name.to_owned(), ..Seat::default() };
+    let destination = PodTarget { node: named.name.to_owned(), ..PodTarget::default() };
     Ok(Backend { destination, ip, port: if is_own { 0 } else { port }, tls: named.tls && !is_own })
 }
 
@@ -223,7 +223,7 @@ fn get(view: &View, kind: &'static api::kinds::Kind, namespace: &str, name: &str
 }
 
 fn backend(pod: &Value, ip: IpAddr, port: u16, tls: bool) -> Backend {
-    Backend { destination: Seat { address: ip.to_string(), ..kubelet::of_pod(pod) }, ip, port, tls }
+    Backend { destination: PodTarget { address: ip.to_string(), ..kubelet::of_pod(pod) }, ip, port, tls }
 }
 
 /// Rejects unspecified, loopback, link-local, multicast and broadcast addresses.

@@ -38,8 +38,8 @@ pub(super) async fn acquire(
         Destination::Resource { target, .. } if streams::is_stream(target) => (None, None),
         Destination::Resource { verb: Some(Verb::Watch), .. } | Destination::Aggregated { .. } => (None, None),
         Destination::Resource { target, verb: Some(verb), .. } => {
-            let asked = attributes::attributes(user, Some(*verb), target, &head.query);
-            (None, Some(shared.flow.acquire_seat(&asked, verb.reads(), timeout).await?))
+            let request_attributes = attributes::attributes(user, Some(*verb), target, &head.query);
+            (None, Some(shared.flow.acquire_seat(&request_attributes, verb.reads(), timeout).await?))
         }
         Destination::ResourceMetrics { info, .. } => {
             (None, Some(shared.flow.acquire_seat(&info.attributes(user), true, timeout).await?))

@@ -25,7 +25,7 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 use tracing::debug;
 
 use super::body::ReplyBody;
-use super::gather::{CoalescingStream, drive};
+use super::coalesce::{CoalescingStream, drive};
 
 /// Maximum concurrent streams per HTTP/2 connection. client-go multiplexes all watches over one connection.
 const MAX_STREAMS: u32 = 1000;

@@ -47,7 +47,7 @@ pub(super) async fn all<T: Default>(
     mut take: impl FnMut(T, Reservation) -> Result<(), ApiError>,
 ) -> Result<Vec<String>, ApiError> {
     let _search = match node_query {
-        NodeQuery::Figures(_) => None,
+        NodeQuery::Metrics(_) => None,
         _ => Some(tenant.search().await?),
     };
     let (reachable, unreachable): (Vec<_>, Vec<_>) =

@@ -205,7 +205,7 @@ async fn fetch(req: &MonitoringRequest<'_>, sample_query: monitoring_tsdb::Sampl
         return Ok(Encoded::default());
     }
     let records = req.shared.monitoring.records()?;
-    fan_out::encoded((&*records, &req.tenant), &NodeQuery::Figures(sample_query)).await
+    fan_out::encoded((&*records, &req.tenant), &NodeQuery::Metrics(sample_query)).await
 }
 
 /// Finds the series that `match[]` selects, and builds the response from their labels with `data`.

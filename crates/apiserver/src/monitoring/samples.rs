@@ -143,13 +143,13 @@ mod tests {
     fn series_can_continue_on_another_node() {
         let labels = || vec![("a".to_owned(), "b".to_owned())];
         let mut all = BTreeMap::new();
-        let mut tell = |ticks: &[i64], values: &[f64]| {
+        let mut add_block = |ticks: &[i64], values: &[f64]| {
             let runs = vec![Run { labels: labels(), first: 0, values: values.to_vec() }];
             add(Block { ticks: ticks.to_vec(), runs }, &mut all);
         };
-        tell(&[70_000, 100_000], &[3.0, 4.0]);
-        tell(&[0, 30_000, 60_000], &[1.0, 2.0]);
-        tell(&[300_000], &[5.0]);
+        add_block(&[70_000, 100_000], &[3.0, 4.0]);
+        add_block(&[0, 30_000, 60_000], &[1.0, 2.0]);
+        add_block(&[300_000], &[5.0]);
         let expect = [(0, 1.0), (30_000, 2.0), (70_000, 3.0), (100_000, 4.0), (300_000, 5.0)]
             .map(|(at, value)| (at, Some(value)));
         assert_eq!(all.values().next().expect("a series").points, expect);

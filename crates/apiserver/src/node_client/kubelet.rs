@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 /// Identifies a pod or container, and the node that runs it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Seat {
+pub struct PodTarget {
     /// `spec.nodeName`.
     pub node: String,
     /// The pod's namespace.
@@ -133,26 +133,26 @@ pub enum StreamError {
 #[async_trait]
 pub trait Kubelets: Send + Sync + 'static {
     /// Streams a container's log.
-    async fn logs(&self, target: &Seat, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError>;
+    async fn logs(&self, target: &PodTarget, options: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError>;
 
     /// Runs a command in a running container.
-    async fn exec(&self, target: &Seat, command: &Command) -> Result<Process, StreamError>;
+    async fn exec(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError>;
 
     /// Attaches to a running container.
-    async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError>;
+    async fn attach(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError>;
 
     /// Connects to a port of a pod, or of the node if no pod is named. Port 0 of a node is its kubelet API.
-    async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError>;
+    async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError>;
 }
 
 /// Returns the target for the pod itself. For a mirror pod, this uses the UID of the static pod.
-pub(crate) fn of_pod(pod: &Value) -> Seat {
+pub(crate) fn of_pod(pod: &Value) -> PodTarget {
     let uid = meta::annotation(pod, MIRROR).unwrap_or_else(|| meta::uid(pod));
-    Seat {
+    PodTarget {
         node: text(pod, "/spec/nodeName").to_owned(),
         namespace: text(pod, "/metadata/namespace").to_owned(),
         pod: text(pod, "/metadata/name").to_owned(),
         uid: uid.to_owned(),
-        ..Seat::default()
+        ..PodTarget::default()
     }
 }

@@ -14,7 +14,8 @@ pub enum NodeQuery {
     /// Container logs. Each response part is the JSON of a log search result.
     Logs(::monitoring_logs::LogQuery),
     /// Node and pod metrics. Each response part is a `monitoring_tsdb::Block`.
-    Figures(monitoring_tsdb::SampleQuery),
+    #[serde(rename = "figures")]
+    Metrics(monitoring_tsdb::SampleQuery),
     /// Retained Events. Each response part is the JSON of a log search result.
     Events(::monitoring_logs::LogQuery),
     /// Counts of container log lines. Each response part is a [`::monitoring_logs::count::Counts`].
@@ -65,8 +66,8 @@ mod tests {
     #[test]
     fn query_sample_round_trips() {
         const SAMPLE: &str = r#"{"logs":{"namespaces":["d"],"selector":"app=web","matchers":[{"label":"pod","operator":"=~","value":"a.*"}],"filters":[{"operator":"!=","pattern":"x"}],"since":"2026-01-02T03:04:05Z","until":null,"limit":5,"newest":true,"follow":false,"onlySources":false}}"#;
-        let question: NodeQuery = serde_json::from_str(SAMPLE).expect("a valid query");
-        assert_eq!(serde_json::to_string(&question).expect("JSON"), SAMPLE);
+        let query: NodeQuery = serde_json::from_str(SAMPLE).expect("a valid query");
+        assert_eq!(serde_json::to_string(&query).expect("JSON"), SAMPLE);
         let events = NodeQuery::Events(::monitoring_logs::LogQuery::default());
         assert!(serde_json::to_string(&events).expect("JSON").starts_with(r#"{"events":{"namespaces":null"#));
         let refused = serde_json::to_string(&NodeQueryError::Invalid("why".into())).expect("JSON");

@@ -92,11 +92,11 @@ mod tests {
 
     #[test]
     fn rejects_foreign_tokens() {
-        let place = |revision, after: &str| ContinueToken { revision, after: after.into(), since: 7 };
-        let good = place(Some(Revision(5)), "core/configmaps/a/b");
+        let token_at = |revision, after: &str| ContinueToken { revision, after: after.into(), since: 7 };
+        let good = token_at(Some(Revision(5)), "core/configmaps/a/b");
         assert_eq!(ContinueToken::parse(&good.token(), "core/configmaps/"), Ok(good.clone()));
-        check(&place(None, "core/configmaps/a/b").token(), true);
-        check(&place(Some(Revision(5)), "core/secrets/a/b").token(), false);
+        check(&token_at(None, "core/configmaps/a/b").token(), true);
+        check(&token_at(Some(Revision(5)), "core/secrets/a/b").token(), false);
         check("nonsense", false);
         let of_older_release = URL_SAFE_NO_PAD.encode(r#"{"v":"meta.k8s.io/v1","rv":5,"start":"core/configmaps/a/b"}"#);
         check(&of_older_release, true);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use tracing::debug;
 
 use crate::egress::exchange;
-use crate::node_client::kubelet::{Kubelets, Seat};
+use crate::node_client::kubelet::{Kubelets, PodTarget};
 use crate::object;
 use crate::state::ServerState;
 use crate::state::resource_metrics::{ClusterUsage, NodeUsage, UsageCache};
@@ -66,7 +66,7 @@ async fn fetch_all(shared: &ServerState) -> Result<ClusterUsage, ApiError> {
 }
 
 async fn fetch_node(kubelets: &dyn Kubelets, node: &str) -> Result<NodeUsage, String> {
-    let target = Seat { node: node.to_owned(), ..Seat::default() };
+    let target = PodTarget { node: node.to_owned(), ..PodTarget::default() };
     let connection = kubelets.port_forward(&target, 0).await.map_err(|error| error.to_string())?;
     let request = Request::get(PATH).header(header::HOST, node).body(Full::new(Bytes::new()));
     let usage = exchange(connection, request.map_err(|error| error.to_string())?).await?;

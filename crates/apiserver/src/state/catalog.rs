@@ -91,10 +91,10 @@ struct CatalogSource {
 
 impl Catalogs {
     /// Starts with the built-in kinds and `extra_group`, the API group that this server implements without kinds.
-    pub(crate) fn new(offer: GroupDiscovery) -> Self {
+    pub(crate) fn new(extra_group: GroupDiscovery) -> Self {
         let catalog = Catalog::built_in();
         Self {
-            current: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![offer]), Arc::default())),
+            current: ArcSwap::from_pointee(Served::new(catalog.clone(), Arc::new(vec![extra_group]), Arc::default())),
             seen: Mutex::default(),
             changed: watch::Sender::new(catalog),
             v3: documents::V3Cache::default(),

@@ -6,7 +6,7 @@ use api::kinds::read::text;
 use serde_json::Value;
 use store::Freshness;
 
-use crate::node_client::kubelet::{Seat, of_pod};
+use crate::node_client::kubelet::{PodTarget, of_pod};
 use crate::object;
 use crate::request::route::Target;
 use crate::state::ServerState;
@@ -28,8 +28,8 @@ pub(super) async fn pod(shared: &Arc<ServerState>, target: &Target) -> Result<Va
 }
 
 /// Resolves a container. `requested` may be `None` if the pod has only one.
-pub(super) fn find(pod: &Value, requested: Option<&str>) -> Result<Seat, ApiError> {
-    Ok(Seat { container: container(pod, requested)?, ..of_pod(pod) })
+pub(super) fn find(pod: &Value, requested: Option<&str>) -> Result<PodTarget, ApiError> {
+    Ok(PodTarget { container: container(pod, requested)?, ..of_pod(pod) })
 }
 
 fn container(pod: &Value, requested: Option<&str>) -> Result<String, ApiError> {
@@ -77,7 +77,7 @@ mod tests {
         let list = |names: &[&str]| names.iter().map(|name| json!({ "name": name })).collect::<Vec<_>>();
         let spec = json!({ "containers": list(containers), "initContainers": list(init), "nodeName": "n" });
         let pod = json!({ "metadata": { "name": "p" }, "spec": spec });
-        let found = find(&pod, requested).map(|place| place.container).map_err(|error| error.to_string());
+        let found = find(&pod, requested).map(|location| location.container).map_err(|error| error.to_string());
         assert_eq!(found, expect.map(str::to_owned).map_err(str::to_owned));
     }
 

@@ -13,7 +13,7 @@ use super::upgrade::Transport;
 use super::{container, exec, log, port_forward};
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
-use crate::node_client::kubelet::{self, Command, Kubelets, Seat};
+use crate::node_client::kubelet::{self, Command, Kubelets, PodTarget};
 use crate::request::head::Head;
 use crate::status::ApiError;
 
@@ -55,7 +55,7 @@ pub async fn log(
 ///
 /// # Errors
 /// Fails if the pod has no such container.
-pub fn resolve_target(pod: &Value, container: &str) -> Result<Seat, ApiError> {
+pub fn resolve_target(pod: &Value, container: &str) -> Result<PodTarget, ApiError> {
     if container.is_empty() { Ok(kubelet::of_pod(pod)) } else { container::find(pod, Some(container)) }
 }
 
@@ -65,7 +65,7 @@ pub fn resolve_target(pod: &Value, container: &str) -> Result<Seat, ApiError> {
 /// Fails if the request is not an upgrade to a supported protocol, or requests no stream.
 pub fn connect(
     kubelets: Arc<dyn Kubelets>,
-    destination: Seat,
+    destination: PodTarget,
     stream_kind: StreamKind,
     mut parts: Parts,
     permit: OwnedSemaphorePermit,

@@ -21,7 +21,7 @@ use super::{StreamRequest, container};
 use crate::authorizer;
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
-use crate::node_client::kubelet::{self, Command, Kubelets, Seat};
+use crate::node_client::kubelet::{self, Command, Kubelets, PodTarget};
 use crate::request::head::Head;
 use crate::request::route::Verb;
 use crate::state::ServerState;
@@ -57,7 +57,7 @@ pub(super) fn negotiate(head: &Head) -> Result<(Transport, Response<ReplyBody>),
 pub(super) fn spawn_session(
     client: UpgradedClient,
     kubelets: Arc<dyn Kubelets>,
-    destination: Seat,
+    destination: PodTarget,
     (is_exec, command): (bool, Command),
 ) {
     let UpgradedClient { transport, upgrade, permit, until } = client;
@@ -98,7 +98,7 @@ pub(super) async fn authorize_connect(shared: &ServerState, req: &StreamRequest<
 }
 
 /// Checks that the pod has been scheduled.
-pub(super) fn require_node(destination: &kubelet::Seat) -> Result<(), ApiError> {
+pub(super) fn require_node(destination: &kubelet::PodTarget) -> Result<(), ApiError> {
     match destination.node.is_empty() {
         true => Err(ApiError::bad_request(format!("pod {} does not have a host assigned", destination.pod))),
         false => Ok(()),

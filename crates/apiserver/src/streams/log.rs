@@ -21,7 +21,7 @@ use super::messages::{self, Form};
 use super::{StreamRequest, container, upgrade};
 use crate::http::body::ReplyBody;
 use crate::http::query::Query;
-use crate::node_client::kubelet::{Kubelets, LogOptions, Seat, StreamError};
+use crate::node_client::kubelet::{Kubelets, LogOptions, PodTarget, StreamError};
 use crate::request::head;
 use crate::response::plain;
 use crate::state::ServerState;
@@ -63,7 +63,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, req: StreamRequest<'_>) ->
 async fn open(
     kubelets: &dyn Kubelets,
     pod: &Value,
-    destination: &Seat,
+    destination: &PodTarget,
     mut options: LogOptions,
     before: bool,
 ) -> Result<BoxStream<'static, Bytes>, ApiError> {

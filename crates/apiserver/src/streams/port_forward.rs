@@ -25,7 +25,7 @@ use super::upgrade::{self, Transport, UNNAMED};
 use super::websocket::{Message, NORMAL, Reader, Writer};
 use super::{StreamRequest, container};
 use crate::http::body::ReplyBody;
-use crate::node_client::kubelet::{self, Kubelets, Seat};
+use crate::node_client::kubelet::{self, Kubelets, PodTarget};
 use crate::request::head::Head;
 use crate::state::ServerState;
 use crate::status::ApiError;
@@ -75,7 +75,12 @@ pub(super) fn negotiate(head: &Head) -> Result<(Transport, Vec<u16>, Response<Re
 }
 
 /// Spawns the task that forwards ports until the client disconnects.
-pub(super) fn spawn_session(client: UpgradedClient, kubelets: Arc<dyn Kubelets>, destination: Seat, ports: Vec<u16>) {
+pub(super) fn spawn_session(
+    client: UpgradedClient,
+    kubelets: Arc<dyn Kubelets>,
+    destination: PodTarget,
+    ports: Vec<u16>,
+) {
     let UpgradedClient { transport, upgrade, permit, until } = client;
     tokio::spawn(async move {
         let _permit = permit;
@@ -134,7 +139,11 @@ async fn tunnel<S: AsyncRead + AsyncWrite>(io: S, inner: DuplexStream) -> io::Re
 }
 
 /// Pairs the error and data streams of each connection, and connects them to the pod.
-async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>, destination: &Seat) -> io::Result<()> {
+async fn forward<S: AsyncRead + AsyncWrite>(
+    io: S,
+    kubelets: &Arc<dyn Kubelets>,
+    destination: &PodTarget,
+) -> io::Result<()> {
     let (mut streams, connection) = spdy::serve(io);
     let (idle, slots) = (Idle::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
     let pairing = async {
@@ -172,15 +181,15 @@ async fn forward<S: AsyncRead + AsyncWrite>(io: S, kubelets: &Arc<dyn Kubelets>,
 }
 
 /// Returns the error message for a port that could not be forwarded.
-fn forward_error(destination: &Seat, port: &str, why: &str) -> Bytes {
-    let Seat { pod, namespace, uid, .. } = destination;
+fn forward_error(destination: &PodTarget, port: &str, why: &str) -> Bytes {
+    let PodTarget { pod, namespace, uid, .. } = destination;
     debug!(%pod, %namespace, %why, "cannot forward port");
     format!("error forwarding port {port} to pod {uid}, uid : {why}").into()
 }
 
 async fn join(
     kubelets: &dyn Kubelets,
-    destination: &Seat,
+    destination: &PodTarget,
     port: &str,
     mut data: Stream,
     idle: &Idle,
@@ -215,7 +224,7 @@ impl Sink {
 /// Connects to a port and copies data in both directions until the pod closes its side.
 async fn splice(
     kubelets: &dyn Kubelets,
-    (destination, port): (&Seat, u16),
+    (destination, port): (&PodTarget, u16),
     input: &mut mpsc::Receiver<Bytes>,
     output: &Sink,
     idle: &Idle,

@@ -100,7 +100,7 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
                         assert_eq!(one.created.get("a").copied(), expect, "{path}")
                     }
                     NodeQuery::Counts(one) => assert_eq!(one.lines.created.get("a").copied(), expect, "{path}"),
-                    NodeQuery::Figures(one) => {
+                    NodeQuery::Metrics(one) => {
                         assert_eq!(
                             one.created.get("a").copied(),
                             expect.map(|one| one.time.as_millisecond()),

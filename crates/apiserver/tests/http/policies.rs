@@ -76,8 +76,8 @@ async fn mutating_policy_runs_before_validation() {
     });
     make(&mut admin, "mutatingadmissionpolicies", "team", policy).await;
     make(&mut admin, "mutatingadmissionpolicybindings", "team", json!({ "policyName": "team" })).await;
-    let judge = json!({ "matchConstraints": maps(), "validations": [{ "expression": "object.metadata.labels.team != 'bad'" }] });
-    make(&mut admin, "validatingadmissionpolicies", "judge", judge).await;
+    let team_policy = json!({ "matchConstraints": maps(), "validations": [{ "expression": "object.metadata.labels.team != 'bad'" }] });
+    make(&mut admin, "validatingadmissionpolicies", "judge", team_policy).await;
     let binding = json!({ "policyName": "judge", "validationActions": ["Deny"] });
     make(&mut admin, "validatingadmissionpolicybindings", "judge", binding).await;
     let made =
@@ -93,9 +93,9 @@ async fn policy_matches_equivalent_versions_and_uses_authorizer() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;
     let resources = json!({ "resourceRules": [{ "apiGroups": ["autoscaling"], "apiVersions": ["v2"], "operations": ["CREATE"], "resources": ["horizontalpodautoscalers"] }] });
-    let asks =
+    let can_delete =
         "authorizer.group('apps').resource('deployments').namespace('default').name('web').check('delete').allowed()";
-    let rule = format!("object.spec.metrics.size() == 1 && request.requestKind.version == 'v1' && !({asks})");
+    let rule = format!("object.spec.metrics.size() == 1 && request.requestKind.version == 'v1' && !({can_delete})");
     make(
         &mut admin,
         "validatingadmissionpolicies",

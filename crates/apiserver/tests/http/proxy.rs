@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, Process, Seat, StreamError};
+use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -32,19 +32,19 @@ struct Pods(Arc<RootCertStore>);
 
 #[async_trait]
 impl Kubelets for Pods {
-    async fn logs(&self, _: &Seat, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, _: &PodTarget, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         Err(StreamError::NotStarted)
     }
 
-    async fn exec(&self, target: &Seat, _: &Command) -> Result<Process, StreamError> {
+    async fn exec(&self, target: &PodTarget, _: &Command) -> Result<Process, StreamError> {
         Err(StreamError::NoContainer(target.container.clone()))
     }
 
-    async fn attach(&self, target: &Seat, _: &Command) -> Result<Process, StreamError> {
+    async fn attach(&self, target: &PodTarget, _: &Command) -> Result<Process, StreamError> {
         Err(StreamError::NoContainer(target.container.clone()))
     }
 
-    async fn port_forward(&self, target: &Seat, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
+    async fn port_forward(&self, target: &PodTarget, port: u16) -> Result<Box<dyn Duplex>, StreamError> {
         let address = format!("{}:{port}", target.address);
         if port == 9 {
             return Err(StreamError::Failed(format!("dial tcp {address}: connect: connection refused")));
@@ -175,9 +175,10 @@ async fn forwards_request_to_pod() {
             ("GET /pods/https:p:443/proxy/x", "n/p 10.42.0.5:443", "GET /x"),
         ] {
             let (method, path) = line.split_once(' ').unwrap();
-            let asking = http_request(&format!("{method} {NAMESPACE}{path}")).with("authorization", "Bearer secret");
+            let proxy_request =
+                http_request(&format!("{method} {NAMESPACE}{path}")).with("authorization", "Bearer secret");
             let body = stream::repeat(Bytes::from(vec![b'x'; 1 << 16])).take(if method == "GET" { 0 } else { 64 });
-            let reply = check(&mut admin, asking.with("x-mine", "1").chunks(body), 200, sent).await;
+            let reply = check(&mut admin, proxy_request.with("x-mine", "1").chunks(body), 200, sent).await;
             let echoed = reply.json();
             assert_eq!((&echoed["at"], &echoed["asked"]), (&json!(at), &json!(sent)), "{line}");
             assert_eq!(echoed["length"], if method == "GET" { 0 } else { 64 << 16 }, "{line}: larger than any object");
@@ -212,9 +213,9 @@ async fn reports_why_backend_is_unreachable() {
         let why = if why.contains('\\') { why.to_owned() } else { why.replace('"', "\\\"") };
         check(&mut admin, http_request(&format!("GET {NAMESPACE}/{path}")), code, &why).await;
     }
-    let mut nobody = cluster.connect(&ClientIdentity::Anonymous, Protocol::H1).await;
+    let mut anonymous = cluster.connect(&ClientIdentity::Anonymous, Protocol::H1).await;
     let refused = "cannot create resource \\\"services/proxy\\\" in API group";
-    check(&mut nobody, http_request(&format!("POST {NAMESPACE}/services/s:80/proxy/x")), 403, refused).await;
+    check(&mut anonymous, http_request(&format!("POST {NAMESPACE}/services/s:80/proxy/x")), 403, refused).await;
 }
 
 #[tokio::test]

@@ -58,13 +58,13 @@ async fn shutdown_finishes_in_flight_requests() {
 async fn shutdown_serves_accepted_client_with_connection_close() {
     for protocol in BOTH {
         let cluster = Cluster::new().await;
-        let (silent, mut kept) =
+        let (unused_tls, mut keep_alive) =
             (cluster.tls(&ClientIdentity::Admin, protocol).await, cluster.admin(Protocol::H1).await);
-        check(&mut kept, http_request("GET /version"), 200, "major").await;
+        check(&mut keep_alive, http_request("GET /version"), 200, "major").await;
         cluster.stop.cancel();
-        let last = kept.send(http_request("GET /version")).await;
+        let last = keep_alive.send(http_request("GET /version")).await;
         assert_eq!((last.code, last.header("connection")), (200, "close"));
-        check(&mut Connection::new(silent, protocol).await, http_request("GET /version"), 200, "major").await;
+        check(&mut Connection::new(unused_tls, protocol).await, http_request("GET /version"), 200, "major").await;
         tokio::time::timeout(TEST_TIMEOUT, cluster.running).await.expect("the server stops").unwrap();
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, Process, Seat, StreamError};
+use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -21,21 +21,21 @@ struct Node;
 
 #[async_trait]
 impl Kubelets for Node {
-    async fn logs(&self, _: &Seat, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
+    async fn logs(&self, _: &PodTarget, _: &LogOptions) -> Result<BoxStream<'static, Bytes>, StreamError> {
         Ok(stream::iter([Bytes::from_static(b"hi")]).boxed())
     }
 
-    async fn exec(&self, _: &Seat, _: &Command) -> Result<Process, StreamError> {
+    async fn exec(&self, _: &PodTarget, _: &Command) -> Result<Process, StreamError> {
         let exit = Box::pin(async { Exit::Code(0) });
         let (resize, _) = mpsc::channel(1);
         Ok(Process { stdin: None, stdout: Some(Box::new(&b"hi"[..])), stderr: None, resize, exit })
     }
 
-    async fn attach(&self, target: &Seat, command: &Command) -> Result<Process, StreamError> {
+    async fn attach(&self, target: &PodTarget, command: &Command) -> Result<Process, StreamError> {
         self.exec(target, command).await
     }
 
-    async fn port_forward(&self, target: &Seat, _: u16) -> Result<Box<dyn Duplex>, StreamError> {
+    async fn port_forward(&self, target: &PodTarget, _: u16) -> Result<Box<dyn Duplex>, StreamError> {
         Err(StreamError::NoContainer(target.container.clone()))
     }
 }

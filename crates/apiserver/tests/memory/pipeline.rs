@@ -231,8 +231,8 @@ async fn new_permission_applies_immediately_on_every_server() {
     let followers = [one, two.clone()].map(|server| tokio::spawn(async move { server.run_sync().await }));
     for number in 0..50 {
         let (name, user) = (format!("r{number}"), format!("u{number}"));
-        let asks = two.client().as_user(User::new(&user, &["system:authenticated"]), "test");
-        assert_eq!(asks.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 403);
+        let user_client = two.client().as_user(User::new(&user, &["system:authenticated"]), "test");
+        assert_eq!(user_client.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 403);
         let rule = json!({ "apiGroups": [""], "resources": ["configmaps"], "verbs": ["get"] });
         let role = json!({ "metadata": { "name": name }, "rules": [rule] });
         admin.create(&rbac::ROLE, "default", &role).await.unwrap();
@@ -240,7 +240,7 @@ async fn new_permission_applies_immediately_on_every_server() {
         let to = json!({ "apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user });
         let binding = json!({ "metadata": { "name": name }, "roleRef": of, "subjects": [to] });
         admin.create(&rbac::ROLE_BINDING, "default", &binding).await.unwrap();
-        assert_eq!(asks.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 404, "{user}");
+        assert_eq!(user_client.get(&CONFIG_MAP, "default", "none").await.unwrap_err().code(), 404, "{user}");
     }
     followers.into_iter().for_each(|follower| follower.abort());
 }

@@ -132,8 +132,8 @@ async fn pod_is_bound_only_once() {
     assert_eq!(again, (409, message.to_owned()));
     assert_eq!(code_and_text(bind(&admin, "none", "n1").await), (404, r#"pods "none" not found"#.to_owned()));
     create(&admin, "q", json!({})).await.unwrap();
-    let old_way = json!({ "metadata": { "name": "q" }, "target": { "name": "n2" } });
-    admin.create(&BINDING, "default", &old_way).await.unwrap();
+    let legacy_binding = json!({ "metadata": { "name": "q" }, "target": { "name": "n2" } });
+    admin.create(&BINDING, "default", &legacy_binding).await.unwrap();
     let of = async |node: &str| {
         let selector = format!("spec.nodeName={node}");
         let items = admin.list(&POD, "", &[("fieldSelector", &selector)]).await.unwrap();

@@ -73,8 +73,8 @@ fn reconciliation_restores_defaults_and_keeps_additions() {
     assert_eq!(missing(|_, _, _| None).len(), objects.len());
     let change = |edit: &dyn Fn(&mut Value)| {
         let mut objects = objects.clone();
-        let place = objects.iter_mut().find(|object| meta::name(object) == "system:basic-user").unwrap();
-        edit(place);
+        let basic_user = objects.iter_mut().find(|object| meta::name(object) == "system:basic-user").unwrap();
+        edit(basic_user);
         missing(|kind, namespace, name| find(&objects, kind, namespace, name))
     };
     let added = json!({ "verbs": ["get"], "nonResourceURLs": ["/x"] });

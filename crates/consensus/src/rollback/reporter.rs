@@ -140,7 +140,7 @@ impl PositionReporter {
     /// Reports this node's position to `peer_ids`, and returns the position that each of them knew before.
     async fn exchange_positions(&mut self, peer_ids: &[NodeId]) -> BTreeMap<NodeId, DurablePosition> {
         let rewound = matches!(self.inner.positions.own(), DiskState::RolledBack(_));
-        let request = codec::encode(&PositionReport { standing: self.position, rewound });
+        let request = codec::encode(&PositionReport { position: self.position, rewound });
         for id in peer_ids.iter().copied() {
             if let Entry::Vacant(vacant) = self.calling.entry(id) {
                 vacant.insert((self.position, self.inner.positions.may_vote()));

@@ -60,20 +60,20 @@ impl PositionStore for MemoryStore {
 fn peer_positions_only_advance_and_survive_restart() {
     let paper = Arc::new(MemoryStore::default());
     let tracker = PositionTracker::new(Some(paper.clone()));
-    let say = |tracker: &PositionTracker, standing, rewound| {
-        tracker.on_report(NodeId(2), PositionReport { standing, rewound })
+    let report = |tracker: &PositionTracker, position, rewound| {
+        tracker.on_report(NodeId(2), PositionReport { position, rewound })
     };
-    assert_eq!(say(&tracker, at(3, 90), false), at(0, 0));
-    assert_eq!(say(&tracker, at(4, 10), true), at(3, 90));
+    assert_eq!(report(&tracker, at(3, 90), false), at(0, 0));
+    assert_eq!(report(&tracker, at(4, 10), true), at(3, 90));
     assert!(tracker.is_rolled_back(NodeId(2)));
-    tracker.on_report(NodeId(9), PositionReport { standing: at(1, 1), rewound: false });
+    tracker.on_report(NodeId(9), PositionReport { position: at(1, 1), rewound: false });
     tracker.retain(&BTreeSet::from([NodeId(2)]));
     paper.write(&tracker.record()).unwrap();
     let later = PositionTracker::new(Some(paper.clone()));
-    assert_eq!(say(&later, at(0, 0), false), at(4, 90));
+    assert_eq!(report(&later, at(0, 0), false), at(4, 90));
     assert!(!later.others.lock().contains_key(&NodeId(9)), "it is no longer a member");
     paper.write(b"nonsense").unwrap();
-    assert_eq!(say(&PositionTracker::new(Some(paper)), at(0, 0), false), at(0, 0));
+    assert_eq!(report(&PositionTracker::new(Some(paper)), at(0, 0), false), at(0, 0));
 }
 
 #[test]
@@ -118,7 +118,7 @@ fn node_without_log_votes_only_if_majority_confirms_no_promises() {
         (&[(3, promised)], Some(DiskState::RolledBack(promised))),
     ];
     for (replies, expected) in cases {
-        let responses = replies.iter().map(|(id, standing)| (NodeId(*id), *standing)).collect();
+        let responses = replies.iter().map(|(id, position)| (NodeId(*id), *position)).collect();
         assert_eq!(verify_lost_log(&[2, 3].map(NodeId).into(), &responses), expected, "{replies:?}");
     }
 }

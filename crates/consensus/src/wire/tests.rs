@@ -65,9 +65,9 @@ fn raft_message_formats_are_stable() {
     let meta = SnapshotMeta { last: Some(ID), ..Default::default() };
     sample(&SnapshotHeader { vote: VOTE, meta, length: 7 }, "010302010103fb2c01000007");
     sample(&TransferRequest { from: VOTE, to: 4, last: None }, "010302010400");
-    let standing = DurablePosition { term: 3, index: 300 };
-    sample(&PositionReport { standing, rewound: true }, "0103fb2c0101");
-    sample(&Reply::Ok(standing), "010003fb2c01");
+    let position = DurablePosition { term: 3, index: 300 };
+    sample(&PositionReport { position, rewound: true }, "0103fb2c0101");
+    sample(&Reply::Ok(position), "010003fb2c01");
 }
 
 #[test]

@@ -30,14 +30,14 @@ async fn leader_sends_more_heartbeats_while_active() {
     let taken = || cluster.board.heartbeats.swap(0, Ordering::Relaxed);
     taken();
     led_for(&cluster, SECOND * 10).await;
-    let at_rest = taken();
+    let when_idle = taken();
     for request in 2..102 {
         cluster.nodes[2].propose(put(request, "key", "next", vec![])).await.expect("a quorum");
         led_for(&cluster, SECOND / 10).await;
     }
     let needed = taken();
     // Counts are for two followers over ten seconds.
-    assert!((78..=82).contains(&at_rest) && needed > 190, "{at_rest} and {needed}");
+    assert!((78..=82).contains(&when_idle) && needed > 190, "{when_idle} and {needed}");
 }
 
 #[tokio::test(start_paused = true)]

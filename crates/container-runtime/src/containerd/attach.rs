@@ -28,7 +28,7 @@ use super::sandbox_container::has_container;
 use super::tasks::{TaskStdio, is_alive, is_gone};
 use super::{Containerd, Record};
 use crate::log::{HEAD_BYTES, LoggerConfig};
-use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, Users, labels};
+use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, UserNamespaceSpec, labels};
 
 /// The length of the ID prefix in socket paths, which must be short. It holds 64 bits of a hash.
 const SHORT_ID: usize = 16;
@@ -58,7 +58,8 @@ impl Containerd {
         let terminal = record.labels.contains_key(labels::TTY);
         let stdin = record.labels.contains_key(labels::STDIN);
         let dir = self.streams(&record.id);
-        let users: Option<Users> = record.labels.get(labels::USERS).and_then(|users| serde_json::from_str(users).ok());
+        let users: Option<UserNamespaceSpec> =
+            record.labels.get(labels::USERS).and_then(|users| serde_json::from_str(users).ok());
         let owner = users.map(|users| users.first);
         // Only runc's shim supports logger binaries. Other shims open the given paths.
         let pipes = has_container(record) || (stdin && !terminal);

@@ -23,7 +23,8 @@ use super::tasks::{is_alive, is_waiting};
 use super::{Containerd, handlers, time};
 use crate::labels::{self, Identity};
 use crate::{
-    Container, ContainerId, ContainerSpec, ContainerState, Namespaces, RuntimeError, SandboxId, Users, layers, oci,
+    Container, ContainerId, ContainerSpec, ContainerState, Namespaces, RuntimeError, SandboxId, UserNamespaceSpec,
+    layers, oci,
 };
 
 /// Maximum bytes read from an image's `/etc/passwd` and `/etc/group`.
@@ -142,7 +143,7 @@ impl Containerd {
     }
 
     /// Returns the runtime for a sandbox's containers.
-    fn runtime_of(&self, sandbox: &Record, users: Option<&Users>) -> Result<Runtime, RuntimeError> {
+    fn runtime_of(&self, sandbox: &Record, users: Option<&UserNamespaceSpec>) -> Result<Runtime, RuntimeError> {
         if let Some(runtime) = sandbox.runtime.as_ref().filter(|_| has_container(sandbox)) {
             return Ok(runtime.clone());
         }

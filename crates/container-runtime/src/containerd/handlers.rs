@@ -178,19 +178,19 @@ fn configured(found: &Item) -> RuntimeHandler {
 
 /// Returns the imported files. The last path component may be a pattern such as `*.toml`.
 fn imports(document: &DocumentMut, config: &Path) -> Vec<PathBuf> {
-    let home = config.parent().unwrap_or(Path::new("/"));
+    let config_dir = config.parent().unwrap_or(Path::new("/"));
     let named = document.get("imports").and_then(Item::as_array).into_iter().flatten().filter_map(|one| one.as_str());
     let expand = |path: PathBuf| match path.file_name().and_then(|name| name.to_str()?.strip_prefix('*')) {
         None => vec![path.clone()],
         Some(end) => {
-            let entries = fs::read_dir(path.parent().unwrap_or(home)).into_iter().flatten().flatten();
+            let entries = fs::read_dir(path.parent().unwrap_or(config_dir)).into_iter().flatten().flatten();
             let mut found: Vec<_> =
                 entries.map(|one| one.path()).filter(|one| one.to_string_lossy().ends_with(end)).collect();
             found.sort();
             found
         }
     };
-    named.flat_map(|path| expand(home.join(path))).collect()
+    named.flat_map(|path| expand(config_dir.join(path))).collect()
 }
 
 #[cfg(test)]

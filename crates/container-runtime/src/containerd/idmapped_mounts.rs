@@ -16,7 +16,7 @@ use super::sandbox::blocking;
 use super::{Containerd, Record};
 use crate::labels::{self, Identity};
 use crate::user_namespace::{UserNamespace, unmount_idmapped};
-use crate::{ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, SandboxId, Users};
+use crate::{ContainerId, ContainerRuntime, ContainerSpec, Features, RuntimeError, SandboxId, UserNamespaceSpec};
 
 /// The subdirectory and the first ID used for probing whether idmapped mounts work.
 const PROBE_DIR: &str = "users";
@@ -36,7 +36,7 @@ impl Containerd {
         &self,
         id: &ContainerId,
         spec: &ContainerSpec,
-        users: &Users,
+        users: &UserNamespaceSpec,
     ) -> Result<ContainerSpec, RuntimeError> {
         let (mut spec, users, dir) = (spec.clone(), users.clone(), self.shared.pins.idmapped_dir(&spec.sandbox, id));
         blocking("prepare the container's volumes", move || {
@@ -74,7 +74,7 @@ impl Containerd {
         blocking("unmount a container's idmapped mounts", move || unmount_idmapped(&dir)).await
     }
 
-    fn idmap_context(&self, record: &Record) -> Option<(Users, PathBuf)> {
+    fn idmap_context(&self, record: &Record) -> Option<(UserNamespaceSpec, PathBuf)> {
         let users = serde_json::from_str(record.labels.get(labels::USERS)?).ok()?;
         let (sandbox, _): (SandboxId, _) = Identity::from_labels(&record.labels)?.container?;
         Some((users, self.shared.pins.idmapped_dir(&sandbox, &ContainerId::from(record.id.clone()))))
@@ -87,7 +87,7 @@ impl Containerd {
         let tried = blocking("probe for user namespace support", move || {
             unmount_idmapped(&dir)?;
             fs::create_dir_all(&dir)?;
-            let users = Users { path: dir.join("namespace"), first: PROBE_FIRST_ID, count: PROBE_FIRST_ID };
+            let users = UserNamespaceSpec { path: dir.join("namespace"), first: PROBE_FIRST_ID, count: PROBE_FIRST_ID };
             let tried = pins.hold(&users).and_then(|_held| {
                 let memory = dir.join("memory");
                 fs::create_dir(&memory)?;
@@ -101,7 +101,11 @@ impl Containerd {
 }
 
 /// Creates idmapped mounts of a root filesystem's layers under `dir`.
-pub(super) fn idmap_layers(users: &Users, dir: &Path, mut rootfs: Vec<Mount>) -> std::io::Result<Vec<Mount>> {
+pub(super) fn idmap_layers(
+    users: &UserNamespaceSpec,
+    dir: &Path,
+    mut rootfs: Vec<Mount>,
+) -> std::io::Result<Vec<Mount>> {
     fs::create_dir_all(dir)?;
     let mut shown = 0;
     let mut show = |layer: &str| {

@@ -13,7 +13,7 @@ use super::Containerd;
 use super::idmapped_mounts::idmap_layers;
 use super::sandbox::blocking;
 use crate::user_namespace::unmount_idmapped;
-use crate::{RuntimeError, Users};
+use crate::{RuntimeError, UserNamespaceSpec};
 
 /// The label that protects a snapshot without a container from garbage collection.
 const ROOT: &str = "containerd.io/gc.root";
@@ -27,7 +27,7 @@ impl Containerd {
         reference: &str,
         key: &str,
         dir: &Path,
-        users: Option<&Users>,
+        users: Option<&UserNamespaceSpec>,
     ) -> Result<(), RuntimeError> {
         let found = self.find_image(reference).await?;
         let parent = found.ok_or_else(|| RuntimeError::ImageMissing(reference.to_owned()))?.chain;

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use container_runtime::log::log_path;
-use container_runtime::{ContainerRuntime, ContainerState, Mount, SandboxSpec, Users};
+use container_runtime::{ContainerRuntime, ContainerState, Mount, SandboxSpec, UserNamespaceSpec};
 use nix::mount::{MsFlags, mount};
 
 use crate::fixture::Host;
@@ -35,7 +35,7 @@ async fn pod_root_is_unprivileged_on_host() {
     for shared_pid in [false, true] {
         let name = format!("users-{shared_pid}");
         let at = |what: &str| host.dir().join(format!("{name}-{what}"));
-        let users = Users { path: at("namespace"), first: ROOT, count: 1 << 16 };
+        let users = UserNamespaceSpec { path: at("namespace"), first: ROOT, count: 1 << 16 };
         let held = client.create_userns_network(&users).await.expect("the namespaces are created");
         fs::write(at("net"), "").expect("writes");
         let bind = |from: PathBuf, to: PathBuf| mount(Some(&from), &to, None::<&str>, MsFlags::MS_BIND, None::<&str>);

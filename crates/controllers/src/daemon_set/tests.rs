@@ -299,13 +299,13 @@ fn keeps_revision_history() {
     for image in ["a:2", "a:1", "a:3"] {
         cluster.set_image(image).settle();
     }
-    let mut kept: Vec<String> = cluster
+    let mut retained: Vec<String> = cluster
         .world
         .list(&CONTROLLER_REVISION, "n")
         .map(|one| format!("{}={}", one["revision"], text(&one, "/data/spec/template/spec/containers/0/image")))
         .collect();
-    kept.sort();
-    assert_eq!(kept, ["3=a:1", "4=a:3"]);
+    retained.sort();
+    assert_eq!(retained, ["3=a:1", "4=a:3"]);
 }
 
 #[test]

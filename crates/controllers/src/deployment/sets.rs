@@ -222,16 +222,16 @@ impl<'a> Rollout<'a> {
     /// Returns the writes that bring the stored objects in line with the model.
     pub(super) fn plan(mut self) -> Plan {
         for set in &mut self.sets {
-            let news = set.event.take().map(|news| news.record(self.deployment, NAME));
+            let pending = set.event.take().map(|pending| pending.record(self.deployment, NAME));
             let action = set.action(self.deployment);
-            self.actions.extend(action.map(|action| match news {
-                Some(news) => action.then(news),
+            self.actions.extend(action.map(|action| match pending {
+                Some(pending) => action.then(pending),
                 None => action,
             }));
         }
         self.actions.extend(self.write_status());
-        let news = std::mem::take(&mut self.events).into_iter();
-        self.actions.extend(news.map(|news| news.record(self.deployment, NAME)));
+        let pending = std::mem::take(&mut self.events).into_iter();
+        self.actions.extend(pending.map(|pending| pending.record(self.deployment, NAME)));
         Plan { actions: self.actions, wake_at: self.wake_at }
     }
 }

@@ -56,8 +56,8 @@ fn matches_owners_by_uid() {
 #[test]
 fn one_owner_keeps_object_and_stale_references_are_removed() {
     let world = secret(&[to("a", false), to("b", false)]).with(&CONFIG_MAP, "n", "a", json!({}));
-    let kept = format!("patch secrets n/s {{\"metadata\":{{\"ownerReferences\":[{}]}}}}", to("a", false));
-    check(&world, &own_key("s"), &[&kept]);
+    let remaining = format!("patch secrets n/s {{\"metadata\":{{\"ownerReferences\":[{}]}}}}", to("a", false));
+    check(&world, &own_key("s"), &[&remaining]);
     check(&secret(&[to("a", false)]).with(&CONFIG_MAP, "n", "a", json!({})), &own_key("s"), &[]);
 }
 
@@ -161,7 +161,7 @@ fn dependents_are_collected_after_the_kind_of_their_deleted_owner_is_gone() {
     let thing = |uid: &str| reference("example.com/v1", "Thing", uid, uid, false);
     let deleted = Key::new("", "uid/one");
     check(&secret(&[thing("one")]), &deleted, &["delete secrets n/s Background"]);
-    let only = |kept: Value| format!("patch secrets n/s {}", owned(&[kept]));
+    let only = |remaining: Value| format!("patch secrets n/s {}", owned(&[remaining]));
     check(&secret(&[thing("one"), thing("two")]), &deleted, &[&only(thing("two"))]);
     let shared = secret(&[thing("one"), to("a", false)]).with(&CONFIG_MAP, "n", "a", json!({}));
     check(&shared, &deleted, &[&only(to("a", false))]);

@@ -28,12 +28,17 @@ pub(super) fn sync(view: &dyn View, gateway: &Value, class: &Value) -> Option<Ac
         return Some(Action::Create { kind: &SERVICE, namespace: name.namespace, object });
     };
     let (target, only) = (Target::of(&SERVICE, &existing), Preconditions::unchanged(&existing));
-    let Some(wanted) = desired(gateway, class).map(completed) else {
+    let Some(desired_service) = desired(gateway, class).map(completed) else {
         let is_owned = meta::controller_of(&existing).is_some_and(|owner| owner["uid"] == meta::uid(gateway));
         return is_owned.then_some(Action::Delete { target, only, propagation: None });
     };
-    let is_up_to_date = has(&existing, &wanted);
-    (!is_up_to_date).then(|| Action::Patch { target, part: "", patch: Patch::Merge(patch(&existing, wanted)), only })
+    let is_up_to_date = has(&existing, &desired_service);
+    (!is_up_to_date).then(|| Action::Patch {
+        target,
+        part: "",
+        patch: Patch::Merge(patch(&existing, desired_service)),
+        only,
+    })
 }
 
 /// Sets Mesh's load balancer class and the last-applied annotation. No other load balancer would work, because the

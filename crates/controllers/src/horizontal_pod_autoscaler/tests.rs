@@ -183,7 +183,7 @@ fn reports_metric_errors() {
     let message = |mut case: Case, kind: &str| {
         let (_, outcome) = case.decide();
         let events: Vec<String> =
-            outcome.pending_events.iter().map(|news| format!("{}: {}", news.reason, news.message)).collect();
+            outcome.pending_events.iter().map(|pending| format!("{}: {}", pending.reason, pending.message)).collect();
         let object = json!({ "status": outcome.status });
         assert_eq!(count(&object, "/status/desiredReplicas"), 7);
         (condition::of(&object, kind).map(|reported| text(reported, "/message").to_owned()).unwrap_or_default(), events)
@@ -223,7 +223,12 @@ fn highest_metric_wins_and_failure_blocks_scale_down() {
     check("memory requires more replicas", both("50m"), Some(4), [READY, VALID, WITHIN]);
     let half = |uses: &str| both(uses).with(|case| case.responses[1] = Err("gone".to_owned()));
     check("one metric fails: scale-up is allowed", half("100m"), Some(4), [READY, VALID, WITHIN]);
-    check("one metric fails: scale-down is blocked", half("1m"), None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
+    check(
+        "one metric fails: scale-down is blocked",
+        half("1m"),
+        None,
+        ["SucceededGetScale", "FailedGetResourceMetric", ""],
+    );
     let (_, outcome) = both("50m").decide();
     let reported = json!([
         { "type": "Resource", "resource": { "name": "cpu", "current": { "averageUtilization": 50, "averageValue": "50m" } } },
@@ -255,15 +260,15 @@ fn scales_on_object_and_external_metrics() {
 
     let catalog = Catalog::built_in();
     let about = MetricScope { namespace: "n", selector: "app=a", catalog: &catalog };
-    let asked = |metric: &Value| {
+    let path_of = |metric: &Value| {
         metric_path(metric, about, |group, version| group.starts_with("custom") && version == "v1beta1")
     };
     let custom = "/apis/custom.metrics.k8s.io/v1beta1/namespaces/n";
     let at = format!("{custom}/ingresses.networking.k8s.io/main/hits?metricLabelSelector=");
-    assert_eq!(asked(&hits), Ok(at));
-    assert_eq!(asked(&each), Ok(format!("{custom}/pods/%2A/rate?labelSelector=app%3Da&metricLabelSelector=")));
+    assert_eq!(path_of(&hits), Ok(at));
+    assert_eq!(path_of(&each), Ok(format!("{custom}/pods/%2A/rate?labelSelector=app%3Da&metricLabelSelector=")));
     let outside = "/apis/external.metrics.k8s.io/v1beta1/namespaces/n/queue?labelSelector=q%3Da";
-    assert_eq!(asked(&queue(Value::Null)), Ok(outside.to_owned()));
+    assert_eq!(path_of(&queue(Value::Null)), Ok(outside.to_owned()));
     assert!(metric_path(&each, about, |_, _| false).is_err_and(|why| why.contains("registered")));
 }
 

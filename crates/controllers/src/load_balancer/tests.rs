@@ -117,14 +117,20 @@ fn follows_service_ip_families() {
 
 #[test]
 fn assigns_or_rejects_requested_address() {
-    let asks = |ip: &str| json!({ "loadBalancerIP": ip });
+    let requesting = |ip: &str| json!({ "loadBalancerIP": ip });
     check(
-        with(service(pool(), "a", "80"), "b", "80", &asks("10.0.0.240"), json!({})),
+        with(service(pool(), "a", "80"), "b", "80", &requesting("10.0.0.240"), json!({})),
         &["a 10.0.0.241", "b 10.0.0.240"],
     );
-    check(with(pool(), "b", "80", &asks("10.0.0.9"), json!({})), &["b NotInPool"]);
+    check(with(pool(), "b", "80", &requesting("10.0.0.9"), json!({})), &["b NotInPool"]);
     check(
-        with(with(pool(), "a", "80", &asks("10.0.0.240"), json!({})), "b", "81", &asks("10.0.0.240"), json!({})),
+        with(
+            with(pool(), "a", "80", &requesting("10.0.0.240"), json!({})),
+            "b",
+            "81",
+            &requesting("10.0.0.240"),
+            json!({}),
+        ),
         &["a 10.0.0.240", "b AddressInUse"],
     );
     let listed = json!({ "metallb.io/loadBalancerIPs": "10.0.0.242, fd00::5" });

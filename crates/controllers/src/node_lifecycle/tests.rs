@@ -104,7 +104,7 @@ fn non_member_node_uses_lease() {
 #[test]
 fn pods_keep_serving_when_only_control_process_is_down() {
     let mut reachable = member(Some(60));
-    reachable.outage = reachable.outage.map(|silence| Outage { data_plane_reachable: true, ..silence });
+    reachable.outage = reachable.outage.map(|outage| Outage { data_plane_reachable: true, ..outage });
     let world =
         |node| World::default().member(reachable.clone()).with(&NODE, "", "a", node).with(&POD, "n", "p", pod());
     check(&world(node("True")), &["patch nodes a", "event NodeNotReady"]);

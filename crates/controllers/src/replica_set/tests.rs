@@ -90,8 +90,8 @@ fn deletes_cheapest_pods_first() {
         ("h-dear", priced("5")),
     ];
     for surplus in 1..pods.len() {
-        let wanted = i64::try_from(pods.len() - surplus).unwrap();
-        let world = World::default().at(7200).with(&REPLICA_SET, "n", "web", set(wanted));
+        let desired = i64::try_from(pods.len() - surplus).unwrap();
+        let world = World::default().at(7200).with(&REPLICA_SET, "n", "web", set(desired));
         let world = pods.iter().fold(world, |world, (name, pod)| world.with(&POD, "n", name, pod.clone()));
         let actions = world.planned(&CONTROLLER, &key());
         let gone: Vec<&str> =

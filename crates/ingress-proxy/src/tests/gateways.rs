@@ -169,9 +169,9 @@ async fn passthrough_and_termination_share_a_port() {
         (stream, certificate)
     };
     let (mut stream, certificate) = connect("a.pass.test").await;
-    let mut said = String::new();
-    stream.read_to_string(&mut said).await.unwrap();
-    assert_eq!((said.as_str(), certificate == shown), ("a.pass.test", true));
+    let mut received_text = String::new();
+    stream.read_to_string(&mut received_text).await.unwrap();
+    assert_eq!((received_text.as_str(), certificate == shown), ("a.pass.test", true));
     let (mut stream, certificate) = connect("b.test").await;
     assert_ne!(certificate, shown, "TLS is terminated by the proxy");
     stream.write_all(b"GET / HTTP/1.1\r\nhost: b.test\r\nconnection: close\r\n\r\n").await.unwrap();

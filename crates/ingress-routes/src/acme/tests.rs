@@ -13,9 +13,12 @@ fn object(kind: &str, annotation: &str, spec: Value) -> Value {
     json!({ "apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec })
 }
 
-fn summarize(wishes: &DesiredCertificates) -> Vec<String> {
-    let hosts = |wish: &DesiredCertificate| wish.hosts.iter().cloned().collect::<Vec<_>>().join(",");
-    wishes.iter().map(|(secret, wish)| format!("{}/{}: {}", secret.namespace, secret.name, hosts(wish))).collect()
+fn summarize(desired_certs: &DesiredCertificates) -> Vec<String> {
+    let hosts = |desired_cert: &DesiredCertificate| desired_cert.hosts.iter().cloned().collect::<Vec<_>>().join(",");
+    desired_certs
+        .iter()
+        .map(|(secret, desired_cert)| format!("{}/{}: {}", secret.namespace, secret.name, hosts(desired_cert)))
+        .collect()
 }
 
 #[test]
@@ -44,21 +47,21 @@ fn only_annotated_objects_request_certificates() {
     let mut all = ingress;
     merge(&mut all, gateway);
     assert_eq!(summarize(&all), ["d/one: a.test,b.test,e.test", "d/two: d.test"]);
-    assert_eq!(all.values().map(|wish| wish.requesters.len()).collect::<Vec<_>>(), [2, 1]);
+    assert_eq!(all.values().map(|desired_cert| desired_cert.requesters.len()).collect::<Vec<_>>(), [2, 1]);
 }
 
 #[test]
 fn unissuable_certificate_reports_fix() {
-    let wish = |hosts: &[&str]| DesiredCertificate {
+    let desired_cert = |hosts: &[&str]| DesiredCertificate {
         hosts: hosts.iter().map(|host| (*host).to_owned()).collect(),
         ..DesiredCertificate::default()
     };
     for (hosts, fault) in [(&["*.a.test"][..], "cert-manager"), (&["web"], "public DNS"), (&["10.0.0.1"], "public DNS")]
     {
-        assert!(wish(hosts).problem().is_some_and(|summarize| summarize.contains(fault)), "{hosts:?}");
+        assert!(desired_cert(hosts).problem().is_some_and(|summarize| summarize.contains(fault)), "{hosts:?}");
     }
-    assert_eq!(wish(&["a.test"]).problem(), None);
-    let foreign = DesiredCertificate { foreign: BTreeSet::from(["a.test".to_owned()]), ..wish(&["a.test"]) };
+    assert_eq!(desired_cert(&["a.test"]).problem(), None);
+    let foreign = DesiredCertificate { foreign: BTreeSet::from(["a.test".to_owned()]), ..desired_cert(&["a.test"]) };
     assert!(foreign.problem().is_some_and(|why| why.starts_with("a.test belongs to another namespace")));
 }
 
@@ -97,8 +100,8 @@ fn challenge_route_outranks_other_routes() {
     let mut web = object("Ingress", "true", json!({ "rules": [{ "host": "a.test", "http": { "paths": paths } }] }));
     web["metadata"]["annotations"]["nginx.ingress.kubernetes.io/rewrite-target"] = "/$1".into();
     let web = crate::ingress::read(&web).source;
-    let answers = challenge_source("thumb", BTreeSet::from(["a.test".to_owned()])).unwrap();
-    let table = Table::new([("web", &web), ("acme", &answers)]);
+    let challenges = challenge_source("thumb", BTreeSet::from(["a.test".to_owned()])).unwrap();
+    let table = Table::new([("web", &web), ("acme", &challenges)]);
     let (method, headers) = (http::Method::GET, http::HeaderMap::new());
     for (path, token) in
         [("/.well-known/acme-challenge/x-_1", Some("x-_1")), (solver, None), ("/.well-known/acme-challenge/<b>", None)]

@@ -106,7 +106,7 @@ impl Reader<'_> {
             }
             other => {
                 self.read.refused = Some(("UnsupportedValue", format!("filter {other} is not supported")));
-                Filter::Answer(500)
+                Filter::Respond(500)
             }
         }
     }

@@ -112,8 +112,8 @@ fn conditions(status: &Value) -> Vec<String> {
 }
 
 fn status(evaluation: &Evaluation, plural: &str, name: &str) -> Value {
-    let found = evaluation.statuses.iter().find(|(of, said)| *of == plural && meta::name(&said.object) == name);
-    found.map(|(_, said)| said.status.clone()).unwrap_or_default()
+    let found = evaluation.statuses.iter().find(|(of, reported)| *of == plural && meta::name(&reported.object) == name);
+    found.map(|(_, reported)| reported.status.clone()).unwrap_or_default()
 }
 
 #[test]
@@ -338,15 +338,15 @@ fn status_is_written_only_when_it_changes() {
     let mut object = route(json!({ "name": "gw" }), json!([]), json!([]));
     object["status"] = json!({ "parents": [other] });
     let objects = world(json!([listener("one", json!({}))])).with("httproutes", "infra", "r", object);
-    let said =
+    let reported =
         |objects: &Objects| evaluate(objects).statuses.into_iter().find(|(of, _)| *of == "httproutes").expect("said").1;
-    let first = said(&objects).applied(Timestamp::UNIX_EPOCH).expect("a change");
+    let first = reported(&objects).applied(Timestamp::UNIX_EPOCH).expect("a change");
     assert_eq!(first["parents"].as_array().map(Vec::len), Some(2));
     assert_eq!(first["parents"][0]["conditions"][0]["lastTransitionTime"], "1970-01-01T00:00:00Z");
-    let mut written = Value::clone(&said(&objects).object);
+    let mut written = Value::clone(&reported(&objects).object);
     written["status"] = first;
     let objects = world(json!([listener("one", json!({}))])).with("httproutes", "infra", "r", written);
-    assert_eq!(said(&objects).applied(Timestamp::from_second(9).expect("a time")), None);
+    assert_eq!(reported(&objects).applied(Timestamp::from_second(9).expect("a time")), None);
 }
 
 /// Counts object lookups.
@@ -398,7 +398,8 @@ fn incremental_update_is_cheap_and_matches_full_evaluation() {
         assert!(counting.1.get() <= max_lookups, "{plural} {name}: {} lookups", counting.1.get());
         let (incremental, fresh) = (evaluation(&incremental, &objects), evaluate(&objects));
         assert_eq!(incremental.sources, fresh.sources, "{plural} {name}");
-        let statuses = |all: &Evaluation| all.statuses.iter().map(|(_, said)| said.status.clone()).collect::<Vec<_>>();
+        let statuses =
+            |all: &Evaluation| all.statuses.iter().map(|(_, reported)| reported.status.clone()).collect::<Vec<_>>();
         assert_eq!(statuses(&incremental), statuses(&fresh), "{plural} {name}");
     }
 }

@@ -64,7 +64,7 @@ fn no_match_is_lost_to_the_literal_prefix() {
     const TOKENS: [&str; 15] = ["a", "b", "|", "(", ")", "[", "]", "^", "\\", "*", "?", "+", "{0}", "(?i)", "(?x) "];
     let mut matches = 0;
     for number in 0..(TOKENS.len() + 1).pow(4) {
-        let digits = (0..4).map(|place| number / (TOKENS.len() + 1).pow(place) % (TOKENS.len() + 1));
+        let digits = (0..4).map(|position| number / (TOKENS.len() + 1).pow(position) % (TOKENS.len() + 1));
         let text: String = digits.filter_map(|digit| TOKENS.get(digit).copied()).collect();
         let (prefix, is_literal) = literal_prefix(&text);
         // An empty prefix excludes nothing.

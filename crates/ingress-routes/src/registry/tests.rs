@@ -175,8 +175,8 @@ fn a_namespace_over_its_regex_budget_affects_only_itself() {
     cluster.apply("b/rest", "b.test", "/");
     cluster.apply("a/web", "a.test", "/x/.*");
     let table = cluster.table();
-    let answers = ["b.test/0/1/", "b.test/3/1/", "b.test/x", "a.test/x/"].map(|url| outcome(&table, url));
-    assert_eq!(answers, ["b", "503", "b", "a"]);
+    let outcomes = ["b.test/0/1/", "b.test/3/1/", "b.test/x", "a.test/x/"].map(|url| outcome(&table, url));
+    assert_eq!(outcomes, ["b", "503", "b", "a"]);
     assert!(cluster.registry.allowed(&key("b/web3")).expect("the Ingress").1.over_budget);
 }
 

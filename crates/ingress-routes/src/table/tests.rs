@@ -13,7 +13,7 @@ pub(crate) fn outcome(table: &Table, url: &str) -> String {
     match rule.filters[..] {
         _ if !rule.clients.is_empty() => "403".into(),
         _ if rule.to_https == ToHttps::Always => "308".into(),
-        [Filter::Answer(status), ..] => status.to_string(),
+        [Filter::Respond(status), ..] => status.to_string(),
         _ => rule.backends[0].service.name.clone(),
     }
 }

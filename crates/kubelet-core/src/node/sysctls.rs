@@ -120,7 +120,7 @@ mod tests {
             spec[host] = true.into();
             let pod = Pod::read(&json!({"spec": spec})).unwrap();
             let allowed = ["kernel.msg*".to_owned(), "net.core.somaxconn".to_owned()];
-            let found = permit(&pod, &allowed).err().map(|verdict| (verdict.reason, verdict.message));
+            let found = permit(&pod, &allowed).err().map(|failure| (failure.reason, failure.message));
             let message = |why| format!("Pod was rejected: forbidden sysctl: {why}");
             assert_eq!(found, expect.map(|why| ("SysctlForbidden".to_owned(), message(why))), "{name}");
         };

@@ -54,9 +54,9 @@ fn backoff_until(history: &mut PodHistory, results: &[StepResult], now: Timestam
         _ => None,
     });
     if let Some(message) = failure {
-        history.lanes.entry(BACKOFF_KEY.to_owned()).or_default().record_failure(message, now, RETRY_MAX);
+        history.step_backoffs.entry(BACKOFF_KEY.to_owned()).or_default().record_failure(message, now, RETRY_MAX);
     }
-    history.lanes.get(BACKOFF_KEY).and_then(|old| old.until).filter(|until| *until > now)
+    history.step_backoffs.get(BACKOFF_KEY).and_then(|old| old.until).filter(|until| *until > now)
 }
 
 fn is_running(one: &Container) -> bool {

@@ -44,7 +44,7 @@ pub(super) fn stop(run: &mut PlanRun<'_>, (kind, name): (Kind, &str), attempt: u
         return;
     }
     run.container_history(name).stop = Some(ContainerStop { attempt, deadline, message: message.to_owned() });
-    run.container_history(name).killing_told = Some(attempt);
+    run.container_history(name).killing_reported = Some(attempt);
     run.event(PodEvent::of_container(false, "Killing", (kind, name), message));
 }
 

@@ -25,7 +25,7 @@ pub(super) fn detect(run: &mut PlanRun<'_>) {
     let history = &run.history;
     if !history.restarting
         && history.ending.is_none()
-        && history.verdict.is_none()
+        && history.failure.is_none()
         && !status::is_reported_terminal(run)
     {
         run.history.restarting = run.views().iter().any(|view| triggering_exit(view).is_some());

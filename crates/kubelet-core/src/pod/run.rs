@@ -108,17 +108,22 @@ impl<'a> PlanRun<'a> {
 
     /// Records a failure and starts a backoff of at most `max_delay`.
     pub(crate) fn failed_for(&mut self, what: &str, message: &str, max_delay: Duration) {
-        self.history.lanes.entry(what.to_owned()).or_default().record_failure(message, self.input.now, max_delay);
+        self.history.step_backoffs.entry(what.to_owned()).or_default().record_failure(
+            message,
+            self.input.now,
+            max_delay,
+        );
     }
 
     /// Clears a backoff.
     pub(crate) fn succeeded(&mut self, what: &str) {
-        self.history.lanes.remove(what);
+        self.history.step_backoffs.remove(what);
     }
 
     /// Returns whether `what` is in backoff. If so, schedules a wake-up for its end.
     pub(crate) fn must_wait(&mut self, what: &str) -> bool {
-        let until = self.history.lanes.get(what).and_then(|old| old.until).filter(|until| *until > self.input.now);
+        let until =
+            self.history.step_backoffs.get(what).and_then(|old| old.until).filter(|until| *until > self.input.now);
         if let Some(until) = until {
             self.wake(until);
         }
@@ -130,12 +135,12 @@ impl<'a> PlanRun<'a> {
     pub(crate) fn set_waiting(&mut self, view: &View<'_>, reason: &str, message: String) -> bool {
         let (new, now) = (Some((reason.to_owned(), message)), self.input.now);
         let history = self.container_history(view.name());
-        let reported_at = history.told_at.filter(|at| history.waiting == new && *at <= now);
+        let reported_at = history.reported_at.filter(|at| history.waiting == new && *at <= now);
         let (report, since) = match reported_at {
             Some(at) if later(at, EVENT_REPEAT_INTERVAL) > now => (false, at),
             _ => (true, now),
         };
-        (history.waiting, history.told_at) = (new, Some(since));
+        (history.waiting, history.reported_at) = (new, Some(since));
         self.wake(later(since, EVENT_REPEAT_INTERVAL));
         report
     }

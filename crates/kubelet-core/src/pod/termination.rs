@@ -26,7 +26,7 @@ pub(super) fn decide(run: &mut PlanRun<'_>) {
     let deleted = pod.metadata.deletion_timestamp.is_some();
     let own = pod.spec.termination_grace_period_seconds.unwrap_or(restart::GRACE_SECONDS);
     let grace = if deleted { pod.metadata.deletion_grace_period_seconds.unwrap_or(own) } else { own };
-    let over = run.history.verdict.is_some() || status::is_finished(run);
+    let over = run.history.failure.is_some() || status::is_finished(run);
     match &mut run.history.ending {
         // A second deletion can shorten the grace period but never extends it.
         Some(ending) if grace < ending.grace_seconds => {
@@ -53,7 +53,7 @@ pub(super) fn delay_deletion(run: &mut PlanRun<'_>) {
 
 /// Starts terminating an evicted pod with the eviction's grace period.
 fn evict(run: &mut PlanRun<'_>) {
-    let is_over = run.history.verdict.is_some() || status::is_finished(run);
+    let is_over = run.history.failure.is_some() || status::is_finished(run);
     let Some(eviction) = run.input.evicted.filter(|_| !is_over) else { return };
     let (now, grace_seconds) = (run.input.now, eviction.grace_seconds);
     let deadline = later(now, seconds(grace_seconds));
@@ -65,7 +65,7 @@ fn evict(run: &mut PlanRun<'_>) {
     if eviction.reason == eviction::REASON {
         run.event(PodEvent::of_pod(true, eviction::REASON, eviction.message.clone()));
     }
-    run.history.verdict = Some(PodFailure { reason: eviction.reason.to_owned(), message: eviction.message.clone() });
+    run.history.failure = Some(PodFailure { reason: eviction.reason.to_owned(), message: eviction.message.clone() });
     run.history.ending = Some(PodTermination { since: now, deadline, grace_seconds });
 }
 
@@ -75,14 +75,14 @@ fn deadline(run: &mut PlanRun<'_>) {
     let (Some(limit), Some(since)) = (run.input.pod.spec.active_deadline_seconds, run.history.first_seen) else {
         return;
     };
-    if run.history.ending.is_some() || run.history.verdict.is_some() {
+    if run.history.ending.is_some() || run.history.failure.is_some() {
         return;
     }
     let at = later(since, seconds(limit));
     if at > run.input.now {
         return run.wake(at);
     }
-    run.history.verdict = Some(PodFailure { reason: "DeadlineExceeded".to_owned(), message: MESSAGE.to_owned() });
+    run.history.failure = Some(PodFailure { reason: "DeadlineExceeded".to_owned(), message: MESSAGE.to_owned() });
     run.event(PodEvent::of_pod(false, "DeadlineExceeded", MESSAGE));
 }
 
@@ -93,8 +93,8 @@ pub(super) fn advance(run: &mut PlanRun<'_>, ending: &PodTermination) {
     let alive: Vec<&View<'_>> = views.iter().filter(|view| matches!(view.state, AttemptState::Running(_))).collect();
     for view in &alive {
         let attempt = view.attempt();
-        if run.container_history(view.name()).killing_told != attempt {
-            run.container_history(view.name()).killing_told = attempt;
+        if run.container_history(view.name()).killing_reported != attempt {
+            run.container_history(view.name()).killing_reported = attempt;
             let text = format!("Stopping container {}", view.name());
             run.event(PodEvent::of_container(false, "Killing", view.event_ref(), text));
         }
@@ -122,7 +122,7 @@ fn abandon(run: &mut PlanRun<'_>, views: &[View<'_>], ending: &PodTermination) -
     let keys: Vec<SequenceKey> =
         idle.map(|view| SequenceKey::Container(view.name().to_owned())).filter(|key| run.in_flight(key)).collect();
     // In a completed pod, the only steps in flight are those that have yet to report a start. Let them finish.
-    let done = run.history.verdict.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
+    let done = run.history.failure.is_none() && run.input.pod.metadata.deletion_timestamp.is_none();
     let cancelled: &[SequenceKey] = if done && ending.deadline > run.input.now { &[] } else { &keys };
     for key in cancelled {
         run.urgent(key.clone(), Vec::new(), ending.since);
@@ -179,6 +179,6 @@ fn tear_down(run: &mut PlanRun<'_>) {
 /// Returns whether the API already shows the pod as evicted. Its containers can then be removed, which frees the disk
 /// space that caused the eviction.
 fn is_eviction_reported(run: &PlanRun<'_>) -> bool {
-    let evicted = run.history.verdict.as_ref().is_some_and(|failure| failure.reason == eviction::REASON);
+    let evicted = run.history.failure.as_ref().is_some_and(|failure| failure.reason == eviction::REASON);
     evicted && run.input.pod.status["phase"] == "Failed"
 }

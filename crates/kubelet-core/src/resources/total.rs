@@ -8,14 +8,14 @@ use api::quantity::Quantity;
 use serde_json::Value;
 
 use super::quantity;
-use crate::model::{Pod, Resources as Wanted};
+use crate::model::{Pod, Resources as ResourceRequirements};
 
 /// Amounts by resource.
 pub(crate) type Amounts = BTreeMap<String, Quantity>;
 
 /// Returns a pod's effective requests or limits, as selected by `of`, without overhead. This is the largest sum over
 /// containers that run at the same time. Pod-level resources override it.
-pub(crate) fn total(pod: &Pod, of: fn(&Wanted) -> &BTreeMap<String, Value>) -> Amounts {
+pub(crate) fn total(pod: &Pod, of: fn(&ResourceRequirements) -> &BTreeMap<String, Value>) -> Amounts {
     let (mut running, mut sidecars, mut peak) = (Amounts::new(), Amounts::new(), Amounts::new());
     for one in &pod.spec.containers {
         add(&mut running, of(&one.resources));

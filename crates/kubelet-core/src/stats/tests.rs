@@ -91,15 +91,15 @@ fn cpu_rate_needs_two_snapshots() {
     let (before, now) = (node_stats(10, 1_000_000_000), node_stats(20, 6_000_000_000));
     let first = summary(&before, None);
     assert_eq!(first["node"]["cpu"].get("usageNanoCores"), None);
-    let told = summary(&now, Some(&before));
-    let container = &told["pods"][0]["containers"][0];
-    for cpu in [&told["node"]["cpu"], &told["pods"][0]["cpu"], &container["cpu"]] {
+    let report = summary(&now, Some(&before));
+    let container = &report["pods"][0]["containers"][0];
+    for cpu in [&report["node"]["cpu"], &report["pods"][0]["cpu"], &container["cpu"]] {
         assert_eq!((&cpu["usageNanoCores"], &cpu["time"]), (&500_000_000.into(), &"1970-01-01T00:00:20Z".into()));
     }
     assert_eq!(container["memory"]["workingSetBytes"], 3000);
-    assert_eq!(told["pods"][0]["volume"][0]["pvcRef"]["name"], "data-p");
-    assert_eq!(told["pods"][0]["network"]["rxBytes"], 9);
-    assert_eq!(told["node"]["rlimit"]["curproc"], 3);
+    assert_eq!(report["pods"][0]["volume"][0]["pvcRef"]["name"], "data-p");
+    assert_eq!(report["pods"][0]["network"]["rxBytes"], 9);
+    assert_eq!(report["node"]["rlimit"]["curproc"], 3);
     // A restarted container has no rate yet.
     assert_eq!(summary(&before, Some(&now))["node"]["cpu"].get("usageNanoCores"), None);
 }
@@ -107,21 +107,21 @@ fn cpu_rate_needs_two_snapshots() {
 #[test]
 fn reports_pod_usage_for_metrics_api() {
     let (before, mut now) = (node_stats(10, 1_000_000_000), node_stats(20, 6_000_000_000));
-    let told = usage(&now, &before);
+    let report = usage(&now, &before);
     let same = |value: &serde_json::Value| {
         assert_eq!((&value["timestamp"], &value["window"]), (&"1970-01-01T00:00:20Z".into(), &"10s".into()));
     };
-    same(&told["node"]);
-    same(&told["pods"][0]);
-    assert_eq!(told["node"]["usage"], serde_json::json!({ "cpu": "500m", "memory": "3000" }));
-    assert_eq!(told["pods"][0]["containers"][0]["usage"]["cpu"], "500m");
-    assert_eq!(told["pods"][0]["metadata"]["namespace"], "n");
+    same(&report["node"]);
+    same(&report["pods"][0]);
+    assert_eq!(report["node"]["usage"], serde_json::json!({ "cpu": "500m", "memory": "3000" }));
+    assert_eq!(report["pods"][0]["containers"][0]["usage"]["cpu"], "500m");
+    assert_eq!(report["pods"][0]["metadata"]["namespace"], "n");
     // A container that started after the earlier snapshot is measured from its start.
     let container = &mut now.pods[0].containers[0];
     (container.id, container.started_at) = ("2".into(), at(18));
-    let told = usage(&now, &before);
+    let report = usage(&now, &before);
     assert_eq!(
-        (&told["pods"][0]["window"], &told["pods"][0]["containers"][0]["usage"]["cpu"]),
+        (&report["pods"][0]["window"], &report["pods"][0]["containers"][0]["usage"]["cpu"]),
         (&"2s".into(), &"3".into())
     );
     // There is no rate for a container that just started, or for a node with a single snapshot.
@@ -133,11 +133,11 @@ fn reports_pod_usage_for_metrics_api() {
 #[test]
 fn samples_have_dashboard_labels() {
     let node_stats = node_stats(10, 2_500_400_000);
-    let figures = samples(&node_stats, &[("node_pressure_cpu_waiting_seconds_total", 1.5)]);
-    let value = |wanted: &[(&str, &str)]| {
-        let has = |labels: &[(&str, &str)]| wanted.iter().all(|label| labels.contains(label));
-        let found: Vec<f64> = figures.iter().filter(|(labels, _)| has(labels)).map(|(_, value)| *value).collect();
-        assert_eq!(found.len(), 1, "{wanted:?}");
+    let all_samples = samples(&node_stats, &[("node_pressure_cpu_waiting_seconds_total", 1.5)]);
+    let value = |selector: &[(&str, &str)]| {
+        let has = |labels: &[(&str, &str)]| selector.iter().all(|label| labels.contains(label));
+        let found: Vec<f64> = all_samples.iter().filter(|(labels, _)| has(labels)).map(|(_, value)| *value).collect();
+        assert_eq!(found.len(), 1, "{selector:?}");
         found[0]
     };
     let cpu = ("__name__", "container_cpu_usage_seconds_total");
@@ -158,5 +158,5 @@ fn samples_have_dashboard_labels() {
     );
     assert_eq!(value(&[("__name__", "kubelet_volume_stats_used_bytes"), ("persistentvolumeclaim", "data-p")]), 40.0);
     assert_eq!(value(&[("__name__", "node_pressure_cpu_waiting_seconds_total")]), 1.5);
-    assert!(figures.iter().all(|(labels, _)| labels.is_sorted()));
+    assert!(all_samples.iter().all(|(labels, _)| labels.is_sorted()));
 }

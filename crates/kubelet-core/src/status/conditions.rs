@@ -67,7 +67,7 @@ const RESIZE: [&str; 2] = ["PodResizePending", "PodResizeInProgress"];
 fn resizing(run: &PlanRun<'_>) -> Vec<Condition> {
     let [pending, running] = RESIZE;
     let waits = run.input.pending.map(|why| condition(pending, true, why.reason, why.message.clone()));
-    let failure = run.history.lanes.get(resize::BACKOFF_KEY).map(|failure| failure.message.clone());
+    let failure = run.history.step_backoffs.get(resize::BACKOFF_KEY).map(|failure| failure.message.clone());
     let reason = if failure.is_some() { "Error" } else { "" };
     let runs = run.views().iter().any(resize::is_due);
     waits.into_iter().chain(runs.then(|| condition(running, true, reason, failure.unwrap_or_default()))).collect()
@@ -76,7 +76,7 @@ fn resizing(run: &PlanRun<'_>) -> Vec<Condition> {
 /// Returns `DisruptionTarget` for a pod that was evicted or terminated by a node shutdown, so that failure policies can
 /// ignore it.
 fn disrupted(run: &PlanRun<'_>) -> Option<Condition> {
-    let failure = run.history.verdict.as_ref().filter(|one| {
+    let failure = run.history.failure.as_ref().filter(|one| {
         [eviction::REASON, shutdown::REASON].contains(&&*one.reason) && !one.message.starts_with(REJECTED)
     });
     failure.map(|one| condition("DisruptionTarget", true, "TerminationByKubelet", one.message.clone()))

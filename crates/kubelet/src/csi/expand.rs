@@ -105,9 +105,9 @@ mod tests {
 
     #[test]
     fn reports_expansion_progress_on_claim() {
-        let told = finished(2 << 30);
-        assert_eq!(told["capacity"]["storage"], "2Gi");
-        assert!(told["conditions"].to_string().contains(r#"{"$patch":"delete","type":"NodeResizeError"}"#));
+        let patch = finished(2 << 30);
+        assert_eq!(patch["capacity"]["storage"], "2Gi");
+        assert!(patch["conditions"].to_string().contains(r#"{"$patch":"delete","type":"NodeResizeError"}"#));
         let check = |code, is_followed, is_outdated, expect: Option<&str>| {
             let expansion = Expansion {
                 claim: ("n".into(), "c".into()),
@@ -116,9 +116,9 @@ mod tests {
                 is_outdated,
                 is_reported: false,
             };
-            let told = failed(&expansion, code, "x");
+            let patch = failed(&expansion, code, "x");
             let resize_status =
-                told.as_ref().map(|told| told["allocatedResourceStatuses"]["storage"].as_str().unwrap_or_default());
+                patch.as_ref().map(|patch| patch["allocatedResourceStatuses"]["storage"].as_str().unwrap_or_default());
             assert_eq!(resize_status, expect, "{code:?} {expansion:?}");
         };
         check(Code::Internal, true, false, Some(""));

@@ -174,7 +174,7 @@ impl Mounting {
 
     async fn save_state(&self, state: State) -> Result<(), String> {
         if let Some(record) = self.kubelet.csi.volumes.lock().get_mut(&self.key) {
-            record.is_asked_again = self.driver_spec.requires_republish;
+            record.requires_republish = self.driver_spec.requires_republish;
         }
         set_state(&self.kubelet, &self.key, state).await
     }

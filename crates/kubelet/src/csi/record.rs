@@ -23,7 +23,8 @@ const PODS_MAX: usize = 10_000;
 pub(super) enum State {
     /// The driver has not been called, so there is nothing to unmount.
     #[default]
-    Wanted,
+    #[serde(rename = "wanted")]
+    Pending,
     /// The driver has been called.
     Mounting,
     /// The volume is mounted.
@@ -57,7 +58,7 @@ pub(super) struct Record {
     pub(super) state: State,
     /// The driver's `requiresRepublish`.
     #[serde(rename = "requiresRepublish")]
-    pub(super) is_asked_again: bool,
+    pub(super) requires_republish: bool,
     /// The size at the last expansion or mount. Set only for volumes that were expanded or that nodes share.
     #[serde(rename = "meshBytes", skip_serializing_if = "is_nothing")]
     pub(super) bytes: i64,
@@ -86,8 +87,8 @@ impl Record {
             node: node.to_owned(),
             lifecycle: if volume.is_ephemeral() { "Ephemeral" } else { "Persistent" }.to_owned(),
             mode: if volume.is_device { "Block".to_owned() } else { String::new() },
-            state: State::Wanted,
-            is_asked_again: false,
+            state: State::Pending,
+            requires_republish: false,
             bytes: 0,
             is_crowded: false,
         }
@@ -145,7 +146,7 @@ pub(super) fn load_all(root: &Root) -> BTreeMap<Key, Record> {
         let Ok(uid) = pod.file_name().into_string() else { continue };
         for volume in entries(&pod.path().join(CSI)) {
             let read = fs::read(volume.path().join(NAME)).ok().and_then(|text| serde_json::from_slice(&text).ok());
-            let Some(record) = read.filter(|record: &Record| record.state != State::Wanted) else { continue };
+            let Some(record) = read.filter(|record: &Record| record.state != State::Pending) else { continue };
             records.insert((uid.clone(), record.name.clone()), record);
         }
     }

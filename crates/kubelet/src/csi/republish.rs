@@ -44,7 +44,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
 
 fn due(csi: &Csi) -> Vec<Key> {
     let volumes = csi.volumes.lock();
-    let due = volumes.iter().filter(|(_, record)| record.is_asked_again && record.state == State::Mounted);
+    let due = volumes.iter().filter(|(_, record)| record.requires_republish && record.state == State::Mounted);
     due.map(|(key, _)| key.clone()).collect()
 }
 

@@ -39,7 +39,7 @@ async fn one(kubelet: Arc<KubeletContext>, key: Key) -> Result<(), String> {
     let _guard = volume_lock.lock().await;
     // Read the record again, because the volume may have been mounted meanwhile.
     let Some(record) = csi.volumes.lock().get(&key).cloned() else { return Ok(()) };
-    if record.state != State::Wanted {
+    if record.state != State::Pending {
         let driver = csi.driver(&record.driver).await;
         let driver =
             driver.map_err(|why| format!("kubernetes.io/csi: Unmounter.TearDownAt failed to get CSI client: {why}"))?;
@@ -59,7 +59,7 @@ async fn one(kubelet: Arc<KubeletContext>, key: Key) -> Result<(), String> {
 impl Record {
     /// Returns whether both records are for the same volume and the driver has been called for `self`.
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.state != State::Wanted && (&self.driver, &self.handle) == (&other.driver, &other.handle)
+        self.state != State::Pending && (&self.driver, &self.handle) == (&other.driver, &other.handle)
     }
 }
 

@@ -137,7 +137,7 @@ impl Plugin {
         ids.filter(|id| free.contains(id)).collect()
     }
 
-    /// Calls `AllocateRequest` and applies the response to the container spec.
+    /// Calls `Allocate` and applies the response to the container spec.
     pub(super) async fn allocate(&self, ids: &BTreeSet<String>, spec: &mut ContainerSpec) -> Result<(), String> {
         let rpc_error = |status: Status| {
             format!(

@@ -97,9 +97,9 @@ mod tests {
     fn validates_registration_requests() {
         let check = |version: &str, endpoint: &str, resource: &str, expect: Option<&str>| {
             let [version, endpoint, resource] = [version, endpoint, resource].map(str::to_owned);
-            let told = check(&RegisterRequest { version, endpoint, resource, options: None });
+            let result = check(&RegisterRequest { version, endpoint, resource, options: None });
             assert!(
-                told.err().as_deref().map_or(expect.is_none(), |why| expect.is_some_and(|part| why.contains(part)))
+                result.err().as_deref().map_or(expect.is_none(), |why| expect.is_some_and(|part| why.contains(part)))
             );
         };
         check(VERSION, "a.sock", "example.com/gpu", None);

@@ -73,7 +73,7 @@ pub(super) struct ContainerPreference {
     pub(super) count: i32,
 }
 
-/// Device IDs by container: the request of `AllocateRequest` and the response of `GetPreferredAllocation`.
+/// Device IDs by container: the request of `Allocate` and the response of `GetPreferredAllocation`.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AllocateRequest {
     #[prost(message, repeated, tag = "1")]

@@ -30,9 +30,9 @@ fn get(port: u16) -> Check {
 async fn http_probe_result_follows_status_code() {
     let runtime = MemoryRuntime::default();
     let prober = Prober { runtime: &runtime, container: ContainerId::default() };
-    let check = async |answer: &'static str, expect: ProbeResult| {
-        let port = server(answer).await;
-        assert_eq!(prober.probe(&get(port), LIMIT).await, expect, "{answer}");
+    let check = async |response: &'static str, expect: ProbeResult| {
+        let port = server(response).await;
+        assert_eq!(prober.probe(&get(port), LIMIT).await, expect, "{response}");
     };
     check("HTTP/1.1 204 No Content\r\n\r\n", ProbeResult::Success).await;
     check(

@@ -1,6 +1,6 @@
 //! User namespace support (`hostUsers: false`) for the steps that need it.
 
-use container_runtime::Users;
+use container_runtime::UserNamespaceSpec;
 use kubelet_core::model::Pod;
 
 use super::{Failure, StepExecutor};
@@ -11,7 +11,7 @@ const NO_USERS: &str = "can't set `spec.hostUsers: false`, runtime does not supp
 
 impl StepExecutor<'_> {
     /// Returns the pod's user namespace, or `None` if it uses the host's.
-    pub(super) async fn users(&self) -> Result<Option<Users>, Failure> {
+    pub(super) async fn users(&self) -> Result<Option<UserNamespaceSpec>, Failure> {
         let pod = self.kubelet.pod(&self.worker.uid).and_then(|pod| Pod::read(&pod).ok());
         if pod.is_none_or(|pod| pod.spec.host_users != Some(false)) {
             return Ok(None);

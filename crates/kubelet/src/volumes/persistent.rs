@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn applies_fs_group_only_inside_volume() {
+    fn applies_fs_group_only_inside_volume_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to change the owner of files");
         let dir = tempfile::tempdir().unwrap();
         let (root, marker, outside) = (dir.path().join("v/pvc"), dir.path().join("marker"), dir.path().join("outside"));

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pin_is_unaffected_by_later_path_changes() {
+    fn pin_is_unaffected_by_later_path_changes_as_root() {
         assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
         let dir = tempfile::tempdir().unwrap();
         let (pod, root, outside) = (dir.path().join("pod"), dir.path().join("volume"), dir.path().join("outside"));

@@ -71,16 +71,16 @@ fn existing_members_get_added_family() {
     let mut state = bootstrapped();
     let members = |state: &State| crate::member::members(&state.view());
     assert_eq!(
-        complete(&state.view(), &members(&state)),
+        assign_missing_ranges(&state.view(), &members(&state)),
         None,
         "no member lacks a family that the cluster does not have"
     );
     let six = add(&state.view(), net("fd42::/48"), None, &[]).unwrap();
     assert!(put_in(&mut state, 2, six));
-    let given = complete(&state.view(), &members(&state)).unwrap();
+    let given = assign_missing_ranges(&state.view(), &members(&state)).unwrap();
     assert!(put_in(&mut state, 3, given.clone()) && !put_in(&mut state, 4, given), "once");
     assert_eq!(members(&state)[0].pod_ranges, [net("10.42.0.0/24"), net("fd42::/64")]);
-    assert_eq!(complete(&state.view(), &members(&state)), None);
+    assert_eq!(assign_missing_ranges(&state.view(), &members(&state)), None);
 }
 
 #[test]

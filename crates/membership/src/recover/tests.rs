@@ -54,7 +54,7 @@ fn survivor_becomes_sole_voter_and_removes_other_voters() {
     for (survivor, voters, forgotten) in rows {
         let mut state = state();
         let voters = voters.iter().copied().map(NodeId).collect();
-        let recovery = survive(&state.view(), NodeId(survivor), &voters, 7, RequestId(99)).unwrap();
+        let recovery = from_survivor(&state.view(), NodeId(survivor), &voters, 7, RequestId(99)).unwrap();
         apply(&mut state, &recovery.command);
         let expected = (1..=5).filter(|id| !forgotten.contains(id));
         let expected: Vec<_> =
@@ -78,7 +78,8 @@ fn restore_leaves_one_new_member_that_may_reuse_name() {
 #[test]
 fn rejects_missing_cluster_or_member() {
     let (none, some) = (State::default(), state());
-    let survive = |state: &State| survive(&state.view(), NodeId(8), &BTreeSet::new(), 1, RequestId(1)).unwrap_err();
+    let survive =
+        |state: &State| from_survivor(&state.view(), NodeId(8), &BTreeSet::new(), 1, RequestId(1)).unwrap_err();
     assert_eq!(survive(&none), RecoveryError::NoCluster);
     assert_eq!(survive(&some), RecoveryError::NotMember(NodeId(8)));
 }

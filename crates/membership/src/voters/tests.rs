@@ -195,7 +195,7 @@ fn rejects_removal_that_would_lose_quorum() {
     ] {
         let members: Vec<_> = (1..=count).map(|id| member(id, Role::Voter)).collect();
         let leaver = &members[leaver - 1];
-        let message = removable(&members, &quorum(voters, &[]), &ids(unreachable), leaver, MAX_VOTERS);
+        let message = check_removable(&members, &quorum(voters, &[]), &ids(unreachable), leaver, MAX_VOTERS);
         let message = message.err().map(|error| error.to_string());
         match expect {
             None => assert_eq!(message, None, "{leaver:?}"),
@@ -222,7 +222,11 @@ fn dead_voter_is_not_replaced_by_dead_newcomer() {
     members[5] = member(6, Role::Standby);
     let mut state = quorum(&[1, 2, 3, 4, 5], &[6]);
     state.caught_up.remove(&NodeId(6));
-    assert_eq!(plan(&members, &state, &ids(&[5, 6]), 5), Some(Step::DropLearner(NodeId(6))), "the voter set is unchanged");
+    assert_eq!(
+        plan(&members, &state, &ids(&[5, 6]), 5),
+        Some(Step::DropLearner(NodeId(6))),
+        "the voter set is unchanged"
+    );
 }
 
 #[test]

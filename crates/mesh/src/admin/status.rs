@@ -69,7 +69,8 @@ pub(crate) struct MemberStatus {
     /// Voter, standby or worker.
     pub(crate) role: Role,
     /// Whether the member is reachable, according to gossip.
-    pub(crate) heard: bool,
+    #[serde(rename = "heard")]
+    pub(crate) reachable: bool,
     /// Replication lag in log entries. Only the leader knows it.
     pub(crate) lag: Option<u64>,
     /// The member's control endpoints.
@@ -91,7 +92,7 @@ pub(crate) enum DataplaneStatus {
 impl Status {
     /// Returns the number of reachable members.
     pub(crate) fn reachable_count(&self) -> usize {
-        self.members.iter().filter(|member| member.heard).count()
+        self.members.iter().filter(|member| member.reachable).count()
     }
 }
 
@@ -140,7 +141,7 @@ async fn now(node: &Node) -> Result<Status> {
         name: peer.name.clone(),
         id: peer.id,
         role: peer.role,
-        heard: live.contains(&peer.id),
+        reachable: live.contains(&peer.id),
         lag: raft.followers.iter().find(|follower| follower.id == peer.id).map(|follower| follower.lag),
         addresses: peer.addresses.clone(),
         pod_ranges: ranges(peer.id).iter().map(ToString::to_string).collect(),
@@ -192,7 +193,7 @@ async fn dataplane(context: &Context) -> Option<DataplaneStatus> {
 
 /// Returns why the node is not ready. A voter needs a leader and a running API server. Any other member needs a
 /// reachable voter to forward API requests to.
-fn why_not_ready(node: &Node, group: &actors::Group) -> Option<String> {
+fn why_not_ready(node: &Node, group: &actors::RaftStatus) -> Option<String> {
     let context = node.context();
     let peers = context.peers.load();
     let role = peers.get(context.id()).map(|peer| peer.role);

@@ -185,12 +185,12 @@ enum OneWay {
 
 impl From<CutFlags> for TrafficSelector {
     fn from(flags: CutFlags) -> Self {
-        let way = match flags.one_way {
+        let direction = match flags.one_way {
             None => Direction::Both,
             Some(OneWay::In) => Direction::In,
             Some(OneWay::Out) => Direction::Out,
         };
-        Self { from: flags.from, way }
+        Self { from: flags.from, direction }
     }
 }
 

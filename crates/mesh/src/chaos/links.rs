@@ -130,8 +130,10 @@ mod tests {
             namespace: "/none".into(),
             hooks: "/none".into(),
         });
-        let cut =
-            |from: &[&str], way| TrafficSelector { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
+        let cut = |from: &[&str], direction| TrafficSelector {
+            from: from.iter().map(|name| (*name).to_owned()).collect(),
+            direction,
+        };
         let faults = [
             ("node-1", Kind::Delay { cut: cut(&[], Direction::Out), delay_millis: 50 }),
             ("node-2", Kind::Delay { cut: cut(&["node-1"], Direction::Both), delay_millis: 7 }),

@@ -65,23 +65,28 @@ struct Episode {
     /// A description of the fault.
     fault: String,
     /// How long the fault lasted, in seconds.
-    lasted: f32,
+    #[serde(rename = "lasted")]
+    duration_seconds: f32,
     /// The highest number of other nodes that were unhealthy in one poll.
-    others_ill: usize,
+    #[serde(rename = "othersIll")]
+    unhealthy_peers: usize,
     /// The most recent reason why another node was unhealthy.
     #[serde(skip_serializing_if = "Option::is_none")]
     why: Option<String>,
     /// How many times the other nodes were polled.
-    looks: u32,
+    #[serde(rename = "looks")]
+    polls: u32,
     /// How many polls found all other nodes working.
-    well_looks: u32,
+    #[serde(rename = "wellLooks")]
+    healthy_polls: u32,
     /// Seconds from healing until every node was healthy, or `None` if the cluster did not recover.
-    well_after: Option<f32>,
+    #[serde(rename = "wellAfter")]
+    recovery_seconds: Option<f32>,
 }
 
 /// Injects and heals faults until the time is up or the user interrupts. Heals all faults before returning.
 pub(crate) async fn run(chaos: &Chaos, period: Duration, seed: u64, output: Output) -> Result<()> {
-    let names: Vec<String> = chaos.target().nodes()?.into_iter().map(|place| place.name).collect();
+    let names: Vec<String> = chaos.target().nodes()?.into_iter().map(|node| node.name).collect();
     ensure!(names.len() > 1, "{} has only one node; a run needs at least two", chaos.target());
     ensure!(
         wait_until_healthy(chaos, &names, RECOVERY_TIMEOUT).await.is_some(),
@@ -108,7 +113,7 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
         let (node, kind, seconds) = random_fault(&mut rng, names, chaos.target().can_readdress());
         let fault = Fault { node, kind, since: unix_now(), until: None };
         let episode = run_episode(chaos, names, fault, Duration::from_secs(seconds), started).await?;
-        report.survived = episode.well_after.is_some();
+        report.survived = episode.recovery_seconds.is_some();
         if output == Output::Table {
             println!("{}", line(&episode));
         }
@@ -122,18 +127,18 @@ fn random_fault(rng: &mut StdRng, names: &[String], can_readdress: bool) -> (Str
     let node = names.choose(rng).cloned().unwrap_or_default();
     let other = names.iter().filter(|name| **name != node).collect::<Vec<_>>().choose(rng).map(|name| (*name).clone());
     let seconds = rng.random_range(FAULT_SECONDS);
-    let way = *[Direction::Both, Direction::In, Direction::Out].choose(rng).unwrap_or(&Direction::Both);
+    let direction = *[Direction::Both, Direction::In, Direction::Out].choose(rng).unwrap_or(&Direction::Both);
     let from = Vec::from_iter(other.filter(|_| rng.random_bool(0.3)));
     let only = Component::ALL.choose(rng).copied();
     let whole = rng.random_bool(0.5);
     let kind = match rng.random_range(0..9) {
         0 => Kind::Kill { only: only.filter(|_| !whole) },
         1 => Kind::Pause { only: (!whole).then_some(Component::Mesh) },
-        2 => Kind::Partition(TrafficSelector { from, way }),
-        3 => Kind::Loss { cut: TrafficSelector { from, way }, per_mille: 50 },
+        2 => Kind::Partition(TrafficSelector { from, direction }),
+        3 => Kind::Loss { cut: TrafficSelector { from, direction }, per_mille: 50 },
         4 => Kind::SlowDisk { delay_millis: 500 },
-        5 => Kind::Delay { cut: TrafficSelector { from, way }, delay_millis: 150 },
-        6 => Kind::Bandwidth { cut: TrafficSelector { from, way }, bits_per_second: 1_000_000 },
+        5 => Kind::Delay { cut: TrafficSelector { from, direction }, delay_millis: 150 },
+        6 => Kind::Bandwidth { cut: TrafficSelector { from, direction }, bits_per_second: 1_000_000 },
         7 if can_readdress => Kind::Readdress,
         _ => Kind::Clock { ahead_millis: if whole { CLOCK_SHIFT_MILLIS } else { -CLOCK_SHIFT_MILLIS } },
     };
@@ -145,18 +150,28 @@ async fn run_episode(chaos: &Chaos, names: &[String], fault: Fault, lasts: Durat
     let others: Vec<String> = names.iter().filter(|name| **name != fault.node).cloned().collect();
     let began = Instant::now();
     chaos.begin(&fault)?;
-    let (mut looks, mut well_looks, mut others_ill, mut why) = (0, 0, 0, None);
+    let (mut polls, mut healthy_polls, mut unhealthy_peers, mut why) = (0, 0, 0, None);
     while began.elapsed() < lasts {
         let unhealthy = unhealthy(chaos, &others).await;
-        (looks, well_looks) = (looks + 1, well_looks + u32::from(unhealthy.is_empty()));
-        others_ill = others_ill.max(unhealthy.len());
+        (polls, healthy_polls) = (polls + 1, healthy_polls + u32::from(unhealthy.is_empty()));
+        unhealthy_peers = unhealthy_peers.max(unhealthy.len());
         why = unhealthy.into_iter().last().or(why);
         sleep(POLL_INTERVAL).await;
     }
     chaos.heal(|one| same(one, &fault))?;
-    let (lasted, description) = (began.elapsed().as_secs_f32(), fault.kind.to_string());
-    let well_after = wait_until_healthy(chaos, names, RECOVERY_TIMEOUT).await.map(|took| took.as_secs_f32());
-    Ok(Episode { at, node: fault.node, fault: description, lasted, others_ill, why, looks, well_looks, well_after })
+    let (duration_seconds, description) = (began.elapsed().as_secs_f32(), fault.kind.to_string());
+    let recovery_seconds = wait_until_healthy(chaos, names, RECOVERY_TIMEOUT).await.map(|took| took.as_secs_f32());
+    Ok(Episode {
+        at,
+        node: fault.node,
+        fault: description,
+        duration_seconds,
+        unhealthy_peers,
+        why,
+        polls,
+        healthy_polls,
+        recovery_seconds,
+    })
 }
 
 /// Returns each unhealthy node with the reason.
@@ -189,14 +204,14 @@ async fn wait_until_healthy(chaos: &Chaos, names: &[String], limit: Duration) ->
 }
 
 fn line(episode: &Episode) -> String {
-    let Episode { at, node, fault, lasted, looks, well_looks, why, .. } = episode;
+    let Episode { at, node, fault, duration_seconds, polls, healthy_polls, why, .. } = episode;
     let after =
-        episode.well_after.map_or("DID NOT RECOVER".into(), |seconds| format!("recovered after {seconds:.1} s"));
+        episode.recovery_seconds.map_or("DID NOT RECOVER".into(), |seconds| format!("recovered after {seconds:.1} s"));
     let others = match why {
         None => "other nodes stayed available".into(),
-        Some(why) => format!("other nodes were available in {well_looks} of {looks} polls ({why})"),
+        Some(why) => format!("other nodes were available in {healthy_polls} of {polls} polls ({why})"),
     };
-    format!("{at:7.1} s  {node}: {fault} for {lasted:.1} s; {others}; {after}")
+    format!("{at:7.1} s  {node}: {fault} for {duration_seconds:.1} s; {others}; {after}")
 }
 
 fn print_report(report: &Report, output: Output) -> Result<()> {

@@ -29,7 +29,7 @@ pub(super) struct Rule {
 }
 
 /// Returns the rules that these faults require on a node.
-pub(super) fn of(place: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Rule> {
+pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Rule> {
     let mut rules = Vec::new();
     for fault in faults {
         let (cut, per_mille) = match &fault.kind {
@@ -37,8 +37,7 @@ pub(super) fn of(place: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> 
             Kind::Loss { cut, per_mille } => (cut, *per_mille),
             _ => continue,
         };
-        for from in nodes.iter().filter(|from| from.name != place.name && affects(fault, cut, &from.name, &place.name))
-        {
+        for from in nodes.iter().filter(|from| from.name != node.name && affects(fault, cut, &from.name, &node.name)) {
             rules.push(Rule { from: from.address, per_mille });
         }
     }
@@ -48,8 +47,8 @@ pub(super) fn of(place: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> 
 /// Returns whether a fault affects packets from one node to another.
 pub(super) fn affects(fault: &Fault, cut: &TrafficSelector, from: &str, to: &str) -> bool {
     let named = |other: &str| cut.from.is_empty() || cut.from.iter().any(|name| name == other);
-    let inward = to == fault.node && named(from) && cut.way != Direction::Out;
-    let outward = from == fault.node && named(to) && cut.way != Direction::In;
+    let inward = to == fault.node && named(from) && cut.direction != Direction::Out;
+    let outward = from == fault.node && named(to) && cut.direction != Direction::In;
     inward || outward
 }
 
@@ -70,14 +69,14 @@ fn text(rules: &[Rule]) -> String {
 }
 
 /// Applies the rules in the node's network namespace.
-pub(super) fn install(place: &NodeHandle, rules: &[Rule]) -> Result<()> {
-    nft(place, &text(rules))
+pub(super) fn install(node: &NodeHandle, rules: &[Rule]) -> Result<()> {
+    nft(node, &text(rules))
 }
 
 /// Runs nftables commands in the node's network namespace.
-pub(super) fn nft(place: &NodeHandle, commands: &str) -> Result<()> {
+pub(super) fn nft(node: &NodeHandle, commands: &str) -> Result<()> {
     let mut child = Command::new("nsenter")
-        .arg(format!("--net={}", place.namespace.display()))
+        .arg(format!("--net={}", node.namespace.display()))
         .args(["nft", "-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
@@ -87,7 +86,7 @@ pub(super) fn nft(place: &NodeHandle, commands: &str) -> Result<()> {
     child.stdin.take().context("stdin is piped")?.write_all(commands.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("nft failed on {}: {}", place.name, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("nft failed on {}: {}", node.name, String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
 }
@@ -96,7 +95,7 @@ pub(super) fn nft(place: &NodeHandle, commands: &str) -> Result<()> {
 mod tests {
     use super::*;
 
-    fn place(number: u8) -> NodeHandle {
+    fn node(number: u8) -> NodeHandle {
         NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),
@@ -105,18 +104,18 @@ mod tests {
         }
     }
 
-    fn fault(node: u8, from: &[&str], way: Direction, per_mille: u16) -> Fault {
-        let cut = TrafficSelector { from: from.iter().map(|name| (*name).to_owned()).collect(), way };
+    fn fault(node: u8, from: &[&str], direction: Direction, per_mille: u16) -> Fault {
+        let cut = TrafficSelector { from: from.iter().map(|name| (*name).to_owned()).collect(), direction };
         let kind = if per_mille == ALL { Kind::Partition(cut) } else { Kind::Loss { cut, per_mille } };
         Fault { node: format!("node-{node}"), kind, since: 0, until: None }
     }
 
     /// Checks which packets are dropped, as (sender, receiver, thousandths).
     fn check(faults: &[Fault], expect: &[(u8, u8, u16)]) {
-        let nodes = [place(1), place(2), place(3)];
+        let nodes = [node(1), node(2), node(3)];
         let mut lost = Vec::new();
-        for (to, place) in (1..).zip(&nodes) {
-            for rule in of(place, &nodes, faults) {
+        for (to, node) in (1..).zip(&nodes) {
+            for rule in of(node, &nodes, faults) {
                 let from = (1..).zip(&nodes).find(|(_, one)| one.address == rule.from).map_or(0, |(number, _)| number);
                 lost.push((from, to, rule.per_mille));
             }

@@ -162,7 +162,7 @@ impl Target {
 fn degraded_reason(status: &Status) -> Option<String> {
     use crate::admin::status::DataplaneStatus::{Down, Up};
     let unreachable: Vec<_> =
-        status.members.iter().filter(|member| !member.heard).map(|member| member.name.as_str()).collect();
+        status.members.iter().filter(|member| !member.reachable).map(|member| member.name.as_str()).collect();
     if !unreachable.is_empty() {
         return Some(format!("cannot reach {}", unreachable.join(", ")));
     }

@@ -1,17 +1,17 @@
 //! The `api` check: whether a linearizable read succeeds through each member's API address.
 
 use super::diagnostics::Diagnostics;
-use super::{Check, Verdict, fail, ok, warn};
+use super::{Check, CheckResult, fail, ok, warn};
 use crate::admin::api_probe::ApiProbes;
 
 /// Maximum number of members named in the message. `mesh status -o json` lists all of them.
 const NAMED_MAX: usize = 5;
 
 pub(super) const CHECKS: &[Check<Diagnostics>] =
-    &[Check { name: "api", evaluate: |facts| evaluate(facts.api.as_ref()) }];
+    &[Check { name: "api", evaluate: |diagnostics| evaluate(diagnostics.api.as_ref()) }];
 
 /// `probes` is `None` if the running node's release does not probe the API.
-pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<Verdict> {
+pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
     let Some(ApiProbes { serving, failing, unfinished }) = probes else {
         return warn(
             "the running node did not probe the API",

@@ -3,7 +3,7 @@
 use membership::Role;
 
 use super::diagnostics::Diagnostics;
-use super::{Check, State, Verdict, bytes, fail, high, ok, warn};
+use super::{Check, CheckResult, State, bytes, fail, high, ok, warn};
 use crate::admin::status::Status;
 use crate::text::age;
 
@@ -27,9 +27,9 @@ const EXPIRY_WARNING_SECONDS: i64 = 30 * 86_400;
 
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[
-    Check { name: "ready", evaluate: |facts| ready(&facts.status) },
+    Check { name: "ready", evaluate: |diagnostics| ready(&diagnostics.status) },
     Check { name: "quorum", evaluate: quorum },
-    Check { name: "voters", evaluate: |facts| voters(&facts.status) },
+    Check { name: "voters", evaluate: |diagnostics| voters(&diagnostics.status) },
     Check { name: "replication", evaluate: replication },
     Check { name: "state", evaluate: state },
     Check { name: "stored objects", evaluate: stored },
@@ -44,31 +44,31 @@ const START_VOTERS_FIX: &str =
 const OVERLOAD_FIX: &str = "all voters are reachable, so this should resolve by itself; if it persists, check each voter's load and the \
  disk latency that `mesh check` reports there";
 
-pub(super) fn ready(status: &Status) -> Option<Verdict> {
+pub(super) fn ready(status: &Status) -> Option<CheckResult> {
     match &status.why_not_ready {
         None => ok(format!("{} is ready", status.name)),
         Some(why) => {
-            let unreachable = status.members.iter().any(|member| member.role == Role::Voter && !member.heard);
+            let unreachable = status.members.iter().any(|member| member.role == Role::Voter && !member.reachable);
             fail(why.clone(), if unreachable { START_VOTERS_FIX } else { OVERLOAD_FIX })
         }
     }
 }
 
-fn quorum(facts: &Diagnostics) -> Option<Verdict> {
-    let leader = facts.status.leader.as_deref().unwrap_or("no node");
-    let remedy = "a majority of the voters must be running and able to reach each other: start the voters that `mesh \
+fn quorum(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let leader = diagnostics.status.leader.as_deref().unwrap_or("no node");
+    let fix = "a majority of the voters must be running and able to reach each other: start the voters that `mesh \
      status` shows as unreachable";
-    match facts.quorum_read.as_ref()? {
+    match diagnostics.quorum_read.as_ref()? {
         Ok(millis) => {
-            high(*millis, READ_LIMITS, format!("{leader} is the leader; a linearizable read took {millis} ms"), remedy)
+            high(*millis, READ_LIMITS, format!("{leader} is the leader; a linearizable read took {millis} ms"), fix)
         }
-        Err(why) => fail(format!("linearizable read failed: {why}"), remedy),
+        Err(why) => fail(format!("linearizable read failed: {why}"), fix),
     }
 }
 
-pub(super) fn voters(status: &Status) -> Option<Verdict> {
+pub(super) fn voters(status: &Status) -> Option<CheckResult> {
     let voters: Vec<_> = status.members.iter().filter(|member| member.role == Role::Voter).collect();
-    let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.heard).map(|voter| voter.name.as_str()).collect();
+    let unreachable: Vec<_> = voters.iter().filter(|voter| !voter.reachable).map(|voter| voter.name.as_str()).collect();
     let spare = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
     let message = format!(
         "{} of {} reachable, can tolerate {spare} more failing",
@@ -96,11 +96,11 @@ pub(super) fn unreachable_fix(unreachable: &[&str]) -> String {
 }
 
 /// Measures lag from each member's applied index. On the leader, also uses the index that each member has persisted.
-fn replication(facts: &Diagnostics) -> Option<Verdict> {
-    let here = (facts.status.applied, facts.status.name.as_str());
-    let applied = facts.peers.iter().filter_map(|peer| Some((peer.applied?, peer.name.as_str()))).chain([here]);
+fn replication(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let here = (diagnostics.status.applied, diagnostics.status.name.as_str());
+    let applied = diagnostics.peers.iter().filter_map(|peer| Some((peer.applied?, peer.name.as_str()))).chain([here]);
     let newest = applied.clone().map(|(entry, _)| entry).max()?;
-    let persisted = facts.status.members.iter().filter_map(|member| Some((member.lag?, member.name.as_str())));
+    let persisted = diagnostics.status.members.iter().filter_map(|member| Some((member.lag?, member.name.as_str())));
     let (lag, name) = applied.map(|(entry, name)| (newest - entry, name)).chain(persisted).max()?;
     let message = match lag {
         0 => format!("all responding members are at entry {newest}"),
@@ -115,8 +115,8 @@ fn replication(facts: &Diagnostics) -> Option<Verdict> {
 }
 
 /// Reports the latest consistency check, which the voters run every few minutes.
-fn state(facts: &Diagnostics) -> Option<Verdict> {
-    let audit = facts.audit.as_ref()?;
+fn state(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let audit = diagnostics.audit.as_ref()?;
     if audit.others.is_empty() {
         return ok(format!("{} voters have identical state at revision {}", audit.same, audit.revision));
     }
@@ -133,52 +133,53 @@ fn state(facts: &Diagnostics) -> Option<Verdict> {
     )
 }
 
-fn stored(facts: &Diagnostics) -> Option<Verdict> {
-    let (stored, limit) = facts.stored?;
+fn stored(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let (stored, limit) = diagnostics.stored?;
     let percent = stored.saturating_mul(100).checked_div(limit)?;
-    let remedy = "delete unused objects, or raise consensus.stateLimitBytes on every voter (each voter holds all \
+    let fix = "delete unused objects, or raise consensus.stateLimitBytes on every voter (each voter holds all \
          objects in memory)";
-    high(percent, STORED_LIMITS, format!("{} of {}", bytes(stored), bytes(limit)), remedy)
+    high(percent, STORED_LIMITS, format!("{} of {}", bytes(stored), bytes(limit)), fix)
 }
 
-fn members(facts: &Diagnostics) -> Option<Verdict> {
-    if facts.peers.is_empty() {
+fn members(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    if diagnostics.peers.is_empty() {
         return ok("no other members");
     }
     let unreachable: Vec<_> =
-        facts.peers.iter().filter(|peer| peer.control.is_err()).map(|peer| peer.name.as_str()).collect();
-    let slowest = facts.peers.iter().filter_map(|peer| peer.control.as_ref().ok()).max().copied().unwrap_or(0);
-    let message = format!("{} of {} other members respond", facts.peers.len() - unreachable.len(), facts.peers.len());
+        diagnostics.peers.iter().filter(|peer| peer.control.is_err()).map(|peer| peer.name.as_str()).collect();
+    let slowest = diagnostics.peers.iter().filter_map(|peer| peer.control.as_ref().ok()).max().copied().unwrap_or(0);
+    let message =
+        format!("{} of {} other members respond", diagnostics.peers.len() - unreachable.len(), diagnostics.peers.len());
     if unreachable.is_empty() {
         return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
-    let remedy = "check that mesh is running on those nodes and that UDP port 7443 is open in both directions; test with \
+    let fix = "check that mesh is running on those nodes and that UDP port 7443 is open in both directions; test with \
      `mesh ping NODE`";
-    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), remedy)
+    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), fix)
 }
 
-fn clock(facts: &Diagnostics) -> Option<Verdict> {
-    let farthest = facts.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
+fn clock(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let farthest = diagnostics.peers.iter().filter_map(|peer| Some((peer.ahead_millis?, peer)));
     let (ahead, peer) = farthest.max_by_key(|(ahead, _)| ahead.unsigned_abs())?;
     // The measured offset is only accurate to half the round-trip time.
     let uncertainty = peer.control.as_ref().map_or(0, |micros| micros / 2000);
     let message = format!("{} is {ahead:+} ms from this node, the largest offset", peer.name);
-    let remedy = "run a time service (chrony or systemd-timesyncd) on both nodes; tokens and certificates depend on \
+    let fix = "run a time service (chrony or systemd-timesyncd) on both nodes; tokens and certificates depend on \
          the clock";
-    high(ahead.unsigned_abs().saturating_sub(uncertainty), SKEW_LIMITS, message, remedy)
+    high(ahead.unsigned_abs().saturating_sub(uncertainty), SKEW_LIMITS, message, fix)
 }
 
-fn certificates(facts: &Diagnostics) -> Option<Verdict> {
-    let (name, end) = facts.certificates.iter().min_by_key(|(_, end)| *end)?;
-    let left = end - facts.now;
+fn certificates(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let (name, end) = diagnostics.certificates.iter().min_by_key(|(_, end)| *end)?;
+    let left = end - diagnostics.now;
     let message = format!("{name} is the first to expire, in {}", age(left));
     match left {
         // Members ignore validity dates between each other (ADR 011), so the cluster keeps running. API clients do
         // check them.
-        ..0 => Some(Verdict {
+        ..0 => Some(CheckResult {
             state: State::Fail,
-            figure: format!("{name} expired {} ago", age(-left)),
-            remedy: "check this machine's clock; if it is correct, restart mesh on this node to renew the \
+            message: format!("{name} expired {} ago", age(-left)),
+            suggested_fix: "check this machine's clock; if it is correct, restart mesh on this node to renew the \
              certificates"
                 .into(),
         }),

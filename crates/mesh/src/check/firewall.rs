@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::program::output_of;
-use super::{Verdict, fail, ok};
+use super::{CheckResult, fail, ok};
 
 /// The firewall manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,7 +55,7 @@ impl Firewall {
     }
 
     /// Evaluates the `firewall` check.
-    pub(crate) fn evaluate(&self) -> Option<Verdict> {
+    pub(crate) fn evaluate(&self) -> Option<CheckResult> {
         let name = match self.keeper {
             FirewallManager::Ufw => "ufw",
             FirewallManager::Firewalld => "firewalld",

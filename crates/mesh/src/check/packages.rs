@@ -16,22 +16,21 @@ const OTHERS: [(&str, &str); 3] = [
 const NAMES: [(&str, &str); 2] = [("linux-image-amd64", "kernel"), ("iproute2", "iproute")];
 
 /// Rewrites a suggested fix for this machine's package manager.
-pub(super) fn native(remedy: String) -> String {
+pub(super) fn native(fix: String) -> String {
     let exists = |program: &str| Path::new(program).exists();
     match exists("/usr/bin/apt-get") {
-        true => remedy,
-        false => OTHERS
-            .iter()
-            .find(|(program, _)| exists(program))
-            .map_or(remedy.clone(), |(_, install)| rewrite(install, remedy)),
+        true => fix,
+        false => {
+            OTHERS.iter().find(|(program, _)| exists(program)).map_or(fix.clone(), |(_, install)| rewrite(install, fix))
+        }
     }
 }
 
-fn rewrite(install: &str, remedy: String) -> String {
-    if !remedy.contains(DEBIAN) {
-        return remedy;
+fn rewrite(install: &str, fix: String) -> String {
+    if !fix.contains(DEBIAN) {
+        return fix;
     }
-    NAMES.iter().fold(remedy.replace(DEBIAN, install), |text, (debian, name)| text.replace(debian, name))
+    NAMES.iter().fold(fix.replace(DEBIAN, install), |text, (debian, name)| text.replace(debian, name))
 }
 
 #[cfg(test)]
@@ -40,7 +39,7 @@ mod tests {
 
     #[test]
     fn rewrites_install_command_for_package_manager() {
-        let check = |remedy: &str, expect: &str| assert_eq!(rewrite("dnf install -y ", remedy.into()), expect);
+        let check = |fix: &str, expect: &str| assert_eq!(rewrite("dnf install -y ", fix.into()), expect);
         check("apt-get install -y runc", "dnf install -y runc");
         check("old: apt-get install -y linux-image-amd64", "old: dnf install -y kernel");
         check("modprobe tun", "modprobe tun");

@@ -1,7 +1,7 @@
 //! Checks of what pods depend on: the data plane, the overlay network, DNS and containerd.
 
 use super::diagnostics::Diagnostics;
-use super::{Check, Verdict, fail, high, ok, warn};
+use super::{Check, CheckResult, fail, high, ok, warn};
 use crate::admin::status::DataplaneStatus::{Down, Up};
 use crate::admin::status::Status;
 
@@ -10,20 +10,20 @@ const DNS_LIMITS: (u64, u64) = (50_000, 2_000_000);
 
 /// The checks, in output order.
 pub(super) const CHECKS: &[Check<Diagnostics>] = &[
-    Check { name: "dataplane", evaluate: |facts| dataplane(&facts.status) },
-    Check { name: "firewall", evaluate: |facts| facts.firewall.as_ref()?.evaluate() },
+    Check { name: "dataplane", evaluate: |diagnostics| dataplane(&diagnostics.status) },
+    Check { name: "firewall", evaluate: |diagnostics| diagnostics.firewall.as_ref()?.evaluate() },
     Check { name: "paths", evaluate: paths },
     Check { name: "dns", evaluate: dns },
     Check { name: "containerd", evaluate: containerd },
 ];
 
-pub(super) fn dataplane(status: &Status) -> Option<Verdict> {
+pub(super) fn dataplane(status: &Status) -> Option<CheckResult> {
     let state = match status.dataplane.as_ref()? {
         Up(state) => state,
         Down(why) => {
-            let remedy = "mesh restarts it within seconds; if it keeps exiting, read its log (start it by hand with `mesh \
+            let fix = "mesh restarts it within seconds; if it keeps exiting, read its log (start it by hand with `mesh \
              dataplane`, or resume a stopped process with `kill -CONT`)";
-            return fail(format!("not responding: {why}"), remedy);
+            return fail(format!("not responding: {why}"), fix);
         }
     };
     let message = format!(
@@ -31,7 +31,7 @@ pub(super) fn dataplane(status: &Status) -> Option<Verdict> {
         crate::text::age(state.uptime_seconds.try_into().unwrap_or(i64::MAX)),
         state.services
     );
-    match (state.fed, state.troubles.as_slice()) {
+    match (state.fed, state.errors.as_slice()) {
         (_, [error, ..]) => fail(
             format!("{message}; {error}"),
             "run `mesh check --pre` to find missing kernel features, and read the data plane's log",
@@ -44,8 +44,8 @@ pub(super) fn dataplane(status: &Status) -> Option<Verdict> {
     }
 }
 
-fn paths(facts: &Diagnostics) -> Option<Verdict> {
-    let probed: Vec<_> = facts.peers.iter().filter_map(|peer| Some((peer, peer.pods.as_ref()?))).collect();
+fn paths(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let probed: Vec<_> = diagnostics.peers.iter().filter_map(|peer| Some((peer, peer.pods.as_ref()?))).collect();
     if probed.is_empty() {
         return None;
     }
@@ -57,28 +57,28 @@ fn paths(facts: &Diagnostics) -> Option<Verdict> {
     if unreachable.is_empty() {
         return ok(format!("{message}, slowest in {:.1} ms", slowest as f64 / 1000.0));
     }
-    let remedy = "check that `mesh dataplane` is running on those nodes and that UDP port 7444 is open in both directions; \
+    let fix = "check that `mesh dataplane` is running on those nodes and that UDP port 7444 is open in both directions; \
      test with `mesh ping NODE`";
-    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), remedy)
+    fail(format!("{message}; unreachable: {}", unreachable.join(", ")), fix)
 }
 
-fn dns(facts: &Diagnostics) -> Option<Verdict> {
-    let remedy = "the data plane serves DNS: see the dataplane check, and make sure that no other process uses port 53 on \
+fn dns(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    let fix = "the data plane serves DNS: see the dataplane check, and make sure that no other process uses port 53 on \
      the cluster DNS address";
-    match facts.dns.as_ref()? {
-        Ok(micros) => high(*micros, DNS_LIMITS, format!("resolved in {:.1} ms", *micros as f64 / 1000.0), remedy),
-        Err(why) => fail(format!("cannot resolve kubernetes.default: {why}"), remedy),
+    match diagnostics.dns.as_ref()? {
+        Ok(micros) => high(*micros, DNS_LIMITS, format!("resolved in {:.1} ms", *micros as f64 / 1000.0), fix),
+        Err(why) => fail(format!("cannot resolve kubernetes.default: {why}"), fix),
     }
 }
 
-fn containerd(facts: &Diagnostics) -> Option<Verdict> {
-    match facts.containerd.as_ref()? {
+fn containerd(diagnostics: &Diagnostics) -> Option<CheckResult> {
+    match diagnostics.containerd.as_ref()? {
         Ok(version) => ok(version.clone()),
         Err(why) => containerd_down(why),
     }
 }
 
-pub(super) fn containerd_down(why: &str) -> Option<Verdict> {
-    let remedy = "run `systemctl start containerd`; mesh reconnects automatically, and containers keep running";
-    fail(format!("not responding: {why}"), remedy)
+pub(super) fn containerd_down(why: &str) -> Option<CheckResult> {
+    let fix = "run `systemctl start containerd`; mesh reconnects automatically, and containers keep running";
+    fail(format!("not responding: {why}"), fix)
 }

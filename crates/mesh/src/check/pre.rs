@@ -64,8 +64,8 @@ const GROUPS: &[&[Check<Host>]] = &[kernel::CHECKS, programs::CHECKS, environmen
 /// Runs all preflight checks on this machine.
 pub(crate) fn run(config: &Config) -> Vec<Finding> {
     let mut found = all(&Host::inspect(config));
-    for Finding { verdict, .. } in &mut found {
-        verdict.remedy = native(std::mem::take(&mut verdict.remedy));
+    for Finding { result, .. } in &mut found {
+        result.suggested_fix = native(std::mem::take(&mut result.suggested_fix));
     }
     found
 }

@@ -4,7 +4,7 @@
 use membership::Role;
 
 use super::machine::Machine;
-use super::{Check, Finding, State, Verdict, api, consensus, evaluate_all, pods, resources, warn};
+use super::{Check, CheckResult, Finding, State, api, consensus, evaluate_all, pods, resources, warn};
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
 
@@ -35,13 +35,13 @@ const CHECKS: &[Check<HealthInput>] = &[
 /// Returns the checks that warn or fail.
 pub(crate) fn problems(input: &HealthInput) -> Vec<Finding> {
     let mut found = evaluate_all(CHECKS, input);
-    found.retain(|one| one.verdict.state != State::Ok);
+    found.retain(|one| one.result.state != State::Ok);
     found
 }
 
 /// Warns about unreachable non-voters.
-fn non_voters(status: &Status) -> Option<Verdict> {
-    let unreachable = status.members.iter().filter(|member| !member.heard && member.role != Role::Voter);
+fn non_voters(status: &Status) -> Option<CheckResult> {
+    let unreachable = status.members.iter().filter(|member| !member.reachable && member.role != Role::Voter);
     let unreachable: Vec<_> = unreachable.map(|member| member.name.as_str()).collect();
     let message = format!("unreachable: {}", unreachable.join(", "));
     if unreachable.is_empty() { None } else { warn(message, consensus::unreachable_fix(&unreachable)) }

@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::time::Instant;
 
-use super::{Verdict, fail, high};
+use super::{CheckResult, fail, high};
 
 /// The number of samples. Enough that one slow sync does not move the median.
 const SYNCS: usize = 9;
@@ -38,8 +38,8 @@ fn write(path: &Path) -> std::io::Result<Vec<u64>> {
 }
 
 /// Evaluates the `disk latency` check by the median.
-pub(super) fn evaluate(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
-    let remedy = "every write waits for the disks of a majority of voters: move the data directory to a faster disk, or \
+pub(super) fn evaluate(syncs: &Result<Vec<u64>, String>) -> Option<CheckResult> {
+    let fix = "every write waits for the disks of a majority of voters: move the data directory to a faster disk, or \
      move other workloads off this one";
     let mut syncs = match syncs {
         Ok(syncs) => syncs.clone(),
@@ -56,7 +56,7 @@ pub(super) fn evaluate(syncs: &Result<Vec<u64>, String>) -> Option<Verdict> {
         millis(*slowest),
         syncs.len()
     );
-    high(*median, LIMITS, message, remedy)
+    high(*median, LIMITS, message, fix)
 }
 
 #[cfg(test)]

@@ -41,18 +41,18 @@ fn healthy() -> Value {
 
 /// Asserts which checks warn or fail after the value at `path` is replaced.
 fn check(path: &str, value: Value, expect: &[(&str, State)]) {
-    let mut facts = healthy();
+    let mut diagnostics = healthy();
     if !path.is_empty() {
-        *facts.pointer_mut(path).expect("the path exists") = value;
+        *diagnostics.pointer_mut(path).expect("the path exists") = value;
     }
-    let facts: Diagnostics = serde_json::from_value(facts).expect("facts");
-    let found = running(&facts);
-    for Finding { name, verdict } in &found {
-        assert_eq!(verdict.remedy.is_empty(), verdict.state == State::Ok, "{name}: {verdict:?}");
-        assert!(!verdict.figure.is_empty(), "{name}");
+    let diagnostics: Diagnostics = serde_json::from_value(diagnostics).expect("facts");
+    let found = running(&diagnostics);
+    for Finding { name, result } in &found {
+        assert_eq!(result.suggested_fix.is_empty(), result.state == State::Ok, "{name}: {result:?}");
+        assert!(!result.message.is_empty(), "{name}");
     }
     let found: Vec<_> =
-        found.iter().map(|one| (one.name, one.verdict.state)).filter(|(_, state)| *state != State::Ok).collect();
+        found.iter().map(|one| (one.name, one.result.state)).filter(|(_, state)| *state != State::Ok).collect();
     assert_eq!(found, expect, "{path}");
 }
 
@@ -92,12 +92,12 @@ fn detects_each_defect() {
 
 #[test]
 fn skips_checks_that_do_not_apply_to_the_node() {
-    let mut facts = healthy();
+    let mut diagnostics = healthy();
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {
-        *facts.pointer_mut(absent).expect("the path exists") = Value::Null;
+        *diagnostics.pointer_mut(absent).expect("the path exists") = Value::Null;
     }
-    let facts: Diagnostics = serde_json::from_value(facts).expect("facts");
-    let names: Vec<_> = running(&facts).iter().map(|one| one.name).collect();
+    let diagnostics: Diagnostics = serde_json::from_value(diagnostics).expect("facts");
+    let names: Vec<_> = running(&diagnostics).iter().map(|one| one.name).collect();
     for absent in ["dataplane", "paths", "dns", "containerd", "quorum"] {
         assert!(!names.contains(&absent), "{absent}");
     }
@@ -106,9 +106,9 @@ fn skips_checks_that_do_not_apply_to_the_node() {
 #[test]
 fn status_reports_a_member_that_is_reachable_but_does_not_serve_the_api() {
     let names = |failing: Value| {
-        let mut facts = healthy();
-        facts["api"]["failing"] = failing;
-        let Diagnostics { status, api, machine, .. } = serde_json::from_value(facts).expect("facts");
+        let mut diagnostics = healthy();
+        diagnostics["api"]["failing"] = failing;
+        let Diagnostics { status, api, machine, .. } = serde_json::from_value(diagnostics).expect("facts");
         summary::problems(&summary::HealthInput { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
     };
     assert!(names(json!([])).is_empty());

@@ -30,11 +30,12 @@ pub(crate) async fn run(preflight: bool, output: Output, node: &NodeArgs) -> Res
         }
         pre::run(&config)
     } else {
-        let facts: Diagnostics = client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;
-        running(&facts)
+        let diagnostics: Diagnostics =
+            client::call_with_timeout(&config.data_dir, &Request::Check, RESPONSE_TIMEOUT).await?;
+        running(&diagnostics)
     };
     output.print(&with_both_names(&findings, fields::CHECK)?, render(&findings))?;
-    let failed: Vec<_> = findings.iter().filter(|one| one.verdict.state == State::Fail).map(|one| one.name).collect();
+    let failed: Vec<_> = findings.iter().filter(|one| one.result.state == State::Fail).map(|one| one.name).collect();
     if !failed.is_empty() {
         bail!("{} of {} checks failed: {}", failed.len(), findings.len(), failed.join(", "));
     }
@@ -48,11 +49,11 @@ pub(super) fn render(findings: &[Finding]) -> String {
         State::Warn => "warn",
         State::Fail => "FAIL",
     };
-    let rows = findings.iter().flat_map(|Finding { name, verdict }| {
-        let line = vec![word(verdict.state).to_owned(), (*name).to_owned(), verdict.figure.clone()];
-        let remedy =
-            (!verdict.remedy.is_empty()).then(|| vec![String::new(), String::new(), format!("-> {}", verdict.remedy)]);
-        std::iter::once(line).chain(remedy)
+    let rows = findings.iter().flat_map(|Finding { name, result }| {
+        let line = vec![word(result.state).to_owned(), (*name).to_owned(), result.message.clone()];
+        let fix = (!result.suggested_fix.is_empty())
+            .then(|| vec![String::new(), String::new(), format!("-> {}", result.suggested_fix)]);
+        std::iter::once(line).chain(fix)
     });
     let text = table(&["STATE", "CHECK", "RESULT"], rows);
     if !colours() {

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) async fn run(output: Output, here: DirArgs) -> Result<()> {
     let mut state_dir = here.state_dir;
     // If this node runs no pods, a data plane on this machine belongs to another node.
-    let runs_pods = HostPaths::find(&here.data_dir).is_none_or(|places| places.containerd.is_some());
+    let runs_pods = HostPaths::find(&here.data_dir).is_none_or(|paths| paths.containerd.is_some());
     let mut name = None;
     let mut message = match halt(&here.data_dir).await? {
         Some(down) => {

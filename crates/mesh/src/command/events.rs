@@ -52,7 +52,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
     let (mut buffered, mut has_header): (Vec<Value>, bool) = (Vec::new(), false);
     let take = |lines: &[&[u8]]| {
         let events: Vec<Value> = lines.iter().filter_map(|line| parse_line(line)).collect();
-        match args.reader.ask.output {
+        match args.reader.client_args.output {
             Output::Json => events.iter().for_each(|event| println!("{}", printable(&event.to_string()))),
             // The widths of future rows are unknown, so use fixed columns.
             Output::Table if args.follow => {
@@ -64,7 +64,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
         }
     };
     lines(&server, &path, take).await?;
-    if args.reader.ask.output == Output::Table && !args.follow {
+    if args.reader.client_args.output == Output::Table && !args.follow {
         match buffered.is_empty() {
             true => eprintln!("No events found."),
             false => print(&buffered, args.all_namespaces),

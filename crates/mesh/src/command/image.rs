@@ -30,12 +30,12 @@ pub(crate) enum ImageCommand {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// List images
     List {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Remove images. Existing containers are not affected
     Remove {
@@ -43,25 +43,25 @@ pub(crate) enum ImageCommand {
         #[arg(required = true, value_name = "IMAGE")]
         references: Vec<String>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
 }
 
 /// Runs a `mesh image` subcommand.
 pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     match command {
-        ImageCommand::Import { files, ask: ClientArgs { output, at } } => {
+        ImageCommand::Import { files, client_args: ClientArgs { output, at } } => {
             let mut images = Vec::new();
             for file in &files {
                 images.extend(import(file, &at).await?);
             }
             output.print(&images, render(&images))
         }
-        ImageCommand::List { ask: ClientArgs { output, at } } => {
+        ImageCommand::List { client_args: ClientArgs { output, at } } => {
             let images: Vec<Image> = client::call(&at.data_dir, &Request::ListImages).await?;
             output.print(&images, render(&images))
         }
-        ImageCommand::Remove { references, ask: ClientArgs { output, at } } => {
+        ImageCommand::Remove { references, client_args: ClientArgs { output, at } } => {
             let mut removed = Vec::new();
             for reference in references {
                 let name: String = client::call(&at.data_dir, &Request::RemoveImage { reference }).await?;

@@ -28,12 +28,12 @@ pub(crate) struct InspectArgs {
     #[arg(long, default_value = "tcp", value_parser = ["tcp", "udp", "sctp"])]
     pub(crate) protocol: String,
     #[command(flatten)]
-    pub(crate) ask: ClientArgs,
+    pub(crate) client_args: ClientArgs,
 }
 
 /// Traces the connection on the local node and prints the result.
 pub(crate) async fn run(args: InspectArgs) -> Result<()> {
-    let InspectArgs { pod, to, protocol, ask: ClientArgs { output, at } } = args;
+    let InspectArgs { pod, to, protocol, client_args: ClientArgs { output, at } } = args;
     let request = Request::Inspect { from: pod, to, protocol };
     let found: ConnectionTrace = client::call_with_timeout(&at.data_dir, &request, RESPONSE_TIMEOUT).await?;
     output.print(&with_both_names(&found, fields::INSPECT)?, render(&found))?;
@@ -44,9 +44,9 @@ pub(crate) async fn run(args: InspectArgs) -> Result<()> {
 }
 
 fn render(found: &ConnectionTrace) -> String {
-    let rows = found.ways.iter().flat_map(|path| {
+    let rows = found.paths.iter().flat_map(|path| {
         path.steps.iter().enumerate().map(|(index, step)| {
-            let end = if index == 0 { path.end.clone() } else { String::new() };
+            let end = if index == 0 { path.destination.clone() } else { String::new() };
             let word = if step.passes { "ok" } else { "DROP" };
             vec![end, word.to_owned(), step.at.clone(), step.why.clone()]
         })

@@ -8,15 +8,15 @@ use crate::kubeconfig::parse;
 use crate::text::Output;
 
 /// Prints a kubeconfig.
-pub(crate) async fn run(server: Option<String>, holder: IdentityArgs, ask: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(server: Option<String>, holder: IdentityArgs, client_args: &ClientArgs) -> Result<()> {
     check_server(server.as_deref())?;
     let IdentityArgs { user, groups, ttl: ttl_seconds } = holder;
     let request = match (&user, ttl_seconds) {
         (None, None) => Request::Kubeconfig { server },
         _ => Request::KubeconfigFor { server, user, groups, ttl_seconds },
     };
-    let text: String = client::call(&ask.at.data_dir, &request).await?;
-    print(&text, ask.output)
+    let text: String = client::call(&client_args.at.data_dir, &request).await?;
+    print(&text, client_args.output)
 }
 
 /// Prints a kubeconfig as YAML or as JSON. kubectl reads both.

@@ -18,11 +18,11 @@ pub(crate) struct LeaderTransfer {
 
 /// Requests the transfer through the local node.
 pub(crate) async fn run(command: LeaderCommand) -> Result<()> {
-    let LeaderCommand::Move { node, ask } = command;
-    let transfer: LeaderTransfer = client::call(&ask.at.data_dir, &Request::MoveLeader { node }).await?;
+    let LeaderCommand::Move { node, client_args } = command;
+    let transfer: LeaderTransfer = client::call(&client_args.at.data_dir, &Request::MoveLeader { node }).await?;
     let message = match transfer.leader == transfer.former {
         true => format!("node {} is already the leader", transfer.leader),
         false => format!("node {} is now the leader (previously {})", transfer.leader, transfer.former),
     };
-    ask.output.print(&with_both_names(&transfer, fields::LEADER)?, message)
+    client_args.output.print(&with_both_names(&transfer, fields::LEADER)?, message)
 }

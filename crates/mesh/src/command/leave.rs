@@ -27,10 +27,10 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Leaves the cluster and prints the result.
-pub(crate) async fn run(args: &DrainArgs, ask: &ClientArgs) -> Result<()> {
-    let (data_dir, name) = (&ask.at.data_dir, leave(args, &ask.at.data_dir).await?);
+pub(crate) async fn run(args: &DrainArgs, client_args: &ClientArgs) -> Result<()> {
+    let (data_dir, name) = (&client_args.at.data_dir, leave(args, &client_args.at.data_dir).await?);
     let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
-    ask.output.print(&json!({ "name": name }), message)
+    client_args.output.print(&json!({ "name": name }), message)
 }
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.

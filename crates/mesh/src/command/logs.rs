@@ -71,14 +71,14 @@ pub(crate) struct ReaderArgs {
     #[arg(long)]
     pub(crate) context: Option<String>,
     #[command(flatten)]
-    pub(crate) ask: ClientArgs,
+    pub(crate) client_args: ClientArgs,
 }
 
 /// Prints log lines as they arrive.
 pub(crate) async fn run(args: LogsArgs) -> Result<()> {
     let server = server(&args.reader).await?;
     let style = Style {
-        json: args.reader.ask.output == Output::Json,
+        json: args.reader.client_args.output == Output::Json,
         namespaces: args.all_namespaces,
         timestamps: args.timestamps,
         colours: colours(),
@@ -109,7 +109,7 @@ pub(super) async fn server(args: &ReaderArgs) -> Result<Server> {
     }
     let ttl_seconds = Some(CERTIFICATE_SECONDS);
     let request = Request::KubeconfigFor { server: None, user: None, groups: Vec::new(), ttl_seconds };
-    let text: Result<String> = client::call(&args.ask.at.data_dir, &request).await;
+    let text: Result<String> = client::call(&args.client_args.at.data_dir, &request).await;
     let text = text.map_err(|error| {
         anyhow!("no kubeconfig found (KUBECONFIG, ~/.kube/config), and the local node cannot issue one: {error:#}")
     })?;

@@ -46,9 +46,9 @@ fn millis(micros: u64) -> String {
 }
 
 /// Pings for `count` rounds or until interrupted. Fails if an endpoint never replied.
-pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, ask: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, client_args: &ClientArgs) -> Result<()> {
     let (mut control, mut pods) = (Tally::default(), Tally::default());
-    let is_table = ask.output == Output::Table;
+    let is_table = client_args.output == Output::Table;
     let rounds = async {
         let (started, mut round) = (Instant::now(), 0);
         while count.is_none_or(|count| round < count) {
@@ -56,7 +56,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, ask:
             round += 1;
             let limit_millis = u64::try_from(REPLY_TIMEOUT.as_millis()).unwrap_or(u64::MAX);
             let request = Request::Ping { node: node.to_owned(), limit_millis };
-            let result: PingResult = client::call(&ask.at.data_dir, &request).await?;
+            let result: PingResult = client::call(&client_args.at.data_dir, &request).await?;
             if round == 1 && is_table {
                 println!("{}", head(&result));
             }
@@ -72,7 +72,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, ask:
         done = rounds => done?,
         () = interruption()? => eprintln!(),
     }
-    print_summary(node, &control, &pods, ask.output)
+    print_summary(node, &control, &pods, client_args.output)
 }
 
 fn head(result: &PingResult) -> String {

@@ -20,12 +20,12 @@ pub(crate) enum PodRangeCommand {
         #[arg(long)]
         node_prefix: Option<u8>,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// List the pod ranges and how many nodes use each. Run it on a voter
     List {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
 }
 
@@ -41,7 +41,7 @@ struct PodRangeUsage {
 /// Runs a `mesh pod-range` subcommand.
 pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
     match command {
-        PodRangeCommand::Add { range, node_prefix, ask: ClientArgs { output, at } } => {
+        PodRangeCommand::Add { range, node_prefix, client_args: ClientArgs { output, at } } => {
             let () = client::call(&at.data_dir, &Request::AddPodRange { range, node_prefix }).await?;
             let range = range.trunc();
             let message = format!(
@@ -51,7 +51,7 @@ pub(crate) async fn run(command: PodRangeCommand) -> Result<()> {
             );
             output.print(&json!({ "range": range, "nodePrefix": node_prefix }), message)
         }
-        PodRangeCommand::List { ask: ClientArgs { output, at } } => {
+        PodRangeCommand::List { client_args: ClientArgs { output, at } } => {
             let ranges: Value = client::call(&at.data_dir, &Request::PodRanges).await?;
             output.print(&ranges, render(&ranges)?)
         }

@@ -15,10 +15,10 @@ use crate::legacy::json::{self as fields, with_both_names};
 const INPUT_MAX: u64 = 1024;
 
 /// Asks for confirmation, then recovers.
-pub(crate) fn run(confirmed: bool, ask: &ClientArgs) -> Result<()> {
+pub(crate) fn run(confirmed: bool, client_args: &ClientArgs) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let survivor = Survivor::open(&ask.at.data_dir)?;
+    let survivor = Survivor::open(&client_args.at.data_dir)?;
     eprint!("{}", warning(&survivor));
     if !confirmed {
         confirm(survivor.name())?;
@@ -31,7 +31,7 @@ pub(crate) fn run(confirmed: bool, ask: &ClientArgs) -> Result<()> {
         recovered.revision,
         recovered.old.display()
     );
-    ask.output.print(
+    client_args.output.print(
         &with_both_names(
             &json!({ "name": name, "revision": recovered.revision, "old": recovered.old }),
             fields::RECOVER,

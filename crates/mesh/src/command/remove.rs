@@ -14,13 +14,13 @@ struct RemovedMember {
 }
 
 /// Requests the removal through the local node.
-pub(crate) async fn run(node: String, force: bool, ask: &ClientArgs) -> Result<()> {
-    let removed: RemovedMember = client::call(&ask.at.data_dir, &Request::Remove { node, force }).await?;
+pub(crate) async fn run(node: String, force: bool, client_args: &ClientArgs) -> Result<()> {
+    let removed: RemovedMember = client::call(&client_args.at.data_dir, &Request::Remove { node, force }).await?;
     let message = format!(
         "node {} ({}) is removed and can never use its ID and key again; its Node object is deleted now, and \
          its pods within a minute\nto add the machine again and keep its volumes, delete member.json in its \
          data directory and run `mesh join --replace`",
         removed.name, removed.id
     );
-    ask.output.print(&removed, message)
+    client_args.output.print(&removed, message)
 }

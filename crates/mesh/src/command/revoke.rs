@@ -16,20 +16,20 @@ use crate::cli::ClientArgs;
 const FILE_LIMIT: u64 = 1 << 20;
 
 /// Revokes a user's certificates, or those in a file.
-pub(crate) async fn run(user: Option<String>, file: Option<&Path>, ask: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(user: Option<String>, file: Option<&Path>, client_args: &ClientArgs) -> Result<()> {
     if let Some(user) = user {
-        let () = client::call(&ask.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
+        let () = client::call(&client_args.at.data_dir, &Request::RevokeUser { user: user.clone() }).await?;
         let message = format!("all certificates issued to {user} so far are revoked");
-        return ask.output.print(&json!({ "users": [user], "all": true }), message);
+        return client_args.output.print(&json!({ "users": [user], "all": true }), message);
     }
     let Some(file) = file else { return Ok(()) };
     let mut users = Vec::new();
     for certificate in read(file).with_context(|| file.display().to_string())? {
-        let user: String = client::call(&ask.at.data_dir, &Request::RevokeCertificate { certificate }).await?;
+        let user: String = client::call(&client_args.at.data_dir, &Request::RevokeCertificate { certificate }).await?;
         users.push(user);
     }
     let message: Vec<_> = users.iter().map(|user| format!("a certificate of {user} is revoked")).collect();
-    ask.output.print(&json!({ "users": users, "all": false }), message.join("\n"))
+    client_args.output.print(&json!({ "users": users, "all": false }), message.join("\n"))
 }
 
 fn read(file: &Path) -> Result<Vec<Vec<u8>>> {

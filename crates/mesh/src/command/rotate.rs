@@ -10,7 +10,7 @@ use crate::legacy::json::{self as fields, with_both_names};
 /// Runs one step of a CA rotation.
 pub(crate) async fn run(command: RotateCommand) -> Result<()> {
     match command {
-        RotateCommand::Begin { ask: ClientArgs { output, at } } => {
+        RotateCommand::Begin { client_args: ClientArgs { output, at } } => {
             let () = client::call(&at.data_dir, &Request::BeginRotation).await?;
             output.print(
                 &with_both_names(&json!({ "begun": true }), fields::ROTATE)?,
@@ -20,7 +20,7 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
                  needs the old CAs, then `mesh rotate finish` to remove them.",
             )
         }
-        RotateCommand::Status { ask: ClientArgs { output, at } } => {
+        RotateCommand::Status { client_args: ClientArgs { output, at } } => {
             let blockers: Option<Vec<String>> = client::call(&at.data_dir, &Request::Rotation).await?;
             let message = match blockers.as_deref() {
                 None => "no rotation is in progress".to_owned(),
@@ -29,7 +29,7 @@ pub(crate) async fn run(command: RotateCommand) -> Result<()> {
             };
             output.print(&blockers, message)
         }
-        RotateCommand::Finish { force, ask: ClientArgs { output, at } } => {
+        RotateCommand::Finish { force, client_args: ClientArgs { output, at } } => {
             let () = client::call(&at.data_dir, &Request::FinishRotation { force }).await?;
             let message = "the old CAs are removed; join tokens created before the rotation are no longer valid";
             output.print(&json!({ "finished": true }), message)

@@ -22,9 +22,10 @@ pub(crate) struct SnapshotInfo {
 }
 
 /// Requests a snapshot from the local node.
-pub(crate) async fn run(ask: &ClientArgs) -> Result<()> {
-    let snapshot: SnapshotInfo = client::call_with_timeout(&ask.at.data_dir, &Request::Snapshot, TIMEOUT).await?;
-    ask.output.print(
+pub(crate) async fn run(client_args: &ClientArgs) -> Result<()> {
+    let snapshot: SnapshotInfo =
+        client::call_with_timeout(&client_args.at.data_dir, &Request::Snapshot, TIMEOUT).await?;
+    client_args.output.print(
         &with_both_names(&snapshot, fields::SNAPSHOT)?,
         format_args!("node {} has a snapshot up to entry {}", snapshot.node, snapshot.entry),
     )

@@ -25,8 +25,8 @@ struct StatusOutput<'a> {
 }
 
 /// Prints the status. With `wait`, first waits for the node to become ready.
-pub(crate) async fn run(wait: Option<u64>, ask: &ClientArgs) -> Result<()> {
-    let at = &ask.at;
+pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<()> {
+    let at = &client_args.at;
     let request = Request::Status { wait_seconds: wait };
     let status: Status = match wait {
         Some(seconds) => {
@@ -46,7 +46,7 @@ pub(crate) async fn run(wait: Option<u64>, ask: &ClientArgs) -> Result<()> {
     };
     let input = HealthInput { status, api, machine: Machine::read(&at.data_dir) };
     let (problems, status) = (problems(&input), &input.status);
-    ask.output.print(
+    client_args.output.print(
         &with_both_names(&StatusOutput { status, api: input.api.as_ref(), problems: &problems }, fields::STATUS)?,
         render(status, &problems, only_here),
     )?;
@@ -86,7 +86,7 @@ fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
     ];
     let rows = status.members.iter().map(|member| {
         let lag = member.lag.map_or(String::new(), |lag| lag.to_string());
-        let reachable = if member.heard { "yes" } else { "no" };
+        let reachable = if member.reachable { "yes" } else { "no" };
         let address = member.addresses.first().map(ToString::to_string).unwrap_or_default();
         let pods: Vec<_> = member.pod_ranges.iter().map(ToString::to_string).collect();
         let role = format!("{:?}", member.role).to_lowercase();
@@ -103,7 +103,7 @@ fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
         DataplaneStatus::Down(why) => return format!("data plane down: {why}"),
     };
     let stale = if state.fed { "" } else { ", not receiving updates" };
-    let errors = state.troubles.iter().map(|error| format!("; {error}")).collect::<String>();
+    let errors = state.errors.iter().map(|error| format!("; {error}")).collect::<String>();
     format!(
         "data plane up{stale}, {} of {} peers reachable, {} Services{errors}",
         state.peers_reached, state.peers, state.services

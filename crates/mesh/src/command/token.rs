@@ -23,26 +23,26 @@ pub(crate) enum TokenCommand {
         #[arg(long)]
         worker: bool,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// List join tokens. Their secrets are not stored and cannot be shown
     List {
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
     /// Revoke a join token
     Revoke {
         /// Token ID, as shown by `mesh token list`
         id: String,
         #[command(flatten)]
-        ask: ClientArgs,
+        client_args: ClientArgs,
     },
 }
 
 /// Runs a `mesh token` subcommand.
 pub(crate) async fn run(command: TokenCommand) -> Result<()> {
     match command {
-        TokenCommand::Create { ttl, once, worker, ask: ClientArgs { output, at } } => {
+        TokenCommand::Create { ttl, once, worker, client_args: ClientArgs { output, at } } => {
             let request = match worker {
                 true => Request::CreateWorkerToken { ttl_seconds: ttl, once },
                 false => Request::CreateToken { ttl_seconds: ttl, once },
@@ -50,11 +50,11 @@ pub(crate) async fn run(command: TokenCommand) -> Result<()> {
             let line: String = client::call(&at.data_dir, &request).await?;
             output.print(&join_command_json(&line), &line)
         }
-        TokenCommand::List { ask: ClientArgs { output, at } } => {
+        TokenCommand::List { client_args: ClientArgs { output, at } } => {
             let tokens: Vec<TokenRecord> = client::call(&at.data_dir, &Request::ListTokens).await?;
             output.print(&tokens, render(&tokens))
         }
-        TokenCommand::Revoke { id, ask: ClientArgs { output, at } } => {
+        TokenCommand::Revoke { id, client_args: ClientArgs { output, at } } => {
             let () = client::call(&at.data_dir, &Request::RevokeToken { id: id.clone() }).await?;
             output.print(&json!({ "id": id, "revoked": true }), format_args!("token {id} revoked"))
         }

@@ -10,10 +10,11 @@ use crate::legacy::json::{self as fields, with_both_names};
 use crate::text::age;
 
 /// Prints only the URL to standard output. The explanation goes to standard error.
-pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, ask: &ClientArgs) -> Result<()> {
+pub(crate) async fn run(server: Option<String>, ttl_seconds: i64, client_args: &ClientArgs) -> Result<()> {
     check_server(server.as_deref())?;
-    let address: String = client::call(&ask.at.data_dir, &Request::Ui { server, ttl_seconds }).await?;
-    ask.output
+    let address: String = client::call(&client_args.at.data_dir, &Request::Ui { server, ttl_seconds }).await?;
+    client_args
+        .output
         .print(&with_both_names(&json!({ "address": address, "ttlSeconds": ttl_seconds }), fields::UI)?, &address)?;
     eprintln!(
         "\nOpen this URL in a browser. It grants full access for {}, so protect it like a root password. To \

@@ -60,16 +60,16 @@ enum MemberState {
 pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     let data_dir = std::path::absolute(&args.here.data_dir)?;
     let state = member_state(&data_dir).await?;
-    let places = find_places(&data_dir, args.here.state_dir, &state);
+    let paths = find_host_paths(&data_dir, args.here.state_dir, &state);
     ensure!(
-        nix::unistd::geteuid().is_root() || places.containerd.is_none(),
+        nix::unistd::geteuid().is_root() || paths.containerd.is_none(),
         "removing containers and networks needs root: run `sudo mesh uninstall`"
     );
-    let traces = NodeResources::find(&data_dir, places);
-    if state == MemberState::NotMember && !traces.any() {
+    let resources = NodeResources::find(&data_dir, paths);
+    if state == MemberState::NotMember && !resources.any() {
         return args.output.print(&UninstallReport::default(), "there is nothing to uninstall on this machine");
     }
-    traces.check()?;
+    resources.check()?;
     eprint!("{}", warning(&state, &data_dir, args.keep_member));
     if !args.yes {
         confirm()?;
@@ -89,10 +89,10 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
         _ => machine::stop_units(&data_dir, &mut report)?,
     }
     down::halt(&data_dir).await?;
-    if let Some(dir) = traces.state_dir() {
+    if let Some(dir) = resources.state_dir() {
         down::stop_dataplane(dir).await?;
     }
-    let failed = traces.remove(&mut report).await;
+    let failed = resources.remove(&mut report).await;
     machine::remove_units(&data_dir, &mut report)?;
     if let MemberState::Running { name, others: 1.. } | MemberState::Stopped { name, others: 1.. } = &state
         && (args.keep_member || matches!(state, MemberState::Stopped { .. }))
@@ -131,12 +131,12 @@ async fn member_state(data_dir: &Path) -> Result<MemberState> {
     })
 }
 
-fn find_places(data_dir: &Path, state_dir: std::path::PathBuf, state: &MemberState) -> HostPaths {
-    let mut places = HostPaths::find(data_dir).unwrap_or_else(|| HostPaths { state_dir, ..HostPaths::default() });
+fn find_host_paths(data_dir: &Path, state_dir: std::path::PathBuf, state: &MemberState) -> HostPaths {
+    let mut paths = HostPaths::find(data_dir).unwrap_or_else(|| HostPaths { state_dir, ..HostPaths::default() });
     if let MemberState::Running { name, .. } | MemberState::Stopped { name, .. } = state {
-        places.name.clone_from(name);
+        paths.name.clone_from(name);
     }
-    places
+    paths
 }
 
 /// Describes what will be removed.

@@ -223,8 +223,8 @@ fn is_journal() -> bool {
 
 /// Logs a warning if the host firewall blocks cluster traffic, which would otherwise look like a broken node.
 async fn warn_about_firewall(node: Arc<Node>) {
-    let verdict = firewall(node.context()).await.and_then(|firewall| firewall.evaluate());
-    if let Some(verdict) = verdict.filter(|verdict| verdict.state != State::Ok) {
-        warn!(run = verdict.remedy, "{}", verdict.figure);
+    let firewall_result = firewall(node.context()).await.and_then(|firewall| firewall.evaluate());
+    if let Some(firewall_result) = firewall_result.filter(|firewall_result| firewall_result.state != State::Ok) {
+        warn!(run = firewall_result.suggested_fix, "{}", firewall_result.message);
     }
 }

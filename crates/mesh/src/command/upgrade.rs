@@ -64,7 +64,7 @@ pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     pub(crate) draining: DrainArgs,
     #[command(flatten)]
-    pub(crate) ask: ClientArgs,
+    pub(crate) client_args: ClientArgs,
 }
 
 impl UpgradeArgs {
@@ -80,11 +80,11 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
     // Reject conflicting flags before any node is changed.
     args.node_timeout()?;
     let target = release(args.binary.as_deref())?;
-    let here: Status = client::call(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await?;
+    let here: Status = client::call(&args.client_args.at.data_dir, &Request::Status { wait_seconds: None }).await?;
     let plan = plan(&members(&args).await?, &args.nodes, &target)?;
     if plan.is_empty() {
         let message = format!("all nodes run {target}; to reinstall it, name the nodes: mesh upgrade NODE...");
-        return args.ask.output.print(&json!({ "release": target, "nodes": [] }), message);
+        return args.client_args.output.print(&json!({ "release": target, "nodes": [] }), message);
     }
     eprintln!("upgrading to {target}, one node at a time: {}", plan.join(", "));
     for (at, node) in plan.iter().enumerate() {
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: UpgradeArgs) -> Result<()> {
         }
     }
     let message = format!("{} nodes run {target}", plan.len());
-    args.ask.output.print(&json!({ "release": target, "nodes": plan }), message)
+    args.client_args.output.print(&json!({ "release": target, "nodes": plan }), message)
 }
 
 /// Returns the version to install: that of `binary`, or this binary's own with `--run`.
@@ -111,7 +111,7 @@ fn release(binary: Option<&Path>) -> Result<String> {
 }
 
 async fn members(args: &UpgradeArgs) -> Result<Vec<MemberState>> {
-    let response = client::call(&args.ask.at.data_dir, &Request::Members).await;
+    let response = client::call(&args.client_args.at.data_dir, &Request::Members).await;
     response.context("the local node must already run this release: upgrade it first (see docs/operate/upgrade.md)")
 }
 
@@ -125,7 +125,7 @@ fn plan(members: &[MemberState], named: &[String], target: &str) -> Result<Vec<S
         false => named.contains(&member.name),
     };
     let mut pending: Vec<&MemberState> = members.iter().filter(old).collect();
-    pending.sort_by_key(|member| (member.leads, member.role == Role::Voter));
+    pending.sort_by_key(|member| (member.is_leader, member.role == Role::Voter));
     Ok(pending.into_iter().map(|member| member.name.clone()).collect())
 }
 
@@ -134,7 +134,7 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Re
     let members = members(args).await?;
     let node = members.iter().find(|member| member.name == name).context("it is no longer a member")?;
     let voters = members.iter().filter(|member| member.role == Role::Voter);
-    let (all, others) = (voters.clone().count(), voters.filter(|one| one.heard && one.name != name).count());
+    let (all, others) = (voters.clone().count(), voters.filter(|one| one.is_reachable && one.name != name).count());
     if node.role == Role::Voter && others * 2 <= all {
         ensure!(all <= 2, "restarting it would lose quorum: only {others} of {all} voters would be reachable");
         eprintln!(
@@ -142,20 +142,21 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Re
              to tolerate losing one"
         );
     }
-    if node.leads && others > 0 {
+    if node.is_leader && others > 0 {
         eprintln!("{name}: transferring leadership");
-        let _: serde_json::Value = client::call(&args.ask.at.data_dir, &Request::MoveLeader { node: None }).await?;
+        let _: serde_json::Value =
+            client::call(&args.client_args.at.data_dir, &Request::MoveLeader { node: None }).await?;
     }
     if args.drain {
         eprintln!("{name}: draining");
-        leave::drain(&args.draining, &args.ask.at.data_dir, Some(name)).await?;
+        leave::drain(&args.draining, &args.client_args.at.data_dir, Some(name)).await?;
     }
     install(args, node, here)?;
     eprintln!("{name}: installed, waiting for it to start");
     wait_until_back(args, name, here, target).await?;
     if args.drain {
         let _: serde_json::Value =
-            client::call(&args.ask.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
+            client::call(&args.client_args.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
     }
     eprintln!("{name}: back with {target} after {} s", began.elapsed().as_secs());
     Ok(())
@@ -216,10 +217,12 @@ async fn wait_until_back(args: &UpgradeArgs, name: &str, here: &str, target: &st
 /// Pings the node's control endpoint, and its pod endpoint if it has one.
 async fn ping_node(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
     if name == here {
-        return client::call(&args.ask.at.data_dir, &Request::Status { wait_seconds: None }).await.map(|_: Status| ());
+        return client::call(&args.client_args.at.data_dir, &Request::Status { wait_seconds: None })
+            .await
+            .map(|_: Status| ());
     }
     let ping = Request::Ping { node: name.to_owned(), limit_millis: PING_MILLIS };
-    let pinged: PingResult = client::call(&args.ask.at.data_dir, &ping).await?;
+    let pinged: PingResult = client::call(&args.client_args.at.data_dir, &ping).await?;
     let outcome = pinged.control.and(pinged.pods.unwrap_or(Ok(0)));
     outcome.map(|_| ()).map_err(|why| anyhow!(why))
 }
@@ -228,7 +231,7 @@ async fn ping_node(args: &UpgradeArgs, name: &str, here: &str) -> Result<()> {
 fn pending_reason(now: &MemberState, target: &str) -> Option<String> {
     let release = now.release.as_deref();
     match now {
-        _ if !now.heard => Some("it is unreachable".into()),
+        _ if !now.is_reachable => Some("it is unreachable".into()),
         _ if now.ready == Some(false) => Some("it is not ready".into()),
         _ if release.is_some_and(|release| release != target) => {
             Some(format!("it runs {}, not {target}", release.unwrap_or_default()))
@@ -243,13 +246,21 @@ mod tests {
 
     fn member(name: &str, role: Role, release: &str) -> MemberState {
         let (release, address) = (Some(release.to_owned()), "10.0.0.1".to_owned());
-        MemberState { name: name.into(), address, role, leads: false, heard: true, release, ready: Some(true) }
+        MemberState {
+            name: name.into(),
+            address,
+            role,
+            is_leader: false,
+            is_reachable: true,
+            release,
+            ready: Some(true),
+        }
     }
 
     #[test]
     fn upgrades_leader_last_and_skips_upgraded_nodes() {
         let mut members = ["a", "b", "c"].map(|name| member(name, Role::Voter, "0.1.0")).to_vec();
-        members[0].leads = true;
+        members[0].is_leader = true;
         members.push(member("d", Role::Worker, "0.1.0"));
         members.push(member("e", Role::Voter, "0.2.0"));
         assert_eq!(plan(&members, &[], "0.2.0").expect("a plan"), ["d", "b", "c", "a"]);
@@ -266,7 +277,7 @@ mod tests {
             (why, part) => panic!("{why:?}, not {part:?}"),
         };
         check(new.clone(), None);
-        check(MemberState { heard: false, ..new.clone() }, Some("is unreachable"));
+        check(MemberState { is_reachable: false, ..new.clone() }, Some("is unreachable"));
         check(MemberState { ready: Some(false), ..new.clone() }, Some("not ready"));
         check(MemberState { release: Some("0.1.0".into()), ..new.clone() }, Some("runs 0.1.0"));
         // A node without pods has no Node object, so only gossip reports on it.

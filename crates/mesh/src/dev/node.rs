@@ -117,8 +117,8 @@ impl Node<'_> {
             .with_context(|| marker.display().to_string())
     }
 
-    fn home(&self) -> PathBuf {
-        self.sandbox.home().join(self.name())
+    fn persistent_dir(&self) -> PathBuf {
+        self.sandbox.persistent_dir().join(self.name())
     }
 
     fn run(&self) -> PathBuf {
@@ -127,7 +127,7 @@ impl Node<'_> {
 
     /// Returns the node's data directory.
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.home().join("data")
+        self.persistent_dir().join("data")
     }
 
     fn state_dir(&self) -> PathBuf {
@@ -144,7 +144,7 @@ impl Node<'_> {
 
     /// Returns the path of a process's log file.
     pub(crate) fn log(&self, part: &str) -> PathBuf {
-        self.home().join(format!("{part}.log"))
+        self.persistent_dir().join(format!("{part}.log"))
     }
 
     /// Returns whether the node has already joined the cluster.
@@ -184,7 +184,7 @@ impl Node<'_> {
         let killed = processes::kill_until_gone(|| processes::within(&namespaces))?;
         containerd::remove_shim_sockets(&self.containerd_state());
         mounts::remove_all(&self.run())?;
-        mounts::unmount_below(&self.home())?;
+        mounts::unmount_below(&self.persistent_dir())?;
         cgroups::remove(&self.pods());
         Ok(killed)
     }
@@ -198,7 +198,7 @@ impl Node<'_> {
     /// Starts whatever is not running: containerd, then `mesh up` or the given `mesh join` command line.
     pub(crate) fn start(&self, join: Option<&str>) -> Result<()> {
         network::plug(self.sandbox, self, true)?;
-        for dir in [self.home(), self.run()] {
+        for dir in [self.persistent_dir(), self.run()] {
             fs::create_dir_all(&dir).with_context(|| dir.display().to_string())?;
         }
         if self.process(Component::Containerd)?.is_none() {
@@ -211,8 +211,8 @@ impl Node<'_> {
     }
 
     fn start_containerd(&self) -> Result<()> {
-        let (config, socket) = (self.home().join("containerd.toml"), self.socket());
-        containerd::configure(&config, &self.home().join("containerd"), &self.containerd_state(), &socket)?;
+        let (config, socket) = (self.persistent_dir().join("containerd.toml"), self.socket());
+        containerd::configure(&config, &self.persistent_dir().join("containerd"), &self.containerd_state(), &socket)?;
         let mut command = self.inside(Path::new("containerd"));
         self.spawn(command.arg("--config").arg(&config), "containerd")?;
         let deadline = Instant::now() + CONTAINERD_TIMEOUT;
@@ -247,11 +247,14 @@ impl Node<'_> {
         if self.sandbox.config().exists() {
             command.arg("--config").arg(self.sandbox.config());
         }
-        command.env("MESH_POD_LOGS", self.home().join("var-log"));
-        command.env("MESH_STATIC_PODS", self.home().join("static-pods"));
-        command.env("MESH_DEVICE_PLUGINS", self.home().join("kubelet/device-plugins"));
+        command.env("MESH_POD_LOGS", self.persistent_dir().join("var-log"));
+        command.env("MESH_STATIC_PODS", self.persistent_dir().join("static-pods"));
+        command.env("MESH_DEVICE_PLUGINS", self.persistent_dir().join("kubelet/device-plugins"));
         // The host's D-Bus would report the host's shutdown. With a bus per node, a test can shut down one node alone.
-        command.env("DBUS_SYSTEM_BUS_ADDRESS", format!("unix:path={}", self.home().join("system-bus").display()));
+        command.env(
+            "DBUS_SYSTEM_BUS_ADDRESS",
+            format!("unix:path={}", self.persistent_dir().join("system-bus").display()),
+        );
         self.spawn(&mut command, "mesh")
     }
 

@@ -143,9 +143,6 @@ mod tests {
             r#"sum({a="b"})"#,
             "parse error at col 1: \"sum\" of lines is not supported: only count_over_time, rate, bytes_over_time and bytes_rate are",
         );
-        check(
-            "a{b=\"c\"}",
-            "parse error at col 2: expected count_over_time, rate, bytes_over_time or bytes_rate",
-        );
+        check("a{b=\"c\"}", "parse error at col 2: expected count_over_time, rate, bytes_over_time or bytes_rate");
     }
 }

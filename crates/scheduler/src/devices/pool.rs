@@ -75,7 +75,7 @@ impl Pools {
     fn index(&mut self, id: &PoolId, present: bool) {
         let Some(pool) = self.all.get(id) else { return };
         for slice in &pool.current {
-            let ids = match &slice.place {
+            let ids = match &slice.node_access {
                 NodeAccess::Node(node) => self.local.entry(node.clone()).or_default(),
                 _ => &mut self.shared,
             };

@@ -195,7 +195,7 @@ impl Offer<'_> {
             false => taken.is_some(),
         };
         (subrequest.admin_access || !is_taken)
-            && self.device.repels.iter().all(|taint| subrequest.tolerates(taint))
+            && self.device.blocking.iter().all(|taint| subrequest.tolerates(taint))
             && self.share(devices, subrequest, [].iter()).is_some()
     }
 

@@ -23,9 +23,9 @@ const MAX_CACHED_SELECTORS: usize = 64;
 pub(super) struct Slice {
     pub(super) spec: Spec,
     #[serde(skip)]
-    pub(super) place: NodeAccess,
+    pub(super) node_access: NodeAccess,
     #[serde(skip)]
-    answers: Mutex<HashMap<String, DeviceMatches>>,
+    match_cache: Mutex<HashMap<String, DeviceMatches>>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -85,10 +85,10 @@ pub(super) struct Device {
     #[serde(skip)]
     pub(super) id: String,
     #[serde(skip)]
-    pub(super) place: NodeAccess,
+    pub(super) node_access: NodeAccess,
     /// The NoSchedule and NoExecute taints.
     #[serde(skip)]
-    pub(super) repels: Vec<Taint>,
+    pub(super) blocking: Vec<Taint>,
 }
 
 /// The nodes that can access a device.
@@ -128,7 +128,7 @@ impl Slice {
     pub(super) fn read(object: &Value) -> Option<Self> {
         let mut slice = Self::deserialize(object).ok()?;
         let spec = &mut slice.spec;
-        slice.place = match spec.per_device_node_selection {
+        slice.node_access = match spec.per_device_node_selection {
             true => NodeAccess::PerDevice,
             false => NodeAccess::of(&spec.node_name, spec.all_nodes, spec.node_selector.take()),
         };
@@ -140,14 +140,14 @@ impl Slice {
 
     /// Returns whether the slice is relevant to a node. Slices with shared counters are relevant to all nodes.
     pub(super) fn concerns(&self, node: &Node) -> bool {
-        let each = || self.spec.devices.iter().any(|device| device.place.reaches(node));
+        let each = || self.spec.devices.iter().any(|device| device.node_access.reaches(node));
         !self.spec.shared_counters.is_empty()
-            || if matches!(self.place, NodeAccess::PerDevice) { each() } else { self.place.reaches(node) }
+            || if matches!(self.node_access, NodeAccess::PerDevice) { each() } else { self.node_access.reaches(node) }
     }
 
     /// Returns the nodes that can access one of the slice's devices.
     pub(super) fn access_of<'a>(&'a self, device: &'a Device) -> &'a NodeAccess {
-        if matches!(self.place, NodeAccess::PerDevice) { &device.place } else { &self.place }
+        if matches!(self.node_access, NodeAccess::PerDevice) { &device.node_access } else { &self.node_access }
     }
 
     /// Returns whether each device matches the selector with this text. Calls `evaluate` unless the result is cached.
@@ -156,7 +156,7 @@ impl Slice {
         selector: &str,
         evaluate: impl FnOnce() -> Result<DeviceMatches, String>,
     ) -> Result<DeviceMatches, String> {
-        let mut cache = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.match_cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(selector_results) = cache.get(selector) {
             return Ok(selector_results.clone());
         }
@@ -173,13 +173,13 @@ impl Device {
     /// Computes the derived fields.
     fn complete(&mut self, driver: &str, pool: &str) {
         self.id = id(driver, pool, &self.name);
-        self.place = NodeAccess::of(&self.node_name, self.all_nodes, self.node_selector.take());
+        self.node_access = NodeAccess::of(&self.node_name, self.all_nodes, self.node_selector.take());
         self.attributes = qualify(std::mem::take(&mut self.attributes), driver);
         self.capacity.iter_mut().for_each(|(name, capacity)| capacity.written.clone_from(name));
         self.capacity = qualify(std::mem::take(&mut self.capacity), driver);
         let taints = std::mem::take(&mut self.taints).into_iter();
-        let repels = taints.filter(|taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute"));
-        self.repels = repels.map(|one| Taint { key: one.key, value: one.value, effect: one.effect }).collect();
+        let blocking = taints.filter(|taint| matches!(taint.effect.as_str(), "NoSchedule" | "NoExecute"));
+        self.blocking = blocking.map(|one| Taint { key: one.key, value: one.value, effect: one.effect }).collect();
     }
 }
 

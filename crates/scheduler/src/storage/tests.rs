@@ -185,8 +185,9 @@ fn enforces_read_write_once_pod() {
     assert_eq!(outcome(&snapshot), "a");
     claim["spec"]["accessModes"] = json!(["ReadWriteOncePod"]);
     snapshot.storage.set_claim("n/c", Some(claim));
-    let words = "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
-    assert_eq!(outcome(&snapshot), format!("{{\"{words}\": 2}}"));
+    let conflict_message =
+        "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod access mode";
+    assert_eq!(outcome(&snapshot), format!("{{\"{conflict_message}\": 2}}"));
     snapshot.remove_pod("n/other");
     assert_eq!(outcome(&snapshot), "a");
 }

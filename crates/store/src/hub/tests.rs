@@ -59,7 +59,7 @@ fn quiet_scope_does_not_lag_in_busy_store() {
     assert!(hub.as_of(&state.view(), compacted).is_some());
     assert_eq!(hub.as_of(&state.view(), Revision(compacted.0 - 1)), None);
     let early = hub.watch(scope(""), Revision(1)).err().unwrap();
-    assert_eq!(early, WatchError::Compacted { wanted: Revision(1), oldest: state.view().compacted() });
+    assert_eq!(early, WatchError::Compacted { requested: Revision(1), oldest: state.view().compacted() });
 }
 
 #[test]

@@ -127,22 +127,22 @@ proptest! {
     #[test]
     fn matches_naive_model(commands in commands(), cut in 0..60_usize) {
         let (mut state, mut model, mut shadow) = (State::default(), Model::default(), BTreeMap::new());
-        let mut answers: BTreeMap<u128, Outcome> = BTreeMap::new();
+        let mut outcomes: BTreeMap<u128, Outcome> = BTreeMap::new();
         let mut twin = State::default();
         let mut views = vec![state.view()];
-        for (place, command) in commands.iter().enumerate() {
-            let (before, entry) = (Model::of(&state), Entry { index: place as u64 + 1, term: 1 });
+        for (position, command) in commands.iter().enumerate() {
+            let (before, entry) = (Model::of(&state), Entry { index: position as u64 + 1, term: 1 });
             let revision = state.revision();
             let applied = state.apply(entry, command);
-            twin = if place == cut { restored(&twin) } else { twin };
+            twin = if position == cut { restored(&twin) } else { twin };
             prop_assert_eq!(&twin.apply(entry, command), &applied);
             follow(&mut shadow, &applied.events);
-            match answers.get(&command.request.0) {
+            match outcomes.get(&command.request.0) {
                 Some(first) => prop_assert_eq!(first, &applied.outcome),
                 None => {
                     let accepted = matches!(applied.outcome, Outcome::Applied { .. });
                     prop_assert_eq!(model.apply(command), accepted);
-                    answers.insert(command.request.0, applied.outcome);
+                    outcomes.insert(command.request.0, applied.outcome);
                 }
             }
             prop_assert_eq!(&Model::of(&state), &model);

@@ -73,8 +73,8 @@ fn check_sample(name: &str, written: &[u8]) -> Vec<u8> {
 fn reads_the_stored_samples() {
     let stored = check_sample("command-v1.bin", &encode_command(&every_command()).unwrap());
     assert_eq!(decode_command(&stored).unwrap(), every_command());
-    for (place, outcome) in outcomes().into_iter().enumerate() {
-        let stored = check_sample(&format!("outcome-v1-{place}.bin"), &encode_outcome(&outcome).unwrap());
+    for (index, outcome) in outcomes().into_iter().enumerate() {
+        let stored = check_sample(&format!("outcome-v1-{index}.bin"), &encode_outcome(&outcome).unwrap());
         assert_eq!(decode_outcome(&stored).unwrap(), outcome);
     }
 }
@@ -82,8 +82,8 @@ fn reads_the_stored_samples() {
 #[test]
 fn restores_the_stored_snapshot() {
     let mut restore = Restore::default();
-    for (place, chunk) in small_state().snapshot().chunks().enumerate() {
-        restore.push(&check_sample(&format!("snapshot-v1-{place}.bin"), &chunk.unwrap())).unwrap();
+    for (index, chunk) in small_state().snapshot().chunks().enumerate() {
+        restore.push(&check_sample(&format!("snapshot-v1-{index}.bin"), &chunk.unwrap())).unwrap();
     }
     assert_eq!(restore.finish().unwrap(), small_state());
 }
@@ -93,8 +93,8 @@ fn rejects_snapshot_with_missing_chunk() {
     let chunks: Vec<_> = small_state().snapshot().chunks().map(Result::unwrap).collect();
     for missing in 0..chunks.len() {
         let mut restore = Restore::default();
-        let kept = chunks.iter().enumerate().filter(|(place, _)| *place != missing);
-        let pushed = kept.map(|(_, chunk)| chunk).try_for_each(|chunk| restore.push(chunk));
+        let remaining = chunks.iter().enumerate().filter(|(index, _)| *index != missing);
+        let pushed = remaining.map(|(_, chunk)| chunk).try_for_each(|chunk| restore.push(chunk));
         let restored = pushed.and_then(|()| restore.finish());
         assert!(matches!(restored, Err(RestoreError::Damaged(_) | RestoreError::Truncated(_))), "without {missing}");
     }
@@ -117,15 +117,15 @@ fn chunks_of_large_state_are_bounded() {
 
 proptest! {
     #[test]
-    fn rejects_garbage_without_panic(mut bytes: Vec<u8>, place: usize, value: u8) {
+    fn rejects_garbage_without_panic(mut bytes: Vec<u8>, index: usize, value: u8) {
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());
         bytes.insert(0, 1);
         let _ = (decode_command(&bytes), decode_outcome(&bytes), Restore::default().push(&bytes).is_ok());
         let good = encode_command(&every_command()).unwrap();
         prop_assert!(decode_command(&[&good[..], &[0]].concat()).is_err());
-        prop_assert!(decode_command(&good[..place % good.len()]).is_err());
+        prop_assert!(decode_command(&good[..index % good.len()]).is_err());
         let mut flipped = good.clone();
-        flipped[place % good.len()] = value;
+        flipped[index % good.len()] = value;
         let _ = decode_command(&flipped);
     }
 }

@@ -77,7 +77,7 @@ fn failed_key_is_retried() {
 #[test]
 fn panic_rebuilds_work_and_third_quarantines_key() {
     let (_, builds, seen) = observe(&["panic"], 3);
-    assert_eq!((builds, seen.rebuilt, seen.aside), (3, 3, vec!["\"panic\"".to_owned()]));
+    assert_eq!((builds, seen.rebuilt, seen.quarantined), (3, 3, vec!["\"panic\"".to_owned()]));
 }
 
 #[test]

@@ -24,7 +24,10 @@ pub(crate) async fn run(target: &Target) -> Result<Sample> {
     let client = &target.client;
     client.create_namespace(NAMESPACE).await?;
     for number in 0..target.count {
-        client.create(NAMESPACE, &format!("before-{victim}-{number}")).await.context("a write failed before the leader was killed")?;
+        client
+            .create(NAMESPACE, &format!("before-{victim}-{number}"))
+            .await
+            .context("a write failed before the leader was killed")?;
     }
     let cpu = cpu_microseconds(others)?;
     let killed = Command::new("sh").args(["-c", "kill -s KILL \"$0\"", &victim.to_string()]).status()?;

@@ -16,7 +16,7 @@ use crate::{kubectl, system};
 pub(crate) const IMAGE: &str = "mesh.test/busybox:1";
 
 /// The persistent and runtime directories of `mesh dev`.
-const HOME: &str = "/var/lib/mesh-dev";
+const DEV_DIR: &str = "/var/lib/mesh-dev";
 const RUN: &str = "/run/mesh-dev";
 
 /// A cluster with the nodes `node-1`, `node-2` and so on.
@@ -42,7 +42,7 @@ impl Sandbox {
         sandbox.dev(&["up", "--nodes", &nodes.to_string()])?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
         for node in 1..=nodes {
-            let data_dir = Path::new(HOME).join(name).join(format!("node-{node}")).join("data");
+            let data_dir = Path::new(DEV_DIR).join(name).join(format!("node-{node}")).join("data");
             output_of(
                 Command::new(mesh).args(["image", "import"]).arg(&sandbox.archive).arg("--data-dir").arg(data_dir),
             )?;

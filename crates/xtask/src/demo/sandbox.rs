@@ -68,17 +68,17 @@ impl Sandbox {
         output_of(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(self.data_dir(node)))
     }
 
-    fn home(&self) -> &'static Path {
+    fn sandbox_dir(&self) -> &'static Path {
         Path::new("/var/lib/mesh-dev/demo")
     }
 
     fn data_dir(&self, node: &str) -> PathBuf {
-        self.home().join(node).join("data")
+        self.sandbox_dir().join(node).join("data")
     }
 
     /// Returns the kubeconfig's path.
     pub(super) fn kubeconfig(&self) -> PathBuf {
-        self.home().join("kubeconfig")
+        self.sandbox_dir().join("kubeconfig")
     }
 
     fn status(&self) -> Result<Vec<Value>> {
@@ -120,7 +120,11 @@ impl Sandbox {
     /// Runs kubectl and returns its output.
     pub(super) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.kubectl);
-        command.arg("--kubeconfig").arg(self.kubeconfig()).arg("--cache-dir").arg(self.home().join("kubectl-cache"));
+        command
+            .arg("--kubeconfig")
+            .arg(self.kubeconfig())
+            .arg("--cache-dir")
+            .arg(self.sandbox_dir().join("kubectl-cache"));
         if let Some(server) = &*self.server.borrow() {
             command.args(["--server", server]);
         }

@@ -16,7 +16,7 @@ pub(super) const RULES: &[Rule] = &[Rule {
     remedy: "spell the path as the API does",
     is_error: true,
     find: |workspace, sources| {
-        let text = fs::read_to_string(workspace.root.join("crates/api/src/facts.txt")).unwrap_or_default();
+        let text = fs::read_to_string(workspace.root.join("crates/api/src/type_info.txt")).unwrap_or_default();
         invalid_paths(&SchemaTable::read(&text), sources)
     },
 }];
@@ -122,14 +122,14 @@ fn called(before: &str) -> &str {
 mod tests {
     use super::*;
 
-    const FACTS: &str = "# About\nio.k8s.api.core.v1.Pod kind=/v1/Pod\n metadata 1 @meta.ObjectMeta\n spec 2 @api.core.v1.PodSpec\n\
+    const SAMPLE_SCHEMA: &str = "# About\nio.k8s.api.core.v1.Pod kind=/v1/Pod\n metadata 1 @meta.ObjectMeta\n spec 2 @api.core.v1.PodSpec\n\
         io.k8s.meta.ObjectMeta\n labels 11 {}string\n\
         io.k8s.api.core.v1.PodSpec\n nodeName 10 string\n containers 2 []@api.core.v1.Container list=map(name)\n\
         io.k8s.api.core.v1.Container\n image 2 string\n";
 
     #[test]
     fn finds_typos_from_any_starting_type() {
-        let schema = SchemaTable::read(FACTS);
+        let schema = SchemaTable::read(SAMPLE_SCHEMA);
         for (line, expect) in [
             (r#"text(pod, "/spec/nodeName")"#, 0),
             (r#"text(pod, "/spec/nodename")"#, 1),

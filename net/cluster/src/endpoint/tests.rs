@@ -21,8 +21,8 @@ async fn pinned_peers_call_each_other() {
     nodes.iter().for_each(serve_all);
     for (from, to) in [(0, 1), (1, 0)] {
         let (from, to) = (&nodes[from], &nodes[to]);
-        let answer = with_timeout(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
-        assert_eq!(answer, format!("hello 7 Member({}, Voter)", from.id()));
+        let response = with_timeout(from.call(to.id(), Protocol::Raft, 7)).await.unwrap();
+        assert_eq!(response, format!("hello 7 Member({}, Voter)", from.id()));
     }
     with_timeout(nodes[0].endpoint.close()).await;
 }
@@ -43,27 +43,27 @@ impl Serve for HeartbeatRecorder {
 #[tokio::test]
 async fn heartbeats_need_an_open_connection() {
     let nodes = voters(&authority(), 2);
-    let (tell, mut told) = mpsc::channel(2);
-    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(HeartbeatRecorder(tell)));
+    let (heartbeat_tx, mut heartbeat_rx) = mpsc::channel(2);
+    nodes[1].endpoint.serve(Protocol::Raft, Arc::new(HeartbeatRecorder(heartbeat_tx)));
     let (from, to) = (&nodes[0], nodes[1].id());
     assert!(!from.endpoint.send_heartbeat(to, Protocol::Raft, 1), "there is no connection yet");
     with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
     for payload in [2, 3] {
         assert!(from.endpoint.send_heartbeat(to, Protocol::Raft, payload));
-        assert_eq!(with_timeout(told.recv()).await, Some((from.id(), payload)));
+        assert_eq!(with_timeout(heartbeat_rx.recv()).await, Some((from.id(), payload)));
     }
 }
 
 #[tokio::test]
 async fn gossip_receives_leader_heartbeats() {
     let nodes = voters(&authority(), 2);
-    let (tell, mut told) = mpsc::channel(2);
+    let (heartbeat_tx, mut heartbeat_rx) = mpsc::channel(2);
     serve_all(&nodes[1]);
-    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(HeartbeatRecorder(tell)));
+    nodes[1].endpoint.serve(Protocol::Gossip, Arc::new(HeartbeatRecorder(heartbeat_tx)));
     let (from, to) = (&nodes[0], nodes[1].id());
     with_timeout(from.call(to, Protocol::Raft, 7)).await.unwrap();
     assert!(from.endpoint.send_heartbeat(to, Protocol::Raft, 2));
-    assert_eq!(with_timeout(told.recv()).await, Some((from.id(), 2)));
+    assert_eq!(with_timeout(heartbeat_rx.recv()).await, Some((from.id(), 2)));
 }
 
 #[tokio::test]
@@ -115,8 +115,8 @@ async fn caller_table_is_enforced_per_role() {
         nodes[0].peers.replace(vec![nodes[1].peer(role)], &[]);
         // The first call may use the connection that the last change closed.
         let _ = with_timeout(nodes[1].call(nodes[0].id(), protocol, method)).await;
-        let answer = with_timeout(nodes[1].call(nodes[0].id(), protocol, method)).await;
-        assert_eq!(answer.is_ok(), expect, "{role:?} {protocol:?} {method:#x}: {answer:?}");
+        let response = with_timeout(nodes[1].call(nodes[0].id(), protocol, method)).await;
+        assert_eq!(response.is_ok(), expect, "{role:?} {protocol:?} {method:#x}: {response:?}");
     }
 }
 
@@ -198,8 +198,8 @@ async fn many_calls_share_one_connection() {
     let nodes = voters(&authority(), 2);
     serve_all(&nodes[0]);
     let calls = (0..300).map(|_| nodes[1].call(nodes[0].id(), Protocol::Rpc, 0x100));
-    for answer in with_timeout(join_all(calls)).await {
-        answer.unwrap();
+    for response in with_timeout(join_all(calls)).await {
+        response.unwrap();
     }
     assert_eq!(nodes[1].endpoint.shared.endpoint.open_connections(), 1);
 }
@@ -211,8 +211,8 @@ async fn enforces_frame_size_limit() {
     let mut channel = with_timeout(nodes[1].endpoint.open(nodes[0].id(), Protocol::Raft, Method(1))).await.unwrap();
     let frame = vec![b'x'; 15 << 20];
     with_timeout(channel.send(&frame)).await.unwrap();
-    let answer = with_timeout(channel.receive()).await.unwrap().unwrap();
-    assert!(answer.starts_with(&frame));
+    let response = with_timeout(channel.receive()).await.unwrap().unwrap();
+    assert!(response.starts_with(&frame));
     assert!(with_timeout(channel.send(&vec![0; 17 << 20])).await.is_err());
 }
 

@@ -33,7 +33,7 @@ impl Admission for Fake {
         let turn = self.calls.fetch_add(1, Ordering::SeqCst);
         self.requests.lock().unwrap().push(request.clone());
         let reply = match self.refusals.get(turn) {
-            Some(refusal) => Err(refusal.clone()),
+            Some(rejection) => Err(rejection.clone()),
             None => Ok(self.response(&request, key)),
         };
         async move { reply }.boxed()
@@ -107,8 +107,8 @@ impl Lab {
 async fn joins_with_token_and_can_repeat() {
     let lab = lab(vec![]);
     for _ in 0..2 {
-        let answer = lab.join().await.unwrap();
-        assert!(is_signed_by(&answer.certificate, lab.fake.ca.certificate()));
+        let join_response = lab.join().await.unwrap();
+        assert!(is_signed_by(&join_response.certificate, lab.fake.ca.certificate()));
     }
     let seen = lab.fake.requests.lock().unwrap();
     assert_eq!((seen[0].node, seen[0].secret.clone()), (lab.joiner.id(), lab.token.secret.clone()));
@@ -140,7 +140,7 @@ async fn rejects_removed_id_or_key_before_admission() {
 async fn each_rejection_suggests_a_fix() {
     let id = TokenId([1; 5]);
     let range = WireRange { oldest: 8, newest: 9 };
-    for (refusal, word) in [
+    for (rejection, word) in [
         (JoinRejection::UnknownToken(id), "mesh token create"),
         (JoinRejection::WrongSecret(id), "paste the whole line"),
         (JoinRejection::ExpiredToken(id), "expired"),
@@ -150,9 +150,9 @@ async fn each_rejection_suggests_a_fix() {
         (JoinRejection::Removed(NodeId(1)), "delete member.json"),
         (JoinRejection::Version { ours: range, theirs: WIRE }, "install the release"),
     ] {
-        let error = lab(vec![refusal.clone()]).join().await.unwrap_err();
+        let error = lab(vec![rejection.clone()]).join().await.unwrap_err();
         assert!(error.to_string().contains(word), "{error}");
-        assert!(matches!(error, JoinError::Refused(told) if told == refusal));
+        assert!(matches!(error, JoinError::Refused(told) if told == rejection));
     }
 }
 
@@ -171,8 +171,8 @@ async fn non_voter_redirects_to_voters() {
     assert!(elsewhere.to_string().starts_with("this node is no voter; join through one of 127.0.0.1:"), "{elsewhere}");
     let standby = lab_with(fake(&ca, vec![elsewhere]));
     standby.join().await.unwrap();
-    let asked = [&standby, &voter].map(|lab| lab.fake.calls.load(Ordering::SeqCst));
-    assert_eq!(asked, [1, 1]);
+    let attempts = [&standby, &voter].map(|lab| lab.fake.calls.load(Ordering::SeqCst));
+    assert_eq!(attempts, [1, 1]);
 }
 
 #[tokio::test]
@@ -197,8 +197,8 @@ async fn secret_is_not_sent_to_impostor_with_copied_ca() {
     let token = Token::create(&real.fingerprint(), &mut rand::rng());
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [impostor.address];
-    let asked = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
-    assert!(with_timeout(asked).await.is_err());
+    let attempts = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
+    assert!(with_timeout(attempts).await.is_err());
 }
 
 fn node_profile(node: &Node) -> Profile {
@@ -237,8 +237,8 @@ async fn invalid_request_never_reaches_admission() {
 #[tokio::test]
 async fn unreachable_error_includes_address() {
     let mut lab = lab(vec![]);
-    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
-    lab.server.address = silent.local_addr().unwrap();
+    let unresponsive = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    lab.server.address = unresponsive.local_addr().unwrap();
     lab.timeout = Duration::ZERO;
     let error = lab.join().await.unwrap_err();
     assert!(error.to_string().contains(&lab.server.address.to_string()), "{error}");
@@ -252,8 +252,8 @@ async fn reports_node_that_accepts_no_joins() {
     let token = Token::create(&ca.fingerprint(), &mut rand::rng());
     let joiner = Identity::ephemeral(&mut rand::rng()).unwrap();
     let addresses = [server.address];
-    let asked = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
-    let error = with_timeout(asked).await.unwrap_err();
+    let attempts = join(&joiner, &token, &addresses, request(&token), SystemTime::now(), Duration::ZERO);
+    let error = with_timeout(attempts).await.unwrap_err();
     assert!(matches!(error, JoinError::Broken(_) | JoinError::NoResponse), "{error}");
 }
 

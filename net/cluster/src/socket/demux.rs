@@ -32,17 +32,17 @@ impl DemuxSocket {
 
 /// Passes the non-QUIC datagrams of a GRO batch to `other` and compacts the rest. Returns the remaining length.
 fn demux(datagrams: &mut [u8], stride: usize, other: impl Fn(&[u8])) -> usize {
-    let mut kept = 0;
+    let mut retained = 0;
     for start in (0..datagrams.len()).step_by(stride.max(1)) {
         let end = datagrams.len().min(start + stride.max(1));
         if is_quic(&datagrams[start..end]) {
-            datagrams.copy_within(start..end, kept);
-            kept += end - start;
+            datagrams.copy_within(start..end, retained);
+            retained += end - start;
         } else {
             other(&datagrams[start..end]);
         }
     }
-    kept
+    retained
 }
 
 impl Debug for DemuxSocket {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     /// Each datagram is identified by its first letter. Lower-case ones are not QUIC.
-    fn check(datagrams: &str, stride: usize, kept: &str, others: &[&str]) {
+    fn check(datagrams: &str, stride: usize, retained: &str, others: &[&str]) {
         let taken = Arc::new(Mutex::new(Vec::new()));
         let taker = taken.clone();
         let other = move |one: &[u8]| taker.lock().unwrap().push(String::from_utf8_lossy(one).into_owned());
@@ -105,7 +105,7 @@ mod tests {
         let letter = |code: u8| if code < 0x40 { code + b'a' } else { code };
         let mut bytes: Vec<u8> = datagrams.bytes().map(code).collect();
         let left = demux(&mut bytes, stride, other);
-        assert_eq!(bytes[..left].iter().copied().map(letter).collect::<Vec<_>>(), kept.as_bytes(), "{datagrams}");
+        assert_eq!(bytes[..left].iter().copied().map(letter).collect::<Vec<_>>(), retained.as_bytes(), "{datagrams}");
         let taken: Vec<String> =
             taken.lock().unwrap().iter().map(|one| one.bytes().map(letter).map(char::from).collect()).collect();
         assert_eq!(taken, others, "{datagrams}");

@@ -56,7 +56,7 @@ fn decodes_v1_messages() {
     assert_eq!(hex(&encode_reply(Ok(response()))), RESPONSE_V1);
     let (ours, theirs) = ("a".to_string(), "b".to_string());
     let range = WireRange { oldest: 1, newest: 2 };
-    for (refusal, sample) in [
+    for (rejection, sample) in [
         (JoinRejection::UnknownToken(TokenId([1; 5])), "0001000101010101"),
         (JoinRejection::WrongSecret(TokenId([1; 5])), "0001010101010101"),
         (JoinRejection::ExpiredToken(TokenId([1; 5])), "0001020101010101"),
@@ -68,9 +68,9 @@ fn decodes_v1_messages() {
         (JoinRejection::Invalid("x".into()), "0001080178"),
         (JoinRejection::Busy { retry_after_ms: 7 }, "00010907"),
     ] {
-        let bytes = encode_reply(Err(refusal.clone()));
-        assert_eq!(hex(&bytes), sample, "{refusal:?}");
-        assert_eq!(decode_reply(&bytes), Ok(Err(refusal)));
+        let bytes = encode_reply(Err(rejection.clone()));
+        assert_eq!(hex(&bytes), sample, "{rejection:?}");
+        assert_eq!(decode_reply(&bytes), Ok(Err(rejection)));
     }
 }
 

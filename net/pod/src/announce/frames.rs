@@ -92,12 +92,12 @@ mod tests {
         let request_frame = arp(REQUEST, asker, ([0; 6], target), BROADCAST);
         let request = Request::read(&request_frame).unwrap();
         assert_eq!(request.target, target);
-        let answer = request.reply([2; 6]);
+        let reply_frame = request.reply([2; 6]);
         assert_eq!(
-            (answer.len(), &answer[..12], &answer[20..22]),
+            (reply_frame.len(), &reply_frame[..12], &reply_frame[20..22]),
             (42, &[[9; 6], [2; 6]].concat()[..], &[0, REPLY][..])
         );
-        assert_eq!(Request::read(&answer), None);
+        assert_eq!(Request::read(&reply_frame), None);
         for length in 0..request_frame.len() {
             assert_eq!(Request::read(&request_frame[..length]), None, "{length} bytes");
         }

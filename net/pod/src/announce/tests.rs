@@ -36,8 +36,8 @@ fn neighbours_resolve_address_only_while_announced() {
         ip(machine, &format!("address add fd51::{host}/64 dev up0 nodad"));
     }
     let links = node.run(|| Link::all().unwrap());
-    let wanted = ADDRESSES.map(|address| ServiceAddress { address: address.parse::<IpAddr>().unwrap(), nodes: None });
-    let addresses = assignments(&wanted, &links, "node", &[]);
+    let desired = ADDRESSES.map(|address| ServiceAddress { address: address.parse::<IpAddr>().unwrap(), nodes: None });
+    let addresses = assignments(&desired, &links, "node", &[]);
     assert_eq!(addresses.len(), 2, "{links:?}");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let responder = node.run(|| {

@@ -35,7 +35,8 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 pub enum HandoverMessage {
     /// Sent by the data plane after connecting and in response to [`HandoverMessage::Close`]. Carries the listening
     /// socket that it holds, if any.
-    Kept,
+    #[serde(rename = "Kept")]
+    HeldSocket,
     /// Hold the attached listening socket, replacing any other.
     Keep,
     /// Close the held listening socket.
@@ -96,7 +97,7 @@ impl Handover {
         let response = async {
             loop {
                 match self.next().await? {
-                    Some((HandoverMessage::Kept, sockets)) => return Ok(sockets.into_iter().next()),
+                    Some((HandoverMessage::HeldSocket, sockets)) => return Ok(sockets.into_iter().next()),
                     Some(_) => {}
                     None => return Err(ErrorKind::UnexpectedEof.into()),
                 }
@@ -193,24 +194,24 @@ mod tests {
         let mut listener = HandoverListener::open(dir.path()).unwrap();
         let keep = async {
             let first = listener.accept().await.unwrap();
-            first.send(HandoverMessage::Kept, &[]).await.unwrap();
+            first.send(HandoverMessage::HeldSocket, &[]).await.unwrap();
             let (note, sockets) = first.next().await.unwrap().unwrap();
             assert_eq!((note, sockets.len()), (HandoverMessage::Keep, 1));
             assert!(first.next().await.unwrap().is_none(), "the control process has exited");
             let second = listener.accept().await.unwrap();
-            second.send(HandoverMessage::Kept, &[&sockets[0]]).await.unwrap();
+            second.send(HandoverMessage::HeldSocket, &[&sockets[0]]).await.unwrap();
         };
-        let ask = async {
-            let (link, kept) = Handover::connect(dir.path()).await.unwrap().unwrap();
-            assert!(kept.is_none());
+        let control_process = async {
+            let (link, held_socket) = Handover::connect(dir.path()).await.unwrap().unwrap();
+            assert!(held_socket.is_none());
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
             let address = socket.local_addr().unwrap();
             link.send(HandoverMessage::Keep, &[&socket]).await.unwrap();
             drop((link, socket));
-            let (_, kept) = Handover::connect(dir.path()).await.unwrap().unwrap();
-            assert_eq!(TcpListener::from(kept.unwrap()).local_addr().unwrap(), address);
+            let (_, held_socket) = Handover::connect(dir.path()).await.unwrap().unwrap();
+            assert_eq!(TcpListener::from(held_socket.unwrap()).local_addr().unwrap(), address);
         };
-        with_timeout(async { tokio::join!(keep, ask) }).await;
+        with_timeout(async { tokio::join!(keep, control_process) }).await;
     }
 
     #[tokio::test]
@@ -220,7 +221,7 @@ mod tests {
         let leave = async {
             let link = listener.accept().await.unwrap();
             let socket = TcpListener::bind("127.0.0.1:0").unwrap();
-            link.send(HandoverMessage::Kept, &[]).await.unwrap();
+            link.send(HandoverMessage::HeldSocket, &[]).await.unwrap();
             for _ in 0..3 {
                 link.send(HandoverMessage::Relay, &[&socket, &socket]).await.unwrap();
             }
@@ -244,7 +245,7 @@ mod tests {
     fn decodes_v1_messages() {
         let voters = HandoverMessage::Voters(vec!["192.0.2.1:6443".parse().unwrap()]);
         for (note, sample) in [
-            (HandoverMessage::Kept, &[0, 0][..]),
+            (HandoverMessage::HeldSocket, &[0, 0][..]),
             (HandoverMessage::Keep, &[0, 1]),
             (HandoverMessage::Close, &[0, 2]),
             (voters, &[0, 3, 1, 0, 192, 0, 2, 1, 251, 43, 25]),

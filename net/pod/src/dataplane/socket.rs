@@ -290,12 +290,12 @@ mod tests {
             assert_eq!(commands.next().await.unwrap(), Some(DataplaneCommand::Observe));
             reports.send(Report::Status(Status::default())).await.unwrap();
         };
-        let ask = async {
+        let client_side = async {
             let mut link = connect(dir.path(), "b1").await.unwrap();
             assert_eq!((link.build.as_str(), link.pid), ("b2", std::process::id()));
             assert_eq!(link.request(DataplaneCommand::Observe).await.unwrap(), Report::Status(Status::default()));
         };
-        with_timeout(async { tokio::join!(serve, ask) }).await;
+        with_timeout(async { tokio::join!(serve, client_side) }).await;
         // The stale socket of a killed process is replaced.
         drop(listener);
         assert!(matches!(connect(dir.path(), "b1").await, Err(LinkError::Absent(_))));

@@ -205,7 +205,8 @@ pub struct Status {
     /// The number of elements in the nftables table.
     pub elements: u32,
     /// Descriptions of current problems.
-    pub troubles: Vec<String>,
+    #[serde(rename = "troubles")]
+    pub errors: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]

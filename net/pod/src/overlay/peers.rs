@@ -125,7 +125,7 @@ pub(super) struct Directory {
 }
 
 /// The changes that an update made to the set of peers.
-pub(super) struct Changed {
+pub(super) struct PeerChanges {
     /// New peers.
     pub(super) added: Vec<Arc<Slot>>,
     /// Peers whose addresses changed.
@@ -155,7 +155,7 @@ impl Directory {
     }
 
     /// Replaces the peer list.
-    pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> Changed {
+    pub(super) fn replace(&self, me: NodeId, peers: Vec<OverlayPeer>) -> PeerChanges {
         let mut slots = self.slots.lock();
         let mut before = std::mem::take(&mut *slots);
         let (mut added, mut moved) = (Vec::new(), Vec::new());
@@ -184,7 +184,7 @@ impl Directory {
             paths.retain(|id, _| slots.contains_key(id));
             paths.extend(added.iter().map(|slot| (slot.id, PathState::Unknown)));
         });
-        Changed { added, moved, removed, ranges }
+        PeerChanges { added, moved, removed, ranges }
     }
 
     fn routes_to<'a>(&self, slots: impl Iterator<Item = &'a Arc<Slot>>) -> (Routes<Arc<Slot>>, BTreeSet<IpNet>) {

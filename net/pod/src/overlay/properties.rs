@@ -48,7 +48,7 @@ impl Packet {
         put16(&mut transport, 0, self.port);
         put16(&mut transport, 2, 443);
         transport.extend_from_slice(&self.payload);
-        let (length, place) = (start + transport.len(), if protocol == TCP { 16 } else { 6 });
+        let (length, checksum_offset) = (start + transport.len(), if protocol == TCP { 16 } else { 6 });
         if protocol == UDP {
             put16(&mut transport, 4, (length - start) as u16);
         }
@@ -76,22 +76,22 @@ impl Packet {
         } else {
             whole
         };
-        put16(&mut packet, start + place, checksum);
+        put16(&mut packet, start + checksum_offset, checksum);
         packet
     }
 
     /// Segments the packet as a NIC would, with `step` payload bytes each.
     fn cut(&self, step: usize) -> Vec<Self> {
         let count = self.payload.len().div_ceil(step);
-        let one = |(place, payload): (usize, &[u8])| {
+        let one = |(checksum_offset, payload): (usize, &[u8])| {
             let tcp = self.tcp.clone().map(|tcp| Tcp {
-                sequence: tcp.sequence.wrapping_add((place * step) as u32),
+                sequence: tcp.sequence.wrapping_add((checksum_offset * step) as u32),
                 flags: tcp.flags
-                    & if place + 1 == count { 0xff } else { !(FIN | PSH) }
-                    & if place == 0 { 0xff } else { !CWR },
+                    & if checksum_offset + 1 == count { 0xff } else { !(FIN | PSH) }
+                    & if checksum_offset == 0 { 0xff } else { !CWR },
                 ..tcp
             });
-            Self { id: self.id.wrapping_add(place as u16), tcp, payload: payload.to_vec(), ..self.clone() }
+            Self { id: self.id.wrapping_add(checksum_offset as u16), tcp, payload: payload.to_vec(), ..self.clone() }
         };
         self.payload.chunks(step).enumerate().map(one).collect()
     }
@@ -152,16 +152,16 @@ proptest! {
         let segments = Segments::of(&offload, &bytes, limit).expect("can be segmented");
         let expect = packet.cut(step);
         prop_assert_eq!(segments.count(), expect.len());
-        for (place, one) in expect.iter().enumerate() {
-            let mut written = vec![0; segments.length(place)];
-            segments.write(place, &mut written);
-            prop_assert_eq!(&written, &one.bytes(true), "{}", place);
+        for (checksum_offset, one) in expect.iter().enumerate() {
+            let mut written = vec![0; segments.length(checksum_offset)];
+            segments.write(checksum_offset, &mut written);
+            prop_assert_eq!(&written, &one.bytes(true), "{}", checksum_offset);
             // The result is the same when the payload is already in place and only headers are written.
             let head = &bytes[..bytes.len() - packet.payload.len()];
             let laid = Segments::in_place(&offload, head, bytes.len(), step, limit).expect("the layout matches");
-            let mut there = vec![0; laid.length(place)];
+            let mut there = vec![0; laid.length(checksum_offset)];
             there[head.len()..].copy_from_slice(&one.payload);
-            laid.write(place, &mut there);
+            laid.write(checksum_offset, &mut there);
             prop_assert_eq!(&there, &written);
         }
         let complete: Vec<_> = segments.complete().collect();
@@ -187,14 +187,14 @@ proptest! {
     ) {
         let mut sent: Vec<(Packet, bool)> =
             flows.iter().flat_map(|(packet, step, partial)| packet.cut(*step).into_iter().map(|one| (one, *partial))).collect();
-        for place in swapped {
-            let (place, last) = (place.index(sent.len()), sent.len() - 1);
-            sent.swap(place, last);
+        for checksum_offset in swapped {
+            let (checksum_offset, last) = (checksum_offset.index(sent.len()), sent.len() - 1);
+            sent.swap(checksum_offset, last);
         }
         let bytes: Vec<_> = sent.iter().map(|(packet, partial)| packet.bytes(*partial)).collect();
         let partial: Vec<_> = sent.iter().map(|(_, partial)| *partial).collect();
         let (mut buffer, pieces) = concat_packets(&bytes, &partial);
-        let (mut rest, mut place) = (&pieces[..], 0);
+        let (mut rest, mut checksum_offset) = (&pieces[..], 0);
         while !rest.is_empty() {
             let joined = coalesce(&mut buffer, rest, true);
             prop_assert!(joined.count > 0);
@@ -202,9 +202,9 @@ proptest! {
             let head = usize::from(joined.offload.head);
             let after = now[1..].iter().flat_map(|piece| &piece.of(&buffer)[head..]);
             let whole: Vec<u8> = now[0].of(&buffer).iter().chain(after).copied().collect();
-            let of = &sent[place..place + joined.count];
+            let of = &sent[checksum_offset..checksum_offset + joined.count];
             if joined.count == 1 {
-                prop_assert_eq!(&whole, &bytes[place]);
+                prop_assert_eq!(&whole, &bytes[checksum_offset]);
             } else {
                 // The coalesced packet has the IPv4 ID of the first segment, and PSH if any segment had it.
                 let (first, _) = &of[0];
@@ -216,7 +216,7 @@ proptest! {
                 let lengths: Vec<_> = expect.cut(joined.offload.step.into()).iter().map(|one| one.payload.len()).collect();
                 prop_assert_eq!(lengths, of.iter().map(|(packet, _)| packet.payload.len()).collect::<Vec<_>>());
             }
-            (rest, place) = (later, place + joined.count);
+            (rest, checksum_offset) = (later, checksum_offset + joined.count);
         }
     }
 }

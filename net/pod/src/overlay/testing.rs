@@ -22,7 +22,7 @@ fn packet(v6: bool, protocol: u8, transport: &[u8]) -> Vec<u8> {
 }
 
 fn filled(header: &[u8], payload: usize) -> Vec<u8> {
-    header.iter().copied().chain((0..payload).map(|place| place as u8)).collect()
+    header.iter().copied().chain((0..payload).map(|index| index as u8)).collect()
 }
 
 /// Builds a TCP packet whose sequence number wraps after 100 bytes.

@@ -240,7 +240,11 @@ fn unresponsive_peer_is_dead_within_2_s_and_recovers() {
     let took = a.await_path(b.id(), PathState::Dead);
     eprintln!("dead after {took:?}");
     assert!((Duration::from_secs(1)..Duration::from_secs(4)).contains(&took), "{took:?}");
-    assert_eq!(b.await_path(a.id(), PathState::Dead).as_secs(), 0, "both nodes detect the failure at about the same time");
+    assert_eq!(
+        b.await_path(a.id(), PathState::Dead).as_secs(),
+        0,
+        "both nodes detect the failure at about the same time"
+    );
     b.machine.set_link("up0", true);
     b.machine.route("up0", "192.0.2.1");
     let took = a.await_path(b.id(), PathState::Alive);

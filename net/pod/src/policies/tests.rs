@@ -244,15 +244,15 @@ fn cluster_dns_is_subject_to_policies() {
         }
     });
     pods.lab.change(|table| table.set_dns_port(Some(10_053)));
-    let ask_names = |a: &_| Datagrams::open(a, "10.43.0.10:53").query();
+    let query_dns = |a: &_| Datagrams::open(a, "10.43.0.10:53").query();
     pods.change(|table| table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &json!([]))));
-    is_dropped(ask_names(&a));
+    is_dropped(query_dns(&a));
     let names =
         json!([{ "peer": { "set": "ee" }, "ports": [{ "range": { "protocol": "UDP", "first": 53, "last": 53 } }] }]);
     pods.change(|table| {
         table.set_member(key("dns"), member("10.43.0.10", &["ee"], &json!([])));
         table.set_rules(key("a"), rules(&a_ip.to_string(), &Value::Null, &names));
     });
-    assert!(ask_names(&a).is_ok());
+    assert!(query_dns(&a).is_ok());
     is_dropped(query(&a, "10.43.0.10:53"));
 }

@@ -254,8 +254,8 @@ mod tests {
                 format!("slots4 {FRONT} . 1296367617 : 10.42.0.2 . 8080"),
             ]
         );
-        let silent = next(Some(&plain), &Verdict::Drop);
-        assert_eq!(texts(&silent), [format!("refused4 {FRONT} : drop")]);
+        let dropping = next(Some(&plain), &Verdict::Drop);
+        assert_eq!(texts(&dropping), [format!("refused4 {FRONT} : drop")]);
         assert_eq!(texts(&next(None, &Verdict::Refuse)), [format!("refused4 {FRONT} : goto refuse")]);
     }
 

@@ -236,7 +236,9 @@ fn all_off(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> 
     std::thread::scope(|scope| {
         let start = |node: String| scope.spawn(move || sandbox.dev(&format!("start {node}")));
         let starts: Vec<_> = names.into_iter().map(start).collect();
-        starts.into_iter().try_for_each(|start| start.join().map_err(|_| anyhow!("a thread that starts a node panicked"))?.map(drop))
+        starts
+            .into_iter()
+            .try_for_each(|start| start.join().map_err(|_| anyhow!("a thread that starts a node panicked"))?.map(drop))
     })?;
     next(Instant::now())
 }

@@ -63,10 +63,10 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { written, read, rejected: refused, unknown: open, events: told, streams, nodes, .. } = self;
+        let Self { written, read, rejected, unknown, events, streams, nodes, .. } = self;
         write!(
             f,
-            "{written} writes and {read} reads in {:.0?}, {refused} rejected, {open} unknown; {told} events \
+            "{written} writes and {read} reads in {:.0?}, {rejected} rejected, {unknown} unknown; {events} events \
              over {streams} streams; {nodes} nodes compared; longest gap {:.2?}; available {:.2} %; {} \
              violations",
             self.lasted,

@@ -110,7 +110,8 @@ impl Watcher {
             self.on_error(object["code"].as_u64().and_then(|code| code.try_into().ok()).unwrap_or(0));
             bail!("the stream ended: {object}");
         }
-        let revision = object["metadata"]["resourceVersion"].as_str().context("the object has no resourceVersion")?.parse()?;
+        let revision =
+            object["metadata"]["resourceVersion"].as_str().context("the object has no resourceVersion")?.parse()?;
         let key = object["metadata"]["name"].as_str().unwrap_or_default();
         let in_order = if kind == "BOOKMARK" { revision >= self.at } else { revision > self.at };
         if !in_order {

@@ -55,7 +55,7 @@ spec:
 /// Checks that a static pod runs as long as its file exists, even if its mirror pod is deleted.
 pub(crate) fn static_pods(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     const ID: &str = "get -n a pod own-node-1 -o jsonpath={.status.containerStatuses[0].containerID}";
-    let dir = sandbox.home("node-1").join("static-pods");
+    let dir = sandbox.node_dir("node-1").join("static-pods");
     fs::create_dir_all(&dir)?;
     fs::write(dir.join("own.yaml"), FILE)?;
     becomes("get -n NS pod own-node-1", &["1/1", "Running"]).run(kubectl, "a")?;

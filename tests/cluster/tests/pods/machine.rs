@@ -93,7 +93,7 @@ pub(crate) const PRESSED: &[KubectlCase] = &[
 
 /// Checks that container logs are where log collectors expect them.
 pub(crate) fn collected(sandbox: &Sandbox) -> Result<()> {
-    let logs = sandbox.names().into_iter().map(|node| sandbox.home(&node).join("var-log/containers"));
+    let logs = sandbox.names().into_iter().map(|node| sandbox.node_dir(&node).join("var-log/containers"));
     let mut names = logs.filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten().map(|one| one.path());
     let log = names.find(|path| path.to_string_lossy().contains("/whole_a_main-")).context("no container log")?;
     let text = fs::read_to_string(&log)?;

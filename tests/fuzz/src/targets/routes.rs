@@ -31,7 +31,10 @@ pub(super) const REGEX: Target = Target {
         let source = ingress_routes::ingress::read(&ingress).source;
         let is_served = find(&source, path).is_some();
         let later = Source { needs: u32::MAX, ..source };
-        assert!(!is_served || find(&later, path).is_some(), "a blocked rule must still match the paths that it would have served");
+        assert!(
+            !is_served || find(&later, path).is_some(),
+            "a blocked rule must still match the paths that it would have served"
+        );
     },
     seeds: || texts(&["/app(/|$)(.*)\n/App/a", "^/a\\.b[^]/]{2,9}|/c\n/c", "/admin/(?!login)\n/admin/%0a"]),
 };

@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
-use k8s_openapi::api::events::v1::Event as Told;
+use k8s_openapi::api::events::v1::Event as ApiEvent;
 use kube::api::{Api, DeleteParams, ListParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::controller::Action;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
-use kube::runtime::finalizer::{Event as Wanted, finalizer};
+use kube::runtime::finalizer::{Event as FinalizerEvent, finalizer};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::runtime::{Controller, watcher};
 use kube::{Client, Resource, ResourceExt};
@@ -33,8 +33,8 @@ async fn reconcile(object: Arc<ConfigMap>, client: Arc<Client>) -> Result<Action
     let api: Api<ConfigMap> = Api::default_namespaced((*client).clone());
     finalizer(&api, FINALIZER, object, |event| async {
         match event {
-            Wanted::Apply(object) => apply_secret(&object, &client).await,
-            Wanted::Cleanup(object) => clean_up(&object, &client).await,
+            FinalizerEvent::Apply(object) => apply_secret(&object, &client).await,
+            FinalizerEvent::Cleanup(object) => clean_up(&object, &client).await,
         }
     })
     .await
@@ -133,7 +133,7 @@ pub(crate) async fn events(client: &Client) -> Result<()> {
     for _ in 0..3 {
         recorder.publish(&event, &about.object_ref(&())).await?;
     }
-    let events_api: Api<Told> = Api::default_namespaced(client.clone());
+    let events_api: Api<ApiEvent> = Api::default_namespaced(client.clone());
     let list = events_api.list(&ListParams::default().fields("regarding.name=observed")).await?;
     let counts: Vec<_> = list.iter().map(|event| event.series.as_ref().map(|series| series.count)).collect();
     ensure!(counts == [Some(3)], "{counts:?}");

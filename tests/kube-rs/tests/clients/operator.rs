@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use kube::api::{Api, ApiResource, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, PostParams};
 use kube::runtime::controller::Action;
-use kube::runtime::finalizer::{Event as Wanted, finalizer};
+use kube::runtime::finalizer::{Event as FinalizerEvent, finalizer};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::runtime::{Controller, watcher};
 use kube::{Client, Resource, ResourceExt};
@@ -72,8 +72,8 @@ async fn reconcile(object: Arc<DynamicObject>, client: Arc<Client>) -> Result<Ac
     let api: Api<DynamicObject> = Api::default_namespaced_with((*client).clone(), &kind());
     finalizer(&api, FINALIZER, object, |event| async {
         match event {
-            Wanted::Apply(object) => fill(&object, &client).await,
-            Wanted::Cleanup(_) => Ok(Action::await_change()),
+            FinalizerEvent::Apply(object) => fill(&object, &client).await,
+            FinalizerEvent::Cleanup(_) => Ok(Action::await_change()),
         }
     })
     .await

@@ -7,5 +7,9 @@ use std::fmt::Debug;
 /// # Errors
 /// Fails if they changed.
 pub(crate) fn check<T: PartialEq + Debug>(before: &T, now: &T) -> Result<(), String> {
-    if before == now { Ok(()) } else { Err(format!("the survivor's term and leadership changed from {before:?} to {now:?}")) }
+    if before == now {
+        Ok(())
+    } else {
+        Err(format!("the survivor's term and leadership changed from {before:?} to {now:?}"))
+    }
 }

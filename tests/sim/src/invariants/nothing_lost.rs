@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::Report;
-use crate::history::{Action, Ending, Value};
+use crate::history::{Action, Completion, Value};
 
 /// Checks a run.
 ///
@@ -12,11 +12,11 @@ use crate::history::{Action, Ending, Value};
 pub fn check(report: &Report) -> Result<(), String> {
     let watched: BTreeSet<Value> = report.watchers.iter().flatten().map(|change| change.value).collect();
     for operation in &report.operations {
-        match (operation.action, operation.ending) {
-            (Action::Write(value), Ending::Completed(_)) if !watched.contains(&value) => {
+        match (operation.action, operation.completion) {
+            (Action::Write(value), Completion::Completed(_)) if !watched.contains(&value) => {
                 return Err(format!("acknowledged write {value:#x} of register {} is lost", operation.key));
             }
-            (Action::Write(value), Ending::Denied) if watched.contains(&value) => {
+            (Action::Write(value), Completion::Rejected) if watched.contains(&value) => {
                 return Err(format!("write {value:#x} of register {} was rejected but applied", operation.key));
             }
             _ => {}

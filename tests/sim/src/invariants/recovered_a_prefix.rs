@@ -7,5 +7,5 @@ use crate::{Report, recovery};
 /// # Errors
 /// Fails if the recovered state is not a prefix of the old history.
 pub fn check(report: &Report) -> Result<(), String> {
-    report.before.as_ref().map_or(Ok(()), recovery::began_with_a_prefix)
+    report.pre_recovery.as_ref().map_or(Ok(()), recovery::began_with_a_prefix)
 }

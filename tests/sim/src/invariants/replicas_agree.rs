@@ -14,7 +14,7 @@ pub fn check(report: &Report) -> Result<(), String> {
         let registers = 0..client::KEYS;
         registers.map(|key| (client::value(view, key), view.counter(&client::counter(key)))).collect()
     };
-    let mut all = report.finals.iter().map(held);
+    let mut all = report.final_states.iter().map(held);
     let first = all.next();
     match all.position(|other| Some(&other) != first.as_ref()) {
         Some(index) => Err(format!("nodes 1 and {} hold different states", index + 2)),

@@ -4,11 +4,11 @@ use std::fmt::Display;
 use std::time::Duration;
 
 /// Formats the message for a node on which Raft stopped.
-pub(crate) fn ended(id: u64, why: &str) -> String {
+pub(crate) fn raft_stopped(id: u64, why: &str) -> String {
     format!("node {id}: {why}")
 }
 
 /// Formats the message for a host's program that exited.
-pub(crate) fn died(at: Duration, why: impl Display) -> String {
+pub(crate) fn host_exited(at: Duration, why: impl Display) -> String {
     format!("at {at:?}: {why}")
 }

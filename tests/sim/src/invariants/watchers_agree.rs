@@ -18,9 +18,9 @@ pub fn check(report: &Report) -> Result<(), String> {
         let index = first.iter().zip(other).take_while(|(a, b)| a == b).count();
         return Err(format!("watchers differ from change {index} on: {:?}, {:?}", first.get(index), other.get(index)));
     }
-    let began = |register| report.before.as_ref().map_or(0, |before| before.register(register).0);
+    let began = |register| report.pre_recovery.as_ref().map_or(0, |before| before.register(register).0);
     let folded: BTreeMap<&str, Value> = first.iter().map(|change| (&*change.key, change.value)).collect();
-    for (node, view) in report.finals.iter().enumerate() {
+    for (node, view) in report.final_states.iter().enumerate() {
         for register in 0..client::KEYS {
             let (watched, held) = (
                 folded.get(&*client::key(register)).copied().unwrap_or(began(register)),

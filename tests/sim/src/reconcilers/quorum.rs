@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use membership::voters::{MAX_VOTERS, Quorum, Step, plan, quorum_size, removable};
+use membership::voters::{MAX_VOTERS, Quorum, Step, check_removable, plan, quorum_size};
 use membership::{KeyFingerprint, Member, NodeId, Role, VoterPreference};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
@@ -42,7 +42,7 @@ const DOWN: u64 = 400;
 struct World {
     now: u64,
     next_id: u64,
-    most: usize,
+    max_members: usize,
     members: Vec<Member>,
     quorum: Quorum,
     /// When each down member comes back. `unreachable_since` is when it went down.
@@ -60,18 +60,18 @@ struct World {
 /// Describes the violated invariant and when it happened.
 pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut world = World { most: size.nodes as usize + JOINERS, ..World::default() };
+    let mut world = World { max_members: size.nodes as usize + JOINERS, ..World::default() };
     (0..size.nodes).for_each(|_| world.join(&mut rng));
     world.quorum.voters = [world.members[0].id].into();
-    world.stats.simulated = size.life;
-    while world.now < size.life.as_secs() {
+    world.stats.simulated = size.duration;
+    while world.now < size.duration.as_secs() {
         world.now += 1;
         if rng.random_bool(FAULT_CHANCE) {
             world.inject_fault(&mut rng);
         }
         let acted = world.act();
         acted.map_err(|why| {
-            let members: Vec<_> = world.members.iter().filter(|member| world.matters(member)).collect();
+            let members: Vec<_> = world.members.iter().filter(|member| world.is_fault_target(member)).collect();
             format!("seed {seed}, second {}: {why}; {:?}, {members:?}", world.now, world.quorum)
         })?;
     }
@@ -107,28 +107,28 @@ impl World {
     }
 
     /// A rolled-back member does not vote.
-    fn elects(&self, id: NodeId) -> bool {
+    fn can_vote(&self, id: NodeId) -> bool {
         self.is_up(id) && !self.quorum.rolled_back.contains(&id)
     }
 
     /// Returns whether faults should favor this member. Among thousands, a random fault would rarely hit a voter or
     /// standby.
-    fn matters(&self, member: &Member) -> bool {
+    fn is_fault_target(&self, member: &Member) -> bool {
         self.members.len() <= 1 + JOINERS || member.role != Role::Worker
     }
 
     fn inject_fault(&mut self, rng: &mut StdRng) {
         let mut indexes: Vec<usize> = (0..self.members.len()).collect();
         if rng.random() {
-            indexes.retain(|index| self.matters(&self.members[*index]));
+            indexes.retain(|index| self.is_fault_target(&self.members[*index]));
         }
         let index = indexes[rng.random_range(0..indexes.len())];
         let (id, most) = (self.members[index].id, rng.random_range(1..DOWN));
         match rng.random_range(0..8) {
-            0 if self.members.len() < self.most => self.join(rng),
-            1 if self.may_go(index) => self.members[index].leaving = true,
+            0 if self.members.len() < self.max_members => self.join(rng),
+            1 if self.may_leave(index) => self.members[index].leaving = true,
             // A wiped machine. An operator removes its old identity as soon as the rest can do without it.
-            2 if self.may_go(index) && self.members.len() > 1 && self.quorum.leader != Some(id) => {
+            2 if self.may_leave(index) && self.members.len() > 1 && self.quorum.leader != Some(id) => {
                 self.down.insert(id, u64::MAX);
                 self.members[index].leaving = true;
                 self.join(rng);
@@ -156,23 +156,23 @@ impl World {
         }
     }
 
-    fn may_go(&self, index: usize) -> bool {
+    fn may_leave(&self, index: usize) -> bool {
         let unreachable = self.unreachable_since.keys().copied().collect();
         let staying = self.members.iter().filter(|member| !member.leaving).count();
         staying > 1
             && self.members.iter().all(|member| !member.leaving)
-            && removable(&self.members, &self.quorum, &unreachable, &self.members[index], MAX_VOTERS).is_ok()
+            && check_removable(&self.members, &self.quorum, &unreachable, &self.members[index], MAX_VOTERS).is_ok()
     }
 
     fn act(&mut self) -> Result<(), String> {
         self.tick();
-        let up = self.quorum.voters.iter().filter(|id| self.elects(**id)).count();
+        let up = self.quorum.voters.iter().filter(|id| self.can_vote(**id)).count();
         if up * 2 <= self.quorum.voters.len() {
             self.last_fault = self.now; // Without a quorum nothing can be decided, which is not the planner's fault.
             return Ok(());
         }
         let stays = self.quorum.leader.filter(|id| self.is_up(*id) && self.quorum.voters.contains(id));
-        let next = self.quorum.voters.iter().find(|id| self.elects(**id)).copied();
+        let next = self.quorum.voters.iter().find(|id| self.can_vote(**id)).copied();
         self.quorum.leader = stays.or(next);
         let since = |at: &u64| self.now - at >= DEAD_AFTER;
         let dead: BTreeSet<NodeId> =

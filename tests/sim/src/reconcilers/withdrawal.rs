@@ -58,13 +58,13 @@ struct Observer {
 
 /// The true state: until when each node is down, and each path (observer, peer) is broken.
 #[derive(Debug, Default)]
-struct Truth {
+struct GroundTruth {
     observers: Vec<NodeId>,
     down: BTreeMap<NodeId, Duration>,
     broken: BTreeMap<(NodeId, NodeId), Duration>,
 }
 
-impl Truth {
+impl GroundTruth {
     fn is_up(&self, id: NodeId, now: Duration) -> bool {
         self.down.get(&id).is_none_or(|end| *end <= now)
     }
@@ -103,11 +103,11 @@ pub fn run(seed: u64, size: Size) -> Result<RunStats, String> {
     let mut rng = StdRng::seed_from_u64(seed);
     let nodes: Vec<NodeId> = (1..=size.nodes).map(NodeId).collect();
     let observed = &nodes[..nodes.len().min(OBSERVERS).min(PATHS.div_ceil(nodes.len()))];
-    let mut truth = Truth { observers: observed.to_vec(), ..Truth::default() };
+    let mut truth = GroundTruth { observers: observed.to_vec(), ..GroundTruth::default() };
     let mut observers: BTreeMap<NodeId, Observer> = BTreeMap::new();
-    let mut stats = RunStats { simulated: size.life, ..RunStats::default() };
+    let mut stats = RunStats { simulated: size.duration, ..RunStats::default() };
     let mut now = Duration::ZERO;
-    while now < size.life {
+    while now < size.duration {
         now += STEP;
         if rng.random_bool(FAULT_CHANCE) {
             truth.inject_fault(&nodes, now, &mut rng);
@@ -132,7 +132,7 @@ impl Observer {
         &mut self,
         own: NodeId,
         nodes: &[NodeId],
-        truth: &Truth,
+        truth: &GroundTruth,
         now: Duration,
         rng: &mut StdRng,
     ) -> Result<u64, String> {

@@ -62,7 +62,7 @@ fn inputs() -> TraceInputs {
 /// Checks the last step of the only path.
 fn check(from: &str, to: &str, reached: bool, expected: &str) {
     let found = trace(&inputs(), from, to, "tcp").unwrap();
-    let last = found.ways.iter().flat_map(|way| &way.steps).next_back().unwrap();
+    let last = found.paths.iter().flat_map(|path| &path.steps).next_back().unwrap();
     assert_eq!(found.reached, reached, "{found:?}");
     assert!(format!("{}: {}", last.at, last.why).contains(expected), "{last:?}");
 }
@@ -87,8 +87,8 @@ fn traces_each_address_in_pod_families() {
     join("shop", "fd00:42::2");
     join("web", "fd00:42::3");
     let ends = |from: &str| -> Vec<String> {
-        let ways = trace(&inputs, from, "a/web:8080", "tcp").unwrap().ways;
-        ways.into_iter().map(|way| way.end).collect()
+        let paths = trace(&inputs, from, "a/web:8080", "tcp").unwrap().paths;
+        paths.into_iter().map(|path| path.destination).collect()
     };
     assert_eq!(ends("a/shop"), ["10.42.1.2:8080 (a/web)", "[fd00:42::3]:8080 (a/web)"]);
     assert_eq!(ends("a/other"), ["10.42.1.2:8080 (a/web)"]);
@@ -99,9 +99,9 @@ fn gateway_service_leads_to_local_proxy() {
     let mut inputs = inputs();
     inputs.services.values_mut().for_each(|service| service.is_gateway = true);
     let found = trace(&inputs, "a/other", "front:80", "tcp").unwrap();
-    let [way] = &found.ways[..] else { panic!("expected one path") };
-    assert_eq!((&*way.end, way.reached), ("10.42.0.1:7445", true));
-    assert!(way.steps[1].why.contains("reaches its own node"));
+    let [path] = &found.paths[..] else { panic!("expected one path") };
+    assert_eq!((&*path.destination, path.reached), ("10.42.0.1:7445", true));
+    assert!(path.steps[1].why.contains("reaches its own node"));
 }
 
 #[test]
@@ -116,7 +116,7 @@ fn names_denying_cluster_policy_rule() {
     let inputs = TraceInputs { cluster: [("ClusterNetworkPolicy strict".to_owned(), policy)].into(), ..inputs() };
     for (to, rule) in [("front:80", "no-web"), ("10.0.0.1:22", "no-ssh")] {
         let found = trace(&inputs, "a/shop", to, "tcp").unwrap();
-        let last = found.ways[0].steps.last().unwrap();
+        let last = found.paths[0].steps.last().unwrap();
         assert_eq!(last.why, format!("dropped: denied by ClusterNetworkPolicy strict ({rule})"));
     }
 }

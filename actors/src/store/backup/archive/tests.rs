@@ -40,14 +40,14 @@ fn round_trips() {
 #[test]
 fn detects_every_bit_flip_and_truncation() {
     let whole = archive(&[b"one", b"two"]);
-    for place in 0..whole.len() {
+    for offset in 0..whole.len() {
         for bit in 0..8 {
             let mut changed = whole.clone();
-            changed[place] ^= 1 << bit;
-            assert!(unpack(&changed).is_err(), "bit {bit} of byte {place}");
+            changed[offset] ^= 1 << bit;
+            assert!(unpack(&changed).is_err(), "bit {bit} of byte {offset}");
         }
-        let cut = unpack(&whole[..place]).unwrap_err();
-        assert!(matches!(cut, ArchiveError::Truncated(at) if at == place as u64), "cut at {place}: {cut}");
+        let cut = unpack(&whole[..offset]).unwrap_err();
+        assert!(matches!(cut, ArchiveError::Truncated(at) if at == offset as u64), "cut at {offset}: {cut}");
     }
 }
 

@@ -79,8 +79,10 @@ fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Err
     if let Some(reason) = string_field("reason").filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.child("reason"), reason, REASONS);
     }
-    if let Some(place) = string_field("fieldPath").filter(|place| !place.is_empty() && !is_valid_path(place, schema)) {
-        errors.invalid(&path.child("fieldPath"), place, "must be a valid path");
+    if let Some(field_path) =
+        string_field("fieldPath").filter(|field_path| !field_path.is_empty() && !is_valid_path(field_path, schema))
+    {
+        errors.invalid(&path.child("fieldPath"), field_path, "must be a valid path");
     }
 }
 

@@ -189,17 +189,17 @@ mod tests {
 
     #[test]
     fn validates_untrusted_indexes() {
-        let tell = |text: &str, expect: Result<i64, &str>| {
+        let assert_parsed = |text: &str, expect: Result<i64, &str>| {
             assert_eq!(check(text, 10), expect.map_err(str::to_owned), "{text}");
         };
-        tell("", Ok(0));
-        tell("1,3-5,9", Ok(5));
-        tell("3,1", Err("non-increasing order, previous: 3, current: 1"));
-        tell("5-3", Err("non-increasing order, previous: 5, current: 3"));
-        tell("1,10", Err("too large index: \"10\""));
-        tell("a", Err("cannot convert string to integer for index: \"a\""));
+        assert_parsed("", Ok(0));
+        assert_parsed("1,3-5,9", Ok(5));
+        assert_parsed("3,1", Err("non-increasing order, previous: 3, current: 1"));
+        assert_parsed("5-3", Err("non-increasing order, previous: 5, current: 3"));
+        assert_parsed("1,10", Err("too large index: \"10\""));
+        assert_parsed("a", Err("cannot convert string to integer for index: \"a\""));
         let why = "the fragment \"1-2-3\" violates the requirement that an index interval can have at most two parts separated by '-'";
-        tell("1-2-3", Err(why));
+        assert_parsed("1-2-3", Err(why));
         assert_eq!(overlap("0-3,7", "4,6-8", 10), Some(7));
         assert_eq!(overlap("0-3", "4", 10), None);
     }

@@ -72,11 +72,11 @@ fn drivers_of(view: &View, pod: &Value) -> Vec<Value> {
 /// 403 if a kubelet requests a token that none of its pods needs.
 pub(crate) async fn token(shared: &ServerState, request: &Request, token_request: &Value) -> Result<(), ApiError> {
     let (user, write) = (&request.user, write(request, Some(token_request), None));
-    let told =
+    let result =
         authorizer::check_with_retry(shared, user, |rules| rules.with_nodes(|index| restrict(user, &write, index)))
             .await;
     let forbidden = |why: String| ApiError::forbidden(request.target.kind, &request.target.name, why);
-    told.map_err(|why| forbidden(why.0))?;
+    result.map_err(|why| forbidden(why.0))?;
     if user.node_name().is_none() {
         return Ok(());
     }
@@ -90,9 +90,9 @@ pub(crate) async fn token(shared: &ServerState, request: &Request, token_request
     let Some(audience) = unmounted else { return Ok(()) };
     let (namespace, account) = (&request.target.namespace, &request.target.name);
     let attributes = Attributes::resource(user, audience::REQUEST_VERB, "", audience, namespace, account);
-    let told = authorizer::check_with_retry(shared, user, |rules| {
+    let result = authorizer::check_with_retry(shared, user, |rules| {
         rules.authorize(&attributes).is_allowed().then_some(()).ok_or(())
     })
     .await;
-    told.map_err(|()| forbidden(audience::denial_message(&user.name, audience)))
+    result.map_err(|()| forbidden(audience::denial_message(&user.name, audience)))
 }

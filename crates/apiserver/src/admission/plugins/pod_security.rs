@@ -20,7 +20,7 @@ use store::{Freshness, Record, View};
 use tracing::info;
 
 use crate::object;
-use crate::request::remarks::{AdmissionWarnings, PendingWarning};
+use crate::request::admission_warnings::{AdmissionWarnings, PendingWarning};
 use crate::request::{Request, decode};
 use crate::state::ServerState;
 use crate::state::metrics::PodSecurityEvaluation;

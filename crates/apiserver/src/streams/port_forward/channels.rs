@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::{Sink, forward_error, splice};
 use crate::http::query::Query;
-use crate::node_client::kubelet::{Kubelets, Seat};
+use crate::node_client::kubelet::{Kubelets, PodTarget};
 use crate::status::ApiError;
 use crate::streams::session::{Idle, QUEUE};
 use crate::streams::websocket::{Message, NORMAL, Reader, Writer, numbered};
@@ -59,7 +59,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
     is_text: bool,
     ports: &[u16],
     kubelets: &Arc<dyn Kubelets>,
-    destination: &Seat,
+    destination: &PodTarget,
 ) -> io::Result<()> {
     let (reader, writer) = tokio::io::split(io);
     let (mut reader, mut writer) = (Reader::new(reader), Writer(writer));
@@ -109,7 +109,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
 /// Serves one port's connection, starting with the port number on both channels.
 async fn connect(
     kubelets: Arc<dyn Kubelets>,
-    destination: Seat,
+    destination: PodTarget,
     port: u16,
     mut from: mpsc::Receiver<Bytes>,
     [data, error]: [Channel; 2],

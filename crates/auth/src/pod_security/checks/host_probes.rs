@@ -16,7 +16,8 @@ const HANDLERS: [&str; 5] =
 fn test(pod: &Value) -> Option<Violation> {
     let mut hosts = BTreeSet::new();
     let bad = names(pod, |container| {
-        let targets = HANDLERS.iter().flat_map(|from| ["httpGet", "tcpSocket"].map(|way| format!("{from}/{way}/host")));
+        let targets =
+            HANDLERS.iter().flat_map(|from| ["httpGet", "tcpSocket"].map(|action| format!("{from}/{action}/host")));
         let targets: Vec<&str> = targets.map(|field| text(container, &field)).filter(|host| !host.is_empty()).collect();
         hosts.extend(targets.iter().copied());
         !targets.is_empty()

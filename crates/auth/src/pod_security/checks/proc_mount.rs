@@ -18,8 +18,9 @@ pub(super) const RESTRICTED: Check = Check { id: "procMount_restricted", since: 
 fn test(pod: &Value) -> Option<Violation> {
     let mut types = BTreeSet::new();
     let bad = names(pod, |container| {
-        let other =
-            given(container, "/securityContext/procMount").and_then(Value::as_str).filter(|way| *way != "Default");
+        let other = given(container, "/securityContext/procMount")
+            .and_then(Value::as_str)
+            .filter(|mount_type| *mount_type != "Default");
         types.extend(other);
         other.is_some()
     });

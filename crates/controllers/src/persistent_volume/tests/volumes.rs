@@ -66,8 +66,8 @@ fn released(policy: &str, change: Value) -> World {
 fn applies_reclaim_policy() {
     let failed = |why: &str| [VOLUME_STATUS.to_owned(), format!("event {why}")];
     let check = |policy: &str, change: Value, why: &str| {
-        let told = released(policy, change).planned(&CONTROLLER, &Key::new("", "v"));
-        assert_eq!(told, if why.is_empty() { Vec::new() } else { failed(why).to_vec() });
+        let actual = released(policy, change).planned(&CONTROLLER, &Key::new("", "v"));
+        assert_eq!(actual, if why.is_empty() { Vec::new() } else { failed(why).to_vec() });
     };
     check("Retain", json!({}), "");
     check("Recycle", json!({}), "VolumeFailedRecycle: No recycler plugin found for the volume!");

@@ -39,9 +39,9 @@ fn rule(table: &Table, address: &str, path: &str) -> Option<Arc<crate::Rule>> {
 
 #[test]
 fn each_address_serves_its_gateway_routes_and_challenges() {
-    let judged = evaluate(&three());
-    let answers = crate::acme::challenge_source("t", BTreeSet::from(["a.test".to_owned()]));
-    let table = Table::new(judged.sources.values().chain(&answers).map(|source| ("", source)));
+    let evaluated = evaluate(&three());
+    let challenges = crate::acme::challenge_source("t", BTreeSet::from(["a.test".to_owned()]));
+    let table = Table::new(evaluated.sources.values().chain(&challenges).map(|source| ("", source)));
     for (address, expect) in
         [("198.51.100.1", Some(1)), ("198.51.100.2", Some(2)), ("", Some(3)), ("198.51.100.3", None)]
     {
@@ -51,15 +51,15 @@ fn each_address_serves_its_gateway_routes_and_challenges() {
     let challenge = rule(&table, "198.51.100.1", "/.well-known/acme-challenge/0123456789abcdef0123456789abcdef");
     assert_eq!(challenge.expect("a rule").filters, [crate::source::Filter::Challenge("t".into())]);
     assert_eq!(
-        status(&judged, "gateways", "b")["addresses"],
+        status(&evaluated, "gateways", "b")["addresses"],
         json!([{ "type": "IPAddress", "value": "198.51.100.2" }])
     );
 }
 
 #[test]
 fn host_of_another_listener_is_misdirected() {
-    let judged = evaluate(&three());
-    let table = Table::new(judged.sources.values().map(|source| ("", source)));
+    let evaluated = evaluate(&three());
+    let table = Table::new(evaluated.sources.values().map(|source| ("", source)));
     let own = table.at("198.51.100.1".parse().ok(), 80).expect("its table");
     for (named, host, expect) in [
         ("a.test", "c.test", false),
@@ -73,14 +73,14 @@ fn host_of_another_listener_is_misdirected() {
 
 #[test]
 fn routes_follow_their_gateway_when_its_class_changes() {
-    let (mut objects, mut kept) = (three(), GatewayEvaluator::default());
-    kept.update(&objects, objects.keys());
+    let (mut objects, mut incremental) = (three(), GatewayEvaluator::default());
+    incremental.update(&objects, objects.keys());
     objects.0.retain(|(_, one)| meta::name(one) != "mesh");
     let objects = objects.with("gatewayclasses", "", "mesh", class());
-    kept.update(&objects, Key::new("gatewayclasses", "", "mesh"));
-    let judged = evaluation(&kept, &objects);
-    assert!(judged.sources.values().all(|source| source.routes.is_empty() && !source.dedicated.is_empty()));
-    let features = status(&judged, "gatewayclasses", "mesh")["supportedFeatures"].clone();
+    incremental.update(&objects, Key::new("gatewayclasses", "", "mesh"));
+    let evaluated = evaluation(&incremental, &objects);
+    assert!(evaluated.sources.values().all(|source| source.routes.is_empty() && !source.dedicated.is_empty()));
+    let features = status(&evaluated, "gatewayclasses", "mesh")["supportedFeatures"].clone();
     assert!(features.as_array().expect("features").contains(&json!({ "name": "GatewayStaticAddresses" })));
 }
 

@@ -28,21 +28,21 @@ fn ingress(namespace: &str, host: &str) -> (Key, Option<Source>) {
 
 /// Writes an optional Ingress, the objects in their order, and another optional Ingress.
 fn serve(before: Option<(&str, &str)>, objects: &Objects, after: Option<(&str, &str)>) -> (Table, Evaluation) {
-    let (mut judge, mut registry) = (GatewayEvaluator::default(), Registry::default());
-    judge.update(objects, objects.keys());
+    let (mut gateway_evaluator, mut registry) = (GatewayEvaluator::default(), Registry::default());
+    gateway_evaluator.update(objects, objects.keys());
     registry.set_policy(Sharing::default(), true);
     let [before, after] = [before, after].map(|one| one.map(|(namespace, host)| ingress(namespace, host)));
-    let own = objects.keys().into_iter().map(|key| (key.clone(), judge.source(&key)));
+    let own = objects.keys().into_iter().map(|key| (key.clone(), gateway_evaluator.source(&key)));
     for ((key, source), revision) in before.into_iter().chain(own).chain(after).zip(1..) {
         registry.set(key, source, revision);
     }
     let mut sources = Vec::new();
     for key in registry.resolve() {
         let Some((source, rejection)) = registry.allowed(&key) else { continue };
-        judge.findings.rejections.insert(key, rejection);
+        gateway_evaluator.findings.rejections.insert(key, rejection);
         sources.push(source);
     }
-    (Table::new(sources.iter().map(|source| ("", source))), evaluation(&judge, objects))
+    (Table::new(sources.iter().map(|source| ("", source))), evaluation(&gateway_evaluator, objects))
 }
 
 #[test]
@@ -57,10 +57,10 @@ fn a_listener_shares_its_hosts_with_the_routes_that_it_accepts() {
         ("*.apps.test", &[], &[], "b"),
     ] {
         let objects = with_route(with_route(shared(hostname), "a", first, "/"), "b", second, "/b");
-        let (table, judged) = serve(None, &objects, None);
+        let (table, evaluated) = serve(None, &objects, None);
         assert_eq!(outcome(&table, "x.apps.test/b"), expect, "{hostname} {first:?} {second:?}");
         let accepted = if expect == "b" { "Accepted=True/Accepted" } else { "Accepted=False/HostnameConflict" };
-        assert_eq!(conditions(&status(&judged, "httproutes", "b")["parents"][0])[0], accepted);
+        assert_eq!(conditions(&status(&evaluated, "httproutes", "b")["parents"][0])[0], accepted);
     }
 }
 
@@ -70,9 +70,9 @@ fn ingresses_and_gateways_compete_for_the_same_hosts() {
     let (table, _) = serve(None, &objects, Some(("b", "x.apps.test")));
     assert_eq!(outcome(&table, "x.apps.test/ingress"), "a");
 
-    let (table, judged) = serve(Some(("b", "x.apps.test")), &objects, None);
+    let (table, evaluated) = serve(Some(("b", "x.apps.test")), &objects, None);
     assert_eq!([outcome(&table, "x.apps.test/ingress"), outcome(&table, "x.apps.test/")], ["ingress", "404"]);
-    let listener = conditions(&status(&judged, "gateways", "gw")["listeners"][0]);
+    let listener = conditions(&status(&evaluated, "gateways", "gw")["listeners"][0]);
     assert!(listener.contains(&"Conflicted=True/HostnameConflict".to_owned()), "{listener:?}");
 
     // A Gateway's owner does not share the hosts of its other objects.
@@ -94,9 +94,12 @@ fn a_rule_that_cannot_be_served_does_not_fall_through() {
         let mut public = route(json!({ "name": "gw" }), json!([]), json!([{ "name": "infra", "port": 80 }]));
         public["spec"]["rules"][0]["matches"][0]["path"] = regex("/([a-z]+/?)*");
         let objects = shared("").with("httproutes", "infra", "public", public).with("httproutes", "a", "a", protected);
-        let (table, judged) = serve(None, &objects, None);
+        let (table, evaluated) = serve(None, &objects, None);
         assert_eq!([outcome(&table, "a.test/admin/x"), outcome(&table, "a.test/x")], [expect, "infra"]);
-        assert_eq!(conditions(&status(&judged, "httproutes", "a")["parents"][0])[0], "Accepted=False/UnsupportedValue");
+        assert_eq!(
+            conditions(&status(&evaluated, "httproutes", "a")["parents"][0])[0],
+            "Accepted=False/UnsupportedValue"
+        );
     }
 }
 

@@ -235,9 +235,9 @@ fn deletion_marks_unstarted_containers_lost_unless_not_due() {
             let state = one["state"].as_object().unwrap().iter().next().unwrap();
             (one["name"].as_str().unwrap().to_owned(), state.1["reason"].as_str().unwrap_or(state.0).to_owned())
         };
-        let told: Vec<(String, String)> = all.flatten().map(reason).collect();
-        let told: Vec<(&str, &str)> = told.iter().map(|(name, word)| (name.as_str(), word.as_str())).collect();
-        assert_eq!((&status["phase"], told.as_slice()), (&json!("Failed"), expect));
+        let reasons: Vec<(String, String)> = all.flatten().map(reason).collect();
+        let reasons: Vec<(&str, &str)> = reasons.iter().map(|(name, word)| (name.as_str(), word.as_str())).collect();
+        assert_eq!((&status["phase"], reasons.as_slice()), (&json!("Failed"), expect));
     };
     const LOST: &str = "ContainerStatusUnknown";
     check(&[], "PullImage", &[("a", LOST)]);

@@ -1,7 +1,7 @@
 //! Preflight checks of ports, clock, disk, memory and open files.
 
 use super::{Check, Host};
-use crate::check::{State, Verdict, bytes, fail, ok, resources, sync, warn};
+use crate::check::{CheckResult, State, bytes, fail, ok, resources, sync, warn};
 use crate::text::age;
 
 /// Recommended free disk space in bytes: with pods, enough for some images; without, enough for the Raft log and two
@@ -24,7 +24,7 @@ pub(super) const CHECKS: &[Check<Host>] = &[
     Check { name: "open files", evaluate: files },
 ];
 
-fn ports(host: &Host) -> Option<Verdict> {
+fn ports(host: &Host) -> Option<CheckResult> {
     let taken: Vec<_> =
         host.ports.iter().filter_map(|(port, why)| Some(format!("{port}: {}", why.as_ref()?))).collect();
     if taken.is_empty() {
@@ -38,20 +38,20 @@ fn ports(host: &Host) -> Option<Verdict> {
     )
 }
 
-fn clock(host: &Host) -> Option<Verdict> {
-    let remedy = "tokens and certificates depend on the clock: apt-get install -y chrony";
+fn clock(host: &Host) -> Option<CheckResult> {
+    let fix = "tokens and certificates depend on the clock: apt-get install -y chrony";
     if host.program_age < -CLOCK_LEEWAY {
         let message = format!("the clock is {} earlier than this binary's build time", age(-host.program_age));
         return fail(message, "set the clock with `date -s`, and keep it synchronized: apt-get install -y chrony");
     }
     match host.clock_synced {
         Some(true) => ok("synchronized"),
-        Some(false) => warn("not synchronized", remedy),
-        None => warn("cannot determine from timedatectl or chronyc whether the clock is synchronized", remedy),
+        Some(false) => warn("not synchronized", fix),
+        None => warn("cannot determine from timedatectl or chronyc whether the clock is synchronized", fix),
     }
 }
 
-fn latency(host: &Host) -> Option<Verdict> {
+fn latency(host: &Host) -> Option<CheckResult> {
     match &host.syncs {
         Err(why) if !host.root => {
             fail(why.clone(), "run mesh as root, or set --data-dir to a directory that you can write to")
@@ -61,19 +61,19 @@ fn latency(host: &Host) -> Option<Verdict> {
 }
 
 /// Also requires an absolute amount of free space, because a small empty disk fills quickly.
-fn space(host: &Host) -> Option<Verdict> {
-    let (verdict, least) =
+fn space(host: &Host) -> Option<CheckResult> {
+    let (result, least) =
         (resources::space(&host.machine)?, if host.runs_pods { DISK_RECOMMENDED.0 } else { DISK_RECOMMENDED.1 });
-    match verdict.state {
+    match result.state {
         State::Ok if host.machine.disk_free < least => warn(
-            verdict.figure,
+            result.message,
             format!("a node needs at least {}: set --data-dir to a directory on a larger disk", bytes(least)),
         ),
-        _ => Some(verdict),
+        _ => Some(result),
     }
 }
 
-fn files(host: &Host) -> Option<Verdict> {
+fn files(host: &Host) -> Option<CheckResult> {
     let limit = host.machine.files_limit;
     match limit >= FILES_RECOMMENDED {
         true => ok(format!("the limit is {limit}")),

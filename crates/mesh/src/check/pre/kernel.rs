@@ -2,7 +2,7 @@
 
 use super::inspect::version;
 use super::{Check, Host};
-use crate::check::{Verdict, fail, ok, warn};
+use crate::check::{CheckResult, fail, ok, warn};
 
 /// The oldest tested kernel, which is that of Debian 11.
 const KERNEL_OLDEST: (u64, u64) = (5, 10);
@@ -32,7 +32,7 @@ pub(super) const CHECKS: &[Check<Host>] = &[
     Check { name: "mtu", evaluate: mtu },
 ];
 
-fn user(host: &Host) -> Option<Verdict> {
+fn user(host: &Host) -> Option<CheckResult> {
     match (host.root, host.runs_pods) {
         (true, _) => ok("root"),
         (false, false) => ok("not root, which is fine with --no-pods"),
@@ -40,14 +40,14 @@ fn user(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn kernel(host: &Host) -> Option<Verdict> {
+fn kernel(host: &Host) -> Option<CheckResult> {
     match version(&host.kernel) {
         Some(found) if found >= KERNEL_OLDEST => ok(host.kernel.clone()),
         _ => warn(host.kernel.clone(), "Mesh is tested on Linux 5.10 and later: apt-get install -y linux-image-amd64"),
     }
 }
 
-fn cgroups(host: &Host) -> Option<Verdict> {
+fn cgroups(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {
         return None;
     }
@@ -66,19 +66,19 @@ fn cgroups(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn filter(host: &Host) -> Option<Verdict> {
+fn filter(host: &Host) -> Option<CheckResult> {
     match &host.filter {
         _ if !host.runs_pods => None,
         Ok(()) => ok(host.program("nft").unwrap_or("nft")),
         Err(why) => {
-            let remedy =
+            let fix =
                 "Services need nftables: apt-get install -y nftables; modprobe nf_tables nft_chain_nat nft_numgen";
-            fail(why.clone(), if host.root { remedy } else { "run this check again as root" })
+            fail(why.clone(), if host.root { fix } else { "run this check again as root" })
         }
     }
 }
 
-fn tun(host: &Host) -> Option<Verdict> {
+fn tun(host: &Host) -> Option<CheckResult> {
     match &host.tun {
         _ if !host.runs_pods => None,
         Ok(()) => ok("/dev/net/tun is available"),
@@ -89,7 +89,7 @@ fn tun(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn overlay(host: &Host) -> Option<Verdict> {
+fn overlay(host: &Host) -> Option<CheckResult> {
     match host.overlay {
         _ if !host.runs_pods => None,
         true => ok("overlayfs is available"),
@@ -97,7 +97,7 @@ fn overlay(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn capabilities(host: &Host) -> Option<Verdict> {
+fn capabilities(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {
         return None;
     }
@@ -111,7 +111,7 @@ fn capabilities(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn inotify(host: &Host) -> Option<Verdict> {
+fn inotify(host: &Host) -> Option<CheckResult> {
     let message = format!("{} instances per user", host.inotify);
     match host.inotify >= INOTIFY_RECOMMENDED {
         _ if !host.runs_pods => None,
@@ -120,7 +120,7 @@ fn inotify(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn forwarding(host: &Host) -> Option<Verdict> {
+fn forwarding(host: &Host) -> Option<CheckResult> {
     match host.forward_drops {
         _ if !host.runs_pods || host.firewall.is_some() => None,
         false => ok("forwarded packets are allowed"),
@@ -132,17 +132,17 @@ fn forwarding(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn mtu(host: &Host) -> Option<Verdict> {
+fn mtu(host: &Host) -> Option<CheckResult> {
     let Some((device, mtu)) = host.device.as_ref() else {
         return warn("no default route", "set the address that other nodes can reach with --advertise IP");
     };
     let message = format!("{device} has an MTU of {mtu}");
-    let remedy =
+    let fix =
         format!("pod traffic needs an MTU of at least {MTU_RECOMMENDED} between nodes: ip link set {device} mtu 1500");
     match *mtu {
         MTU_RECOMMENDED.. => ok(message),
         _ if !host.runs_pods => ok(message),
-        MTU_MIN.. => warn(message, remedy),
-        _ => fail(message, remedy),
+        MTU_MIN.. => warn(message, fix),
+        _ => fail(message, fix),
     }
 }

@@ -2,7 +2,7 @@
 
 use super::inspect::version;
 use super::{Check, Host};
-use crate::check::{Verdict, fail, ok};
+use crate::check::{CheckResult, fail, ok};
 
 /// The oldest supported containerd version.
 const CONTAINERD_OLDEST: (u64, u64) = (1, 6);
@@ -11,7 +11,7 @@ const CONTAINERD_OLDEST: (u64, u64) = (1, 6);
 pub(super) const CHECKS: &[Check<Host>] =
     &[Check { name: "containerd", evaluate: containerd }, Check { name: "runc", evaluate: runc }];
 
-fn containerd(host: &Host) -> Option<Verdict> {
+fn containerd(host: &Host) -> Option<CheckResult> {
     if !host.runs_pods {
         return None;
     }
@@ -31,7 +31,7 @@ fn containerd(host: &Host) -> Option<Verdict> {
     }
 }
 
-fn runc(host: &Host) -> Option<Verdict> {
+fn runc(host: &Host) -> Option<CheckResult> {
     match host.program("runc") {
         _ if !host.runs_pods => None,
         Some(text) => ok(text),

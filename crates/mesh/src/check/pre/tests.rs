@@ -44,11 +44,11 @@ fn healthy() -> Host {
 fn check(change: impl FnOnce(&mut Host), expect: &[(&str, State, &str)]) {
     let mut host = healthy();
     change(&mut host);
-    let found: Vec<_> = all(&host).into_iter().filter(|one| one.verdict.state != State::Ok).collect();
-    let states: Vec<_> = found.iter().map(|one| (one.name, one.verdict.state)).collect();
+    let found: Vec<_> = all(&host).into_iter().filter(|one| one.result.state != State::Ok).collect();
+    let states: Vec<_> = found.iter().map(|one| (one.name, one.result.state)).collect();
     assert_eq!(states, expect.iter().map(|(name, state, _)| (*name, *state)).collect::<Vec<_>>());
-    for (finding, (_, _, remedy)) in found.iter().zip(expect) {
-        assert!(finding.verdict.remedy.contains(remedy), "{finding:?}");
+    for (finding, (_, _, fix)) in found.iter().zip(expect) {
+        assert!(finding.result.suggested_fix.contains(fix), "{finding:?}");
     }
 }
 
@@ -121,6 +121,6 @@ fn inspects_this_machine() {
     let found = run(&Config { data_dir: "/none/such".into(), ..Config::default() });
     assert!(found.len() >= 15, "{found:?}");
     for finding in found {
-        assert_eq!(finding.verdict.remedy.is_empty(), finding.verdict.state == State::Ok, "{finding:?}");
+        assert_eq!(finding.result.suggested_fix.is_empty(), finding.result.state == State::Ok, "{finding:?}");
     }
 }

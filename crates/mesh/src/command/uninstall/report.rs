@@ -10,7 +10,8 @@ use crate::text::Output;
 #[derive(Debug, Serialize)]
 struct RemovedResource {
     what: String,
-    figure: String,
+    #[serde(rename = "figure")]
+    detail: String,
 }
 
 /// What was removed, and notes for the user.
@@ -28,11 +29,11 @@ impl UninstallReport {
     }
 
     /// Records that a resource was removed.
-    pub(super) fn removed(&mut self, what: &str, figure: String) {
+    pub(super) fn removed(&mut self, what: &str, detail: String) {
         if !self.for_programs {
-            println!("removed {what}: {figure}");
+            println!("removed {what}: {detail}");
         }
-        self.removed.push(RemovedResource { what: what.to_owned(), figure });
+        self.removed.push(RemovedResource { what: what.to_owned(), detail });
     }
 
     /// Records a note for the user.

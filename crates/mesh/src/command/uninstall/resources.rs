@@ -57,7 +57,7 @@ fn pod_ranges(data_dir: &Path, name: &str) -> Option<Vec<IpNet>> {
 /// The locations of a node's resources, read before anything is removed.
 pub(super) struct NodeResources {
     data_dir: PathBuf,
-    places: HostPaths,
+    host_paths: HostPaths,
     /// The node information that the data plane last received.
     node: Option<DataplaneNode>,
     /// The node's pod CIDRs.
@@ -66,14 +66,14 @@ pub(super) struct NodeResources {
 
 impl NodeResources {
     /// Reads the locations. Must be called while the data directory still exists.
-    pub(super) fn find(data_dir: &Path, places: HostPaths) -> Self {
-        let ranges = pod_ranges(data_dir, &places.name).unwrap_or_default();
-        Self { node: persist::node(data_dir), ranges, data_dir: data_dir.to_owned(), places }
+    pub(super) fn find(data_dir: &Path, host_paths: HostPaths) -> Self {
+        let ranges = pod_ranges(data_dir, &host_paths.name).unwrap_or_default();
+        Self { node: persist::node(data_dir), ranges, data_dir: data_dir.to_owned(), host_paths }
     }
 
     /// Returns the state directory. A node without pods does not use it, so its contents then belong to another node.
     pub(super) fn state_dir(&self) -> Option<&Path> {
-        self.places.containerd.as_ref().map(|_| self.places.state_dir.as_path())
+        self.host_paths.containerd.as_ref().map(|_| self.host_paths.state_dir.as_path())
     }
 
     /// Returns whether there is anything to remove.
@@ -85,7 +85,7 @@ impl NodeResources {
     /// Rejects directories that do not belong to a node, because they would be emptied and another node's containers
     /// removed. The default directories are always accepted.
     pub(super) fn check(&self) -> Result<()> {
-        let (defaults, data, state) = (Config::default(), &self.data_dir, &self.places.state_dir);
+        let (defaults, data, state) = (Config::default(), &self.data_dir, &self.host_paths.state_dir);
         let is_data = DATA_MARKERS.iter().any(|name| data.join(name).exists());
         ensure!(
             *data == defaults.data_dir || is_data,
@@ -125,14 +125,16 @@ impl NodeResources {
     }
 
     async fn containers(&self) -> Result<Option<String>> {
-        let Some(socket) = self.places.containerd.as_ref().filter(|socket| socket.exists()) else { return Ok(None) };
+        let Some(socket) = self.host_paths.containerd.as_ref().filter(|socket| socket.exists()) else {
+            return Ok(None);
+        };
         let containerd = Containerd::open(ContainerdConfig {
             socket: socket.clone(),
-            namespace: self.places.namespace.clone(),
-            snapshotter: self.places.snapshotter.clone(),
+            namespace: self.host_paths.namespace.clone(),
+            snapshotter: self.host_paths.snapshotter.clone(),
             registries: Vec::new(),
             config: PathBuf::new(),
-            state: self.places.state_dir.join(CONTAINERS),
+            state: self.host_paths.state_dir.join(CONTAINERS),
             helper: std::env::current_exe()?,
         })?;
         let PurgeSummary { pods, images } = containerd.purge().await?;
@@ -140,11 +142,11 @@ impl NodeResources {
     }
 
     async fn network(&self) -> Result<Option<String>> {
-        if self.places.containerd.is_none() {
+        if self.host_paths.containerd.is_none() {
             return Ok(None);
         }
-        cleanup::remove(self.node.clone(), self.ranges.clone(), &self.places.state_dir).await?;
-        let forwarding = match stop_forwarding(&self.places)? {
+        cleanup::remove(self.node.clone(), self.ranges.clone(), &self.host_paths.state_dir).await?;
+        let forwarding = match stop_forwarding(&self.host_paths)? {
             true => "; IP forwarding is disabled again",
             false => "",
         };
@@ -152,11 +154,11 @@ impl NodeResources {
     }
 
     fn groups(&self) -> Result<Option<String>> {
-        let removed = match self.places.name.as_str() {
+        let removed = match self.host_paths.name.as_str() {
             "" => 0,
             name => cgroups::remove_node(name),
         };
-        Ok((removed > 0).then(|| format!("mesh/{} in {removed} hierarchies", self.places.name)))
+        Ok((removed > 0).then(|| format!("mesh/{} in {removed} hierarchies", self.host_paths.name)))
     }
 
     fn mounts(&self) -> Result<Option<String>> {
@@ -174,7 +176,7 @@ impl NodeResources {
     /// Returns the mounts that drivers made for pods. Excludes the kubelet directory itself, which may be a mounted
     /// disk.
     fn volumes(&self) -> Result<Vec<PathBuf>> {
-        let Some(dir) = self.places.device_plugins.parent() else { return Ok(Vec::new()) };
+        let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(Vec::new()) };
         let ours = |path: &Path| VOLUMES.iter().any(|part| path.starts_with(dir.join(part)));
         let below = mounts::below(dir)?.into_iter().filter(|path| ours(path));
         // Another kubelet may be using the same directory.
@@ -185,7 +187,7 @@ impl NodeResources {
     /// Removes this node's container logs. They live under `podLogs`, and the data directory links to the ones that
     /// belong to this node.
     fn logs(&self) -> Result<Option<String>> {
-        let [containers, pods] = COLLECTED.map(|name| self.places.pod_logs.join(name));
+        let [containers, pods] = COLLECTED.map(|name| self.host_paths.pod_logs.join(name));
         let mut removed = 0;
         for link in entries(&self.data_dir.join(LOGS)) {
             if let Ok(dir) = fs::read_link(&link)
@@ -199,11 +201,11 @@ impl NodeResources {
             fs::remove_file(&link).with_context(|| link.display().to_string())?;
         }
         [containers, pods].iter().for_each(|dir| remove_if_empty(dir));
-        Ok((removed > 0).then(|| format!("{removed} directories in {}", self.places.pod_logs.display())))
+        Ok((removed > 0).then(|| format!("{removed} directories in {}", self.host_paths.pod_logs.display())))
     }
 
     fn sockets(&self) -> Result<Option<String>> {
-        let Some(dir) = self.places.device_plugins.parent() else { return Ok(None) };
+        let Some(dir) = self.host_paths.device_plugins.parent() else { return Ok(None) };
         let mut removed = Vec::new();
         for socket in SOCKETS.map(|name| dir.join(name)) {
             // A socket that accepts connections belongs to another kubelet.
@@ -310,13 +312,13 @@ mod tests {
             fs::create_dir_all(state.join(name)).expect("made");
         }
         fs::write(state.join("dataplane.lock"), "").expect("made");
-        let traces = NodeResources::find(dir.path(), HostPaths { state_dir: state.clone(), ..HostPaths::default() });
-        let detail = traces.state().expect("removed").expect("something");
+        let resources = NodeResources::find(dir.path(), HostPaths { state_dir: state.clone(), ..HostPaths::default() });
+        let detail = resources.state().expect("removed").expect("something");
         assert!(detail.ends_with("which also contains letters)"), "{detail}");
         assert_eq!(entries(&state), [state.join("letters")]);
         fs::remove_dir(state.join("letters")).expect("removed");
         fs::create_dir(state.join("netns")).expect("made");
-        assert_eq!(traces.state().expect("removed"), Some(state.display().to_string()));
+        assert_eq!(resources.state().expect("removed"), Some(state.display().to_string()));
         assert!(!state.exists());
     }
 }

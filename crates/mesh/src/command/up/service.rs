@@ -100,7 +100,7 @@ pub(super) fn run(start_mode: &StartMode, output: Output, args: &NodeArgs) -> Re
         StartMode::Up if !was_member => {
             let token = Request::CreateToken { ttl_seconds: TOKEN_SECONDS, once: false };
             let line: String = runtime.block_on(client::call(&data_dir, &token))?;
-            (MemberOrigin::Founded, Some(format!("{line} --service")))
+            (MemberOrigin::Bootstrapped, Some(format!("{line} --service")))
         }
         StartMode::Up => (MemberOrigin::Resumed, None),
         StartMode::Join { .. } if was_member => (MemberOrigin::Member, None),
@@ -108,7 +108,7 @@ pub(super) fn run(start_mode: &StartMode, output: Output, args: &NodeArgs) -> Re
     };
     let end = "The node runs in the background and starts at boot. Check it with `mesh status`.";
     let pods = status.dataplane.is_some();
-    Welcome { name: status.name, came, join, pods, home: String::new(), end }.print(output)
+    Welcome { name: status.name, origin: came, join, pods, data_dir_flag: String::new(), end }.print(output)
 }
 
 /// Returns whether the service is already running, in which case only its flags can change.

@@ -17,7 +17,8 @@ use crate::text::Output;
 #[serde(rename_all = "lowercase")]
 pub(super) enum MemberOrigin {
     /// It created the cluster.
-    Founded,
+    #[serde(rename = "founded")]
+    Bootstrapped,
     /// It joined the cluster.
     Joined,
     /// It was asked to join a cluster that it is already a member of.
@@ -32,7 +33,8 @@ pub(super) struct Welcome {
     /// The node's name.
     pub(super) name: String,
     /// How the node became a member.
-    pub(super) came: MemberOrigin,
+    #[serde(rename = "came")]
+    pub(super) origin: MemberOrigin,
     /// The `mesh join` command for a new cluster. Omitted if the output goes to the journal.
     #[serde(serialize_with = "parts")]
     pub(super) join: Option<String>,
@@ -40,7 +42,7 @@ pub(super) struct Welcome {
     pub(super) pods: bool,
     /// The `--data-dir` flag that other commands need, or empty for the default directory.
     #[serde(skip)]
-    pub(super) home: String,
+    pub(super) data_dir_flag: String,
     /// A closing hint on how to run or check the node in the background.
     #[serde(skip)]
     pub(super) end: &'static str,
@@ -55,9 +57,9 @@ impl Welcome {
     pub(super) fn of(node: &Node) -> Self {
         let context = node.context();
         let address = context.config.addresses().first().map(ToString::to_string).unwrap_or_default();
-        let (came, join) = match node.origin() {
+        let (origin, join) = match node.origin() {
             Origin::Bootstrapped(token) => {
-                (MemberOrigin::Founded, Some(format!("mesh join {address} --token {token}")))
+                (MemberOrigin::Bootstrapped, Some(format!("mesh join {address} --token {token}")))
             }
             Origin::Joined => (MemberOrigin::Joined, None),
             Origin::AlreadyMember => (MemberOrigin::Member, None),
@@ -66,10 +68,10 @@ impl Welcome {
         let pods = context.config.pods;
         Self {
             name: context.name.clone(),
-            came,
+            origin,
             join: join.filter(|_| !is_journal()),
             pods,
-            home: match context.config.data_dir == Config::default().data_dir {
+            data_dir_flag: match context.config.data_dir == Config::default().data_dir {
                 true => String::new(),
                 false => format!(" --data-dir {}", context.config.data_dir.display()),
             },
@@ -93,13 +95,13 @@ impl Welcome {
     }
 
     fn text(&self) -> String {
-        let Self { name, home, .. } = self;
-        let mut text = match self.came {
-            MemberOrigin::Founded => {
+        let Self { name, data_dir_flag, .. } = self;
+        let mut text = match self.origin {
+            MemberOrigin::Bootstrapped => {
                 let line = self.join.as_deref().unwrap_or("(the command that `mesh token create` prints on this node)");
                 format!(
                     "Node {name} created a cluster. To add a node, run this on another machine:\n\n  \
-                     {line}\n\nTo set up kubectl:\n\n  mesh kubeconfig{home} > kubeconfig && export \
+                     {line}\n\nTo set up kubectl:\n\n  mesh kubeconfig{data_dir_flag} > kubeconfig && export \
                      KUBECONFIG=$PWD/kubeconfig"
                 )
             }
@@ -126,10 +128,10 @@ mod tests {
     fn new_cluster_prints_next_steps_as_text_and_json() {
         let welcome = Welcome {
             name: "n1".into(),
-            came: MemberOrigin::Founded,
+            origin: MemberOrigin::Bootstrapped,
             join: Some("mesh join 10.0.0.1:7443 --token T".into()),
             pods: false,
-            home: " --data-dir d".into(),
+            data_dir_flag: " --data-dir d".into(),
             end: "",
         };
         let text = welcome.text();

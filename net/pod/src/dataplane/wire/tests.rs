@@ -74,7 +74,7 @@ fn decodes_v1_reports() {
         peers_reached: 4,
         services: 5,
         elements: 6,
-        troubles: vec!["t".into()],
+        errors: vec!["t".into()],
     };
     for (report, sample) in [
         (Report::Welcome { wire: WIRE, build: "x".into(), pid: 5 }, "00000101017805"),

@@ -31,7 +31,7 @@ fn coalesces_segments_back_into_one_packet() {
             let mut packets: Vec<Vec<u8>> = cut().complete().collect();
             if is_partial {
                 let segments = cut();
-                packets.iter_mut().enumerate().for_each(|(place, packet)| segments.write(place, packet));
+                packets.iter_mut().enumerate().for_each(|(index, packet)| segments.write(index, packet));
             }
             let (mut buffer, pieces) = concat_packets(&packets, is_partial);
             let joined = coalesce(&mut buffer, &pieces, false);

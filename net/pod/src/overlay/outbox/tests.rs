@@ -27,7 +27,7 @@ proptest! {
         length in 0..=offload::LENGTH + PACKET_MAX,
     ) {
         let layout = Layout::of(head, step).expect("the layout fits");
-        let bytes: Vec<u8> = (0..length).map(|place| (place % 251) as u8).collect();
+        let bytes: Vec<u8> = (0..length).map(|index| (index % 251) as u8).collect();
         let (outbox, mut read, laid) = read(&bytes, layout);
         prop_assert_eq!(laid.is_some(), length > layout.start());
         if let Some(layout) = laid {
@@ -50,7 +50,7 @@ fn batches_respect_kernel_limits() {
     ] {
         let mut outbox = Outbox::new();
         (1..=count)
-            .for_each(|place| outbox.add(if place == count { last } else { length }, |datagram| datagram.fill(7)));
+            .for_each(|index| outbox.add(if index == count { last } else { length }, |datagram| datagram.fill(7)));
         let (batches, step) = outbox.take();
         let counts: Vec<_> = batches.map(|batch| batch.len().div_ceil(step)).collect();
         assert_eq!(counts, expect, "{count} of {length}");

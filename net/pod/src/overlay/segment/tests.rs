@@ -18,8 +18,8 @@ fn start(v6: bool) -> usize {
 /// Returns the virtio header of a GSO packet.
 fn gso_header(kind: Kind, step: usize, v6: bool) -> Offload {
     let start = start(v6) as u16;
-    let place = if kind == Kind::Udp { 6 } else { 16 };
-    Offload { kind, head: 0, step: step as u16, checksum: Some((start, start + place)) }
+    let checksum_offset = if kind == Kind::Udp { 6 } else { 16 };
+    Offload { kind, head: 0, step: step as u16, checksum: Some((start, start + checksum_offset)) }
 }
 
 #[test]

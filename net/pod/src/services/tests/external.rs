@@ -31,9 +31,9 @@ fn host_ports_reach_the_pod() {
         port(Some("127.0.0.1"), Protocol::Tcp, 81),
         port(Some(NODE), Protocol::Udp, 82),
     ];
-    let wanted = HostPorts { uid: "a".into(), addresses: vec![a_ip], ports };
-    assert_eq!(HostPorts::read(&wanted.write()).unwrap().as_ref(), Some(&wanted));
-    lab.change(|table| table.set_pod(key("a"), Some(wanted)));
+    let desired = HostPorts { uid: "a".into(), addresses: vec![a_ip], ports };
+    assert_eq!(HostPorts::read(&desired.write()).unwrap().as_ref(), Some(&desired));
+    lab.change(|table| table.set_pod(key("a"), Some(desired)));
     let local: Vec<String> = lab.proxy.table.local_pods().map(str::to_owned).collect();
     lab.node.run(|| local.iter().for_each(|uid| enable_route_localnet(uid).unwrap()));
     let outer = format!("{NODE}:80");

@@ -155,8 +155,8 @@ fn session_affinity_holds_while_endpoint_serves() {
     let chosen = pods.iter().position(|(name, _)| first.contains_key(*name)).unwrap();
     let other = (chosen + 1) % pods.len();
     let without = |gone: usize| {
-        let kept = endpoints.iter().enumerate().filter(|(place, _)| *place != gone);
-        kept.map(|(_, endpoint)| endpoint.clone()).collect::<Vec<_>>()
+        let remaining = endpoints.iter().enumerate().filter(|(index, _)| *index != gone);
+        remaining.map(|(_, endpoint)| endpoint.clone()).collect::<Vec<_>>()
     };
     lab.change(|table| table.set_slice(key("web"), slice("web", "TCP", 8080, &without(other))));
     assert_eq!(tally(&client, "10.43.0.5:80", 10).keys().next(), first.keys().next(), "another endpoint was removed");

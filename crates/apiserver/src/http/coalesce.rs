@@ -184,19 +184,19 @@ mod tests {
             tokio::pin!(connection);
             let driven = drive(connection.as_mut(), &gather);
             tokio::pin!(driven);
-            let mut answer = [0];
+            let mut received = [0];
             tokio::select! {
                 _ = driven.as_mut() => panic!("the connection should stay pending"),
-                read = far.read_exact(&mut answer) => assert_eq!(read.unwrap(), 1),
+                read = far.read_exact(&mut received) => assert_eq!(read.unwrap(), 1),
             }
-            assert_eq!(&answer, b"a");
+            assert_eq!(&received, b"a");
             resting.send(()).unwrap();
             driven.await.unwrap();
             let mut stream = gather.clone();
             stream.write_all(b"b").await.unwrap();
             stream.flush().await.unwrap();
-            far.read_exact(&mut answer).await.unwrap();
-            assert_eq!(&answer, b"b");
+            far.read_exact(&mut received).await.unwrap();
+            assert_eq!(&received, b"b");
         });
         driver.await.unwrap();
     }

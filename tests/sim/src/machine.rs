@@ -24,11 +24,11 @@ const SYNC: Duration = Duration::from_millis(6);
 const DRIFT_PERIOD: Duration = Duration::from_millis(10);
 
 /// Difference between a machine's successive node IDs. Larger than the number of machines.
-const IDENTITIES: u64 = 16;
+const NODE_ID_STRIDE: u64 = 16;
 
 /// Returns the machine that a node runs on.
 pub fn machine_of(id: NodeId) -> u64 {
-    id.0 % IDENTITIES
+    id.0 % NODE_ID_STRIDE
 }
 
 /// A simulated machine with its disk, power and clock.
@@ -37,11 +37,11 @@ pub struct Machine {
     /// Its current node ID.
     id: Mutex<NodeId>,
     /// Whether its disk was corrupted and has not been wiped since.
-    rotten: Mutex<bool>,
+    corrupted: Mutex<bool>,
     /// Whether its disk currently ignores syncs.
-    lying: Mutex<bool>,
+    ignoring_syncs: Mutex<bool>,
     /// Whether its disk has ignored syncs since it was last wiped.
-    lied: Mutex<bool>,
+    ignored_syncs: Mutex<bool>,
     /// The stored log positions of the other machines.
     positions: Arc<PositionFile>,
     /// The copy for a later rollback.
@@ -49,9 +49,9 @@ pub struct Machine {
     /// The node's recovery stage after a rollback.
     rollback: Mutex<Option<RollbackStage>>,
     rng: Arc<Mutex<StdRng>>,
-    slowness: Arc<Mutex<Duration>>,
+    sync_delay: Arc<Mutex<Duration>>,
     /// The disk handle of the running node.
-    on: Mutex<Option<MemoryDisk>>,
+    active_disk: Mutex<Option<MemoryDisk>>,
     bug: Option<SeededBug>,
     /// The capacity in bytes, while the disk is full.
     capacity: Mutex<Option<u64>>,
@@ -61,8 +61,8 @@ pub struct Machine {
 /// The stages that a rolled-back node passes until it may vote again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RollbackStage {
-    Unnoticed,
-    Noticed,
+    Undetected,
+    Detected,
     Learner,
 }
 
@@ -98,15 +98,15 @@ impl Machine {
         Self {
             disk: Mutex::new(MemoryDisk::new(seed)),
             id: Mutex::new(NodeId(number)),
-            rotten: Mutex::default(),
-            lying: Mutex::default(),
-            lied: Mutex::default(),
+            corrupted: Mutex::default(),
+            ignoring_syncs: Mutex::default(),
+            ignored_syncs: Mutex::default(),
             positions: Arc::default(),
             copy: Mutex::default(),
             rollback: Mutex::default(),
             rng,
-            slowness: Arc::default(),
-            on: Mutex::default(),
+            sync_delay: Arc::default(),
+            active_disk: Mutex::default(),
             bug,
             capacity: Mutex::default(),
             clock: Clock::default(),
@@ -115,7 +115,7 @@ impl Machine {
 
     /// Powers the machine on and returns its storage.
     pub fn power_on(&self) -> Media {
-        let (rng, slowness) = (self.rng.clone(), self.slowness.clone());
+        let (rng, slowness) = (self.rng.clone(), self.sync_delay.clone());
         let delay = move || *slowness.lock() + SYNC.mul_f64(rng.lock().random());
         let rng = self.rng.clone();
         let salts = move || -> Salts {
@@ -128,7 +128,7 @@ impl Machine {
         };
         self.disk.lock().set_faults(self.faults());
         let disk = self.disk.lock().restart();
-        *self.on.lock() = Some(disk.clone());
+        *self.active_disk.lock() = Some(disk.clone());
         Media {
             disk: Arc::new(disk),
             keys: KeyRing::new(KeyId(1), Key::new([1; 32])),
@@ -146,11 +146,11 @@ impl Machine {
     /// Wipes the disk and gives the machine a new node ID.
     pub fn wipe(&self) {
         let mut id = self.id.lock();
-        id.0 += IDENTITIES;
+        id.0 += NODE_ID_STRIDE;
         self.disk.lock().kill();
         *self.disk.lock() = MemoryDisk::new(self.rng.lock().random());
-        *self.rotten.lock() = false;
-        *self.lied.lock() = false;
+        *self.corrupted.lock() = false;
+        *self.ignored_syncs.lock() = false;
         *self.positions.0.lock() = None;
     }
 
@@ -169,7 +169,7 @@ impl Machine {
             disk.power_cut(); // The copy was taken without waiting for pending writes.
             *self.disk.lock() = disk;
             *self.positions.0.lock() = positions;
-            *self.rollback.lock() = Some(RollbackStage::Unnoticed);
+            *self.rollback.lock() = Some(RollbackStage::Undetected);
         }
     }
 
@@ -179,17 +179,17 @@ impl Machine {
     }
 
     /// Records that its node has detected the rollback.
-    pub fn notice(&self) {
+    pub fn mark_rollback_detected(&self) {
         let mut rollback = self.rollback.lock();
         if *rollback != Some(RollbackStage::Learner) {
-            *rollback = Some(RollbackStage::Noticed);
+            *rollback = Some(RollbackStage::Detected);
         }
     }
 
     /// Records that the leader has made it a learner.
     pub fn demote(&self) {
         let mut rollback = self.rollback.lock();
-        if *rollback == Some(RollbackStage::Noticed) {
+        if *rollback == Some(RollbackStage::Detected) {
             *rollback = Some(RollbackStage::Learner);
         }
     }
@@ -208,7 +208,7 @@ impl Machine {
 
     /// Flips one bit in the older half of a file. The newest record is spared, because a corrupted tail looks like a
     /// torn write, and Raft cannot tolerate a majority of disks losing data.
-    pub fn rot(&self) {
+    pub fn flip_bit(&self) {
         let disk = self.disk.lock().restart();
         let names = disk.list().unwrap_or_default();
         let mut rng = self.rng.lock();
@@ -218,13 +218,13 @@ impl Machine {
             let byte = rng.random_range(0..=written / 2);
             disk.flip(name, byte, rng.random_range(0..8));
             tracing::info!(name, byte, written, "rotten");
-            *self.rotten.lock() = true;
+            *self.corrupted.lock() = true;
         }
     }
 
     /// Returns whether its disk was corrupted.
-    pub fn is_rotten(&self) -> bool {
-        *self.rotten.lock()
+    pub fn is_corrupted(&self) -> bool {
+        *self.corrupted.lock()
     }
 
     /// Kills the process. Its writes are kept.
@@ -244,34 +244,34 @@ impl Machine {
 
     /// Returns whether the power failed and has not been restored.
     pub fn is_off(&self) -> bool {
-        self.on.lock().as_ref().is_none_or(|disk| matches!(disk.list(), Err(DiskError::Off)))
+        self.active_disk.lock().as_ref().is_none_or(|disk| matches!(disk.list(), Err(DiskError::Off)))
     }
 
     fn faults(&self) -> Faults {
-        Faults { capacity: *self.capacity.lock(), lie_about_sync: *self.lying.lock(), ..Faults::default() }
+        Faults { capacity: *self.capacity.lock(), lie_about_sync: *self.ignoring_syncs.lock(), ..Faults::default() }
     }
 
     /// Makes syncs succeed without doing anything, until the power is cut.
-    pub fn lie(&self) {
-        *self.lying.lock() = true;
-        *self.lied.lock() = true;
+    pub fn ignore_syncs(&self) {
+        *self.ignoring_syncs.lock() = true;
+        *self.ignored_syncs.lock() = true;
         self.disk.lock().set_faults(self.faults());
     }
 
     /// Cuts the power, which may lose any data whose sync was ignored.
-    pub fn expose(&self) {
-        *self.lying.lock() = false;
+    pub fn drop_ignored_syncs(&self) {
+        *self.ignoring_syncs.lock() = false;
         self.cut_power();
     }
 
     /// Returns whether its disk currently ignores syncs.
-    pub fn is_lying(&self) -> bool {
-        *self.lying.lock()
+    pub fn is_ignoring_syncs(&self) -> bool {
+        *self.ignoring_syncs.lock()
     }
 
     /// Returns whether its disk may have lost data that it reported as synced.
-    pub fn has_lied(&self) -> bool {
-        *self.lied.lock()
+    pub fn has_ignored_syncs(&self) -> bool {
+        *self.ignored_syncs.lock()
     }
 
     /// Makes the disk full.
@@ -304,7 +304,7 @@ impl Machine {
     }
 
     /// Applies clock jumps and drift to the current host until it crashes.
-    pub async fn keep_time(self: Arc<Self>) {
+    pub async fn run_clock(self: Arc<Self>) {
         loop {
             let drift = *self.clock.drift.lock();
             if drift == 0 {
@@ -321,6 +321,6 @@ impl Machine {
 
     /// Adds `delay` to each sync from now on.
     pub fn slow_down(&self, delay: Duration) {
-        *self.slowness.lock() = delay;
+        *self.sync_delay.lock() = delay;
     }
 }

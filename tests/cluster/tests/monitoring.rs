@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use cluster::{KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
 
-const PODS: &str = include_str!("watching/pods.yaml");
+const PODS: &str = include_str!("monitoring/pods.yaml");
 
 /// How long metrics may take to appear on a busy machine. They are sampled twice a minute.
 const SAMPLE_LIMIT: Duration = Duration::from_secs(60);

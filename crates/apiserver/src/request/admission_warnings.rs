@@ -17,7 +17,7 @@ pub(crate) enum PendingWarning {
 }
 
 impl AdmissionWarnings {
-    pub(crate) fn set(&self, remark: Option<PendingWarning>) {
-        *self.0.lock() = remark;
+    pub(crate) fn set(&self, warning: Option<PendingWarning>) {
+        *self.0.lock() = warning;
     }
 }
