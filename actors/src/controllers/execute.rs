@@ -178,7 +178,7 @@ fn describe(action: &Action) -> String {
         Action::Then(first, _) => return describe(first),
         Action::RemoveData { node, handle } => ("remove", "data", &**node, &**handle),
         Action::SignToken(secret) => ("sign", SECRET.plural, meta::namespace(secret), meta::name(secret)),
-        Action::Event(event) => ("tell", event.reason, meta::namespace(&event.about), meta::name(&event.about)),
+        Action::Event(event) => ("record", event.reason, meta::namespace(&event.about), meta::name(&event.about)),
     };
     format!("{verb} {plural} {namespace}/{name}")
 }

@@ -25,7 +25,7 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, thiserror::Error)]
 pub enum RemoveError {
     /// No member has this name or ID.
-    #[error("there is no member {requested:?}, only {known}")]
+    #[error("member {requested:?} not found; the members are {known}")]
     Unknown {
         /// The requested name or ID.
         requested: String,

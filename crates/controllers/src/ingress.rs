@@ -164,7 +164,7 @@ mod tests {
         let points = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "10.0.0.1", "ports": ports }, { "ip": "192.0.2.2" }] } } });
         assert_eq!(warning[0], format!("patch ingresses d/web {points}"));
         assert!(
-            warning[1].starts_with("event PortTaken: port 80 of 10.0.0.1 leads to Service a/nginx: set pools"),
+            warning[1].starts_with("event PortTaken: port 80 of 10.0.0.1 is used by Service a/nginx: set pools"),
             "{warning:?}"
         );
         let both = service(json!([{ "port": 80 }, { "port": 443 }]));

@@ -45,12 +45,12 @@ pub fn describe_conflicts(addresses: &[IngressAddress], ports: &[u16]) -> Option
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         let at: Vec<&str> = at.into_iter().take(MAX_LISTED).collect();
         let Name { namespace, name } = service;
-        format!("port {} of {}{more} leads to Service {namespace}/{name}", ports.join(" and "), at.join(", "))
+        format!("port {} of {}{more} is used by Service {namespace}/{name}", ports.join(" and "), at.join(", "))
     });
     let each: Vec<String> = each.collect();
     (!each.is_empty()).then(|| {
         format!(
-            "{}: set pools in ConfigMap kube-system/mesh-load-balancer, so that it has an address of its own",
+            "{}: set pools in ConfigMap kube-system/mesh-load-balancer, so that the Service gets its own address",
             each.join("; ")
         )
     })
@@ -69,7 +69,7 @@ mod tests {
         let description = describe_conflicts(&all, &[80, 443]).expect("words");
         assert!(
             description.starts_with(
-                "port 80 and 443 of 10.0.0.1, 10.0.0.2, 10.0.0.3 and 1 more leads to Service a/nginx: set pools"
+                "port 80 and 443 of 10.0.0.1, 10.0.0.2, 10.0.0.3 and 1 more is used by Service a/nginx: set pools"
             ),
             "{description}"
         );

@@ -87,7 +87,7 @@ impl CredentialProviders {
         let config = match self.config().await {
             Ok(config) => config,
             Err(error) => {
-                warn!(folder = %self.dir.display(), %error, "cannot read the credential provider configuration");
+                warn!(dir = %self.dir.display(), %error, "cannot read the credential provider configuration");
                 return Vec::new();
             }
         };

@@ -30,7 +30,7 @@ pub fn prepare(collected: &Path, log: &Path) -> io::Result<()> {
             .and_then(|()| symlink(&target, pod));
         match made {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                warn!(%error, folder = %target.display(), "cannot create the pod's log directory; log collectors will not find its logs");
+                warn!(%error, dir = %target.display(), "cannot create the pod's log directory; log collectors will not find its logs");
             }
             _ => {}
         }

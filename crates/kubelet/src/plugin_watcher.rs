@@ -74,7 +74,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
     let watched = made.and_then(|()| LogWatcher::new()).and_then(|watcher| Ok((watcher.watch(&dir)?, watcher)));
     let (mut changes, _watcher) = match watched {
         Ok(watched) => watched,
-        Err(error) => return warn!(folder = %dir.display(), %error, "cannot watch the plugin registration directory"),
+        Err(error) => return warn!(dir = %dir.display(), %error, "cannot watch the plugin registration directory"),
     };
     let mut known = BTreeMap::new();
     loop {

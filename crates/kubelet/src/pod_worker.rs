@@ -182,7 +182,7 @@ impl PodWorker {
     }
 
     /// Marks a sequence as sleeping until its next repetition. Returns false if a newer plan exists.
-    pub(super) fn sleep(&self, key: &SequenceKey, number: u64) -> bool {
+    pub(super) fn suspend(&self, key: &SequenceKey, number: u64) -> bool {
         let inner = &mut *self.inner.lock();
         let running =
             inner.sequences.get_mut(key).filter(|running| running.number == number && running.plan == inner.plans);

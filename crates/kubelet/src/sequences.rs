@@ -49,7 +49,7 @@ fn keeps_running(running: Option<Timestamp>, requested: Option<Timestamp>) -> bo
 async fn run(mut worker: Arc<PodWorker>, kubelet: Arc<KubeletContext>, sequence: StepSequence, number: u64) {
     let mut began = Instant::now();
     let mut needs_sync = execute(&worker, &kubelet, &sequence).await;
-    while let Some(pause) = sequence.repeat_after.filter(|_| !needs_sync && worker.sleep(&sequence.key, number)) {
+    while let Some(pause) = sequence.repeat_after.filter(|_| !needs_sync && worker.suspend(&sequence.key, number)) {
         // Hold only a weak reference while sleeping, so that the task ends with its pod.
         let waiting = Arc::downgrade(&worker);
         drop(worker);
@@ -127,14 +127,14 @@ mod tests {
             worker.inner.lock().sequences.insert(key.clone(), running);
         };
         fly(0);
-        assert!(worker.sleep(&key, 7) && worker.resume(&key, 7));
-        assert!(!worker.sleep(&key, 6), "another sequence with this key replaced it");
-        assert!(worker.sleep(&key, 7));
+        assert!(worker.suspend(&key, 7) && worker.resume(&key, 7));
+        assert!(!worker.suspend(&key, 6), "another sequence with this key replaced it");
+        assert!(worker.suspend(&key, 7));
         assert!(worker.begin_plan().2.is_empty(), "a new plan does not see a sleeping sequence as in flight");
         assert!(!worker.resume(&key, 7));
         fly(1);
         assert_eq!(worker.begin_plan().2.len(), 1, "a running sequence stays in flight");
-        assert!(!worker.sleep(&key, 7), "the newer plan did not request it");
+        assert!(!worker.suspend(&key, 7), "the newer plan did not request it");
     }
 
     #[test]

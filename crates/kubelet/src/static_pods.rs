@@ -50,7 +50,7 @@ async fn scan(kubelet: &KubeletContext, dir: &Path) {
                 kubelet.pods.set_static_pods(static_pods);
             }
             // The current static pods keep running.
-            Err(error) => warn!(folder = %dir.display(), error, "cannot read the static pod directory"),
+            Err(error) => warn!(dir = %dir.display(), error, "cannot read the static pod directory"),
         }
         tokio::time::sleep(PERIOD).await;
     }

@@ -261,7 +261,7 @@ pub(crate) enum Command {
     #[command(hide = true)]
     Manual {
         /// An existing directory to write the pages to
-        folder: PathBuf,
+        dir: PathBuf,
     },
 }
 

@@ -84,7 +84,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Upgrade(args) => cli_runtime()?.block_on(upgrade::run(args)),
         Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
         Command::Completion { shell } => completion::complete(shell),
-        Command::Manual { folder: dir } => completion::manual(&dir),
+        Command::Manual { dir } => completion::manual(&dir),
     }
 }
 

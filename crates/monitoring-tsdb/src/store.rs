@@ -266,7 +266,7 @@ mod tests {
         for hour in 0..2 {
             journal
                 .append(hour * HOUR, true, &[SubjectUpdate { subject: "x".into(), samples: samples.clone() }])
-                .expect("tells");
+                .expect("records");
             for minute in hour * 60..hour * 60 + 5 {
                 store.append(minute * 60_000, &[]).expect("writes");
             }

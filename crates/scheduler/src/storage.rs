@@ -156,8 +156,8 @@ impl Storage {
         if let Choice::Bind { claim, volume } = choice {
             self.assumed_volumes.insert(volume.clone(), claim.clone());
         }
-        let promise = Assumption { choice: choice.clone(), node: node.to_owned(), pods: 1 };
-        self.assumptions.insert(choice.claim().to_owned(), promise);
+        let assumption = Assumption { choice: choice.clone(), node: node.to_owned(), pods: 1 };
+        self.assumptions.insert(choice.claim().to_owned(), assumption);
         true
     }
 

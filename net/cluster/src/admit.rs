@@ -71,7 +71,7 @@ impl Gate {
         let reply = self.decide(&frame, key, from).await;
         match &reply {
             Ok(response) => info!(%from, %key, already = response.already, "node joined"),
-            Err(refusal) => info!(%from, %key, %refusal, "join request rejected"),
+            Err(refusal) => info!(%from, %key, reason = %refusal, "join request rejected"),
         }
         if let Err(error) = channel.send(&wire::encode_reply(reply)).await {
             warn!(%from, %error, "cannot send join response");

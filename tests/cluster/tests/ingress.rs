@@ -177,7 +177,7 @@ fn yielded(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     let expose = "expose -n a deployment web --name=balancer --type=LoadBalancer --port=80 --target-port=8080";
     kubectl.prints(expose, "", &["exposed"])?;
     expect_on_all(sandbox, "no-ingress.test", "/", "web-")?;
-    becomes("get -n a events", &["PortTaken", "leads to Service a/balancer"]).run(kubectl, "a")?;
+    becomes("get -n a events", &["PortTaken", "is used by Service a/balancer"]).run(kubectl, "a")?;
     let address = sandbox.address("node-1")?;
     ensure!(connect(&address, 443).is_ok(), "port 443 should still belong to the proxy");
     ensure!(http_get(&mut open, "plain.test", "/other")?.contains(" 404 "), "an existing connection was redirected");

@@ -69,7 +69,7 @@ fn removed_machine_cannot_disrupt_after_reboot() {
 
 fn rejected_removals(sandbox: &Sandbox) -> Result<()> {
     let rows: [(&str, &[&str]); 3] = [
-        ("remove node-9", &["there is no member \"node-9\"", "node-1", "node-2", "node-3"]),
+        ("remove node-9", &["member \"node-9\" not found", "node-1", "node-2", "node-3"]),
         ("remove node-1", &["is this node", "mesh leave"]),
         ("remove node-3", &["is alive", "mesh leave", "--force"]),
     ];

@@ -193,7 +193,7 @@ mod tests {
         let service = |at: usize, kind: &str| put(&SERVICE, &format!("s{at}"), json!({ "type": kind }));
         write(&mut state, (0..20_000).map(|at| service(at, "ClusterIP")).collect());
         let mut round = |state: &State, at, unreachable: &[&str]| {
-            recorder.record(at, Objects::for_leader(state.view(), unreachable.iter().copied())).expect("tells")
+            recorder.record(at, Objects::for_leader(state.view(), unreachable.iter().copied())).expect("records")
         };
         assert_eq!(round(&state, 0, &[]), 20_000, "no limit applies");
         assert_eq!(round(&state, 30_000, &[]), 0, "idle");
@@ -206,7 +206,7 @@ mod tests {
         assert_eq!(round(&state, 90_000, &["n"]), 1, "its node became unreachable");
         assert_eq!(round(&state, 120_000, &[]), 1, "its node is reachable again");
         assert_eq!(round(&state, 3_600_000, &[]), 20_000, "each hour starts with all objects");
-        let follows = recorder.record(3_630_000, Objects::default()).expect("tells");
+        let follows = recorder.record(3_630_000, Objects::default()).expect("records");
         assert_eq!(
             (follows, recorder.last.is_some_and(|last| last.rest.is_none())),
             (0, true),

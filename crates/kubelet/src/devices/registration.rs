@@ -20,7 +20,7 @@ pub async fn serve(devices: Arc<DeviceManager>) {
     // Plugins notice the new socket and register again.
     let listener = match grpc::listen(&devices.dir.join(SOCKET)).await {
         Ok(listener) => listener,
-        Err(error) => return warn!(folder = %devices.dir.display(), %error, "cannot listen for device plugins"),
+        Err(error) => return warn!(dir = %devices.dir.display(), %error, "cannot listen for device plugins"),
     };
     let call = move |request: hyper::Request<hyper::body::Incoming>| {
         let devices = devices.clone();

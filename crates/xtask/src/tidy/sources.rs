@@ -210,7 +210,7 @@ impl Source {
     /// Returns whether the line after `before` is production Rust code, as opposed to tests, test helpers or examples.
     fn is_product(&self, before: &[&str]) -> bool {
         let tool = self.path.starts_with("crates/xtask/");
-        let shared = self.path.ends_with("/testing.rs") || self.path.contains("/testing/");
+        let shared = ["/testing.rs", "/testing/", "-testing/"].iter().any(|part| self.path.contains(part));
         self.path.ends_with(".rs") && self.path.contains("/src/") && !tool && !shared && !self.is_test(before)
     }
 
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn tests_must_not_sleep() {
+    fn rejects_sleeping_tests() {
         let sleeping = |excuse: &str| format!("//! Duty.\n#[cfg(test)]\nmod tests {{\n{excuse}\nsleep(1);\n}}\n");
         check("net/src/a.rs", &sleeping(""), &["sleeping tests"]);
         check("net/src/a.rs", &sleeping("// awaited: the kernel tells no event"), &[]);

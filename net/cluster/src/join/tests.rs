@@ -152,7 +152,7 @@ async fn each_rejection_suggests_a_fix() {
     ] {
         let error = lab(vec![rejection.clone()]).join().await.unwrap_err();
         assert!(error.to_string().contains(word), "{error}");
-        assert!(matches!(error, JoinError::Refused(told) if told == rejection));
+        assert!(matches!(error, JoinError::Refused(reason) if reason == rejection));
     }
 }
 
