@@ -1,4 +1,4 @@
-//! Deletes expired Events. Runs on the leader; [`controllers::expiry`] decides which are due.
+//! Deletes expired Events. Runs on the leader; [`controllers::event_ttl`] decides which are due.
 //!
 //! As with upstream's etcd leases, the deletions bypass admission. They are batched in transactions that are fenced by
 //! the leader's term and apply only if the Events are unchanged. Watchers see the deletions.

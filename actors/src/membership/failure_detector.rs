@@ -220,7 +220,7 @@ async fn probe_via_voter(context: &Context, voter: NodeId, about: NodeId) -> Res
     timeout(PROBE_TIMEOUT * 2, exchange).await?
 }
 
-/// Handles [`net::calls::INDIRECT_PROBE`] by probing a member for another voter.
+/// Handles [`net_cluster::calls::INDIRECT_PROBE`] by probing a member for another voter.
 pub(crate) async fn probe_for_voter(context: &Context, about: NodeId) -> bool {
     ping::ping(context, about, PROBE_TIMEOUT).await.is_ok()
 }

@@ -162,7 +162,7 @@ async fn poll_channel(context: &Context, voter: NodeId, reports: &VoterReports) 
     }
 }
 
-/// Handles [`net::calls::HEARTBEAT`]. The list of unreachable members is recomputed only after a change, because there
+/// Handles [`net_cluster::calls::HEARTBEAT`]. The list of unreachable members is recomputed only after a change, because there
 /// may be a thousand clients.
 pub(crate) async fn serve(
     context: &Context,

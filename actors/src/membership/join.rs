@@ -142,7 +142,7 @@ impl Admission {
     }
 }
 
-/// Converts a member to the `net` crate's type.
+/// Converts a member to the `net-cluster` crate's type.
 pub fn peer(member: &Member) -> Peer {
     Peer {
         id: member.id,
@@ -153,12 +153,12 @@ pub fn peer(member: &Member) -> Peer {
     }
 }
 
-/// Converts members to the `net` crate's type.
+/// Converts members to the `net-cluster` crate's type.
 pub(crate) fn peers(members: &[Arc<Member>]) -> Vec<Peer> {
     members.iter().map(|member| peer(member)).collect()
 }
 
-/// Returns the former members as the `net` crate's type.
+/// Returns the former members as the `net-cluster` crate's type.
 pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
     feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }

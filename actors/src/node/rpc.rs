@@ -1,5 +1,5 @@
 //! Dispatches RPCs between members other than Raft's own, such as the membership feed, leaving and the cluster key. The
-//! caller table in `net` decides who may call each method.
+//! caller table in `net-cluster` decides who may call each method.
 
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ const NO_CLUSTER: &str = "this node has no cluster record";
 /// Maximum request size, in bytes.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
 
-/// Serves [`net::Protocol::Rpc`], and passes unknown methods to Raft.
+/// Serves [`net_cluster::Protocol::Rpc`], and passes unknown methods to Raft.
 pub struct Rpc {
     /// The node's shared state.
     pub context: Arc<Context>,

@@ -1,7 +1,7 @@
 //! Revokes client certificates. Every API server rejects them from the next request on, and closes their open watches
 //! and shells.
 //!
-//! Certificates are backdated by one hour ([`net::ca`]). A user's revoked certificates are distinguished from newer
+//! Certificates are backdated by one hour ([`net_cluster::ca`]). A user's revoked certificates are distinguished from newer
 //! ones by their start of validity.
 
 use auth::certificate::Certificate;

@@ -1,4 +1,4 @@
-//! Keeps the kernel's network policy table in sync with the data plane state. `net::policies::Table` computes the
+//! Keeps the kernel's network policy table in sync with the data plane state. `net_pod::policies::Table` computes the
 //! rules.
 
 use std::sync::Arc;

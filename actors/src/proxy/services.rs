@@ -1,4 +1,4 @@
-//! Keeps the kernel's Services table in sync with the data plane state. `net::services::Table` computes the rules.
+//! Keeps the kernel's Services table in sync with the data plane state. `net_pod::services::Table` computes the rules.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;

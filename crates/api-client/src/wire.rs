@@ -118,7 +118,7 @@ pub struct Request {
     body: Value,
 }
 
-/// The response to [`net::calls::API_CALL`].
+/// The response to [`net_cluster::calls::API_CALL`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Reply {
@@ -130,7 +130,7 @@ pub enum Reply {
     Elsewhere,
 }
 
-/// One event in the response to [`net::calls::API_WATCH`].
+/// One event in the response to [`net_cluster::calls::API_WATCH`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum WireEvent {

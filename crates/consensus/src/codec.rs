@@ -1,7 +1,7 @@
 //! Encodes the versioned types in [`crate::wire`] as one version byte followed by bincode. This is the only module that
 //! uses bincode.
 //!
-//! Decoding rejects unknown versions, trailing bytes, and lengths above [`net::channel::FRAME_LIMIT`].
+//! Decoding rejects unknown versions, trailing bytes, and lengths above [`net_cluster::channel::FRAME_LIMIT`].
 
 use bytes::Bytes;
 use net_cluster::channel::FRAME_LIMIT;

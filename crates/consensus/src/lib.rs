@@ -5,7 +5,7 @@
 //! and applied in the same order on every node. The proposal returns once the proposing node has applied it. This is
 //! the only crate that depends on openraft.
 //!
-//! Other crates decide who votes, how bytes are transported ([`net`]) and what commands mean ([`store`]).
+//! Other crates decide who votes, how bytes are transported ([`net_cluster`]) and what commands mean ([`store`]).
 //!
 //! See Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014). Where stated, section
 //! numbers refer to the dissertation "Consensus: Bridging Theory and Practice".

@@ -203,12 +203,12 @@ impl Node {
         self.inner.id
     }
 
-    /// Returns the service for [`net::Protocol::Raft`].
+    /// Returns the service for [`net_cluster::Protocol::Raft`].
     pub fn raft_service(&self) -> Arc<dyn Serve> {
         Arc::new(RaftService { inner: self.inner.clone(), snapshots: self.snapshots.clone() })
     }
 
-    /// Returns the service for [`net::calls::PROPOSE`] and [`net::calls::READ_INDEX`] of [`net::Protocol::Rpc`].
+    /// Returns the service for [`net_cluster::calls::PROPOSE`] and [`net_cluster::calls::READ_INDEX`] of [`net_cluster::Protocol::Rpc`].
     pub fn rpc_service(&self) -> Arc<dyn Serve> {
         Arc::new(RpcService(self.inner.clone()))
     }

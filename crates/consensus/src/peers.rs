@@ -1,4 +1,4 @@
-//! openraft's network layer, implemented on [`net::Dial`].
+//! openraft's network layer, implemented on [`net_cluster::Dial`].
 //!
 //! Replication uses one long-lived channel per follower with pipelined requests (Raft dissertation §10.2.1). All other
 //! calls are unary. Every call has a deadline, after which the peer counts as unreachable.

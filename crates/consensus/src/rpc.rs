@@ -15,7 +15,7 @@ use crate::wire::{MoveRequest, ProposeResponse, Reply};
 /// How long a client may stall before its request is complete.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net::Protocol::Rpc`].
+/// Serves [`calls::PROPOSE`], [`calls::READ_INDEX`] and [`calls::MOVE`] of [`net_cluster::Protocol::Rpc`].
 pub struct RpcService(pub(crate) Arc<Inner>);
 
 impl Serve for RpcService {

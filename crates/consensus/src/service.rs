@@ -1,4 +1,4 @@
-//! Serves other nodes' Raft calls on [`net::Protocol::Raft`].
+//! Serves other nodes' Raft calls on [`net_cluster::Protocol::Raft`].
 //!
 //! In addition to the caller table in `net`, a caller must be in this Raft group or have a role that can be. It may act
 //! only for itself: a vote or append in another node's name is rejected.

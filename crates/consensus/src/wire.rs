@@ -67,7 +67,7 @@ pub struct SnapshotMeta {
     pub membership: Option<Membership>,
 }
 
-/// The request of [`net::calls::APPEND`].
+/// The request of [`net_cluster::calls::APPEND`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppendRequest {
     /// The leader's vote.
@@ -104,7 +104,7 @@ impl AppendResponse {
     }
 }
 
-/// The request of [`net::calls::VOTE`] and [`net::calls::PRE_VOTE`].
+/// The request of [`net_cluster::calls::VOTE`] and [`net_cluster::calls::PRE_VOTE`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VoteRequest {
     /// The candidate's vote.
@@ -126,7 +126,7 @@ pub struct VoteResponse {
     pub last: Option<LogId>,
 }
 
-/// The first frame of [`net::calls::SNAPSHOT`]. The content follows.
+/// The first frame of [`net_cluster::calls::SNAPSHOT`]. The content follows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
     /// The leader's vote.
@@ -137,7 +137,7 @@ pub struct SnapshotHeader {
     pub length: u64,
 }
 
-/// The request of [`net::calls::TRANSFER`].
+/// The request of [`net_cluster::calls::TRANSFER`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferRequest {
     /// The vote of the outgoing leader.
@@ -157,7 +157,7 @@ pub struct DurablePosition {
     pub index: u64,
 }
 
-/// The request of [`net::calls::STANDING`]. The response is the previously known [`DurablePosition`].
+/// The request of [`net_cluster::calls::STANDING`]. The response is the previously known [`DurablePosition`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PositionReport {
     /// The caller's position.
@@ -167,7 +167,7 @@ pub struct PositionReport {
     pub rewound: bool,
 }
 
-/// The response to [`net::calls::PROPOSE`], whose request is an encoded [`store::Command`].
+/// The response to [`net_cluster::calls::PROPOSE`], whose request is an encoded [`store::Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ProposeResponse {
     /// Applied at this index, with this outcome, encoded by `store::wire`.
@@ -182,7 +182,7 @@ pub enum ProposeResponse {
     Full(String),
 }
 
-/// The response to [`net::calls::READ_INDEX`], whose request is empty.
+/// The response to [`net_cluster::calls::READ_INDEX`], whose request is empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ReadIndexResponse {
     /// A quorum has confirmed the leader. Read once this index is applied.
@@ -193,7 +193,7 @@ pub enum ReadIndexResponse {
     NoQuorum,
 }
 
-/// The request of [`net::calls::MOVE`]. The response is the new leader.
+/// The request of [`net_cluster::calls::MOVE`]. The response is the new leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MoveRequest {
     /// The new leader, or `None` for the most up-to-date voter.

@@ -40,7 +40,7 @@ use run::PlanRun;
 /// The input of [`plan`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
-    /// The latest known version of the pod, parsed by [`Pod::read_messages`].
+    /// The latest known version of the pod, parsed by [`Pod::read`].
     pub pod: &'a Pod,
     /// The observed state on the node.
     pub observed: &'a Observed,

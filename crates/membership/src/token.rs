@@ -1,4 +1,4 @@
-//! Stored join tokens, which hold only a hash of the secret. The `net` crate defines the text form.
+//! Stored join tokens, which hold only a hash of the secret. The `net-cluster` crate defines the text form.
 
 use serde::{Deserialize, Serialize};
 use store::View;

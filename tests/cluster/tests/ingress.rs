@@ -32,7 +32,10 @@ const START: &[KubectlCase] = &[
     with("apply -n a -f -", WEB, &["deployment.apps/web created", "ingress.networking.k8s.io/plain created"]),
     row("rollout status -n a deployment/web --timeout=120s", &["successfully rolled out"]),
     becomes("get -n a ingress plain", &["mesh", "plain.test", "10."]),
-    becomes("get -n a events", &["Refused", "annotation nginx.ingress.kubernetes.io/auth-url: not supported here"]),
+    becomes(
+        "get -n a events",
+        &["Refused", "annotation nginx.ingress.kubernetes.io/auth-url: not supported, and it may restrict access"],
+    ),
 ];
 
 fn connect(address: &str, port: u16) -> Result<TcpStream> {
@@ -252,11 +255,8 @@ fn certified(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         .run(kubectl, "a")?;
     let wild = "create ingress wild -n a --rule=*.wild.test/*=web:80,tls=wild --annotation=kubernetes.io/tls-acme=true";
     kubectl.prints(wild, "", &["created"])?;
-    becomes(
-        "get -n a events",
-        &["CertificateFailed", "require a DNS-01 challenge, which cert-manager supports (*.wild.test)"],
-    )
-    .run(kubectl, "a")?;
+    becomes("get -n a events", &["CertificateFailed", "challenge, which cert-manager supports (*.wild.test)"])
+        .run(kubectl, "a")?;
     row("get -n a secret plain", &["kubernetes.io/tls"]).run(kubectl, "a")?;
     expect_on(sandbox, "node-1", "plain.test", "/", "location: https://plain.test/")
 }

@@ -1,12 +1,12 @@
 //! Tests pods on real nodes: what containers see, how they terminate, and what users see through any node.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/>.
 
-#[path = "pods/alone.rs"]
-mod alone;
-#[path = "pods/guards.rs"]
-mod guards;
+#[path = "pods/kubelet_api.rs"]
+mod kubelet_api;
 #[path = "pods/machine.rs"]
 mod machine;
+#[path = "pods/node_limits.rs"]
+mod node_limits;
 #[path = "pods/users.rs"]
 mod users;
 
@@ -181,7 +181,7 @@ fn pods_match_their_manifests_through_every_node() {
     steps.step("both nodes are ready", || {
         run(&[becomes("get nodes", &["node-1", "node-2", "Ready", "!NotReady"])], &one, "")
     });
-    steps.step("cluster-wide kubelet settings are applied", || run(guards::SETTINGS, &one, ""));
+    steps.step("cluster-wide kubelet settings are applied", || run(node_limits::SETTINGS, &one, ""));
     steps.step("a pod sees its environment and volumes", || run(ENVIRONMENT, &one, "a"));
     for (kubectl, node) in [(&one, "node-1"), (&two, "node-2")] {
         steps.step(&format!("logs and exec through {node}"), || run(STREAMS, kubectl, "a"));
@@ -190,11 +190,11 @@ fn pods_match_their_manifests_through_every_node() {
     steps.step("all containers restart together", || run(RESTART_ALL, &two, "b"));
     steps.step("security profiles are enforced, or the pod does not run", || confined(&sandbox, &two));
     steps.step("a pod has a user namespace", || users::own(&one));
-    steps.step("a node enforces sysctl, subPath and disk limits", || run(guards::GUARDED, &one, "b"));
+    steps.step("a node enforces sysctl, subPath and disk limits", || run(node_limits::GUARDED, &one, "b"));
     steps.step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
     steps.step("logs are collected", || machine::collected(&sandbox));
-    steps.step("the kubelet API serves authenticated clients", || alone::kubelet_api(&sandbox, &one));
-    steps.step("a node runs static pods", || alone::static_pods(&sandbox, &one));
+    steps.step("the kubelet API serves authenticated clients", || kubelet_api::kubelet_api(&sandbox, &one));
+    steps.step("a node runs static pods", || kubelet_api::static_pods(&sandbox, &one));
     steps.step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
     steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));
     steps.step("a pod is deleted gracefully", || deleted(&one));

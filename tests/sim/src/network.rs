@@ -1,4 +1,4 @@
-//! [`net::Dial`] and the serving side, over the simulated network.
+//! [`net_cluster::Dial`] and the serving side, over the simulated network.
 //!
 //! A channel is one stream whose first bytes identify the caller and the method. As with QUIC, a connection costs one
 //! round trip per start of the callee, and opening a stream costs none. Identities are trusted here; authentication is

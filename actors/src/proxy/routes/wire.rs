@@ -1,4 +1,4 @@
-//! The response stream of [`net::calls::ROUTES`] on `mesh/rpc/1`: JSON frames of [`RouteUpdate`], which may gain
+//! The response stream of [`net_cluster::calls::ROUTES`] on `mesh/rpc/1`: JSON frames of [`RouteUpdate`], which may gain
 //! fields. Unknown kinds from later releases are skipped.
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! An in-process network: [`net::Dial`] over in-memory pipes.
+//! An in-process network: [`net_cluster::Dial`] over in-memory pipes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

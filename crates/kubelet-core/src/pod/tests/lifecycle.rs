@@ -212,7 +212,7 @@ fn deleted_pod_is_cleaned_up() {
         assert_eq!(last["phase"], phase);
         let stops: Vec<&String> = world.events.iter().filter(|event| event.contains("Killing")).collect();
         assert_eq!(stops.len(), 2, "{stops:?}");
-        assert!(world.steps.last().unwrap().ends_with("Confirm"));
+        assert!(world.steps.last().unwrap().ends_with("ConfirmDeletion"));
     };
     check(|_, _| Behavior::Serve, 30, 5, "Succeeded");
     check(|name, _| if name == "a" { Behavior::IgnoreSignals } else { Behavior::Serve }, 30, 35, "Failed");

@@ -23,7 +23,7 @@ fn failing_steps_back_off_and_record_events() {
     for broken in [
         "PrepareVolumes",
         "AttachNetwork",
-        "BoundPod",
+        "SetPodResources",
         "RunSandbox",
         "PrepareContainer",
         "CreateContainer",

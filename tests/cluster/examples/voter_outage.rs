@@ -1,7 +1,7 @@
 //! Runs three nodes under load while one voter is down half of the time and another has a slow disk, then checks that
 //! no acknowledged write was lost.
 //!
-//! Run `cargo run --profile fast -p cluster --example away -- MINUTES` with a built `mesh` in `MESH_BIN`.
+//! Run `cargo run --profile fast -p cluster --example voter_outage -- MINUTES` with a built `mesh` in `MESH_BIN`.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
