@@ -1,5 +1,5 @@
 //! The aggregation layer: connects to extension API servers, fetches their discovery data and proxies requests to them.
-//! `controllers::api_services` tracks their availability.
+//! `controllers::api_registration` tracks their availability.
 //!
 //! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 

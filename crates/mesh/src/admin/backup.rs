@@ -1,4 +1,5 @@
-//! The server side of `mesh backup`. Streams the archive in frames and ends with an empty frame. See `actors::backup`.
+//! The server side of `mesh backup`. Streams the archive in frames and ends with an empty frame.
+//! See `actors::store::backup`.
 
 use actors::Node;
 use actors::store::backup::Backup;

@@ -1,5 +1,5 @@
-//! `mesh backup`: writes the running cluster's state to a file. See `actors::backup` for the format and for why it
-//! needs a voter.
+//! `mesh backup`: writes the running cluster's state to a file. See `actors::store::backup` for the format and for
+//! why it needs a voter.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, IsTerminal, Write};

@@ -1,6 +1,7 @@
 //! `mesh leave`: drains this node, then removes it from the cluster.
 //!
-//! The flags and the order of steps follow `kubectl drain`. `actors::drain` decides what happens to each pod.
+//! The flags and the order of steps follow `kubectl drain`. `actors::membership::drain` decides what happens to each
+//! pod.
 
 use std::collections::BTreeSet;
 use std::path::Path;

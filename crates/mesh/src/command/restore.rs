@@ -1,4 +1,4 @@
-//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `actors::restore`.
+//! `mesh restore`: restores a backup with this machine as the cluster's only member. See `actors::store::restore`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `actors::restore`.
+//! `mesh backup verify`: checks a backup by reading it as `mesh restore` would. See `actors::store::restore`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
