@@ -15,7 +15,7 @@ use crate::{Kubectl, eventually};
 const CONVERGE_LIMIT: Duration = Duration::from_secs(90);
 
 /// Substrings that mark a read-only command, which is retried until its output matches.
-const READ_ONLY: &[&str] = &[" get ", " describe ", " logs ", " exec ", "curl "];
+const READ_ONLY: &[&str] = &[" get ", " top ", " describe ", " logs ", " exec ", "curl "];
 
 /// The prefixes of the output of a command that is expected to fail.
 const ERROR_PREFIXES: &[&str] = &["Error from server", "error: "];
