@@ -75,7 +75,7 @@ pub fn check(range: &Value, pod: &Value) -> Result<(), String> {
                     check_item(item, &own("/resources/requests"), &own("/resources/limits"), &mut violations);
                 }
             }
-            "Pod" => check_item(item, &amounts::requests(spec), &amounts::limits(spec), &mut violations),
+            "Pod" => check_item(item, &amounts::pod_requests(spec), &amounts::pod_limits(spec), &mut violations),
             _ => {}
         }
     }

@@ -139,7 +139,7 @@ pub fn usage_end(pod: &Value) -> Option<Timestamp> {
 }
 
 fn of_pod(pod: &Value, used: &mut Amounts) {
-    let spec = pod.get("spec").unwrap_or(&Value::Null);
+    let spec = &*amounts::reserved_spec(pod);
     used.insert("pods".into(), number(1));
     let (requests, limits) = (amounts::effective_requests(spec), amounts::effective_limits(spec));
     compute(requests.into_iter(), limits.into_iter(), used);

@@ -6,6 +6,7 @@ use crate::place::{Candidate, Cycle};
 pub(crate) mod affinity;
 mod dynamic_resources;
 mod node_affinity;
+mod node_declared_features;
 mod node_name;
 mod node_ports;
 mod node_unschedulable;
@@ -61,4 +62,5 @@ pub(crate) const FILTERS: &[Filter] = &[
     topology::FILTER,
     affinity::FILTER,
     dynamic_resources::FILTER,
+    node_declared_features::FILTER,
 ];

@@ -33,6 +33,8 @@ pub struct Node {
     pub allocatable: Amounts,
     /// The names and sizes in bytes of the images on the node.
     pub images: Vec<(String, i64)>,
+    /// The features that its kubelet declares.
+    pub declared_features: Vec<String>,
 }
 
 /// An error from parsing a Node.
@@ -66,6 +68,7 @@ impl Node {
             unschedulable: raw.spec.unschedulable,
             allocatable: Amounts::of(&raw.status.allocatable),
             images,
+            declared_features: raw.status.declared_features,
         })
     }
 
@@ -75,6 +78,7 @@ impl Node {
             || self.allocatable != other.allocatable
             || self.labels != other.labels
             || self.taints != other.taints
+            || self.declared_features != other.declared_features
     }
 
     /// Returns an image's size in bytes, if the node has it.

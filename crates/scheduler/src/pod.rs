@@ -2,9 +2,12 @@
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/> and, for effective requests,
 //! <https://kubernetes.io/docs/concepts/workloads/pods/init-containers/#resource-sharing-within-containers>.
 //!
-//! Resources that an in-progress resize holds beyond the desired requests are not counted.
+//! During a resize, a pod counts with the larger of its desired requests and the ones that it still holds.
 
-use api::kinds::pod::ephemeral_claim;
+use std::borrow::Cow;
+
+use api::kinds::pod::amounts::reserved_spec;
+use api::kinds::pod::{ephemeral_claim, features};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
@@ -87,6 +90,8 @@ pub struct Pod {
     pub spread: Vec<Spread>,
     /// The names of its PVCs, each with whether it is ephemeral.
     pub claims: Vec<(String, bool)>,
+    /// The features that a node must declare.
+    pub required_features: Vec<&'static str>,
     /// Its serialized pod affinity and anti-affinity. Pods with equal values are counted together.
     pub(crate) affinity_key: String,
 }
@@ -148,8 +153,12 @@ impl Pod {
     /// # Errors
     /// Fails if a field has the wrong type.
     pub fn read(object: &Value) -> Result<Self, PodError> {
-        let raw = raw::Pod::deserialize(object).map_err(PodError)?;
+        let mut raw = raw::Pod::deserialize(object).map_err(PodError)?;
+        if let Cow::Owned(spec) = reserved_spec(object) {
+            raw.spec = raw::PodSpec::deserialize(spec).map_err(PodError)?;
+        }
         let mut pod = Self::of(raw);
+        pod.required_features = features::required_to_run(object);
         let serialized = |field: &str| object.pointer(&format!("/spec/affinity/{field}")).map(Value::to_string);
         pod.affinity_key = [serialized("podAffinity"), serialized("podAntiAffinity")]
             .into_iter()
@@ -214,6 +223,7 @@ impl Pod {
             name: metadata.name,
             uid: metadata.uid,
             labels,
+            required_features: Vec::new(),
             affinity_key: String::new(),
         }
     }

@@ -95,6 +95,6 @@ raw! {
     Node { metadata: Metadata, spec: NodeSpec, status: NodeStatus }
     NodeSpec { unschedulable: bool, taints: Vec<Taint> }
     Taint { key: String, value: String, effect: String }
-    NodeStatus { allocatable: Map<String, Value>, images: Vec<Image> }
+    NodeStatus { allocatable: Map<String, Value>, images: Vec<Image>, declared_features: Vec<String> }
     Image { names: Vec<String>, size_bytes: i64 }
 }

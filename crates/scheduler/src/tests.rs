@@ -367,3 +367,19 @@ fn terms_match_only_their_namespaces() {
         }
     }
 }
+
+#[test]
+fn node_must_declare_required_features() {
+    let spec = json!({ "containers": [{ "restartPolicyRules": [{ "action": "RestartAllContainers" }] }] });
+    let declares = json!({ "status": { "declaredFeatures": api::kinds::pod::features::DECLARED } });
+    check(&[json!({}), declares], &[], &spec, "b");
+    let why = unschedulable_message(1, "1 node(s) didn't match Pod's required features", &format!("1 {NOT_HELPFUL}"));
+    check(&[json!({})], &[], &spec, &why);
+}
+
+#[test]
+fn shrinking_pod_counts_until_it_has_shrunk() {
+    let container = |cpu: &str| json!([{ "name": "c", "resources": { "requests": { "cpu": cpu } } }]);
+    let object = json!({ "spec": { "containers": container("1") }, "status": { "containerStatuses": container("2") } });
+    assert_eq!(Pod::read(&object).unwrap().requests.milli_cpu, 2_000);
+}

@@ -16,6 +16,7 @@ use crate::{condition, meta};
 pub mod amounts;
 pub mod binding;
 pub mod deletion;
+pub mod features;
 pub mod qos;
 pub mod template;
 pub mod tolerations;

@@ -14,8 +14,10 @@ mod default_toleration_seconds;
 mod dra_admin_access;
 mod limit_ranger;
 pub mod namespace_lifecycle;
+mod node_declared_features;
 pub(crate) mod node_restriction;
 mod pod;
+mod pod_resize;
 pub mod pod_security;
 pub(crate) mod pod_topology_labels;
 mod priority;
@@ -218,6 +220,19 @@ pub(super) static PLUGINS: &[Plugin] = &[
     Plugin {
         name: "PersistentVolumeClaimResize",
         hooks: &[Update(Main(&PERSISTENT_VOLUME_CLAIM), |cx, old, new| storage::check_claim_update(cx.view, old, new))],
+    },
+    // Only a resize can make an existing pod require a feature.
+    Plugin {
+        name: "NodeDeclaredFeatureValidator",
+        hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
+            unguarded(node_declared_features::check_update(cx.view, old, new))
+        })],
+    },
+    Plugin {
+        name: "PodResizeValidator",
+        hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
+            unguarded(pod_resize::check_fit(cx.view, old, new))
+        })],
     },
 ];
 

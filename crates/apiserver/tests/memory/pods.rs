@@ -325,3 +325,40 @@ async fn resize_stays_within_limit_range() {
     let why = r#"pods "p" is forbidden: maximum cpu usage per Container is 2, but limit is 3"#;
     assert_eq!(code_and_text(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
 }
+
+#[tokio::test]
+async fn resize_must_suit_the_node() {
+    let (_server, admin) = cluster().await;
+    let cpu = |cpu: &str| json!({ "requests": { "cpu": cpu } });
+    let sized = |amount: &str| json!({ "nodeName": "n", "containers": [{ "name": "a", "image": "i", "resources": cpu(amount) }] });
+    create(&admin, "p", sized("1")).await.unwrap();
+    let resize = async |spec: Value| patch(&admin, "p", "resize", json!({ "spec": spec })).await;
+    let forbidden = |why: &str| (403, format!(r#"pods "p" is forbidden: {why}"#));
+    assert_eq!(code_and_text(resize(sized("2")).await), forbidden(r#"node "n" not found"#));
+    let node = json!({ "metadata": { "name": "n" }, "status": { "allocatable": { "cpu": "4" } } });
+    admin.create(&NODE, "", &node).await.unwrap();
+    resize(sized("2")).await.unwrap();
+    let error = resize(sized("5")).await.unwrap_err();
+    assert_eq!(error.status.details.as_ref().unwrap().causes[0].reason, "NodeCapacity");
+    let why = "node didn't have enough allocatable resources: cpu, requested: 5000, allocatable: 4000";
+    assert_eq!(code_and_text(Err(error)), forbidden(why));
+    let pod_level = json!({ "resources": cpu("3") });
+    let why =
+        r#"pod update requires features InPlacePodLevelResourcesVerticalScaling which are not available on node "n""#;
+    assert_eq!(code_and_text(resize(pod_level.clone()).await), forbidden(why));
+    let declared = json!({ "status": { "declaredFeatures": api::kinds::pod::features::DECLARED } });
+    admin.patch(&NODE, "", "n", "status", &declared, PatchType::MergePatch).await.unwrap();
+    resize(pod_level).await.unwrap();
+}
+
+#[tokio::test]
+async fn limit_range_applies_to_pod_level_resources() {
+    let (_server, admin) = cluster().await;
+    let range =
+        json!({ "metadata": { "name": "r" }, "spec": { "limits": [{ "type": "Pod", "max": { "cpu": "2" } }] } });
+    admin.create(&api::kinds::limit_range::LIMIT_RANGE, "default", &range).await.unwrap();
+    let sized = |cpu: &str| json!({ "resources": { "limits": { "cpu": cpu }, "requests": { "cpu": "1" } } });
+    create(&admin, "p", sized("2")).await.unwrap();
+    let why = r#"pods "p" is forbidden: maximum cpu usage per Pod is 2, but limit is 3"#;
+    assert_eq!(code_and_text(patch(&admin, "p", "resize", json!({ "spec": sized("3") })).await), (403, why.to_owned()));
+}

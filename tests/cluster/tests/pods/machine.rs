@@ -47,13 +47,10 @@ pub(crate) const TAKEN: &[KubectlCase] = &[
     becomes("get -n NS pod ported -o jsonpath={.status.containerStatuses[0].resources.limits.cpu}", &["300m"]),
     row(QUOTA, &["30000"]),
     row("get -n NS pod ported -o jsonpath={.status.containerStatuses[0].restartCount}", &["0"]),
-    row(
-        r#"patch -n NS pod ported --subresource=resize -p '{"spec":{"containers":[{"name":"c","resources":{"requests":{"cpu":"100"},"limits":{"cpu":"100"}}}]}}'"#,
-        &["patched"],
-    ),
-    becomes(
-        "get -n NS pod ported -o jsonpath={.status.conditions}",
-        &["PodResizePending", "Infeasible", "requested: 100000"],
+    fails(
+        r#"patch -n NS pod ported --subresource=resize -p '{"spec":{"containers":[{"name":"c","resources":{"requests":{"cpu":"1000"},"limits":{"cpu":"1000"}}}]}}'"#,
+        "",
+        &["node didn't have enough allocatable resources: cpu, requested: 1000000"],
     ),
     row(QUOTA, &["30000"]),
 ];

@@ -4,12 +4,14 @@
 //! pod-level resources (`spec.resources`) and overhead. See
 //! <https://kubernetes.io/docs/concepts/workloads/pods/sidecar-containers/#resource-sharing-within-containers>.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use super::super::read::{entries, items, text};
-use crate::quantity::Quantity;
+use super::super::read::{entries, indexed, items, text};
+use crate::condition;
+use crate::quantity::{Format, Quantity};
 
 /// Returns the peak requests of the containers: all regular containers and sidecars, or one init container and the
 /// sidecars before it, whichever is larger.
@@ -24,11 +26,26 @@ pub fn limits(spec: &Value) -> BTreeMap<&str, Quantity> {
     aggregate(spec, "/resources/limits")
 }
 
+/// Returns the pod's requests without overhead. Pod-level requests override the container totals.
+#[must_use]
+pub fn pod_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
+    let mut sum = requests(spec);
+    sum.extend(pod_level(spec, "/resources/requests"));
+    sum
+}
+
+/// Like [`pod_requests`], for limits.
+#[must_use]
+pub fn pod_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
+    let mut sum = limits(spec);
+    sum.extend(pod_level(spec, "/resources/limits"));
+    sum
+}
+
 /// Returns the pod's effective requests. Pod-level requests override the container totals, and overhead is added.
 #[must_use]
 pub fn effective_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
-    let mut sum = requests(spec);
-    sum.extend(pod_level(spec, "/resources/requests"));
+    let mut sum = pod_requests(spec);
     for (name, more) in quantities(spec, "/overhead") {
         let total = sum.get(name).map_or_else(|| more.clone(), |known| known.plus(&more));
         sum.insert(name, total);
@@ -39,14 +56,62 @@ pub fn effective_requests(spec: &Value) -> BTreeMap<&str, Quantity> {
 /// Returns the pod's effective limits. Overhead is added only to limits that are set.
 #[must_use]
 pub fn effective_limits(spec: &Value) -> BTreeMap<&str, Quantity> {
-    let mut sum = limits(spec);
-    sum.extend(pod_level(spec, "/resources/limits"));
+    let mut sum = pod_limits(spec);
     for (name, more) in quantities(spec, "/overhead") {
         if let Some(known) = sum.get_mut(name) {
             *known = known.plus(&more);
         }
     }
     sum
+}
+
+/// Returns the pod's spec with the CPU and memory that the scheduler and quotas must reserve for it.
+///
+/// During a resize, each amount is the largest of the desired, the allocated and the actual one. The desired amounts of
+/// an infeasible resize are ignored. The spec is borrowed if no amount differs.
+#[must_use]
+pub fn reserved_spec(pod: &Value) -> Cow<'_, Value> {
+    let spec = &pod["spec"];
+    // The condition of an earlier generation says nothing about the current spec.
+    let infeasible = condition::of(pod, "PodResizePending").is_some_and(|pending| {
+        pending["reason"] == "Infeasible" && pending["observedGeneration"] == pod["metadata"]["generation"]
+    });
+    let mut reserved = Cow::Borrowed(spec);
+    for (list, statuses) in
+        [("containers", "/status/containerStatuses"), ("initContainers", "/status/initContainerStatuses")]
+    {
+        let statuses = indexed(items(pod, statuses), "/name");
+        for (index, container) in spec[list].as_array().into_iter().flatten().enumerate() {
+            let Some(status) = statuses.get(text(container, "/name")) else { continue };
+            for (part, name, amount) in reserved_amounts(container, status, infeasible) {
+                reserved.to_mut()[list][index]["resources"][part][name] = amount.to_string().into();
+            }
+        }
+    }
+    for (part, name, amount) in reserved_amounts(spec, &pod["status"], infeasible) {
+        reserved.to_mut()["resources"][part][name] = amount.to_string().into();
+    }
+    reserved
+}
+
+/// Returns the amounts from the status of a container or pod that replace the desired ones.
+fn reserved_amounts(spec: &Value, status: &Value, infeasible: bool) -> Vec<(&'static str, &'static str, Quantity)> {
+    let (Some(desired), Some(actual)) = (spec.get("resources"), status.get("resources")) else { return Vec::new() };
+    let parse = |amount: &Value| Quantity::from_json(amount).ok();
+    let zero = || Quantity::from_nanos(0, Format::DecimalSi);
+    let reserved = |(part, name): (&'static str, &'static str)| {
+        let (desired, actual) = (desired[part].get(name)?, &actual[part][name]);
+        let allocated = if part == "requests" { &status["allocatedResources"][name] } else { actual };
+        if desired == actual && desired == allocated {
+            return None;
+        }
+        let most = [actual, allocated].into_iter().filter_map(parse).max_by_key(Quantity::nanos);
+        // A pod's status includes its overhead.
+        let most = most.map_or_else(zero, |most| most.minus(&parse(&spec["overhead"][name]).unwrap_or_else(zero)));
+        (infeasible || most > parse(desired)?).then_some((part, name, most))
+    };
+    let all = [("requests", "cpu"), ("requests", "memory"), ("limits", "cpu"), ("limits", "memory")];
+    all.into_iter().filter_map(reserved).collect()
 }
 
 /// Returns whether the pod has pod-level requests or limits.
@@ -100,5 +165,39 @@ fn raise<'a>(most: &mut BTreeMap<&'a str, Quantity>, other: BTreeMap<&'a str, Qu
         if most.get(name).is_none_or(|known| amount > *known) {
             most.insert(name, amount);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn resize_reserves_largest_amount() {
+        let cpu = |cpu: &str| json!({ "requests": { "cpu": cpu } });
+        let check = |[desired, allocated, actual]: [&str; 3], infeasible_in: i64, expect: i64| {
+            let status = json!({ "name": "c", "resources": cpu(actual), "allocatedResources": { "cpu": allocated } });
+            let in_container = json!({
+                "spec": { "containers": [{ "name": "c", "resources": cpu(desired) }] },
+                "status": { "containerStatuses": [status] },
+            });
+            let in_pod = json!({ "spec": { "resources": cpu(desired) }, "status": status });
+            for mut pod in [in_container, in_pod] {
+                pod["metadata"] = json!({ "generation": 2 });
+                pod["status"]["conditions"] = json!([{ "type": "PodResizePending", "reason": "Infeasible", "observedGeneration": infeasible_in }]);
+                assert_eq!(effective_requests(&reserved_spec(&pod))["cpu"].value(), expect, "{pod}");
+            }
+        };
+        check(["1", "1", "1"], 0, 1);
+        check(["3", "1", "1"], 0, 3);
+        check(["1", "3", "2"], 0, 3);
+        check(["1", "1", "3"], 0, 3);
+        check(["9", "2", "1"], 2, 2);
+        check(["9", "2", "1"], 1, 9);
+        let status = json!({ "resources": cpu("3"), "allocatedResources": { "cpu": "3" } });
+        let with_overhead = json!({ "spec": { "resources": cpu("2"), "overhead": { "cpu": "1" } }, "status": status });
+        assert!(matches!(reserved_spec(&with_overhead), Cow::Borrowed(_)));
     }
 }

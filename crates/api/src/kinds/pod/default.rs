@@ -45,6 +45,10 @@ pub(super) fn pod(pod: &mut Value) {
     let host = is_true(pod, "/spec/hostNetwork");
     if let Some(spec) = child(pod, "spec") {
         put(spec, "enableServiceLinks", || true.into());
+        let grace = spec.get_mut("terminationGracePeriodSeconds");
+        if let Some(grace) = grace.filter(|grace| grace.as_i64().is_some_and(i64::is_negative)) {
+            *grace = 1.into();
+        }
         each(spec, &["containers", "initContainers"], |container| {
             requests_from_limits(container);
             if host {
@@ -52,6 +56,7 @@ pub(super) fn pod(pod: &mut Value) {
             }
         });
     }
+    pod_huge_pages(pod);
     pod_requests(pod);
     status(pod);
 }
@@ -177,6 +182,22 @@ fn fill_requests(resources: &mut Object) {
         for (name, amount) in limits {
             requests.entry(name).or_insert(amount);
         }
+    }
+}
+
+/// If the pod has pod-level resources, defaults its pod-level huge page limits to the containers' total.
+fn pod_huge_pages(pod: &mut Value) {
+    let spec = &pod["spec"];
+    if !amounts::has_pod_level_resources(spec) {
+        return;
+    }
+    let is_unset = |name: &str| ["requests", "limits"].iter().all(|part| spec["resources"][part].get(name).is_none());
+    let missing =
+        amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with("hugepages-") && is_unset(name));
+    let missing: Vec<(String, Value)> = missing.map(|(name, sum)| (name.to_owned(), sum.to_string().into())).collect();
+    let resources = pod.pointer_mut("/spec/resources").filter(|_| !missing.is_empty());
+    if let Some(limits) = resources.and_then(|resources| child(resources, "limits")) {
+        limits.extend(missing);
     }
 }
 

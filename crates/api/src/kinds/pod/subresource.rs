@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::super::read::{carry_over, child, indexed, items, text};
+use super::super::read::{carry_over, child, items, text};
 use super::super::{CREATE, PROXY_VERBS, STATUS_VERBS, Subresource};
 use super::TYPE;
 
@@ -59,7 +59,8 @@ fn keep_ephemeral(new: &mut Value, old: &Value) {
     super::count_generation(new, old);
 }
 
-/// Resets everything except resources and resize policies.
+/// Resets everything except resources and resize policies. A container list whose names have changed is kept, so that
+/// validation rejects it.
 fn keep_resources(new: &mut Value, old: &Value) {
     let requested = new.get("spec").cloned().unwrap_or_default();
     carry_over(new, old, "metadata");
@@ -69,14 +70,16 @@ fn keep_resources(new: &mut Value, old: &Value) {
         carry_over(spec, &requested, "resources");
     }
     for list in ["containers", "initContainers"] {
-        let Some(containers) = new.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut) else {
+        let pointer = format!("/spec/{list}");
+        let (desired, stored) = (items(&requested, &format!("/{list}")), items(old, &pointer));
+        if !desired.iter().map(|one| text(one, "/name")).eq(stored.iter().map(|one| text(one, "/name"))) {
+            set(new, list, requested.get(list).cloned());
             continue;
-        };
-        let by_name = indexed(items(&requested, &format!("/{list}")), "/name");
-        for container in containers {
-            let Some(named) = by_name.get(text(container, "/name")).copied() else { continue };
-            carry_over(container, named, "resources");
-            carry_over(container, named, "resizePolicy");
+        }
+        let containers = new.pointer_mut(&pointer).and_then(Value::as_array_mut);
+        for (container, desired) in containers.into_iter().flatten().zip(desired) {
+            carry_over(container, desired, "resources");
+            carry_over(container, desired, "resizePolicy");
         }
     }
     super::count_generation(new, old);

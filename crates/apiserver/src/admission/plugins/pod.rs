@@ -1,7 +1,9 @@
 //! Helpers that the admission plugins for pods share.
 
 use api::kinds::Kind;
+use api::kinds::node::NODE;
 use api::kinds::pod::POD;
+use api::kinds::read::text;
 use api::meta;
 use serde_json::{Value, json};
 use store::{Guard, View};
@@ -20,6 +22,20 @@ pub(super) fn read(view: &View, kind: &'static Kind, namespace: &str, name: &str
     let key = object::key(kind, namespace, name);
     let record = view.get(&key)?;
     Some((object::decode(record), Guard::Unchanged(key, record.modified)))
+}
+
+/// Returns the node that a pod is bound to, or `None` if it is unscheduled.
+///
+/// # Errors
+/// 403 if the node does not exist.
+pub(super) fn node_of(view: &View, pod: &Value) -> Result<Option<Value>, ApiError> {
+    match text(pod, "/spec/nodeName") {
+        "" => Ok(None),
+        name => match read(view, &NODE, "", name) {
+            Some((node, _)) => Ok(Some(node)),
+            None => Err(forbidden(pod, &format!("node {name:?} not found"))),
+        },
+    }
 }
 
 pub(super) fn push(object: &mut Value, list: &str, item: Value) {

@@ -2,9 +2,9 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::super::super::read::{items, text};
+use super::super::super::read::{entries, items, text};
 use super::super::{qos, validate};
 use super::{CONTAINERS, SPEC};
 use crate::field::{Errors, Path};
@@ -25,34 +25,96 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
         let class = text(new, "/status/qosClass");
         errors.invalid(&SPEC, class, "Pod QOS Class may not change as a result of resizing");
     }
-    let whole = |pod: &Value| json!({ "resources": pod.pointer("/spec/resources").cloned().unwrap_or_default() });
-    resized(&whole(new), &whole(old), true, &SPEC.child("resources"), errors);
-    for list in CONTAINERS {
-        let pointer = format!("/spec/{list}");
-        let path = SPEC.child(list);
-        for (index, (now, before)) in items(new, &pointer).iter().zip(items(old, &pointer)).enumerate() {
-            let running = list == "containers" || text(before, "/restartPolicy") == "Always";
-            if running {
-                resized(now, before, list == "containers", &path.index(index).child("resources"), errors);
-            } else if now.get("resources") != before.get("resources") {
-                errors.forbidden(&SPEC, "resources for non-sidecar init containers are immutable");
-            }
+    let running = items(old, "/status/containerStatuses").iter().find(|one| one.pointer("/state/running").is_some());
+    if running.is_some_and(|status| status.get("resources").is_none()) {
+        errors.forbidden(&SPEC, "Pod running on node without support for resize");
+    }
+    pod_level(&new["spec"], &old["spec"], errors);
+    if CONTAINERS.map(|list| same_order(new, old, list, errors)).contains(&false) {
+        return;
+    }
+    for list in ["initContainers", "containers"] {
+        for (index, (now, before)) in pairs(new, old, list) {
+            none_removed(now, before, "resource", &SPEC.child(list).index(index).child("resources"), errors);
+        }
+    }
+    for (_, (now, before)) in pairs(new, old, "containers") {
+        if !only_resized(now, before) {
+            errors.forbidden(&SPEC, "only cpu and memory resources are mutable");
+        }
+    }
+    for (index, (now, before)) in pairs(new, old, "initContainers") {
+        init_container(now, before, &SPEC.child("initContainers").index(index), errors);
+    }
+}
+
+/// Returns the new and old version of each container in a list.
+fn pairs<'a>(
+    new: &'a Value,
+    old: &'a Value,
+    list: &str,
+) -> impl Iterator<Item = (usize, (&'a Value, &'a Value))> + use<'a> {
+    let pointer = format!("/spec/{list}");
+    items(new, &pointer).iter().zip(items(old, &pointer)).enumerate()
+}
+
+fn pod_level(new: &Value, old: &Value, errors: &mut Errors) {
+    let path = SPEC.child("resources");
+    if new.get("resources").is_none() && !old["resources"].as_object().is_none_or(serde_json::Map::is_empty) {
+        return errors.forbidden(&path, "pod-level resources cannot be removed");
+    }
+    none_removed(new, old, "pod-level resource", &path, errors);
+    if !fixed_amounts(new).eq(fixed_amounts(old)) {
+        errors.forbidden(&SPEC, "only cpu and memory resources are mutable at pod-level");
+    }
+}
+
+/// Checks that a list has the same containers in the same order, and returns whether it does.
+fn same_order(new: &Value, old: &Value, list: &str, errors: &mut Errors) -> bool {
+    let (pointer, path) = (format!("/spec/{list}"), SPEC.child(list));
+    if items(new, &pointer).len() != items(old, &pointer).len() {
+        errors.forbidden(&path, format!("{list} may not be added or removed on resize"));
+        return false;
+    }
+    let mut same = true;
+    for (index, _) in pairs(new, old, list).filter(|(_, (now, before))| now["name"] != before["name"]) {
+        errors.forbidden(&path.index(index).child("name"), format!("{list} may not be renamed or reordered on resize"));
+        same = false;
+    }
+    same
+}
+
+fn init_container(new: &Value, old: &Value, path: &Path<'_>, errors: &mut Errors) {
+    if !only_resized(new, old) {
+        errors.forbidden(path, "only cpu and memory resources for init or sidecar containers are mutable");
+    }
+    let restarts = items(new, "/resizePolicy").iter().any(|policy| policy["restartPolicy"] == "RestartContainer");
+    if restarts && text(new, "/restartPolicy") != "Always" && new != old {
+        errors
+            .forbidden(path, "non-sidecar init containers with a resize policy of RestartContainer cannot be resized");
+    }
+}
+
+/// Checks that a container or pod spec keeps all of its requests and limits.
+fn none_removed(new: &Value, old: &Value, what: &str, path: &Path<'_>, errors: &mut Errors) {
+    for part in ["requests", "limits"] {
+        let mut before = old["resources"][part].as_object().into_iter().flatten();
+        if before.any(|(name, _)| new["resources"][part].get(name).is_none()) {
+            errors.forbidden(&path.child(part), format!("{what} {part} cannot be removed"));
         }
     }
 }
 
-fn resized(new: &Value, old: &Value, regular: bool, path: &Path<'_>, errors: &mut Errors) {
-    for part in ["requests", "limits"] {
-        let amounts = |container: &Value| container.pointer(&format!("/resources/{part}")).cloned().unwrap_or_default();
-        let (now, before) = (amounts(new), amounts(old));
-        let removed = before.as_object().into_iter().flatten().any(|(name, _)| now.get(name).is_none());
-        if removed {
-            errors.forbidden(&path.child(part), format!("resource {part} cannot be removed"));
-        }
-        let other = |name: &&String| !matches!(name.as_str(), "cpu" | "memory") && now.get(*name) != before.get(*name);
-        if now.as_object().into_iter().flatten().any(|(name, _)| other(&name)) {
-            let of = if regular { "" } else { " for sidecar containers" };
-            errors.forbidden(&SPEC, format!("only cpu and memory resources{of} are mutable"));
-        }
-    }
+/// Returns whether two versions of a container differ only in CPU and memory. The subresource has already reset the
+/// fields that are not compared here.
+fn only_resized(new: &Value, old: &Value) -> bool {
+    let same = |list: &&str| items(new, list) == items(old, list);
+    fixed_amounts(new).eq(fixed_amounts(old)) && ["/resources/claims", "/resizePolicy"].iter().all(same)
+}
+
+/// Returns the requests and limits of a container or pod spec that cannot be resized.
+fn fixed_amounts(owner: &Value) -> impl Iterator<Item = (&'static str, &str, &Value)> {
+    let of = move |part| entries(owner, part).map(move |(name, amount)| (part, name, amount));
+    let all = ["/resources/requests", "/resources/limits"].into_iter().flat_map(of);
+    all.filter(|(_, name, _)| !matches!(*name, "cpu" | "memory"))
 }

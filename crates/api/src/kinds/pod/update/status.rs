@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::super::super::read::{indexed, items, text};
+use super::super::features::restarts_all;
 use super::super::validate;
 use crate::field::{Errors, Path};
 
@@ -68,13 +69,6 @@ fn restarts(new: &Value, old: &Value, list: &str, policy: &str, errors: &mut Err
             errors.forbidden(&path.index(index).child("state"), "may not be transitioned to non-terminated state");
         }
     }
-}
-
-/// Returns whether any container has a `RestartAllContainers` rule.
-fn restarts_all(pod: &Value) -> bool {
-    let all = ["/spec/initContainers", "/spec/containers"].into_iter().flat_map(|list| items(pod, list));
-    let mut rules = all.flat_map(|one| items(one, "/restartPolicyRules"));
-    rules.any(|rule| text(rule, "/action") == "RestartAllContainers")
 }
 
 /// Returns whether a container has its own restart policy or rules that can restart it.

@@ -160,6 +160,80 @@ fn resize_keeps_qos_class() {
 }
 
 #[test]
+fn resize_changes_only_cpu_and_memory() {
+    let sized = |name: &str| json!({ "name": name, "image": "i:1", "resources": { "requests": { "cpu": "1" } } });
+    let old = pod(&json!({
+        "spec": {
+            "resources": { "requests": { "cpu": "4" } },
+            "initContainers": [sized("i")], "containers": [sized("a"), sized("b")],
+        },
+        "status": { "qosClass": "Burstable" },
+    }));
+    let check = |pointer: &str, value: Value, expect: &[&str]| {
+        let mut new = old.clone();
+        *new.pointer_mut(pointer).expect("a field") = value.clone();
+        new["spec"].as_object_mut().expect("a spec").retain(|_, field| !field.is_null());
+        (POD.subresource("resize").expect("a subresource").prepare_update)(&mut new, &old);
+        assert_eq!(errors("resize", &new, &old), expect, "{pointer}");
+        assert!(!expect.is_empty() || new.pointer(pointer) == Some(&value), "{pointer} is not reset");
+    };
+    check("/spec/initContainers/0/resources/requests/cpu", "2".into(), &[]);
+    check("/spec/resources/requests", json!({ "cpu": "3", "memory": "1Gi" }), &[]);
+    check("/spec/resources", Value::Null, &["spec.resources: Forbidden: pod-level resources cannot be removed"]);
+    check(
+        "/spec/resources/requests",
+        json!({ "memory": "1Gi", "hugepages-2Mi": "2Mi" }),
+        &[
+            "spec.resources.requests: Forbidden: pod-level resource requests cannot be removed",
+            "spec: Forbidden: only cpu and memory resources are mutable at pod-level",
+        ],
+    );
+    check(
+        "/spec/containers/1/name",
+        "c".into(),
+        &["spec.containers[1].name: Forbidden: containers may not be renamed or reordered on resize"],
+    );
+    check(
+        "/spec/initContainers",
+        Value::Null,
+        &["spec.initContainers: Forbidden: initContainers may not be added or removed on resize"],
+    );
+    check(
+        "/spec/initContainers/0/resources/requests",
+        json!({ "cpu": "1", "ephemeral-storage": "1Gi" }),
+        &[
+            "spec.initContainers[0]: Forbidden: only cpu and memory resources for init or sidecar containers are mutable",
+        ],
+    );
+    check(
+        "/spec/containers/0/resources",
+        json!({ "requests": { "cpu": "1" }, "claims": [{ "name": "gpu" }] }),
+        &["spec: Forbidden: only cpu and memory resources are mutable"],
+    );
+}
+
+#[test]
+fn pod_level_requests_bound_only_their_resources() {
+    let resources = json!({ "requests": { "cpu": "1", "memory": "1Gi", "ephemeral-storage": "1Gi" } });
+    let containers = json!([{ "name": "a", "image": "i:1", "resources": resources }]);
+    let pod = pod(&json!({ "spec": { "resources": { "requests": { "cpu": "1" } }, "containers": containers } }));
+    let mut errors = Errors::new();
+    (POD.hooks.validate)(&pod, &mut errors);
+    assert!(errors.is_empty(), "{errors:?}");
+}
+
+#[test]
+fn defaults_pod_level_huge_pages_and_negative_grace_period() {
+    let containers = json!([{ "name": "a", "resources": { "limits": { "cpu": "1", "hugepages-2Mi": "4Mi" } } }]);
+    let resources = json!({ "requests": { "cpu": "2" } });
+    let pod = pod(
+        &json!({ "spec": { "resources": resources, "containers": containers, "terminationGracePeriodSeconds": -5 } }),
+    );
+    let expect = json!({ "requests": { "cpu": "2", "hugepages-2Mi": "4Mi" }, "limits": { "hugepages-2Mi": "4Mi" } });
+    assert_eq!((&pod["spec"]["resources"], &pod["spec"]["terminationGracePeriodSeconds"]), (&expect, &json!(1)));
+}
+
+#[test]
 fn subresources_change_only_their_fields() {
     let old = pod(&json!({}));
     let mut new = pod(
@@ -172,4 +246,31 @@ fn subresources_change_only_their_fields() {
     (POD.subresource("status").expect("a subresource").prepare_update)(&mut new, &old);
     assert_eq!(new["spec"], old["spec"]);
     assert_eq!(new["status"], json!({ "phase": "Failed", "qosClass": "BestEffort" }));
+}
+
+#[test]
+fn new_pod_has_stricter_rules_than_stored_one() {
+    let check = |spec: Value, expect: &[&str]| {
+        let fields = |version: &str| {
+            let mut errors = Errors::new();
+            (POD.hooks.validate)(
+                &pod(&json!({ "metadata": { "resourceVersion": version }, "spec": spec })),
+                &mut errors,
+            );
+            errors.0.into_iter().map(|error| error.field).collect::<Vec<_>>()
+        };
+        assert_eq!(fields(""), expect, "{spec}");
+        assert_eq!(fields("1"), [""; 0], "{spec}");
+    };
+    let field = ["spec.hostnameOverride"];
+    check(json!({ "hostnameOverride": "a.b" }), &[]);
+    check(json!({ "hostnameOverride": "Not_DNS" }), &field);
+    check(json!({ "hostnameOverride": "a".repeat(65) }), &field);
+    check(json!({ "hostnameOverride": "a", "hostNetwork": true }), &field);
+    check(json!({ "hostnameOverride": "a", "setHostnameAsFQDN": true }), &field);
+    let policy = json!([{ "resourceName": "cpu", "restartPolicy": "RestartContainer" }]);
+    check(
+        json!({ "restartPolicy": "Always", "initContainers": [{ "name": "i", "image": "i", "resizePolicy": policy }] }),
+        &["spec.initContainers[0].resizePolicy[0].restartPolicy"],
+    );
 }

@@ -210,14 +210,12 @@ fn pod_name(name: &str, path: &Path<'_>, errors: &mut Errors) {
 
 /// Checks that pod-level requests cover the containers' total, and that no container limit exceeds the pod-level limit.
 fn consistent(spec: &Value, resources: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let requests = path.child("requests");
-    for (name, sum) in amounts::requests(spec) {
-        let own = resources.get("requests").and_then(|requests| requests.get(name));
-        let own = own.and_then(|amount| Quantity::from_json(amount).ok());
-        if own.as_ref().is_none_or(|own| sum > *own) {
-            let own = own.map_or_else(|| "0".to_owned(), |own| own.to_string());
-            let why = format!("must be greater than or equal to aggregate container requests of {sum}");
-            errors.invalid(&requests.key(name), own, why);
+    let huge_pages = amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with(HUGE_PAGES));
+    let requests = amounts::requests(spec).into_iter().map(|sum| ("requests", sum));
+    for (part, (name, sum)) in requests.chain(huge_pages.map(|sum| ("limits", sum))) {
+        if let Some(own) = Quantity::from_json(&resources[part][name]).ok().filter(|own| sum > *own) {
+            let why = format!("must be greater than or equal to aggregate container {part} of {sum}");
+            errors.invalid(&path.child(part).key(name), own.to_string(), why);
         }
     }
     let list = path.child("containers");
@@ -305,6 +303,19 @@ pub(super) fn resize_policy(spec: &Value, container: &Value, path: &Path<'_>, er
         primitives::choice(restart, &["NotRequired", "RestartContainer"], path, errors);
         if text(spec, "/restartPolicy") == "Never" && restart != "NotRequired" {
             errors.invalid(path, restart, "must be 'NotRequired' when `restartPolicy` is 'Never'");
+        }
+    }
+}
+
+/// Checks that no init container other than a sidecar restarts on a resize.
+pub(super) fn init_resize_policies(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+    const RESTART: &str = "RestartContainer";
+    let containers = items(spec, "/initContainers").iter().enumerate();
+    for (index, container) in containers.filter(|(_, one)| text(one, "/restartPolicy") != "Always") {
+        let policies = items(container, "/resizePolicy").iter().enumerate();
+        for (at, _) in policies.filter(|(_, policy)| policy["restartPolicy"] == RESTART) {
+            let why = "must not be set to 'RestartContainer' for non-sidecar initContainers";
+            errors.invalid(&path.index(index).child("resizePolicy").index(at).child("restartPolicy"), RESTART, why);
         }
     }
 }

@@ -1,0 +1,28 @@
+//! NodeDeclaredFeatureValidator: rejects a pod update that the kubelet of the pod's node cannot apply.
+
+use api::kinds::pod::features;
+use api::kinds::read::items;
+use api::meta;
+use serde_json::Value;
+use store::View;
+
+use super::pod::{forbidden, node_of};
+use crate::status::ApiError;
+
+/// Checks that the pod's node declares every feature that the update requires.
+///
+/// # Errors
+/// 403 if it does not.
+pub(super) fn check_update(view: &View, old: &Value, new: &Value) -> Result<(), ApiError> {
+    let mut missing = features::required_to_update(old, new);
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let Some(node) = node_of(view, new)? else { return Ok(()) };
+    missing.retain(|name| !items(&node, "/status/declaredFeatures").iter().any(|declared| declared == name));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (missing, node) = (missing.join(", "), meta::name(&node));
+    Err(forbidden(new, &format!("pod update requires features {missing} which are not available on node {node:?}")))
+}

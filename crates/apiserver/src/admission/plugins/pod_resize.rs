@@ -1,0 +1,46 @@
+//! PodResizeValidator: rejects a resize that the pod's node could not apply even if it ran no other pods.
+
+use api::field::Cause;
+use api::kinds::pod::amounts;
+use api::meta;
+use api::quantity::Quantity;
+use serde_json::Value;
+use store::View;
+
+use super::pod::{forbidden, node_of};
+use crate::status::ApiError;
+
+/// Checks the resized pod's requests against the allocatable resources of its node.
+///
+/// # Errors
+/// 403 if the pod does not fit, or if the node does not run Linux.
+pub(super) fn check_fit(view: &View, old: &Value, new: &Value) -> Result<(), ApiError> {
+    if old["spec"] == new["spec"] {
+        return Ok(());
+    }
+    let Some(node) = node_of(view, new)? else { return Ok(()) };
+    if let Some(os) = meta::label(&node, "kubernetes.io/os").filter(|os| *os != "linux") {
+        let why = format!("pod resize is only supported on linux nodes, node {:?} is {os:?}", meta::name(&node));
+        return Err(rejection(new, "UnsupportedPlatform", &why));
+    }
+    let requests = amounts::effective_requests(&new["spec"]);
+    let shortage = |name: &str| {
+        let in_units = |amount: &Quantity| if name == "cpu" { amount.milli_value() } else { amount.value() };
+        let requested = in_units(requests.get(name)?);
+        let allocatable = Quantity::from_json(&node["status"]["allocatable"][name]).map_or(0, |all| in_units(&all));
+        (requested > allocatable).then(|| format!("{name}, requested: {requested}, allocatable: {allocatable}"))
+    };
+    let shortages: Vec<String> = ["cpu", "memory"].into_iter().filter_map(shortage).collect();
+    if shortages.is_empty() {
+        return Ok(());
+    }
+    let why = format!("node didn't have enough allocatable resources: {}", shortages.join("; "));
+    Err(rejection(new, "NodeCapacity", &why))
+}
+
+/// Returns a 403 with a cause, which autoscalers use to decide whether to recreate the pod.
+fn rejection(pod: &Value, reason: &str, why: &str) -> ApiError {
+    let mut error = forbidden(pod, why);
+    error.status.details.get_or_insert_default().causes.push(Cause { reason: reason.to_owned(), ..Cause::default() });
+    error
+}
