@@ -5,7 +5,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
 use hyper::{Request, Response, Uri, header};
 use hyper_util::rt::TokioIo;
 use kubelet_core::probe::{Check, ProbeResult};
@@ -51,22 +52,14 @@ impl HttpTarget {
     }
 }
 
-/// The final response after redirects.
-enum FinalResponse {
-    Status(u16, String),
-    ExternalRedirect,
-}
-
 /// Runs a probe.
 pub(super) async fn probe(check: &Check, limit: Duration) -> ProbeResult {
     let Some(target) = HttpTarget::of(check) else { return ProbeResult::Error("not an HTTP probe".to_owned()) };
     let url = target.url();
     match timeout(limit, follow(target, AGENT)).await {
-        Ok(Ok(FinalResponse::Status(200..400, _))) => ProbeResult::Success,
-        Ok(Ok(FinalResponse::Status(code, _))) => {
-            ProbeResult::Failure(format!("HTTP probe failed with statuscode: {code}"))
-        }
-        Ok(Ok(FinalResponse::ExternalRedirect)) => ProbeResult::Warning("Probe terminated redirects".to_owned()),
+        Ok(Ok((200..300, _))) => ProbeResult::Success,
+        Ok(Ok((300..400, body))) => ProbeResult::Warning(format!("Probe terminated redirects, Response body: {body}")),
+        Ok(Ok((code, _))) => ProbeResult::Failure(format!("HTTP probe failed with statuscode: {code}")),
         Ok(Err(why)) => ProbeResult::Failure(format!("Get {url:?}: {why}")),
         Err(_) => {
             let why = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)";
@@ -80,22 +73,21 @@ pub(super) async fn hook(check: &Check) -> Result<(), String> {
     let target = HttpTarget::of(check).ok_or("not an HTTP hook")?;
     let url = target.url();
     match follow(target, HOOK_AGENT).await {
-        Ok(FinalResponse::Status(400.., body)) => Err(format!("HTTP hook failed: {body}")),
+        Ok((400.., body)) => Err(format!("HTTP hook failed: {body}")),
         Ok(_) => Ok(()),
         Err(why) => Err(format!("Get {url:?}: {why}")),
     }
 }
 
-/// Sends the request and follows redirects to the same host.
-async fn follow(mut target: HttpTarget, agent: &str) -> Result<FinalResponse, String> {
+/// Sends the request and follows redirects to the same host. Returns the last status code and body.
+async fn follow(mut target: HttpTarget, agent: &str) -> Result<(u16, String), String> {
     for _ in 0..=REDIRECTS_MAX {
         let response = get(&target, agent).await?;
         let status = response.status();
         let location = response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok());
-        match location.filter(|_| status.is_redirection()).map(|to| redirect(&target, to)) {
-            Some(Some(next)) => target = next,
-            Some(None) => return Ok(FinalResponse::ExternalRedirect),
-            None => return Ok(FinalResponse::Status(status.as_u16(), response.into_body())),
+        match location.filter(|_| status.is_redirection()).and_then(|to| redirect(&target, to)) {
+            Some(next) => target = next,
+            None => return Ok((status.as_u16(), response.into_body())),
         }
     }
     Err(format!("stopped after {REDIRECTS_MAX} redirects"))
@@ -161,9 +153,7 @@ where
     let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await.map_err(describe)?;
     let exchange = async {
         let (head, body) = sender.send_request(request).await.map_err(describe)?.into_parts();
-        let body = Limited::new(body, OUTPUT_MAX as usize).collect().await;
-        let body = body.map(|body| String::from_utf8_lossy(&body.to_bytes()).into_owned());
-        Ok(Response::from_parts(head, body.unwrap_or_default()))
+        Ok(Response::from_parts(head, read_start(body).await))
     };
     let mut exchange = pin!(exchange);
     tokio::select! {
@@ -171,4 +161,16 @@ where
         // The connection has closed, but the response is still buffered.
         _ = connection => exchange.await,
     }
+}
+
+/// Returns the first `OUTPUT_MAX` bytes of a body, or the bytes before an error.
+async fn read_start(mut body: Incoming) -> String {
+    let mut bytes = Vec::new();
+    while bytes.len() < OUTPUT_MAX as usize
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        bytes.extend_from_slice(&frame.into_data().unwrap_or_default());
+    }
+    bytes.truncate(OUTPUT_MAX as usize);
+    String::from_utf8_lossy(&bytes).into_owned()
 }

@@ -41,10 +41,19 @@ async fn http_probe_result_follows_status_code() {
     )
     .await;
     check(
-        "HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\nContent-Length: 0\r\n\r\n",
-        ProbeResult::Warning("Probe terminated redirects".into()),
+        "HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\nContent-Length: 5\r\n\r\nFound",
+        ProbeResult::Warning("Probe terminated redirects, Response body: Found".into()),
     )
     .await;
+}
+
+#[tokio::test]
+async fn long_http_body_is_truncated() {
+    let runtime = MemoryRuntime::default();
+    let prober = Prober { runtime: &runtime, container: ContainerId::default() };
+    let response = format!("HTTP/1.1 500 Oops\r\nContent-Length: 20000\r\n\r\n{}", "x".repeat(20_000));
+    let error = prober.hook(&get(server(response.leak()).await)).await.unwrap_err();
+    assert_eq!(error, format!("HTTP hook failed: {}", "x".repeat(10 << 10)));
 }
 
 #[tokio::test]
