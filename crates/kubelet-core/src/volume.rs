@@ -51,7 +51,7 @@ pub struct Volume {
 /// The source of a volume.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Source {
-    /// An `emptyDir`, with mode 0777.
+    /// An `emptyDir`, with mode 0777, or 1777 if it is memory-backed.
     Empty {
         /// The storage medium.
         medium: Medium,

@@ -30,6 +30,9 @@ pub mod tokens;
 /// Mode of an `emptyDir` and of the directory of a file volume.
 const WORLD_WRITABLE: u32 = 0o777;
 
+/// Mode of a memory-backed `emptyDir`. Upstream keeps the sticky bit that a new tmpfs has.
+const TMPFS_MODE: u32 = 0o1777;
+
 /// Reconciles a pod's volumes with a plan.
 #[derive(Debug)]
 pub struct VolumeWriter<'a> {
@@ -123,14 +126,15 @@ impl VolumeWriter<'_> {
 
 fn empty(volume: &Volume) -> std::io::Result<()> {
     let Source::Empty { medium, size_bytes_max } = volume.source else { return Ok(()) };
-    ensure_dir(&volume.path, WORLD_WRITABLE)?;
+    let mode = if medium == Medium::Memory { TMPFS_MODE } else { WORLD_WRITABLE };
+    ensure_dir(&volume.path, mode)?;
     match medium {
         Medium::Disk => {}
-        Medium::Memory => mounts::tmpfs(&volume.path, size_bytes_max, WORLD_WRITABLE)?,
-        Medium::HugePages(size) => mounts::huge_pages(&volume.path, size, WORLD_WRITABLE)?,
+        Medium::Memory => mounts::tmpfs(&volume.path, size_bytes_max, mode)?,
+        Medium::HugePages(size) => mounts::huge_pages(&volume.path, size, mode)?,
     }
     match volume.fs_group {
-        Some(group) => set_group(&volume.path, group, WORLD_WRITABLE),
+        Some(group) => set_group(&volume.path, group, mode),
         None => Ok(()),
     }
 }
@@ -235,6 +239,19 @@ mod tests {
         empty(&spec).unwrap();
         assert!(path.join("kept").exists());
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o7777, 0o777);
+    }
+
+    #[test]
+    fn sub_path_inherits_mode_and_group_of_memory_volume_as_root() {
+        assert!(nix::unistd::geteuid().is_root(), "this test needs root to mount file systems");
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("v");
+        let source = Source::Empty { medium: Medium::Memory, size_bytes_max: None };
+        empty(&Volume { fs_group: Some(123), ..volume(&path, source) }).unwrap();
+        let created = fs::File::from(beneath::open_or_create(&path, Path::new("sub")).unwrap()).metadata().unwrap();
+        remove(dir.path()).unwrap();
+        let group = std::os::unix::fs::MetadataExt::gid(&created);
+        assert_eq!((created.permissions().mode() & 0o7777, group), (0o3777, 123));
     }
 
     #[test]

@@ -191,7 +191,7 @@ pub fn refresh_at(token: &Token) -> Timestamp {
 }
 
 fn token_file(pod: &Pod, spec: &TokenSource, key: String, mode: u32, renew: bool) -> File {
-    let owner = sole_user(pod).filter(|_| pod.spec.security_context.fs_group.is_none());
+    let owner = sole_user(pod);
     let private = owner.is_some() || pod.spec.security_context.fs_group.is_some();
     let request = TokenRequest {
         key,

@@ -377,3 +377,19 @@ fn csi_volumes_use_driver_visible_paths() {
     assert!(volume.is_ephemeral());
     assert_eq!(volume.secrets.publish, Some(("n".to_owned(), "t".to_owned())));
 }
+
+#[test]
+fn token_belongs_to_the_pods_user() {
+    let check = |context: Value, expect: (u32, Option<u32>)| {
+        let volume = json!({"name": "v", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
+        let pod = pod(json!({"securityContext": context, "containers": [{"name": "c"}], "volumes": [volume]}));
+        let sources = Sources { pod: &pod, pod_ips: &[], references: &References::default(), node: &node() };
+        let (set, _) = plan(&sources, &Observed::default(), Timestamp::UNIX_EPOCH).unwrap();
+        let Source::Files { files, .. } = &set.volumes[0].source else { panic!("{set:?}") };
+        assert_eq!((files[0].mode, files[0].owner), expect, "{context}");
+    };
+    check(json!({}), (0o644, None));
+    check(json!({"runAsUser": 7}), (0o600, Some(7)));
+    check(json!({"fsGroup": 8}), (0o600, None));
+    check(json!({"runAsUser": 7, "fsGroup": 8}), (0o600, Some(7)));
+}
