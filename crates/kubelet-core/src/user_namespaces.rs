@@ -59,9 +59,17 @@ pub fn of_node(subuid: &str, subgid: &str) -> Result<IdRange, String> {
     })
 }
 
-/// Returns the lowest free range of `count` IDs.
+/// Returns a free range of `count` IDs, starting the search at a position that `random` selects. As upstream, this makes
+/// it unlikely that a pod gets the IDs of an earlier pod or of a pod on another node.
 #[must_use]
-pub fn allocate(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
+pub fn allocate(node: IdRange, count: u32, used: &[IdRange], random: u32) -> Option<IdRange> {
+    // Skip whole ranges, so that the free IDs do not fragment.
+    let skipped = random.checked_rem(node.count.checked_div(count)?)? * count;
+    let upper = IdRange { first: node.first + skipped, count: node.count - skipped };
+    lowest_free(upper, count, used).or_else(|| lowest_free(node, count, used))
+}
+
+fn lowest_free(node: IdRange, count: u32, used: &[IdRange]) -> Option<IdRange> {
     let mut used = used.to_vec();
     used.sort_unstable_by_key(|range| range.first);
     let mut free = IdRange { first: node.first, count };
@@ -116,7 +124,7 @@ mod tests {
     #[test]
     fn ranges_do_not_overlap() {
         let check = |count: u32, used: &[IdRange], expect: Option<IdRange>| {
-            assert_eq!(allocate(range(2, 4), count * IDS, used), expect, "{count} {used:?}");
+            assert_eq!(allocate(range(2, 4), count * IDS, used, 0), expect, "{count} {used:?}");
         };
         check(1, &[], Some(range(2, 1)));
         check(1, &[range(3, 1), range(2, 1)], Some(range(4, 1)));
@@ -126,8 +134,19 @@ mod tests {
         check(2, &[range(3, 2)], None);
         check(1, &[range(2, 4)], None);
         check(5, &[], None);
-        assert_eq!(allocate(ALL, IDS, &[]), Some(range(1, 1)));
-        assert_eq!(allocate(ALL, ALL.count, &[range(1, 1)]), None);
+        assert_eq!(allocate(ALL, IDS, &[], 0), Some(range(1, 1)));
+        assert_eq!(allocate(ALL, ALL.count, &[range(1, 1)], 0), None);
+    }
+
+    #[test]
+    fn search_starts_anywhere_and_wraps_around() {
+        let check = |random: u32, used: &[IdRange], first: u32| {
+            assert_eq!(allocate(range(2, 7), 2 * IDS, used, random), Some(range(first, 2)), "{random} {used:?}");
+        };
+        check(1, &[], 4);
+        check(5, &[], 6);
+        check(1, &[range(4, 2)], 6);
+        check(2, &[range(6, 2)], 2);
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl UserRanges {
                         "no free range of {count} IDs is left on this node for the pod's user namespace"
                     ))
                 };
-                let range = user_namespaces::allocate(node, count, &used).ok_or_else(free)?;
+                let range = user_namespaces::allocate(node, count, &used, rand::random()).ok_or_else(free)?;
                 fs::create_dir_all(&dir)?;
                 checkpoint::write(&dir.join(NAME), user_namespaces::write(range).as_bytes())?;
                 range
@@ -78,6 +78,7 @@ mod tests {
         assert_ne!(one, other);
         assert_eq!((first("one"), first("other")), (one, other));
         fs::remove_dir_all(dir.path().join("one")).unwrap();
-        assert_eq!((first("third"), first("other")), (one, other));
+        assert!(UserRanges::new(dir.path().to_owned()).known("one").is_none());
+        assert_eq!(first("other"), other);
     }
 }
