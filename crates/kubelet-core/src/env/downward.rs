@@ -52,8 +52,8 @@ fn lines(map: &BTreeMap<String, String>) -> String {
     lines.join("\n")
 }
 
-/// Returns a container resource in units of the divisor, rounded up. A missing limit defaults to the node's allocatable
-/// amount.
+/// Returns a container resource in units of the divisor, rounded up. A missing limit defaults to the pod-level
+/// limit, or else to the node's allocatable amount.
 ///
 /// # Errors
 /// Fails if the container or the resource does not exist.
@@ -69,7 +69,11 @@ pub fn resource(sources: &Sources<'_>, own: &Container, from: &ResourceFieldRef)
     let get = |list: &BTreeMap<String, Value>| crate::resources::quantity(list, name);
     let resources = &container.resources;
     let amount = match list {
-        "limits" => get(&resources.limits).filter(|limit| !limit.is_zero()).or_else(|| get(&sources.node.allocatable)),
+        "limits" => {
+            let mut limits =
+                [resources].into_iter().chain(&sources.pod.spec.resources).filter_map(|one| get(&one.limits));
+            limits.find(|limit| !limit.is_zero()).or_else(|| get(&sources.node.allocatable))
+        }
         // The API server defaults a missing request to the limit.
         "requests" => get(&resources.requests).or_else(|| get(&resources.limits)),
         _ => return Err(unsupported()),

@@ -167,3 +167,18 @@ fn service_variables_match_upstream() {
     assert_eq!(names("n", false), ["KUBERNETES_SERVICE_HOST"]);
     assert_eq!(names("other", true), ["FAR_SERVICE_HOST", "KUBERNETES_SERVICE_HOST"]);
 }
+
+#[test]
+fn missing_limit_defaults_to_pod_level_limit() {
+    let check = |own: Value, pod_level: Value, expect: &str| {
+        let spec = json!({"resources": {"limits": pod_level}, "containers": [{"resources": {"limits": own}}]});
+        let (pod, references) = (Pod::read(&json!({"spec": spec})).unwrap(), references());
+        let node = NodeInfo { allocatable: BTreeMap::from([("cpu".into(), json!("4"))]), ..NodeInfo::default() };
+        let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
+        let from = serde_json::from_value(json!({"resource": "limits.cpu"})).unwrap();
+        assert_eq!(resource(&sources, &pod.spec.containers[0], &from).unwrap(), expect);
+    };
+    check(json!({"cpu": "1"}), json!({"cpu": "2"}), "1");
+    check(json!({}), json!({"cpu": "2"}), "2");
+    check(json!({}), json!({"memory": "1Gi"}), "4");
+}
