@@ -17,6 +17,8 @@ pub(crate) const STARTED_AT: &str = "mesh.started-at";
 pub(crate) const NAMESPACES: &str = "mesh.namespaces";
 /// A container's user namespace, as JSON.
 pub(crate) const USERS: &str = "mesh.users";
+/// The `process.user` of a container's OCI spec, as JSON.
+pub(crate) const PROCESS_USER: &str = "mesh.process-user";
 /// The signal that stops a container.
 pub(crate) const STOP_SIGNAL: &str = "mesh.stop-signal";
 /// A sandbox's runtime handler.
@@ -58,8 +60,8 @@ pub(crate) const SANDBOX_ID: &str = "mesh.sandbox";
 /// The prefix of the caller's labels.
 const CALLER: &str = "user/";
 
-/// Maximum stored message length in bytes. A label can hold 4,096.
-const MESSAGE_BYTES_MAX: usize = 2048;
+/// Maximum length in bytes of a value that has no bound of its own. A label can hold 4,096.
+const VALUE_BYTES_MAX: usize = 2048;
 
 /// The pod and attempt that a record belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -113,6 +115,12 @@ pub(crate) fn of_caller(key: &str) -> String {
     format!("{CALLER}{key}")
 }
 
+/// Returns the [`PROCESS_USER`] label for an OCI spec, or `None` if the user has too many groups for a label.
+pub(crate) fn process_user(oci_spec: &serde_json::Value) -> Option<(String, String)> {
+    let user = oci_spec["process"]["user"].to_string();
+    (user.len() <= VALUE_BYTES_MAX).then(|| (PROCESS_USER.to_owned(), user))
+}
+
 /// Encodes an exit as labels.
 pub(crate) fn exit_to_labels(exit: &Exit) -> Vec<(&'static str, String)> {
     let mut labels = vec![(FINISHED_AT, exit.finished_at.to_string()), (OOM_KILLED, exit.oom_killed.to_string())];
@@ -139,7 +147,7 @@ pub(crate) fn time(labels: &HashMap<String, String>, key: &str) -> Option<Timest
 }
 
 fn shortened(message: &str) -> String {
-    let mut end = message.len().min(MESSAGE_BYTES_MAX);
+    let mut end = message.len().min(VALUE_BYTES_MAX);
     while !message.is_char_boundary(end) {
         end -= 1;
     }

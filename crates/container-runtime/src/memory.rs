@@ -301,6 +301,7 @@ impl ContainerRuntime for MemoryRuntime {
             image_digest: image.digest.clone(),
             created_at: clock::now(),
             state: ContainerState::Created,
+            user: None,
             labels: spec.labels.clone(),
         };
         let program = state.programs.get(&command).cloned().unwrap_or_default();

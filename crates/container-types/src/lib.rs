@@ -14,5 +14,7 @@ pub use spec::{
     ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
     SandboxSpec, Seccomp, Security, User, UserNamespaceSpec,
 };
-pub use state::{Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, Sandbox, Version};
+pub use state::{
+    Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, ProcessUser, Sandbox, Version,
+};
 pub use usage::CgroupUsage;

@@ -83,8 +83,22 @@ pub struct Container {
     pub created_at: Timestamp,
     /// The current state.
     pub state: ContainerState,
+    /// The identity of its first process, if the runtime recorded it.
+    pub user: Option<ProcessUser>,
     /// The caller's labels.
     pub labels: BTreeMap<String, String>,
+}
+
+/// The user and groups that a process starts with, as in the OCI spec's `process.user`.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct ProcessUser {
+    /// The user ID.
+    pub uid: u32,
+    /// The primary group ID.
+    pub gid: u32,
+    /// The supplemental group IDs.
+    pub additional_gids: Vec<u32>,
 }
 
 /// The state of a container.

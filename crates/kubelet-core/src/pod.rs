@@ -137,7 +137,7 @@ fn update_history(run: &mut PlanRun<'_>) {
         // This attempt is observed for the first time.
         if run.container_history(&one.name).attempts <= one.attempt {
             run.container_history(&one.name).attempts = one.attempt.saturating_add(1);
-            restart::count(run, &one.name, one.attempt);
+            restart::count(run, one);
         }
     }
 }

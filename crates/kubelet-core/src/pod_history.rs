@@ -49,12 +49,39 @@ pub struct PodHistory {
     /// Resources allocated to each container, by name. See [`crate::resize`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub allocated: BTreeMap<String, Resources>,
+    /// During a resize, the last allocation that was applied completely.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub actuated: Option<BTreeMap<String, Resources>>,
+    /// During a resize, the limits to which the pod cgroup has been widened.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub widened: Option<CgroupLimits>,
     /// The pod generation for which a resize has started.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub resizing: Option<i64>,
     /// Whether all containers are being restarted (`RestartAllContainers`).
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub restarting: bool,
+}
+
+/// The resizable limits of a pod cgroup. `None` means unlimited.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct CgroupLimits {
+    /// CPU time per period, in microseconds.
+    pub cpu_quota: Option<i64>,
+    /// The memory limit in bytes.
+    pub memory_bytes_max: Option<i64>,
+}
+
+impl CgroupLimits {
+    /// Returns the higher limit for each resource.
+    pub(crate) fn max(self, other: Self) -> Self {
+        let max = |one: Option<i64>, other: Option<i64>| Some(one?.max(other?));
+        Self {
+            cpu_quota: max(self.cpu_quota, other.cpu_quota),
+            memory_bytes_max: max(self.memory_bytes_max, other.memory_bytes_max),
+        }
+    }
 }
 
 /// The checkpointed state of one container.

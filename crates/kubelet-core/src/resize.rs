@@ -5,18 +5,32 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use api::kinds::read::items;
-use serde_json::{Map, Value};
+use api::condition;
+use api::kinds::read::{items, plain, text};
+use serde_json::{Map, Value, json};
 
 use crate::model::{Container, Pod, Resources};
 use crate::node::admission::{InsufficientResource, insufficient_resource};
-use crate::observed;
-use crate::pod::launch::RESOURCES_LABEL;
 use crate::pod_history::PodHistory;
-use crate::resources::quantity;
+use crate::resources::{Qos, qos, total};
+
+pub(crate) mod applied;
+
+/// A pod's resources by container name. The pod-level resources have the empty name.
+pub type Allocation = BTreeMap<String, Resources>;
+
+/// The key of the pod-level resources in an [`Allocation`].
+const POD_LEVEL: &str = "";
+
+/// The resources that can be resized.
+pub(crate) const RESIZABLE: [&str; 2] = ["cpu", "memory"];
+
+/// The reason of a resize that waits for capacity.
+const DEFERRED: &str = "Deferred";
 
 /// The reason why a resize has not been accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,73 +39,118 @@ pub struct PendingResize {
     pub reason: &'static str,
     /// The human-readable message.
     pub message: String,
+    /// The desired resources in the form used in Events.
+    pub summary: Value,
 }
 
-/// The key of the pod-level resources in the history.
-const POD_LEVEL: &str = "";
+impl PendingResize {
+    /// Returns whether the resize may fit later.
+    #[must_use]
+    pub fn is_deferred(&self) -> bool {
+        self.reason == DEFERRED
+    }
+}
 
-/// Returns whether the spec's resources differ from the allocated ones.
+/// A pod as its spec describes it and as the node has admitted it.
+#[derive(Clone, Debug)]
+pub struct AdmittedPod {
+    /// The pod with its desired resources.
+    pub desired: Arc<Pod>,
+    /// The pod with its allocated resources.
+    pub allocated: Arc<Pod>,
+}
+
+impl AdmittedPod {
+    /// Pairs a pod with its allocation.
+    #[must_use]
+    pub fn new(desired: Arc<Pod>, allocation: &Allocation) -> Self {
+        let resized = is_requested(&desired, allocation).then(|| with_allocation(&desired, allocation).into());
+        Self { allocated: resized.unwrap_or_else(|| desired.clone()), desired }
+    }
+
+    fn has_pending_resize(&self) -> bool {
+        !Arc::ptr_eq(&self.desired, &self.allocated) && self.desired.metadata.deletion_timestamp.is_none()
+    }
+
+    /// Returns the order in which pending resizes are admitted, as upstream: those that increase no request, then by
+    /// priority, then Guaranteed pods, then the longest pending.
+    fn rank(&self) -> impl Ord + '_ {
+        let pod = &*self.desired;
+        let (desired, allocated) = (total::requests(pod), total::requests(&self.allocated));
+        let increases = RESIZABLE.iter().any(|name| {
+            let nanos = |all: &total::Amounts| all.get(*name).map_or(0, |amount| amount.nanos());
+            nanos(&desired) > nanos(&allocated)
+        });
+        let pending = condition::find(items(&pod.status, "/conditions"), "PodResizePending");
+        let since = pending.map(|pending| text(pending, "/lastTransitionTime"));
+        let priority = Reverse(pod.spec.priority.unwrap_or_default());
+        let age = (since.is_none(), since, pod.metadata.creation_timestamp, &pod.metadata.name);
+        (increases, priority, qos(pod) != Qos::Guaranteed, age, &pod.metadata.uid)
+    }
+}
+
+/// Returns whether the spec's resources differ from the allocated ones. A new pod has no allocation yet.
 #[must_use]
-pub fn is_requested(pod: &Pod, history: &PodHistory) -> bool {
-    let differs = |name: &str, desired: &Resources| history.allocated.get(name).is_some_and(|has| !same(has, desired));
-    containers(pod).any(|one| differs(&one.name, &one.resources))
-        || pod.spec.resources.as_ref().is_some_and(|whole| differs(POD_LEVEL, whole))
+pub fn is_requested(pod: &Pod, allocation: &Allocation) -> bool {
+    let none = Resources::default();
+    let differs = |name: &str, desired: &Resources| !applied::same(allocation.get(name).unwrap_or(&none), desired);
+    !allocation.is_empty()
+        && (containers(pod).any(|one| differs(&one.name, &one.resources))
+            || differs(POD_LEVEL, pod.spec.resources.as_ref().unwrap_or(&none)))
 }
 
-/// Admits a resize if it fits alongside `others`. Otherwise resets `pod` to its allocated resources and returns the
-/// reason.
-pub fn admit_resize(pod: &mut Pod, history: &PodHistory, others: &[Arc<Pod>], node: &Value) -> Option<PendingResize> {
-    let pending = pending(pod, others, node)?;
-    let mains = pod.spec.init_containers.iter_mut().chain(&mut pod.spec.containers);
-    for container in mains {
-        if let Some(has) = history.allocated.get(&container.name) {
-            container.resources = has.clone();
-        }
-    }
-    if let (Some(whole), Some(has)) = (&mut pod.spec.resources, history.allocated.get(POD_LEVEL)) {
-        *whole = has.clone();
-    }
-    Some(pending)
-}
-
-fn pending(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Option<PendingResize> {
-    if let Some(InsufficientResource { name, requested, capacity, .. }) = insufficient_resource(pod, &[], node) {
+/// Admits a resize if it fits alongside `others` and their pending resizes that take precedence.
+///
+/// # Errors
+/// Returns why the resize is pending.
+pub fn admit_resize(pod: &AdmittedPod, others: &[AdmittedPod], node: Option<&Value>) -> Result<(), PendingResize> {
+    let pending = |reason, message| Err(PendingResize { reason, message, summary: summary(&pod.desired) });
+    let Some(node) = node else { return pending(DEFERRED, "The node's capacity is not known yet".to_owned()) };
+    if let Some(InsufficientResource { name, requested, capacity, .. }) = insufficient_resource(&pod.desired, &[], node)
+    {
         let message = format!("Node didn't have enough capacity: {name}, requested: {requested}, capacity: {capacity}");
-        return Some(PendingResize { reason: "Infeasible", message });
+        return pending("Infeasible", message);
     }
-    insufficient_resource(pod, others, node).map(|lack| PendingResize { reason: "Deferred", message: lack.to_string() })
+    let mut running: Vec<Arc<Pod>> = others.iter().map(|other| other.allocated.clone()).collect();
+    let is_ahead = |at: &usize| others[*at].has_pending_resize() && others[*at].rank() < pod.rank();
+    let mut ahead: Vec<usize> = (0..others.len()).filter(is_ahead).collect();
+    ahead.sort_by_cached_key(|at| others[*at].rank());
+    for at in ahead {
+        // The other pod must fit alongside the rest, which includes this one.
+        running[at] = pod.allocated.clone();
+        let other = &others[at];
+        let fits = insufficient_resource(&other.desired, &running, node).is_none();
+        running[at] = if fits { other.desired.clone() } else { other.allocated.clone() };
+    }
+    insufficient_resource(&pod.desired, &running, node).map_or(Ok(()), |lack| pending(DEFERRED, lack.to_string()))
 }
 
-/// Returns the pod with its requests replaced by its allocated resources.
+/// Returns the resources in a pod's spec.
 #[must_use]
-pub fn with_allocated(mut pod: Arc<Pod>) -> Arc<Pod> {
-    let given = |container: &Container| given(&pod.status, &container.name);
-    // Most pods have no pending resize, so avoid the copy.
-    if containers(&pod).all(|one| given(one).is_none_or(|given| given.iter().eq(&one.resources.requests))) {
-        return pod;
-    }
-    let Pod { spec, status, .. } = Arc::make_mut(&mut pod);
-    for container in spec.containers.iter_mut().chain(&mut spec.init_containers) {
-        if let Some(given) = self::given(status, &container.name) {
-            container.resources.requests = given.clone().into_iter().collect();
+pub fn allocation_of(pod: &Pod) -> Allocation {
+    let pod_level = pod.spec.resources.iter().map(|resources| (POD_LEVEL.to_owned(), resources.clone()));
+    containers(pod).map(|one| (one.name.clone(), one.resources.clone())).chain(pod_level).collect()
+}
+
+/// Returns a copy of the pod with the resources of `allocation`.
+pub(crate) fn with_allocation(pod: &Pod, allocation: &Allocation) -> Pod {
+    let mut pod = pod.clone();
+    for container in pod.spec.init_containers.iter_mut().chain(&mut pod.spec.containers) {
+        if let Some(allocated) = allocation.get(&container.name) {
+            container.resources = allocated.clone();
         }
     }
+    pod.spec.resources = allocation.get(POD_LEVEL).cloned();
     pod
 }
 
-/// Returns a container's `allocatedResources` from the pod status.
-fn given<'a>(status: &'a Value, name: &str) -> Option<&'a Map<String, Value>> {
-    let mut all = ["/containerStatuses", "/initContainerStatuses"].into_iter().flat_map(|list| items(status, list));
-    all.find(|one| one["name"] == name)?.get("allocatedResources")?.as_object()
-}
-
-/// Records the pod's resources as allocated.
+/// Records the pod's resources as allocated. If they have changed, a resize starts.
 pub(crate) fn record_allocation(pod: &Pod, history: &mut PodHistory) {
-    let whole = pod.spec.resources.iter().map(|whole| (POD_LEVEL, whole));
-    for (name, has) in containers(pod).map(|one| (one.name.as_str(), &one.resources)).chain(whole) {
-        if history.allocated.get(name) != Some(has) {
-            history.allocated.insert(name.to_owned(), has.clone());
-        }
+    if history.allocated.is_empty() {
+        history.allocated = allocation_of(pod);
+    } else if is_requested(pod, &history.allocated) {
+        let previous = std::mem::replace(&mut history.allocated, allocation_of(pod));
+        history.actuated.get_or_insert(previous);
     }
 }
 
@@ -99,66 +158,84 @@ fn containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec.init_containers.iter().chain(&pod.spec.containers)
 }
 
-/// Returns whether the CPU and memory amounts are equal, regardless of notation.
-pub(crate) fn same(one: &Resources, other: &Resources) -> bool {
-    ["cpu", "memory"].iter().all(|name| !differs(one, other, name))
-}
-
-fn differs(one: &Resources, other: &Resources, name: &str) -> bool {
-    let amount = |list: &BTreeMap<String, Value>| quantity(list, name).map(|amount| amount.nanos());
-    amount(&one.requests) != amount(&other.requests) || amount(&one.limits) != amount(&other.limits)
-}
-
-/// Returns the resources that a container was created with or last resized to.
-pub(crate) fn applied(one: &observed::Container) -> Option<Resources> {
-    one.labels.get(RESOURCES_LABEL).and_then(|text| serde_json::from_str(text).ok())
-}
-
-/// Returns whether the resize requires a container restart.
-pub(crate) fn restarts(one: &observed::Container, spec: &Container) -> bool {
-    let restarting = spec.resize_policy.iter().filter(|policy| policy.restart_policy == "RestartContainer");
-    let mut names = restarting.map(|policy| policy.resource_name.as_str()).peekable();
-    names.peek().is_some() && applied(one).is_some_and(|has| names.any(|name| differs(&has, &spec.resources, name)))
+/// Returns a pod's resources in the form used in Events.
+pub(crate) fn summary(pod: &Pod) -> Value {
+    let shown = |resources: &Resources| {
+        let lists = [("limits", &resources.limits), ("requests", &resources.requests)];
+        let list = |(name, list): (&str, &BTreeMap<String, Value>)| {
+            let amounts: Map<String, Value> =
+                list.iter().map(|(name, one)| (name.clone(), plain(one).into())).collect();
+            (!amounts.is_empty()).then(|| (name.to_owned(), amounts.into()))
+        };
+        Value::Object(lists.into_iter().filter_map(list).collect())
+    };
+    let one = |one: &Container| json!({ "name": one.name, "resources": shown(&one.resources) });
+    let mut all = json!({ "containers": pod.spec.containers.iter().map(one).collect::<Vec<_>>() });
+    if !pod.spec.init_containers.is_empty() {
+        all["initContainers"] = pod.spec.init_containers.iter().map(one).collect();
+    }
+    if pod.metadata.generation > 0 {
+        all["generation"] = pod.metadata.generation.into();
+    }
+    all
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
-    fn pod(cpu: &str) -> Pod {
-        let resources = json!({ "requests": { "cpu": cpu } });
-        Pod::read(&json!({ "spec": { "containers": [{ "name": "c", "resources": resources }] } })).unwrap()
+    fn object(cpu: &str) -> Value {
+        json!({ "spec": { "containers": [{ "name": "c", "resources": { "requests": { "cpu": cpu } } }] } })
     }
 
-    /// Resizes a pod from 1 CPU to `desired` on a node with 4 CPUs and one other pod.
-    fn check(desired: &str, other: &str, expect: Option<(&str, &str)>, gets: &str) {
+    /// Returns a pod that has been allocated 1 CPU.
+    fn admitted(desired: &Value) -> AdmittedPod {
+        AdmittedPod::new(Pod::read(desired).unwrap().into(), &allocation_of(&Pod::read(&object("1")).unwrap()))
+    }
+
+    /// Admits a resize on a node with 4 CPUs and one other pod.
+    fn admit(pod: &Value, other: &Value) -> Result<(), String> {
         let node = json!({ "status": { "allocatable": { "cpu": "4", "pods": "10" } } });
-        let mut history = PodHistory::default();
-        record_allocation(&pod("1"), &mut history);
-        let mut resized = pod(desired);
-        assert!(is_requested(&resized, &history) && !is_requested(&pod("1000m"), &history));
-        let found = admit_resize(&mut resized, &history, &[pod(other).into()], &node);
-        assert_eq!(found.as_ref().map(|one| (one.reason, one.message.as_str())), expect);
-        assert_eq!(resized.spec.containers[0].resources.requests["cpu"], gets);
+        let result = admit_resize(&admitted(pod), &[admitted(other)], Some(&node));
+        result.map_err(|pending| format!("{}: {}", pending.reason, pending.message))
     }
 
     #[test]
     fn admits_resize_only_if_it_fits() {
-        check("2", "1", None, "2");
-        let later = "Node didn't have enough resource: cpu, requested: 3000, used: 2000, capacity: 4000";
-        check("3", "2", Some(("Deferred", later)), "1");
-        let never = "Node didn't have enough capacity: cpu, requested: 5000, capacity: 4000";
-        check("5", "0", Some(("Infeasible", never)), "1");
+        assert!(!admitted(&object("1000m")).has_pending_resize());
+        assert_eq!(admit(&object("3"), &object("1")), Ok(()));
+        let later = "Deferred: Node didn't have enough resource: cpu, requested: 4000, used: 1000, capacity: 4000";
+        assert_eq!(admit(&object("4"), &object("1")).unwrap_err(), later);
+        let never = "Infeasible: Node didn't have enough capacity: cpu, requested: 5000, capacity: 4000";
+        assert_eq!(admit(&object("5"), &object("1")).unwrap_err(), never);
+        assert!(admit_resize(&admitted(&object("2")), &[], None).unwrap_err().is_deferred());
     }
 
     #[test]
-    fn other_pods_count_with_allocated_resources() {
-        let status = json!({ "containerStatuses": [{ "name": "c", "allocatedResources": { "cpu": "1" } }] });
-        let mut other = pod("3");
-        other.status = status;
-        let other = with_allocated(other.into());
-        assert_eq!(other.spec.containers[0].resources.requests["cpu"], "1");
+    fn added_pod_level_resources_need_admission() {
+        let mut pod = object("1");
+        pod["spec"]["resources"] = json!({ "requests": { "cpu": "4" } });
+        assert!(admitted(&pod).has_pending_resize() && admitted(&pod).allocated.spec.resources.is_none());
+        assert!(admit(&pod, &object("1")).is_err());
+    }
+
+    #[test]
+    fn pending_resizes_are_admitted_in_order() {
+        let pod = |cpu: &str, priority: i64, since: &str| {
+            let mut pod = object(cpu);
+            pod["spec"]["priority"] = priority.into();
+            pod["status"] = json!({ "conditions": [{ "type": "PodResizePending", "lastTransitionTime": since }] });
+            pod
+        };
+        let check = |one: Value, other: Value, expect: (bool, bool)| {
+            assert_eq!((admit(&one, &other).is_ok(), admit(&other, &one).is_ok()), expect, "{one} {other}");
+        };
+        let (early, late) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:01Z");
+        check(pod("3", 0, early), pod("3", 0, late), (true, false));
+        check(pod("3", 0, early), pod("3", 1, late), (false, true));
+        // A resize that does not fit blocks no other.
+        check(pod("4", 1, early), pod("3", 0, late), (false, true));
+        // A decrease frees capacity first.
+        check(pod("3500m", 1, early), pod("500m", 0, late), (true, true));
     }
 }

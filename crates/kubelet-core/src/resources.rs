@@ -127,7 +127,7 @@ pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i6
     let quota_of = limit.or_else(|| pod_limit("cpu").map(|cpu| cpu.milli_value()));
     let memory = positive(limits, "memory").or_else(|| pod_limit("memory")).map(|memory| memory.value());
     Resources {
-        cpu_shares: Some(shares(milli(requests, "cpu").or(limit).unwrap_or_default())),
+        cpu_shares: Some(shares(milli(requests, "cpu").or(quota_of).unwrap_or_default())),
         cpu_quota: quota_of.map(|milli| (milli.saturating_mul(CPU_PERIOD as i64) / 1_000).max(CPU_QUOTA_MIN)),
         cpu_period: quota_of.map(|_| CPU_PERIOD),
         memory_bytes_max: memory,
@@ -140,31 +140,15 @@ pub fn container_resources(pod: &Pod, container: &Container, memory_capacity: i6
 /// Returns the settings of the pod cgroup. A limit is set only if the pod or every container has it.
 #[must_use]
 pub fn pod_resources(pod: &Pod) -> Resources {
-    let requests = total::total(pod, |one| &one.requests);
-    let limits = total::total(pod, |one| &one.limits);
-    let whole = pod.spec.resources.as_ref();
-    let all_have = |name: &str| {
-        whole.is_some_and(|whole| positive(&whole.limits, name).is_some())
-            || pod
-                .spec
-                .init_containers
-                .iter()
-                .chain(&pod.spec.containers)
-                .all(|one| positive(&one.resources.limits, name).is_some())
-    };
-    let overhead = |name: &str| positive(&pod.spec.overhead, name);
-    let limit = |name: &str| {
-        let sum = limits.get(name).filter(|_| all_have(name))?;
-        Some(overhead(name).map_or_else(|| sum.clone(), |more| sum.plus(&more)))
-    };
-    let requested = requests.get("cpu").or(limits.get("cpu")).map_or(0, Quantity::milli_value);
-    let requested = requested.saturating_add(overhead("cpu").map_or(0, |more| more.milli_value()));
-    let quota = limit("cpu").map(|cpu| cpu.milli_value());
+    let (requests, limits) = (total::requests(pod), total::limits(pod));
+    let limit = |name: &str| limits.get(name);
+    let requested = requests.get("cpu").or(limit("cpu")).map_or(0, Quantity::milli_value);
+    let quota = limit("cpu").map(Quantity::milli_value);
     Resources {
         cpu_shares: Some(shares(requested)),
         cpu_quota: quota.map(|milli| (milli.saturating_mul(CPU_PERIOD as i64) / 1_000).max(CPU_QUOTA_MIN)),
         cpu_period: quota.map(|_| CPU_PERIOD),
-        memory_bytes_max: limit("memory").map(|memory| memory.value()),
+        memory_bytes_max: limit("memory").map(Quantity::value),
         huge_pages: Some(huge_pages(limits.iter().map(|(name, amount)| (name, amount.clone())))),
         ..Resources::default()
     }
@@ -201,19 +185,32 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 
         Qos::Guaranteed => OOM_GUARANTEED,
         Qos::BestEffort => OOM_BEST_EFFORT,
         Qos::Burstable => {
-            let score = |container: &Container| burstable(container, memory_capacity);
-            let own = score(container);
-            // A sidecar must outlive the main container that would be killed last.
+            let shared = unrequested_memory_per_container(pod);
+            let score = |container: &Container| {
+                burstable(memory_request(&container.resources).saturating_add(shared), memory_capacity)
+            };
+            // A sidecar must not be killed before every main container.
             let sidecar = pod.spec.init_containers.iter().any(|one| one.name == container.name && one.is_sidecar());
-            let mains = pod.spec.containers.iter().map(score);
-            if sidecar { mains.fold(own, i64::min) } else { own }
+            let first_killed = pod.spec.containers.iter().map(score).max().filter(|_| sidecar);
+            score(container).min(first_killed.unwrap_or(i64::MAX))
         }
     };
     i32::try_from(score).unwrap_or_default()
 }
 
-fn burstable(container: &Container, memory_capacity: i64) -> i64 {
-    let request = positive(&container.resources.requests, "memory").map_or(0, |memory| memory.value());
+fn memory_request(resources: &ResourceRequirements) -> i64 {
+    positive(&resources.requests, "memory").map_or(0, |memory| memory.value())
+}
+
+/// Returns each container's share of the pod-level memory request that no container requests for itself.
+fn unrequested_memory_per_container(pod: &Pod) -> i64 {
+    let Some(pod_level) = pod.spec.resources.as_ref().map(memory_request).filter(|bytes| *bytes > 0) else { return 0 };
+    let requested = total::of_containers(pod, |one| &one.requests).get("memory").map_or(0, Quantity::value);
+    let count = i64::try_from(pod.spec.init_containers.len() + pod.spec.containers.len()).unwrap_or(i64::MAX);
+    (pod_level - requested) / count.max(1)
+}
+
+fn burstable(request: i64, memory_capacity: i64) -> i64 {
     let share = i128::from(request) * 1_000 / i128::from(memory_capacity.max(1));
     let score = 1_000 - i64::try_from(share).unwrap_or(1_000);
     // Keep the score between Guaranteed and BestEffort.
@@ -270,6 +267,22 @@ mod tests {
         check(json!({"requests": {"memory": "2Gi"}}), 2, None, None, 750);
         check(json!({"requests": {"memory": "8Gi"}}), 2, None, None, 3);
         check(json!({"limits": {"cpu": "1", "memory": "64Mi"}}), 1_024, Some(100_000), Some(64 << 20), -997);
+    }
+
+    #[test]
+    fn oom_score_counts_pod_level_memory_and_protects_sidecars() {
+        let check = |pod_level: Value, expect: [i32; 3]| {
+            let memory = |amount: &str| json!({"requests": {"memory": amount}});
+            let mut pod = pod(&[memory("1Gi"), memory("2Gi")]);
+            pod.spec
+                .init_containers
+                .push(serde_json::from_value(json!({"name": "s", "restartPolicy": "Always"})).unwrap());
+            pod.spec.resources = serde_json::from_value(pod_level).unwrap();
+            let scores: Vec<i32> = pod.all_containers().map(|(_, one)| oom_score_adj(&pod, one, 10 << 30)).collect();
+            assert_eq!(scores, expect);
+        };
+        check(Value::Null, [900, 900, 800]);
+        check(json!({"requests": {"memory": "6Gi"}}), [800, 800, 700]);
     }
 
     #[test]

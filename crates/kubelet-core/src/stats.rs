@@ -13,6 +13,7 @@ use crate::node::Disk;
 use crate::volume;
 
 mod cadvisor;
+mod counters;
 mod exposition;
 mod kubelet_metrics;
 mod resource;
@@ -22,6 +23,7 @@ mod usage;
 
 pub use cadvisor::cadvisor;
 pub use container_types::CgroupUsage as Usage;
+pub use counters::LifecycleCounters;
 pub use kubelet_metrics::kubelet_metrics;
 pub use resource::resource;
 pub use samples::{Sample, samples};
@@ -126,6 +128,8 @@ pub struct NodeStats {
     pub disks: (Disk, Option<Disk>),
     /// The running pods.
     pub pods: Vec<Pod>,
+    /// Pod and container starts and terminations.
+    pub counters: LifecycleCounters,
 }
 
 /// Returns (volume name, claim name, path) for each of the pod's claims that is available on this node.

@@ -1,4 +1,4 @@
-//! Computes a Pod's `.status`. The containers' `user` and the status of resource claims are not reported.
+//! Computes a Pod's `.status`. The status of resource claims is not reported.
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
 
@@ -15,6 +15,7 @@ use crate::step::SequenceKey;
 mod conditions;
 mod container;
 mod phase;
+mod pod_resources;
 
 pub use phase::Phase;
 
@@ -65,7 +66,8 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     let pod = run.input.pod;
     let mut status = pod.status.as_object().cloned().unwrap_or_default();
     status.insert("phase".into(), phase.as_str().into());
-    status.insert("qosClass".into(), resources::qos(pod).as_str().into());
+    // The API server sets the class, which is immutable.
+    status.entry("qosClass").or_insert_with(|| resources::qos(pod).as_str().into());
     status.insert("startTime".into(), run.history.first_seen.map(api::meta::time).into());
     if pod.metadata.generation > 0 {
         status.insert("observedGeneration".into(), pod.metadata.generation.into());
@@ -80,9 +82,10 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     (status != without_nulls(pod.status.clone())).then_some(status)
 }
 
-/// Adds the IP addresses, container statuses and conditions.
+/// Adds the IP addresses, resources, container statuses and conditions.
 fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map<String, Value>) {
     addresses(run, status);
+    pod_resources::render(run, status);
     for (kind, field) in LISTS {
         let of_kind = views.iter().filter(|view| view.kind == kind);
         let list: Vec<Value> =

@@ -4,6 +4,7 @@
 //! most one sequence per key is in flight. The executor plans again after each sequence, passing in the results. A plan
 //! may repeat a sequence that is already in flight.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -112,6 +113,15 @@ pub enum Step {
         cgroup: PathBuf,
         /// The cgroup settings.
         resources: Resources,
+    },
+    /// Changes the limits of a running pod's cgroup. Fails if the pod uses more memory than the new limit.
+    ResizePod {
+        /// The pod cgroup.
+        cgroup: PathBuf,
+        /// The new cgroup settings.
+        resources: Resources,
+        /// The allocation that this step finishes applying. `None` if the step only widens the cgroup.
+        completes: Option<BTreeMap<String, crate::model::Resources>>,
     },
     /// Sends a container its stop signal, kills it at the deadline, and waits for it to exit.
     StopContainer {

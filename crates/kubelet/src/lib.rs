@@ -7,18 +7,17 @@
 //!
 //! Follows the kubelet of Kubernetes 1.36: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/>.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use api::kinds::read::text;
-use api::meta;
+use api::kinds::pod::is_terminal;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{NodeInfo, References};
 use kubelet_core::pod_history::{PodFailure, PodHistory};
-use kubelet_core::resize::{self, PendingResize};
+use kubelet_core::resize::{self, AdmittedPod, PendingResize};
 use kubelet_core::{Input, Observed, Outcome, Plan, node, pod};
 use parking_lot::Mutex;
 use pod_worker::PodWorker;
@@ -84,12 +83,14 @@ pub const RULES: Rules<Uid> = Rules { name: "kubelet", deadline: DEADLINE, resyn
 pub struct Kubelet {
     kubelet: Arc<KubeletContext>,
     workers: Mutex<BTreeMap<Uid, Arc<PodWorker>>>,
+    /// The pods whose resize waits for capacity. The lock also serializes the admission of resizes.
+    deferred: Mutex<BTreeSet<Uid>>,
 }
 
 impl Kubelet {
     /// Creates the kubelet.
     pub fn new(kubelet: Arc<KubeletContext>) -> Self {
-        Self { kubelet, workers: Mutex::default() }
+        Self { kubelet, workers: Mutex::default(), deferred: Mutex::default() }
     }
 
     async fn sync_pod(&self, uid: Uid) -> Result<Next, Error> {
@@ -106,6 +107,9 @@ impl Kubelet {
             None => self.plan_orphan(&worker),
         };
         let next = self.execute(&worker, object.as_deref(), plan);
+        if object.as_deref().is_none_or(is_terminal) {
+            self.retry_deferred(&mut self.deferred.lock(), &uid);
+        }
         self.kubelet.planned.notify_waiters();
         Ok(next)
     }
@@ -126,7 +130,7 @@ impl Kubelet {
             None => self.admit(&pod, &node_info).await.err(),
             Some(_) => self.kubelet.csi.rejection(&worker.uid),
         };
-        let pending = self.resize(&mut pod, &history);
+        let pending = self.resize(worker, &mut pod, &history);
         let evicted = self.kubelet.evictions.lock().get(&worker.uid).cloned();
         let input = Input {
             pod: &pod,
@@ -141,7 +145,13 @@ impl Kubelet {
             evicted: evicted.as_ref(),
             now,
         };
-        Ok(pod::plan(&input))
+        let plan = pod::plan(&input);
+        let mut counters = self.kubelet.counters.lock();
+        counters.count_starts(&pod, &results);
+        if let Some(status) = &plan.history.last_status {
+            counters.count_terminations(history.last_status.as_ref().unwrap_or(&pod.status), status);
+        }
+        Ok(plan)
     }
 
     fn plan_orphan(&self, worker: &Arc<PodWorker>) -> Plan {
@@ -167,30 +177,45 @@ impl Kubelet {
     }
 
     /// Admits a requested resize, or resets `pod` to its allocated resources.
-    fn resize(&self, pod: &mut Arc<Pod>, history: &PodHistory) -> Option<PendingResize> {
-        let node = self.kubelet.node.borrow().clone()?;
-        if !resize::is_requested(pod, history) {
+    fn resize(&self, worker: &PodWorker, pod: &mut Arc<Pod>, history: &PodHistory) -> Option<PendingResize> {
+        let mut deferred = self.deferred.lock();
+        if !resize::is_requested(pod, &history.allocated) {
+            // A withdrawn resize no longer takes precedence over the others.
+            if deferred.contains(&worker.uid) {
+                self.retry_deferred(&mut deferred, &worker.uid);
+            }
             return None;
         }
-        let others = self.others(pod);
-        resize::admit_resize(Arc::make_mut(pod), history, &others, &node)
+        let admitted = AdmittedPod::new(pod.clone(), &history.allocated);
+        let node = self.kubelet.node.borrow().clone();
+        let pending = resize::admit_resize(&admitted, &self.others(pod), node.as_deref()).err();
+        if pending.is_some() {
+            deferred.insert(worker.uid.clone());
+            *pod = admitted.allocated;
+        } else {
+            worker.allocate(pod);
+            self.retry_deferred(&mut deferred, &worker.uid);
+        }
+        pending
+    }
+
+    /// Queues a sync of the pods with a deferred resize, because the pod `uid` may have freed capacity.
+    fn retry_deferred(&self, deferred: &mut BTreeSet<Uid>, uid: &str) {
+        deferred.remove(uid);
+        deferred.iter().for_each(|other| self.kubelet.wake(other));
     }
 
     /// Checks the pod against the node's capacity and constraints.
     fn fits(&self, pod: &Pod) -> Result<(), PodFailure> {
         let node = self.kubelet.node.borrow().clone();
-        node.map_or(Ok(()), |node| node::admit(pod, &self.others(pod), &node))
+        let others: Vec<Arc<Pod>> = self.others(pod).into_iter().map(|other| other.allocated).collect();
+        node.map_or(Ok(()), |node| node::admit(pod, &others, &node))
     }
 
-    /// Returns the other active pods on this node, with their allocated resources.
-    fn others(&self, pod: &Pod) -> Vec<Arc<Pod>> {
-        let others = self.kubelet.pods.list();
-        let others = others.iter().filter(|other| {
-            meta::uid(other) != pod.metadata.uid && !["Succeeded", "Failed"].contains(&text(other, "/status/phase"))
-        });
-        let seen =
-            others.filter(|other| self.workers.lock().get(meta::uid(other)).is_some_and(|worker| worker.is_seen()));
-        seen.filter_map(|other| self.kubelet.pods.read(other).ok()).map(resize::with_allocated).collect()
+    /// Returns the other active pods that this node has admitted.
+    fn others(&self, pod: &Pod) -> Vec<AdmittedPod> {
+        let others = self.kubelet.running().into_iter().filter(|other| other.metadata.uid != pod.metadata.uid);
+        others.filter_map(|other| self.worker(&other.metadata.uid).admitted(other)).collect()
     }
 
     async fn observe(&self, worker: &Arc<PodWorker>, pod: Option<(&Pod, &References)>) -> Observed {

@@ -42,9 +42,6 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// How often an unchanged status is written, with up to 20% jitter. Upstream's `nodeStatusReportFrequency`.
 const HEARTBEAT: Duration = Duration::from_secs(300);
 
-/// The `declaredFeatures` that upstream's scheduler requires for pods that use them.
-const DECLARED: &[&str] = &["RestartAllContainersOnContainerExits"];
-
 /// Maximum number of reported images. Upstream's `nodeStatusMaxImages`.
 const IMAGES_MAX: usize = 50;
 
@@ -184,7 +181,7 @@ impl NodeStatusManager {
         set("conditions", json!(plan.conditions));
         set("addresses", addresses(&kubelet.name, registration, node));
         set("nodeInfo", host_info::node_info(&runtime));
-        set("declaredFeatures", json!(DECLARED));
+        set("declaredFeatures", json!(api::kinds::pod::features::DECLARED));
         set("daemonEndpoints", json!({ "kubeletEndpoint": { "Port": kubelet.port.unwrap_or_default() } }));
         match kubelet.csi.in_use() {
             none if none.is_empty() => _ = status.remove("volumesInUse"),

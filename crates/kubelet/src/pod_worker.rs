@@ -12,6 +12,7 @@ use container_runtime::PodRef;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, Token, Volumes};
 use kubelet_core::probe::is_unchanged_success;
+use kubelet_core::resize::{self, AdmittedPod};
 use kubelet_core::{Observed, PodHistory, SequenceKey, StepResult};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -119,9 +120,15 @@ impl PodWorker {
         self.inner.lock().pod.clone()
     }
 
-    /// Returns whether the pod has been planned before.
-    pub fn is_seen(&self) -> bool {
-        self.inner.lock().history.first_seen.is_some()
+    /// Returns the pod with its allocated resources, or `None` if it has never been planned.
+    pub fn admitted(&self, pod: Arc<Pod>) -> Option<AdmittedPod> {
+        let history = &self.inner.lock().history;
+        history.first_seen.map(|_| AdmittedPod::new(pod, &history.allocated))
+    }
+
+    /// Makes an admitted resize visible to the admission of other pods. The current plan checkpoints it.
+    pub fn allocate(&self, pod: &Pod) {
+        self.inner.lock().history.allocated = resize::allocation_of(pod);
     }
 
     /// Returns whether no step sequence is in flight.

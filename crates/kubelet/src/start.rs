@@ -186,6 +186,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
         paths,
         images_dir: OnceCell::new(),
         evictions: Mutex::default(),
+        counters: Mutex::default(),
         shutting_down: watch::Sender::new(false),
         planned: Notify::new(),
         handle: OnceLock::new(),

@@ -122,6 +122,7 @@ impl StatsCollector {
             devices: host_info::devices("self"),
             disks: (disk, machine.image_disk),
             pods,
+            counters: self.kubelet.counters.lock().clone(),
         })
     }
 

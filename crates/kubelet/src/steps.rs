@@ -1,13 +1,14 @@
 //! Executes the individual steps of a plan. It makes no decisions.
 
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::runtime_class::RUNTIME_CLASS;
-use container_runtime::{ContainerId, Credentials, Propagation, PullError, RuntimeError};
+use container_runtime::{ContainerId, Credentials, Propagation, PullError, Resources, RuntimeError};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Network, Volumes, start_error};
 use kubelet_core::step::{HookAction, Outcome, Step, Target};
@@ -167,6 +168,7 @@ impl<'a> StepExecutor<'a> {
                 super::sync_triggers::list(self.kubelet, super::runtime_cache::Scope::Pod(&self.worker.uid)).await?;
             }
             Step::SetPodResources { cgroup, resources } => runtime.set_cgroup_limits(cgroup, resources).await?,
+            Step::ResizePod { cgroup, resources, .. } => self.resize_pod(cgroup, resources).await?,
             Step::RemoveContainer { target, log } => {
                 runtime.remove(&self.id(target)?).await?;
                 if let Some(log) = log {
@@ -179,6 +181,16 @@ impl<'a> StepExecutor<'a> {
             other => return Err(Failure(format!("not a runtime step: {other:?}"))),
         }
         Ok(())
+    }
+
+    async fn resize_pod(&self, cgroup: &Path, resources: &Resources) -> Result<(), Failure> {
+        let runtime = &self.kubelet.runtime;
+        // On cgroup v2, a limit below the usage would invoke the OOM killer.
+        let used = runtime.usage(vec![cgroup.to_owned()]).await?.get(cgroup).map(|usage| usage.memory);
+        if let Some((used, limit)) = used.zip(resources.memory_bytes_max).filter(|(used, limit)| used > limit) {
+            return Err(format!("attempting to set pod memory limit ({limit}) below current usage ({used})").into());
+        }
+        Ok(runtime.set_cgroup_limits(cgroup, resources).await?)
     }
 
     fn id(&self, target: &Target) -> Result<ContainerId, Failure> {

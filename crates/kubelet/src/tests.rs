@@ -5,8 +5,10 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use api::kinds::pod::POD;
+use api::kinds::read::text;
 use api::kinds::service::SERVICE;
 use api::kinds::service_account::SERVICE_ACCOUNT;
+use api::meta;
 use api_client::Informer;
 use api_client_testing::Cluster;
 use container_runtime::{ContainerRuntime, FakeProgram, ImageConfig, MemoryRuntime};
@@ -94,6 +96,7 @@ async fn node() -> Node {
         images_dir: OnceCell::new(),
         providers: CredentialProviders::new("/none/such".into()),
         evictions: Mutex::default(),
+        counters: Mutex::default(),
         shutting_down: watch::Sender::new(false),
         planned: tokio::sync::Notify::new(),
         handle: OnceLock::new(),

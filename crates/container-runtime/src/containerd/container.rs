@@ -108,6 +108,7 @@ impl Containerd {
             ..identity
         };
         let mut labels = identity.to_labels();
+        labels.extend(labels::process_user(&oci_spec));
         let mut set_label = |key: &str, value: String| labels.insert(key.to_owned(), value);
         set_label(labels::CGROUP, cgroup.display().to_string());
         set_label(labels::IMAGE_CHAIN, image.chain.clone());
@@ -314,6 +315,7 @@ fn container(record: Record, identity: Identity, sandbox: SandboxId, name: Strin
         image_digest: record.labels.get(labels::IMAGE_DIGEST).cloned().unwrap_or_default(),
         created_at: time(record.created_at.as_ref()).unwrap_or(Timestamp::UNIX_EPOCH),
         state,
+        user: record.labels.get(labels::PROCESS_USER).and_then(|user| serde_json::from_str(user).ok()),
         labels: identity.caller,
     }
 }

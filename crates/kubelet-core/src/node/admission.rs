@@ -15,8 +15,7 @@ use serde_json::{Value, json};
 use crate::eviction::{self, is_critical};
 use crate::model::{Container, Pod};
 use crate::pod_history::PodFailure;
-use crate::resources::total::{add, total};
-use crate::resources::{Qos, qos};
+use crate::resources::{Qos, qos, total};
 
 /// The prefix of a rejected pod's status message. The Event omits it.
 pub const REJECTED: &str = "Pod was rejected: ";
@@ -102,9 +101,7 @@ fn pressure(pod: &Pod, node: &Value) -> Option<PodFailure> {
 
 /// Returns a pod's requests including overhead, in billionths of a unit.
 fn requests(pod: &Pod) -> BTreeMap<String, i128> {
-    let mut all = total(pod, |one| &one.requests);
-    add(&mut all, &pod.spec.overhead);
-    all.into_iter().map(|(name, amount)| (name, amount.nanos())).collect()
+    total::requests(pod).into_iter().map(|(name, amount)| (name, amount.nanos())).collect()
 }
 
 /// A resource of which the node has too little for a pod.

@@ -6,25 +6,20 @@ use std::path::PathBuf;
 
 use container_types::{ContainerId, ContainerSpec, Seccomp};
 
-use super::restart;
 use super::results::{report_image_present, start_backoff_key};
 use super::run::PlanRun;
 use super::view::{AttemptState, IMAGE_LABEL, View};
+use super::{resize, restart};
 use crate::env::file::EnvFiles;
 use crate::env::{self, EnvError, Sources};
 use crate::event::PodEvent;
 use crate::image::{self, Decision};
-use crate::model::{Container, Kind};
+use crate::model::{Container, Kind, Pod};
 use crate::observed::{Image, Reference, Sandbox};
+use crate::resize::applied;
 use crate::step::{Hook, Outcome, Prepare, SequenceKey, Step, Target};
 use crate::text::{expand, later, seconds};
 use crate::{probe, resources, security, volume};
-
-/// The label that records a container's resources as JSON.
-pub(crate) const RESOURCES_LABEL: &str = "mesh/resources";
-
-/// Maximum size of that label, so that all labels together stay under 4 KiB.
-const RESOURCES_LABEL_MAX: usize = 2_048;
 
 /// Seconds for which a failed pull shows as `ErrImagePull` before it shows as `ImagePullBackOff`.
 const PULL_ERROR_SECONDS: i64 = 2;
@@ -32,7 +27,7 @@ const PULL_ERROR_SECONDS: i64 = 2;
 /// Starts a container that is not running, or records why it is waiting.
 pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) {
     let key = SequenceKey::Container(view.name().to_owned());
-    if run.in_flight(&key) || run.must_wait(&format!("container/{}", view.name())) {
+    if run.in_flight(&key) || !resize::cgroup_fits(run) || run.must_wait(&format!("container/{}", view.name())) {
         return;
     }
     if matches!(view.state, AttemptState::Created) && view.is_in(sandbox) {
@@ -235,7 +230,7 @@ fn configure(
         stdin_once: container.stdin_once,
         log_path: Some(log_path(run, &container.name, attempt)),
         log_limits: Some((node.config.container_logs.bytes_max, node.config.container_logs.files_max)),
-        labels: labels(view),
+        labels: labels(pod, view),
         env,
     };
     Ok((mounts.prepare, spec))
@@ -252,7 +247,7 @@ fn pid_target(run: &PlanRun<'_>, container: &Container) -> Result<Option<Contain
     }
 }
 
-fn labels(view: &View<'_>) -> BTreeMap<String, String> {
+fn labels(pod: &Pod, view: &View<'_>) -> BTreeMap<String, String> {
     let kind = match view.kind {
         Kind::Init => "init",
         Kind::Main => "main",
@@ -260,14 +255,8 @@ fn labels(view: &View<'_>) -> BTreeMap<String, String> {
     };
     let mut labels =
         BTreeMap::from([(IMAGE_LABEL.to_owned(), view.spec.image.clone()), ("mesh/kind".to_owned(), kind.to_owned())]);
-    labels.extend(resources_label(view.spec));
+    labels.extend(applied::label(pod, view.spec));
     labels
-}
-
-/// Returns the label that records a container's resources.
-pub(crate) fn resources_label(spec: &Container) -> Option<(String, String)> {
-    let resources = serde_json::to_string(&spec.resources).unwrap_or_default();
-    (resources.len() <= RESOURCES_LABEL_MAX).then(|| (RESOURCES_LABEL.to_owned(), resources))
 }
 
 /// Returns the log path of a container attempt.

@@ -1,87 +1,127 @@
-//! Applies in-place resizes to running containers.
+//! Applies an admitted resize to a running pod.
+//!
+//! A container's limits cannot exceed the pod cgroup's. The pod cgroup is therefore first widened to cover both the old
+//! and the new limits. Then the containers are resized or restarted, and finally the pod cgroup gets the new limits.
 
-use api::kinds::read::plain;
-use serde_json::{Map, Value, json};
+use api::condition;
+use api::kinds::read::items;
 
-use super::launch;
 use super::run::PlanRun;
 use super::view::View;
 use crate::event::PodEvent;
-use crate::model::{Container, Kind, Resources};
+use crate::pod_history::CgroupLimits;
+use crate::resize::applied::{self, ResizeAction};
+use crate::resize::{Allocation, summary, with_allocation};
+use crate::resources;
 use crate::step::{SequenceKey, Step};
-use crate::{resize, resources};
 
 /// The backoff key for failed resizes.
 pub(crate) const BACKOFF_KEY: &str = "resize";
 
-/// Returns whether a running container's resources differ from its allocated resources.
-pub(crate) fn is_due(view: &View<'_>) -> bool {
-    let lasting = view.kind == Kind::Main || view.is_sidecar();
-    let has = view.newest.and_then(resize::applied);
-    lasting && view.running_since().is_some() && has.is_some_and(|has| !resize::same(&has, &view.spec.resources))
+/// Returns whether the pod's actual resources may differ from the allocated ones.
+pub(crate) fn is_in_progress(run: &PlanRun<'_>) -> bool {
+    run.history.actuated.is_some() && run.history.ending.is_none()
+}
+
+/// Returns whether the pod cgroup is known to allow the allocated limits, so that containers can start.
+pub(super) fn cgroup_fits(run: &PlanRun<'_>) -> bool {
+    let fits = |widened: CgroupLimits| widened.max(limits(&resources::pod_resources(run.input.pod))) == widened;
+    run.history.actuated.is_none() || run.history.widened.is_some_and(fits)
 }
 
 /// Plans the next steps of a resize. Containers that must restart get their new resources with the restart.
 pub(super) fn advance(run: &mut PlanRun<'_>) {
-    let due: Vec<View<'_>> = run.views().into_iter().filter(is_due).collect();
-    let generation = run.input.pod.metadata.generation;
-    if due.is_empty() {
-        if run.history.resizing.take().is_some() {
-            run.succeeded(BACKOFF_KEY);
-            run.event(PodEvent::of_pod(
-                false,
-                "ResizeCompleted",
-                format!("Pod resize completed: {}", resize_summary(run)),
-            ));
+    report_pending(run);
+    if !run.sandbox().is_some_and(|sandbox| sandbox.ready) {
+        // The next sandbox gets the allocated resources, unless it is already being created.
+        if !run.in_flight(&SequenceKey::Pod) {
+            (run.history.actuated, run.history.widened) = (None, None);
         }
         return;
     }
-    if run.history.resizing.replace(generation) != Some(generation) {
-        run.event(PodEvent::of_pod(false, "ResizeStarted", format!("Pod resize started: {}", resize_summary(run))));
+    let views = run.views().into_iter().filter(|view| view.running_since().is_some() || view.replaced);
+    let due: Vec<_> = views.filter_map(|view| Some((view.resize_action(&run.input, &run.history)?, view))).collect();
+    // A container may have been created with the previous resources while the last resize was completing.
+    if due.iter().any(|(_, view)| view.running_since().is_some()) && run.history.actuated.is_none() {
+        run.history.actuated = Some(run.history.allocated.clone());
     }
-    let in_place = due.iter().filter(|view| view.newest.is_some_and(|one| !resize::restarts(one, view.spec)));
-    let steps: Vec<Step> = in_place.map(|view| step(run, view)).collect();
-    if steps.is_empty() || run.in_flight(&SequenceKey::Resize) || run.must_wait(BACKOFF_KEY) {
-        return;
+    report_progress(run);
+    if run.history.actuated.is_some() && !run.in_flight(&SequenceKey::Resize) && !run.must_wait(BACKOFF_KEY) {
+        let steps = steps(run, &due);
+        run.add_steps(SequenceKey::Resize, steps);
     }
-    // A container's limits cannot exceed the pod's, so lift the pod's limits during the change.
-    let cgroup = resources::cgroup_parent(&run.input.node.cgroup_root, run.input.pod);
-    let bounds = resources::pod_resources(run.input.pod);
-    let open =
-        container_types::Resources { cpu_quota: None, cpu_period: None, memory_bytes_max: None, ..bounds.clone() };
-    let bound = |resources| Step::SetPodResources { cgroup: cgroup.clone(), resources };
-    run.add_steps(SequenceKey::Resize, [bound(open)].into_iter().chain(steps).chain([bound(bounds)]).collect());
 }
 
-fn step(run: &PlanRun<'_>, view: &View<'_>) -> Step {
-    let (pod, node) = (run.input.pod, run.input.node);
-    Step::ResizeContainer {
+fn steps(run: &PlanRun<'_>, due: &[(ResizeAction, View<'_>)]) -> Vec<Step> {
+    let (pod, node, history) = (run.input.pod, run.input.node, &run.history);
+    let cgroup = resources::cgroup_parent(&node.cgroup_root, pod);
+    let desired = resources::pod_resources(pod);
+    let actuated = history.actuated.as_ref().unwrap_or(&history.allocated);
+    let current = history.widened.unwrap_or_else(|| limits(&resources::pod_resources(&with_allocation(pod, actuated))));
+    let CgroupLimits { cpu_quota, memory_bytes_max } = current.max(limits(&desired));
+    let wide = container_types::Resources { cpu_quota, memory_bytes_max, ..desired.clone() };
+    let widen = Step::ResizePod { cgroup: cgroup.clone(), resources: wide, completes: None };
+    // The widened limits are checkpointed before any container uses them.
+    if !cgroup_fits(run) {
+        return vec![widen];
+    }
+    let in_place =
+        due.iter().filter(|(action, view)| *action == ResizeAction::InPlace && view.running_since().is_some());
+    let resize = |(_, view): &(ResizeAction, View<'_>)| Step::ResizeContainer {
         target: view.target(),
         resources: resources::container_resources(pod, view.spec, node.memory_bytes, node.pids_max),
-        label: launch::resources_label(view.spec),
+        label: applied::label(pod, view.spec),
+    };
+    let mut steps: Vec<Step> = in_place.map(resize).collect();
+    if !steps.is_empty() {
+        // The result of a step that narrowed the cgroup may have been lost in a restart.
+        steps.insert(0, widen);
+    }
+    if due.iter().all(|(action, _)| *action == ResizeAction::InPlace) {
+        steps.push(Step::ResizePod { cgroup, resources: desired, completes: Some(history.allocated.clone()) });
+    }
+    steps
+}
+
+/// Records a successful [`Step::ResizePod`].
+pub(super) fn record(run: &mut PlanRun<'_>, resources: &container_types::Resources, completes: Option<&Allocation>) {
+    let history = &mut run.history;
+    match completes {
+        None => history.widened = history.actuated.is_some().then(|| limits(resources)),
+        Some(applied) => {
+            history.widened = None;
+            history.actuated = (*applied != history.allocated).then(|| applied.clone());
+        }
     }
 }
 
-/// Returns the pod's target resources in the form used in Events.
-fn resize_summary(run: &PlanRun<'_>) -> Value {
-    let shown = |resources: &Resources| {
-        let lists = [("limits", &resources.limits), ("requests", &resources.requests)];
-        let list = |(name, list): (&str, &std::collections::BTreeMap<String, Value>)| {
-            let amounts: Map<String, Value> =
-                list.iter().map(|(name, one)| (name.clone(), plain(one).into())).collect();
-            (!amounts.is_empty()).then(|| (name.to_owned(), amounts.into()))
-        };
-        Value::Object(lists.into_iter().filter_map(list).collect())
-    };
-    let one = |one: &Container| json!({ "name": one.name, "resources": shown(&one.resources) });
-    let spec = &run.input.pod.spec;
-    let mut all = json!({ "containers": spec.containers.iter().map(one).collect::<Vec<_>>() });
-    let sidecars: Vec<Value> = spec.init_containers.iter().filter(|one| one.is_sidecar()).map(one).collect();
-    if !sidecars.is_empty() {
-        all["initContainers"] = sidecars.into();
+fn limits(resources: &container_types::Resources) -> CgroupLimits {
+    CgroupLimits { cpu_quota: resources.cpu_quota, memory_bytes_max: resources.memory_bytes_max }
+}
+
+/// Records the Events for the start and the completion of a resize. Both reset the backoff.
+fn report_progress(run: &mut PlanRun<'_>) {
+    let pod = run.input.pod;
+    let resizing = run.history.actuated.is_some().then_some(pod.metadata.generation);
+    if std::mem::replace(&mut run.history.resizing, resizing) != resizing {
+        run.succeeded(BACKOFF_KEY);
+        let (reason, verb) =
+            if resizing.is_some() { ("ResizeStarted", "started") } else { ("ResizeCompleted", "completed") };
+        run.event(PodEvent::of_pod(false, reason, format!("Pod resize {verb}: {}", summary(pod))));
     }
-    if run.input.pod.metadata.generation > 0 {
-        all["generation"] = run.input.pod.metadata.generation.into();
+}
+
+/// Records an Event when a resize becomes pending.
+fn report_pending(run: &mut PlanRun<'_>) {
+    let Some(pending) = run.input.pending else { return };
+    let last = run.history.last_status.as_ref();
+    let reported = last.and_then(|status| condition::find(items(status, "/conditions"), "PodResizePending"));
+    let generation = run.input.pod.metadata.generation;
+    if reported.is_some_and(|old| old["reason"] == pending.reason && old["observedGeneration"] == generation) {
+        return;
     }
-    all
+    let mut summary = pending.summary.clone();
+    summary["error"] = pending.message.as_str().into();
+    let reason = if pending.is_deferred() { "ResizeDeferred" } else { "ResizeInfeasible" };
+    run.event(PodEvent::of_pod(true, reason, format!("Pod resize {}: {summary}", pending.reason)));
 }

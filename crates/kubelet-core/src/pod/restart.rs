@@ -7,12 +7,13 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::run::PlanRun;
-use super::view::{AttemptState, View, has_other_image, needs_replacement};
+use super::view::{AttemptState, IMAGE_LABEL, View, has_other_image, needs_replacement};
 use crate::event::PodEvent;
 use crate::model::{Kind, RestartPolicy};
 use crate::observed::{Container, ContainerState};
-use crate::pod_history::ContainerStop;
+use crate::pod_history::{Backoff, ContainerStop};
 use crate::probe;
+use crate::resize::applied::RESOURCES_LABEL;
 use crate::step::{Hook, SequenceKey, Step};
 use crate::text::{between, go_duration, later, pod_name, seconds};
 
@@ -53,7 +54,7 @@ pub(super) fn stop(run: &mut PlanRun<'_>, (kind, name): (Kind, &str), attempt: u
 pub(super) fn execute_stops(run: &mut PlanRun<'_>) {
     for view in run.views() {
         let (AttemptState::Running(_), Some(newest)) = (view.state, view.newest) else { continue };
-        if view.kind != Kind::Ephemeral && needs_replacement(newest, view.spec) {
+        if view.kind != Kind::Ephemeral && needs_replacement(run.input.pod, &run.history, newest, view.spec) {
             let text = match has_other_image(newest, view.spec) {
                 true => format!("Container {} definition changed, will be restarted", view.name()),
                 false => format!("Container {} resize requires restart", view.name()),
@@ -92,7 +93,11 @@ fn restart_delay(failures: u32, max_delay: Duration) -> Duration {
 
 /// Returns whether an exited container is in crash loop backoff. If so, reports it and schedules a wake-up.
 pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
-    let AttemptState::Exited(exit) = view.state else { return false };
+    let (AttemptState::Exited(exit), Some(exited)) = (view.state, view.newest) else { return false };
+    // A new image or new resources may fix the crash, and a restart that applies them is not a crash.
+    if has_other_image(exited, view.spec) || view.resize_action(&run.input, &run.history).is_some() {
+        return false;
+    }
     let (now, restarts) = (run.input.now, run.container_history(view.name()).restarts.clone());
     let wait = restart_delay(restarts.failures, run.input.node.config.max_restart_backoff);
     let until = later(exit.finished_at, wait);
@@ -111,13 +116,19 @@ pub(super) fn backoff(run: &mut PlanRun<'_>, view: &View<'_>) -> bool {
     true
 }
 
-/// Counts a restart. The next delay grows unless the previous attempt ran long enough.
-pub(super) fn count(run: &mut PlanRun<'_>, name: &str, attempt: u32) {
+/// Counts a restart. The next delay grows unless the previous attempt ran long enough or had another image or other
+/// resources.
+pub(super) fn count(run: &mut PlanRun<'_>, restarted: &Container) {
+    let (name, attempt) = (restarted.name.as_str(), restarted.attempt);
     let since = run.container_history(name).since;
     let earlier = |one: &&Container| one.name == name && (since..attempt).contains(&one.attempt);
     let before = run.input.observed.containers.iter().filter(earlier);
     let Some(before) = before.max_by_key(|one| one.attempt) else { return };
     let ContainerState::Exited(exit) = &before.state else { return };
+    if [IMAGE_LABEL, RESOURCES_LABEL].iter().any(|key| before.labels.get(*key) != restarted.labels.get(*key)) {
+        run.container_history(name).restarts = Backoff::default();
+        return;
+    }
     // An unobserved exit, as in a reboot, does not count as a crash.
     if exit.code.is_none() {
         return;

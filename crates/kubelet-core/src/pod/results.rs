@@ -80,9 +80,12 @@ fn apply_one(run: &mut PlanRun<'_>, result: &StepResult) {
             }
         }
         // Do not reset the backoff, because the following steps may still fail.
-        Step::SetPodResources { .. } if failure.is_none() => {}
-        Step::SetPodResources { .. } if run.history.resizing.is_none() => report_sandbox(run, failure),
-        Step::SetPodResources { .. } | Step::ResizeContainer { .. } => {
+        Step::SetPodResources { .. } | Step::ResizeContainer { .. } if failure.is_none() => {}
+        Step::SetPodResources { .. } => report_sandbox(run, failure),
+        Step::ResizePod { resources, completes, .. } if failure.is_none() => {
+            resize::record(run, resources, completes.as_ref());
+        }
+        Step::ResizePod { .. } | Step::ResizeContainer { .. } => {
             report(run, resize::BACKOFF_KEY, "ResizeError", "Pod resize error: ", failure);
         }
         Step::RemoveContainer { .. } => update_backoff(run, "teardown", failure),

@@ -6,6 +6,7 @@ mod env_files;
 mod failures;
 mod lifecycle;
 mod reported_status;
+mod resize;
 mod restart_all;
 mod retries;
 mod single_plans;

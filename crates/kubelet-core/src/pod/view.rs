@@ -3,10 +3,11 @@
 use jiff::Timestamp;
 
 use super::Input;
+use crate::PodHistory;
 use crate::model::{Container, Kind, Pod, RestartPolicy, RestartRule};
 use crate::observed::{self, ContainerState, Exit};
+use crate::resize::applied::{self, ResizeAction};
 use crate::step::Target;
-use crate::{PodHistory, resize};
 
 /// The label that records the image from the spec. If the spec's image changes, the container is replaced.
 pub(super) const IMAGE_LABEL: &str = "mesh/image";
@@ -44,7 +45,7 @@ pub(crate) struct View<'a> {
     pub(crate) previous: Option<(&'a observed::Container, &'a Exit)>,
     pub(crate) state: AttemptState<'a>,
     /// Whether the attempt was stopped because the spec changed.
-    replaced: bool,
+    pub(crate) replaced: bool,
     /// The first attempt after the last restart of all containers.
     since: u32,
     /// Whether all containers are about to restart.
@@ -73,7 +74,8 @@ impl<'a> View<'a> {
             }
         };
         let stopped = remembered.and_then(|one| one.stop.as_ref()).map(|stop| stop.attempt);
-        let replaced = newest.is_some_and(|one| stopped == Some(one.attempt) && needs_replacement(one, spec));
+        let replaced =
+            newest.is_some_and(|one| stopped == Some(one.attempt) && needs_replacement(input.pod, history, one, spec));
         let before = ended.max_by_key(|(one, _)| one.attempt);
         let restarting = history.restarting && history.ending.is_none();
         Self { kind, spec, newest, previous: before, state: now, replaced, since, restarting }
@@ -113,6 +115,11 @@ impl<'a> View<'a> {
             AttemptState::Reading(exit) => Some(exit.started_at),
             _ => None,
         }
+    }
+
+    /// Returns how the latest attempt gets the allocated resources, or `None` if it has them.
+    pub(crate) fn resize_action(&self, input: &Input<'_>, history: &PodHistory) -> Option<ResizeAction> {
+        applied::action(input.pod, history, self.newest?, self.spec)
     }
 
     /// Returns the exit code, if the container has exited.
@@ -184,8 +191,9 @@ impl<'a> View<'a> {
 }
 
 /// Returns whether a spec change requires a new container.
-pub(crate) fn needs_replacement(one: &observed::Container, spec: &Container) -> bool {
-    has_other_image(one, spec) || resize::restarts(one, spec)
+pub(crate) fn needs_replacement(pod: &Pod, history: &PodHistory, one: &observed::Container, spec: &Container) -> bool {
+    has_other_image(one, spec)
+        || (!spec.resize_policy.is_empty() && applied::action(pod, history, one, spec) == Some(ResizeAction::Restart))
 }
 
 /// Returns whether the spec's image differs from the container's.

@@ -20,7 +20,7 @@ pub(super) const VOLUME_METRICS: &[VolumeMetric] = &[
     }),
 ];
 
-/// Renders the number of running pods and containers, and the usage of each mounted claim.
+/// Renders the number of running pods and containers, the lifecycle counters, and the usage of each mounted claim.
 #[must_use]
 pub fn kubelet_metrics(stats: &NodeStats) -> String {
     let mut page = Page::default();
@@ -29,6 +29,7 @@ pub fn kubelet_metrics(stats: &NodeStats) -> String {
     let running: usize = stats.pods.iter().map(|pod| pod.containers.len()).sum();
     let mut containers = page.family("kubelet_running_containers", "gauge", "Number of running containers");
     containers.add(&[("container_state", "running")], running);
+    stats.counters.render(&mut page);
     for (name, help, value) in VOLUME_METRICS {
         let mut family = page.family(name, "gauge", help);
         for pod in &stats.pods {

@@ -32,6 +32,7 @@ fn node_stats(second: i64, cpu_nanos: u64) -> NodeStats {
         claims: vec![Claim { volume: "data".into(), name: "data-p".into(), disk }],
     };
     NodeStats {
+        counters: LifecycleCounters::default(),
         at: at(second),
         node: "node".into(),
         started_at: at(1),

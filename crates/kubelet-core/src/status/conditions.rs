@@ -69,7 +69,7 @@ fn resizing(run: &PlanRun<'_>) -> Vec<Condition> {
     let waits = run.input.pending.map(|why| condition(pending, true, why.reason, why.message.clone()));
     let failure = run.history.step_backoffs.get(resize::BACKOFF_KEY).map(|failure| failure.message.clone());
     let reason = if failure.is_some() { "Error" } else { "" };
-    let runs = run.views().iter().any(resize::is_due);
+    let runs = resize::is_in_progress(run);
     waits.into_iter().chain(runs.then(|| condition(running, true, reason, failure.unwrap_or_default()))).collect()
 }
 

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use api::meta::time;
 use serde_json::{Map, Value, json};
 
+use crate::image;
 use crate::model::Kind;
 use crate::observed::{Container, Exit, start_error};
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
 use crate::pod_history::ContainerHistory;
-use crate::{image, resize};
+use crate::resize::applied;
 
 /// Returns one container's status. `prior` is the previously reported status.
 pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) -> Value {
@@ -34,6 +35,11 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
             status.insert("image".into(), one.image.as_str().into());
             status.insert("imageID".into(), image::id(&one.image, &one.image_digest).into());
             status.insert("containerID".into(), container_id(run, one).into());
+            if let Some(user) = &one.user {
+                let groups = Some(&user.additional_gids).filter(|groups| !groups.is_empty());
+                let linux = json!({"uid": user.uid, "gid": user.gid, "supplementalGroups": groups});
+                status.insert("user".into(), json!({"linux": linux}));
+            }
         }
         None => {
             status.insert("image".into(), view.spec.image.as_str().into());
@@ -152,7 +158,7 @@ fn terminated(run: &PlanRun<'_>, one: &Container, exit: &Exit) -> Value {
 fn resources(view: &View<'_>, status: &mut Map<String, Value>) {
     let given = &view.spec.resources;
     let running = view.newest.filter(|_| matches!(view.state, AttemptState::Running(_)));
-    let has = running.and_then(resize::applied).filter(|has| !resize::same(has, given));
+    let has = running.and_then(applied::resources).filter(|has| !applied::same(has, given));
     let has = has.as_ref().unwrap_or(given);
     let mut shown = Map::new();
     for (field, list) in [("limits", &has.limits), ("requests", &has.requests)] {

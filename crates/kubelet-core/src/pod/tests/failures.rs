@@ -225,47 +225,6 @@ fn startup_probe_delays_other_probes() {
 }
 
 #[test]
-fn resizes_running_containers() {
-    let mut world = World::new(spec(&[container("a"), container("b")]), |_, _| Behavior::Serve);
-    world.run_to(1);
-    let cpu = json!({"requests": {"cpu": "1"}});
-    let policy = json!([{"resourceName": "cpu", "restartPolicy": "RestartContainer"}]);
-    let containers = &mut world.object.as_mut().unwrap()["spec"]["containers"];
-    containers[0]["resources"] = cpu.clone();
-    (containers[1]["resources"], containers[1]["resizePolicy"]) = (cpu, policy);
-    world.run_to(5);
-    assert_eq!(conditions(&world).last().unwrap(), "PodScheduled=True");
-    assert_eq!((state(&world, "a").as_str(), state(&world, "b").as_str()), ("running 0 ready", "running 1 ready"));
-    for at in 0..2 {
-        let status = &world.status()["containerStatuses"][at];
-        assert_eq!(
-            (&status["resources"]["requests"], &status["allocatedResources"]),
-            (&json!({"cpu": "1"}), &json!({"cpu": "1"}))
-        );
-    }
-    let reported = |part: &str| world.events.iter().any(|event| event.contains(part));
-    assert!(
-        reported("ResizeStarted") && reported("ResizeCompleted") && reported("Container b resize requires restart"),
-        "{:?}",
-        world.events
-    );
-}
-
-#[test]
-fn failed_resize_is_reported_and_retried() {
-    let mut world = World::new(spec(&[container("a")]), |_, _| Behavior::Serve);
-    world.run_to(1);
-    world.broken.insert("ResizeContainer");
-    world.object.as_mut().unwrap()["spec"]["containers"][0]["resources"] = json!({"requests": {"cpu": "1"}});
-    world.run_to(5);
-    assert_eq!(conditions(&world).last().unwrap(), "PodResizeInProgress=True");
-    assert_eq!(world.status()["containerStatuses"][0]["resources"], json!({}));
-    world.broken.clear();
-    world.run_to(30);
-    assert_eq!(conditions(&world).last().unwrap(), "PodScheduled=True");
-}
-
-#[test]
 fn image_change_replaces_container() {
     let mut spec = spec(&[container("a")]);
     spec["restartPolicy"] = "Never".into();

@@ -122,3 +122,13 @@ fn supports_host_network() {
     assert_eq!((&world.status()["podIP"], &world.status()["phase"]), (&json!("192.0.2.1"), &json!("Running")));
     assert!(world.observed.network.is_none() && !world.steps.iter().any(|step| step.ends_with("AttachNetwork")));
 }
+
+#[test]
+fn reports_container_user() {
+    let mut spec = spec(&[container("a")]);
+    spec["securityContext"] = json!({"runAsUser": 0, "runAsGroup": 2, "supplementalGroups": [3]});
+    let mut world = World::new(spec, |_, _| Behavior::Serve);
+    world.run_to(1);
+    let expect = json!({"linux": {"uid": 0, "gid": 2, "supplementalGroups": [3]}});
+    assert_eq!(world.status()["containerStatuses"][0]["user"], expect);
+}

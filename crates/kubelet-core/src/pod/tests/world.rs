@@ -62,6 +62,10 @@ pub(super) struct World {
     pub(super) steps: Vec<String>,
     /// Names of steps that fail.
     pub(super) broken: BTreeSet<&'static str>,
+    /// The CPU quota of the pod cgroup.
+    pub(super) pod_quota: Option<i64>,
+    /// The CPU quota of each container's latest attempt, by name.
+    pub(super) quotas: BTreeMap<String, Option<i64>>,
     /// Number of status writes.
     pub(super) writes: usize,
     /// The kubelet crashes once, after this many more steps.
@@ -117,6 +121,8 @@ impl World {
             events: Vec::new(),
             steps: Vec::new(),
             broken: BTreeSet::new(),
+            pod_quota: None,
+            quotas: BTreeMap::new(),
             writes: 0,
             crash_after: None,
             planned: 0,

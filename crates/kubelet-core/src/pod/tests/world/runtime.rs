@@ -43,10 +43,13 @@ impl World {
                 let until = (*deadline).max(later(self.now, *grace_min));
                 self.stop(target, until);
             }
-            Step::ResizeContainer { target, label, .. } => {
+            Step::ResizeContainer { target, label, resources } => {
                 self.container(target).labels.extend(label.clone());
+                self.quotas.insert(target.name.clone(), resources.cpu_quota);
             }
-            Step::SetPodResources { .. } => {}
+            Step::SetPodResources { resources, .. } | Step::ResizePod { resources, .. } => {
+                self.pod_quota = resources.cpu_quota;
+            }
             Step::RemoveContainer { target, .. } => {
                 self.observed.containers.retain(|one| (&one.name, one.attempt) != (&target.name, target.attempt));
             }
@@ -73,7 +76,16 @@ impl World {
                 return Outcome::Text(format!("last words of {}", target.name));
             }
         }
+        self.check_quotas();
         Outcome::Done
+    }
+
+    /// Checks the rule of cgroup v1 that a container's CPU quota cannot exceed its pod's.
+    fn check_quotas(&self) {
+        for name in self.running() {
+            let quotas = self.quotas.get(name).copied().flatten().zip(self.pod_quota);
+            assert!(quotas.is_none_or(|(own, of_pod)| own <= of_pod), "{name} exceeds the pod's quota: {quotas:?}");
+        }
     }
 
     fn prepare(&mut self, set: &VolumeSet) {
@@ -127,6 +139,7 @@ impl World {
             self.observed.sandboxes.iter().any(|one| one.id == spec.sandbox && one.ready),
             "the container's sandbox is ready"
         );
+        self.quotas.insert(spec.name.clone(), spec.resources.cpu_quota);
         self.observed.containers.push(Container {
             id: format!("{}-{}", spec.name, spec.attempt).into(),
             pod: PodRef::default(),
@@ -137,6 +150,11 @@ impl World {
             image_digest: "sha256:1".into(),
             created_at: self.now,
             state: ContainerState::Created,
+            user: spec.security.user.map(|user| container_types::ProcessUser {
+                uid: user.uid,
+                gid: user.gid.unwrap_or_default(),
+                additional_gids: spec.security.groups.clone(),
+            }),
             labels: spec.labels.clone(),
         });
     }
@@ -153,6 +171,7 @@ impl World {
             return Outcome::Failed { message };
         }
         one.state = ContainerState::Running { started_at: now, pid: 1 };
+        self.check_quotas();
         Outcome::Done
     }
 

@@ -1,0 +1,36 @@
+//! Computes a Pod's `status.resources` and `status.allocatedResources`. Both include the pod's overhead.
+
+use api::quantity::Quantity;
+use serde_json::{Map, Value, json};
+
+use crate::pod::run::PlanRun;
+use crate::resize::{RESIZABLE, with_allocation};
+use crate::resources::total::{self, Amounts};
+
+/// Adds the allocated requests, and the requests and limits that have been applied to the pod cgroup.
+pub(super) fn render(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
+    let pod = run.input.pod;
+    status.insert("allocatedResources".into(), resource_list(total::requests(pod)));
+    let actuated = run.history.actuated.as_ref().map(|actuated| with_allocation(pod, actuated));
+    let pod = actuated.as_ref().unwrap_or(pod);
+    let of_cgroup = |mut amounts: Amounts| {
+        amounts.retain(|name, _| RESIZABLE.contains(&name.as_str()) || name.starts_with("hugepages-"));
+        resource_list(amounts)
+    };
+    let resources = json!({ "requests": of_cgroup(total::requests(pod)), "limits": of_cgroup(total::limits(pod)) });
+    status.insert("resources".into(), resources);
+}
+
+/// Returns the amounts as the API server stores them, or null if there are none.
+fn resource_list(amounts: Amounts) -> Value {
+    // Parsing can change the notation of a sum: `1001000` from binary amounts is stored as `1001k`.
+    let stored = |amount: Quantity| {
+        let parsed: Quantity = amount.to_string().parse().unwrap_or(amount);
+        Value::from(parsed.rounded_to_milli().to_string())
+    };
+    if amounts.is_empty() {
+        Value::Null
+    } else {
+        amounts.into_iter().map(|(name, amount)| (name, stored(amount))).collect()
+    }
+}
