@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use store::{Guard, Op, View};
 use supervisor::Error;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::context::{Context, unix_now};
@@ -38,6 +38,12 @@ pub const PROPAGATION_SECONDS: i64 = 180;
 
 /// Timeout of a request to another voter.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long [`finish`] waits for the voters to save the next cluster key.
+const KEY_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Interval for querying the voters during that wait.
+const KEY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Maximum names listed per blocker. The rest are counted.
 const MAX_NAMES: usize = 5;
@@ -99,17 +105,10 @@ pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError>
     if !force && !blockers.is_empty() {
         return Err(RotationError::StillInUse(blockers));
     }
+    wait_for_next_key(context).await?;
     let (view, key) = view_and_key(context).await?;
     let next = Secrets::open(&view, &key).map_err(Error::from)?.next.ok_or(RotationError::NotStarted)?;
-    let successor = key.successor().ok_or_else(|| Error::from("this voter does not have the next cluster key yet"))?;
-    let others = query_voters(context).await;
-    // If only a few disks hold the new key, losing them would lose the secrets.
-    let holders = 1 + others.values().flatten().filter(|known| known.has_successor).count();
-    if holders * 2 <= others.len() + 1 {
-        return Err(
-            Error::from("a majority of the voters does not have the next cluster key yet: start them first").into()
-        );
-    }
+    let successor = key.successor().ok_or(RotationError::NotStarted)?;
     let now = Authorities { node: next.secrets.node.fingerprint(), since: next.started };
     let mut ops = vec![Op::Delete(keys::ROTATION.into()), member::put(keys::AUTHORITIES.into(), &now)];
     ops.extend(next.secrets.seal(&successor).into_iter().map(|(name, sealed)| put_secret(name, sealed)));
@@ -118,6 +117,33 @@ pub async fn finish(context: &Context, force: bool) -> Result<(), RotationError>
     ops.extend(token::tokens(&view).into_iter().map(|token| Op::Delete(keys::token(&token.id))));
     context.write(vec![unchanged_at(&view, keys::ROTATION), unchanged(&view)], ops).await?;
     info!(force, "CA rotation finished: the old CAs were removed");
+    Ok(())
+}
+
+/// Waits until this voter and a majority have saved the next cluster key, which each does shortly after [`begin`]. If
+/// only a few disks held the key, losing them would lose the secrets.
+async fn wait_for_next_key(context: &Context) -> Result<(), Error> {
+    let deadline = Instant::now() + KEY_TIMEOUT;
+    loop {
+        let others = query_voters(context).await;
+        match next_key_is_durable(&VoterStatus::local(context), &others) {
+            Err(_) if Instant::now() < deadline => sleep(KEY_POLL_INTERVAL).await,
+            result => return Ok(result?),
+        }
+    }
+}
+
+fn next_key_is_durable(
+    local: &VoterStatus,
+    others: &BTreeMap<NodeId, Option<VoterStatus>>,
+) -> Result<(), &'static str> {
+    if !local.has_successor {
+        return Err("this voter has not saved the next cluster key: see its log");
+    }
+    let holders = 1 + others.values().flatten().filter(|status| status.has_successor).count();
+    if holders * 2 <= others.len() + 1 {
+        return Err("a majority of the voters does not have the next cluster key yet: start them first");
+    }
     Ok(())
 }
 
