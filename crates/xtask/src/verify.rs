@@ -32,8 +32,8 @@ const FIXES: &[Step] = &[
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all"])) },
 ];
 
-/// Uses the tests' profile, so that build scripts and macros are built only once.
-const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", "--quiet", "--profile", "fast"];
+/// Uses the default profile. Its build directory is not the tests', so both can run at the same time.
+const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", "--quiet"];
 
 /// Runs all checks, even after a failure, and prints a summary.
 ///
@@ -73,8 +73,7 @@ fn all(steps: &[Step]) -> Result<()> {
 }
 
 fn docs() -> Result<()> {
-    run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet", "--profile", "fast"])
-        .env("RUSTDOCFLAGS", "-D warnings"))
+    run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings"))
 }
 
 /// Checks licences, sources and advisories.
