@@ -4,12 +4,14 @@
 //! is nothing to await. A socket stays bound to the network namespace that it was opened in.
 
 mod message;
+mod monitor;
 
 use std::io;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
 pub(crate) use message::{Route, Target, Veth};
+pub(crate) use monitor::RouteMonitor;
 use netlink_packet_core::{
     NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REPLACE, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
 };
@@ -111,6 +113,14 @@ impl Netlink {
     /// Adds a route to the main table, replacing one with the same destination.
     pub(crate) fn set_route(&mut self, route: &Route) -> io::Result<()> {
         self.call(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
+    }
+
+    /// Adds a route to the main table, unless it has one with the same destination and metric.
+    pub(crate) fn restore_route(&mut self, route: &Route) -> io::Result<()> {
+        match self.call(Message::NewRoute(route.message()), NLM_F_CREATE | NLM_F_EXCL) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+            outcome => outcome.map(drop),
+        }
     }
 
     /// Deletes a route from the main table. Succeeds if it does not exist.

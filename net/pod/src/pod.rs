@@ -12,6 +12,7 @@ mod mtu;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -28,6 +29,7 @@ pub use mtu::pod_mtu;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::netlink::RouteMonitor;
 use crate::netns::{self, Namespace};
 
 /// Maximum concurrent attach and detach operations. The kernel serializes most of the work.
@@ -188,6 +190,26 @@ impl PodNetwork {
         self.run_locked("", move |shared, _| shared.add_ranges(&ranges)).await
     }
 
+    /// Restores the routes that reject unallocated pod addresses whenever another program deletes one. Returns only on
+    /// failure.
+    ///
+    /// # Errors
+    /// It is safe to retry after a [`PodNetworkError::Io`].
+    pub async fn guard_routes(&self) -> Result<Infallible, PodNetworkError> {
+        let failed = || PodNetworkError::io("watch the node's routes");
+        let runtime = tokio::runtime::Handle::current();
+        let open = move |shared: &Shared, _: &str| {
+            let _entered = runtime.enter();
+            shared.node.enter().and_then(|()| RouteMonitor::open()).map_err(failed())
+        };
+        let monitor = self.run_locked("", open).await?;
+        loop {
+            self.run_locked("", |shared, _| shared.restore_routes()).await?;
+            let is_foreign = |range: IpNet| !self.0.ipam.lock().ranges().contains(&range);
+            while monitor.deleted().await.map_err(failed())?.is_some_and(is_foreign) {}
+        }
+    }
+
     /// Detaches all pods and restores the node's namespace, for a node that leaves permanently.
     ///
     /// # Errors
@@ -259,6 +281,12 @@ impl Shared {
         prepared.map_err(PodNetworkError::io("prepare the node's network namespace for more ranges"))?;
         self.ipam.lock().add_ranges(ranges);
         Ok(())
+    }
+
+    fn restore_routes(&self) -> Result<(), PodNetworkError> {
+        // A dismantled network has no directory, and its routes must stay deleted.
+        let ranges = if self.directory.exists() { self.ipam.lock().ranges() } else { Vec::new() };
+        link::restore_node(&ranges, &self.node).map_err(PodNetworkError::io("restore the pod routes"))
     }
 
     fn dismantle(&self) -> Result<(), PodNetworkError> {

@@ -129,7 +129,9 @@ impl Route {
 
     pub(super) fn message(&self) -> RouteMessage {
         let mut message = route_to(self.to);
-        message.header.protocol = RouteProtocol::Static;
+        // systemd-networkd deletes all routes without a link that it did not add, except for the kernel's.
+        let has_link = matches!(self.target, Target::Link(_) | Target::Gateway(..));
+        message.header.protocol = if has_link { RouteProtocol::Static } else { RouteProtocol::Kernel };
         message.header.kind = RouteType::Unicast;
         message.header.scope = RouteScope::Universe;
         let attributes = &mut message.attributes;
@@ -166,6 +168,16 @@ pub(super) fn route_to(to: IpNet) -> RouteMessage {
         message.attributes.push(RouteAttribute::Destination(route_address(to.network())));
     }
     message
+}
+
+/// Returns a route's destination, unless it is a default route.
+pub(super) fn destination(route: &RouteMessage) -> Option<IpNet> {
+    let address = route.attributes.iter().find_map(|attribute| match attribute {
+        RouteAttribute::Destination(RouteAddress::Inet(address)) => Some(IpAddr::V4(*address)),
+        RouteAttribute::Destination(RouteAddress::Inet6(address)) => Some(IpAddr::V6(*address)),
+        _ => None,
+    });
+    IpNet::new(address?, route.header.destination_prefix_length).ok()
 }
 
 fn route_address(address: IpAddr) -> RouteAddress {

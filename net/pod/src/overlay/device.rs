@@ -125,16 +125,28 @@ pub(super) fn set_routes(present: &BTreeSet<IpNet>, desired: &BTreeSet<IpNet>, a
     for gone in present.difference(desired) {
         remove_routes(&mut netlink, *gone)?;
     }
-    for new in desired.difference(present) {
-        let source = addresses.iter().copied().find(|address| address.is_ipv4() == new.addr().is_ipv4());
-        // This node has no address of that IP family, so the kernel may reject the route.
-        if source.is_none() {
-            continue;
-        }
-        netlink.set_route(&Route { target: Target::Discard, metric: BLACKHOLE_METRIC, ..Route::new(*new) })?;
-        netlink.set_route(&Route { target: Target::Link(link), source, ..Route::new(*new) })?;
+    let mut added = desired.difference(present).flat_map(|range| routes(*range, link, addresses));
+    added.try_for_each(|route| netlink.set_route(&route))
+}
+
+/// Adds those routes to `ranges` that are missing.
+pub(super) fn restore_routes<'a>(ranges: impl Iterator<Item = &'a IpNet>, addresses: &[IpAddr]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let link = link(&mut netlink)?;
+    ranges.flat_map(|range| routes(*range, link, addresses)).try_for_each(|route| netlink.restore_route(&route))
+}
+
+/// Returns the blackhole route and the route over the device for a peer's pod CIDR.
+fn routes(range: IpNet, link: u32, addresses: &[IpAddr]) -> Vec<Route> {
+    let source = addresses.iter().copied().find(|address| address.is_ipv4() == range.addr().is_ipv4());
+    // This node has no address of that IP family, so the kernel may reject the route.
+    if source.is_none() {
+        return Vec::new();
     }
-    Ok(())
+    vec![
+        Route { target: Target::Discard, metric: BLACKHOLE_METRIC, ..Route::new(range) },
+        Route { target: Target::Link(link), source, ..Route::new(range) },
+    ]
 }
 
 /// Removes these routes and their blackhole routes.

@@ -23,6 +23,7 @@ use super::port::Port;
 use super::sealed::Openers;
 use super::tunnel::{BATCH, Tunnel, code};
 use super::{Counters, OverlayConfig, OverlayError, OverlayPeer, TransportMode, transport};
+use crate::netlink::RouteMonitor;
 
 /// Retry interval after a route update fails.
 const ROUTES_RETRY: Duration = Duration::from_secs(1);
@@ -46,6 +47,7 @@ pub(super) struct Engine {
     pub(super) port: Arc<Port>,
     pub(super) openers: Openers,
     pub(super) device: Device,
+    route_monitor: RouteMonitor,
     pub(super) mode: TransportMode,
     /// The pod MTU.
     pub(super) mtu: u16,
@@ -82,6 +84,7 @@ impl Engine {
             port,
             openers: Openers::default(),
             device,
+            route_monitor: RouteMonitor::open().map_err(OverlayError::Device)?,
             mode: config.mode,
             mtu: config.mtu,
             packets_per_key,
@@ -144,11 +147,30 @@ impl Engine {
                     warn!(%error, "cannot set the routes to other nodes' pods, retrying in {ROUTES_RETRY:?}");
                 }
             }
-            tokio::select! {
-                changed = peers.changed() => if changed.is_err() && is_routed {
+            let changed = async {
+                if peers.changed().await.is_err() {
                     std::future::pending::<()>().await;
-                },
+                }
+            };
+            tokio::select! {
+                () = changed => {}
                 () = sleep(ROUTES_RETRY), if !is_routed => {}
+                () = self.restore_routes(&routed) => {}
+            }
+        }
+    }
+
+    /// Restores the routes to `routed` whenever another program deletes one. Never returns.
+    async fn restore_routes(&self, routed: &BTreeSet<IpNet>) {
+        loop {
+            let restored = self.route_monitor.deleted().await.and_then(|deleted| match deleted {
+                Some(range) if !routed.contains(&range) => Ok(()),
+                Some(range) => device::restore_routes([range].iter(), &self.addresses),
+                None => device::restore_routes(routed.iter(), &self.addresses),
+            });
+            if let Err(error) = restored {
+                warn!(%error, "cannot restore the routes to other nodes' pods");
+                sleep(ROUTES_RETRY).await;
             }
         }
     }

@@ -298,6 +298,16 @@ fn no_plaintext_leaves_while_overlay_is_down() {
 }
 
 #[test]
+fn deleted_routes_to_peers_come_back() {
+    let [a, _b] = connected([1280, 1280]);
+    for range in ranges(2) {
+        let routes = a.machine.flush_and_await_routes(range);
+        let guard = routes.lines().find(|route| route.starts_with("blackhole"));
+        assert!(routes.contains("mesh0") && guard.is_some_and(|route| route.contains("proto kernel")), "{routes}");
+    }
+}
+
+#[test]
 fn rejects_second_overlay_and_small_mtu() {
     let [mut a, _b] = pair([1280, 1280]);
     a.start();

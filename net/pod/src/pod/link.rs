@@ -187,6 +187,13 @@ pub(super) fn prepare_node(ranges: &[IpNet]) -> io::Result<()> {
     ranges.iter().try_for_each(|range| netlink.set_route(&Route::new(*range)))
 }
 
+/// Adds those routes of [`prepare_node`] that are missing.
+pub(super) fn restore_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()> {
+    node.enter()?;
+    let mut netlink = Netlink::open()?;
+    ranges.iter().try_for_each(|range| netlink.restore_route(&Route::new(*range)))
+}
+
 /// Removes the routes of [`prepare_node`]. Forwarding stays enabled because other software may now rely on it.
 pub(super) fn release_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()> {
     node.enter()?;

@@ -171,6 +171,18 @@ fn repairs_damaged_attachment() {
 }
 
 #[test]
+fn deleted_unreachable_routes_come_back() {
+    let node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_io().build().unwrap();
+    let network = node.network.clone();
+    runtime.spawn(async move { network.guard_routes().await });
+    for range in &node.config.ranges {
+        let routes = node.machine.flush_and_await_routes(*range);
+        assert!(routes.starts_with("unreachable") && routes.contains("proto kernel"), "{routes}");
+    }
+}
+
+#[test]
 fn rejects_exhausted_cidr_and_invalid_uid() {
     let node = Node::start(&["10.42.1.0/30"]);
     node.attach("a");

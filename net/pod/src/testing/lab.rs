@@ -113,6 +113,25 @@ impl Machine {
         });
     }
 
+    /// Deletes the routes to a CIDR as a foreign network manager would, and waits until the same routes are back. Returns
+    /// them as `ip route` prints them.
+    pub(crate) fn flush_and_await_routes(&self, to: IpNet) -> String {
+        let ip = |verb: &str| {
+            let family = if to.addr().is_ipv4() { "-4" } else { "-6" };
+            let output =
+                self.run(|| std::process::Command::new("ip").args([family, "route", verb, &to.to_string()]).output());
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        let (before, started) = (ip("show"), std::time::Instant::now());
+        self.run(|| before.lines().for_each(|_| Netlink::open().unwrap().delete_route(to).unwrap()));
+        while ip("show") != before {
+            assert!(started.elapsed() < Duration::from_secs(20), "these routes did not come back: {before}");
+            // awaited: the routes, which the test reads through another program
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        before
+    }
+
     /// Sends a datagram of `length` bytes. Returns the source address that the receiver saw, if it arrived.
     pub(crate) fn datagram(&self, from: Option<IpAddr>, to: &Self, address: IpAddr, length: usize) -> Option<IpAddr> {
         let server = to.run(|| UdpSocket::bind(SocketAddr::new(address, PORT)).unwrap());
