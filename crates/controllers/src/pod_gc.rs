@@ -1,5 +1,5 @@
-//! The pod garbage collector: deletes the pods of deleted or out-of-service nodes, and terminated pods above a
-//! threshold.
+//! The pod garbage collector: deletes the pods of deleted or out-of-service nodes, replicas that a node shutdown
+//! terminated, and terminated pods above a threshold.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-garbage-collection>.
 //!
 //! A node counts as deleted only if it has neither a Node object nor a member, because a member recreates its Node.
@@ -128,13 +128,24 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
     }
 }
 
-/// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
+/// Returns whether a pod is a replica that failed only because its node shut down. Its controller replaces it but never
+/// deletes it. Upstream keeps these pods, but does not shut down gracefully by default.
+fn is_replica_lost_to_shutdown(pod: &Value) -> bool {
+    let is_replica = |owner: &Value| ["ReplicaSet", "ReplicationController"].contains(&text(owner, "/kind"));
+    ["Terminated", "NodeShutdown"].contains(&text(pod, "/status/reason"))
+        && meta::controller_of(pod).is_some_and(is_replica)
+        && !meta::is_being_deleted(pod)
+}
+
+/// Deletes the replicas lost to a shutdown, and the terminated pods above the threshold: evicted pods first, then the
+/// oldest.
 fn collect_terminated(view: &dyn View) -> Vec<Action> {
     let mut all: Vec<Object> = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase)).concat();
-    let surplus = all.len().saturating_sub(MAX_TERMINATED).min(BURST);
+    let lost: Vec<Object> = all.extract_if(.., |pod| is_replica_lost_to_shutdown(pod)).collect();
+    let surplus = all.len().saturating_sub(MAX_TERMINATED);
     let evicted = |pod: &Value| text(pod, "/status/reason") == "Evicted";
     all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
-    all.iter().take(surplus).map(|pod| remove(pod)).collect()
+    lost.iter().chain(all.iter().take(surplus)).take(BURST).map(|pod| remove(pod)).collect()
 }
 
 /// Deletes a pod without a grace period, because no kubelet will terminate it.
@@ -181,6 +192,20 @@ mod tests {
         check(&young, "gone", &[]);
         let wake_at = young.plan(&CONTROLLER, &Key::new("", "gone")).wake_at;
         assert_eq!(wake_at, Timestamp::from_second(70).ok());
+    }
+
+    #[test]
+    fn deletes_replicas_that_a_shutdown_terminated() {
+        let with = |owner: &str, reason: &str| {
+            let mut pod = pod("member", json!({ "phase": "Failed", "reason": reason }), false);
+            pod["metadata"]["ownerReferences"] =
+                json!([{ "kind": owner, "name": "o", "uid": "o", "controller": true }]);
+            world().with(&POD, "n", "p", pod)
+        };
+        check(&with("ReplicaSet", "Terminated"), TERMINATED_KEY, &["remove pods n/p"]);
+        check(&with("ReplicaSet", "NodeShutdown"), TERMINATED_KEY, &["remove pods n/p"]);
+        check(&with("ReplicaSet", "Evicted"), TERMINATED_KEY, &[]);
+        check(&with("Job", "Terminated"), TERMINATED_KEY, &[]);
     }
 
     #[test]
