@@ -13,12 +13,15 @@ mod reader;
 mod wire;
 mod workers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use claims::CLAIMS;
 use futures::future::BoxFuture;
 use imbl::ordmap::DiffItem;
+use ingress_routes::Source;
+use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use supervisor::{Error, Next, Rules, Work};
 pub use wire::serve;
@@ -26,6 +29,22 @@ pub(crate) use workers::ExcludedNodes;
 
 use crate::context::{Context, Published};
 use crate::controllers::Queues;
+
+impl Context {
+    /// Returns the TCP ports on which Ingresses and Gateways are served at this node's addresses, and whether any Gateway
+    /// has a dedicated address.
+    #[must_use]
+    pub fn ingress_ports(&self) -> (BTreeSet<u16>, bool) {
+        let published = self.routes.borrow().clone().unwrap_or_default();
+        let routes = published.iter().filter(|(object, _)| object.kind == ObjectKind::Route);
+        let (mut ports, mut has_dedicated) = (BTreeSet::new(), false);
+        for source in routes.filter_map(|(_, json)| Source::decode(json).ok()) {
+            ports.extend(source.listeners.iter().map(|listener| listener.port));
+            has_dedicated |= !source.dedicated.is_empty();
+        }
+        (ports, has_dedicated)
+    }
+}
 
 /// Returns the changes from `old` to `new`. A deleted object has no value.
 pub(crate) fn changes<'a>(

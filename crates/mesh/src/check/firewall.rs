@@ -1,14 +1,18 @@
-//! Checks whether the host firewall allows node and pod traffic, and lists the missing rules.
+//! Checks whether the host firewall allows node, pod and ingress traffic, and lists the missing rules.
 //!
 //! ufw and firewalld are queried through their own commands. Hand-written rules are not inspected, except for the
 //! FORWARD policy, which a preflight check covers.
 
 use actors::Config;
 use ipnet::IpNet;
+use net_pod::services::GATEWAY_PORT;
 use serde::{Deserialize, Serialize};
 
 use super::program::output_of;
 use super::{CheckResult, fail, ok};
+
+/// The predefined firewalld services that open a port that Mesh uses.
+const SERVICES: [(&str, &str); 3] = [("http", "80/tcp"), ("https", "443/tcp"), ("kube-apiserver", "6443/tcp")];
 
 /// The firewall manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,6 +33,9 @@ pub(crate) struct Firewall {
     ports: [String; 3],
     /// The pod CIDRs that must be allowed.
     pods: Vec<IpNet>,
+    /// The ports that Ingresses and Gateways use.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    ingress: Vec<String>,
 }
 
 impl Firewall {
@@ -41,17 +48,24 @@ impl Firewall {
             ))
         };
         let firewalld = || {
-            output_of("firewall-cmd", &["--state"]).ok()?;
-            let ports = output_of("firewall-cmd", &["--list-ports"]).ok()?;
+            // This fails if firewalld is not running.
+            let zone = output_of("firewall-cmd", &["--list-all"]).ok()?;
             let sources = output_of("firewall-cmd", &["--zone=trusted", "--list-sources"]).unwrap_or_default();
-            Some((FirewallManager::Firewalld, ports + &sources))
+            Some((FirewallManager::Firewalld, format!("{}\n{sources}", open_ports(&zone))))
         };
         let (keeper, admits) = firewalld().or_else(ufw)?;
         let udp = |port: u16| format!("{port}/udp");
         let ports =
             [udp(config.listen.port()), udp(config.pods_listen.port()), format!("{}/tcp", config.api_listen.port())];
         let pods = if !config.pods { &[] } else { pods };
-        Some(Self { keeper, admits, ports, pods: pods.to_vec() })
+        Some(Self { keeper, admits, ports, pods: pods.to_vec(), ingress: Vec::new() })
+    }
+
+    /// Also requires the TCP ports of Ingresses and Gateways. `has_dedicated` is set if a Gateway has its own address.
+    pub(crate) fn with_ingress(self, ports: impl IntoIterator<Item = u16>, has_dedicated: bool) -> Self {
+        // Traffic to a dedicated address is translated with DNAT, which firewalld always accepts.
+        let translated = (has_dedicated && self.keeper == FirewallManager::Ufw).then_some(GATEWAY_PORT);
+        Self { ingress: ports.into_iter().chain(translated).map(|port| format!("{port}/tcp")).collect(), ..self }
     }
 
     /// Evaluates the `firewall` check.
@@ -64,12 +78,14 @@ impl Firewall {
         if missing.is_empty() {
             return ok(format!("{name} allows node and pod traffic"));
         }
-        fail(format!("{name} blocks node or pod traffic"), missing.join("; "))
+        let blocks_cluster = !Self { ingress: Vec::new(), ..self.clone() }.missing().is_empty();
+        let traffic = if blocks_cluster { "node or pod" } else { "Ingress or Gateway" };
+        fail(format!("{name} blocks {traffic} traffic"), missing.join("; "))
     }
 
     /// Returns the commands that add the missing rules.
     fn missing(&self) -> Vec<String> {
-        let ports = self.ports.iter().filter(|port| !self.allows_port(port));
+        let ports = self.ports.iter().chain(&self.ingress).filter(|port| !self.allows_port(port));
         let pods = self.pods.iter().filter(|range| !self.admits.contains(&range.to_string()));
         match self.keeper {
             FirewallManager::Ufw => {
@@ -106,6 +122,16 @@ impl Firewall {
     }
 }
 
+/// Returns the ports that a firewalld zone opens, given the output of `firewall-cmd --list-all`.
+fn open_ports(zone: &str) -> String {
+    let field = |name: &str| zone.lines().find_map(|line| line.trim().strip_prefix(name)).unwrap_or_default();
+    if field("target:").trim() == "ACCEPT" {
+        return "1-65535".to_owned();
+    }
+    let enabled = SERVICES.iter().filter(|(name, _)| field("services:").split_whitespace().any(|one| one == *name));
+    field("ports:").split_whitespace().chain(enabled.map(|(_, port)| *port)).collect::<Vec<_>>().join(" ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,7 +139,7 @@ mod tests {
     fn check(keeper: FirewallManager, admits: &str, expect: &[&str]) {
         let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
         let pods = vec!["10.42.0.0/16".parse().expect("a range")];
-        let firewall = Firewall { keeper, admits: admits.to_owned(), ports, pods };
+        let firewall = Firewall { keeper, admits: admits.to_owned(), ports, pods, ingress: Vec::new() };
         assert_eq!(firewall.missing(), expect, "{admits}");
     }
 
@@ -139,5 +165,24 @@ mod tests {
         check(FirewallManager::Firewalld, "7443-7444/udp 6443/udp\n10.42.0.0/16\n", &[add, "firewall-cmd --reload"]);
         let add = "firewall-cmd --permanent --zone=trusted --add-source=10.42.0.0/16";
         check(FirewallManager::Firewalld, "7443-7444/udp 6443/tcp\n", &[add, "firewall-cmd --reload"]);
+    }
+
+    #[test]
+    fn reports_blocked_ingress_ports() {
+        let evaluate = |target: &str, services: &str| {
+            let zone = format!(
+                "public (default, active)\n  target: {target}\n  services: {services}\n  ports: 7443-7444/udp\n  \
+                 forward-ports: 443/tcp\n"
+            );
+            let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
+            let (keeper, admits) = (FirewallManager::Firewalld, open_ports(&zone));
+            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new() };
+            firewall.with_ingress([80, 443], true).evaluate().expect("a result")
+        };
+        let blocked = evaluate("default", "http kube-apiserver ssh");
+        assert_eq!(blocked.message, "firewalld blocks Ingress or Gateway traffic");
+        assert_eq!(blocked.suggested_fix, "firewall-cmd --permanent --add-port=443/tcp; firewall-cmd --reload");
+        assert_eq!(evaluate("default", "http https kube-apiserver").suggested_fix, "");
+        assert_eq!(evaluate("ACCEPT", "").suggested_fix, "");
     }
 }

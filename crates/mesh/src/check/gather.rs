@@ -75,7 +75,9 @@ pub(crate) async fn gather(node: &Node) -> Result<Diagnostics> {
 pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
     let ranges = context.feed.borrow().as_ref().and_then(|feed| Some(feed.cluster.as_ref()?.pod_ranges.clone()));
     let (config, ranges) = (context.config.clone(), ranges.unwrap_or_default());
-    spawn_blocking(move || Firewall::detect(&config, &ranges)).await.ok().flatten()
+    let firewall = spawn_blocking(move || Firewall::detect(&config, &ranges)).await.ok().flatten()?;
+    let (ports, has_dedicated) = if context.config.pods { context.ingress_ports() } else { Default::default() };
+    Some(firewall.with_ingress(ports, has_dedicated))
 }
 
 /// Returns a ping for each other member. They are boxed because a borrowing closure would make the enclosing future
