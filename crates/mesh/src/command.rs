@@ -97,6 +97,7 @@ fn cli_runtime() -> Result<Runtime> {
 /// unless `threads` is set.
 fn daemon_runtime(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
     clock::enable_grid();
+    crate::daemon::protect_from_oom_killer();
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);

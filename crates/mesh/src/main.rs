@@ -10,6 +10,7 @@ mod check;
 mod cli;
 mod command;
 mod config;
+mod daemon;
 mod dev;
 mod host_paths;
 mod kubeconfig;

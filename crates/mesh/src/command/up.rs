@@ -116,6 +116,7 @@ fn serve(config: Config, start_mode: StartMode, output: Output) -> Result<()> {
 async fn run(system: &ActorSystem, config: Config, start_mode: StartMode, output: Output) -> Result<()> {
     ensure_not_running(&config.data_dir).await?;
     ensure_writable(&config.data_dir)?;
+    crate::daemon::reset_umask(&config.data_dir)?;
     let mut signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let socket = config.data_dir.join(admin::SOCKET);
     let paths = HostPaths::before(&config);
