@@ -82,13 +82,18 @@ pub(crate) struct Host {
     oom_score_adj_min: i32,
     /// Whether the kernel supports seccomp.
     seccomp: bool,
+    /// The `thermal_throttle` directories of the CPUs, which are a side channel between containers.
+    thermal_throttles: Vec<String>,
 }
 
 impl Host {
     /// Reads the restrictions of the current process.
     pub(crate) fn read() -> io::Result<Self> {
         let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}"));
-        Ok(Self::parse(&read("status")?, &read("limits")?, &read("oom_score_adj")?))
+        let cpus = fs::read_dir("/sys/devices/system/cpu").into_iter().flatten().flatten();
+        let throttles = cpus.map(|cpu| cpu.path().join("thermal_throttle")).filter(|path| path.exists());
+        let thermal_throttles = throttles.map(|path| path.display().to_string()).collect();
+        Ok(Self { thermal_throttles, ..Self::parse(&read("status")?, &read("limits")?, &read("oom_score_adj")?) })
     }
 
     fn parse(status: &str, limits: &str, oom_score_adj: &str) -> Self {
@@ -104,7 +109,12 @@ impl Host {
         let limits = LIMITS.iter().filter_map(|(name, row)| Some((*name, hard(row)?))).filter(|_| restricted).collect();
         let oom_score_adj_min = if restricted { oom_score_adj.trim().parse().unwrap_or(0) } else { -1000 };
         let seccomp = status.lines().any(|line| line.starts_with("Seccomp:"));
-        Self { capabilities, limits, oom_score_adj_min, seccomp }
+        Self { capabilities, limits, oom_score_adj_min, seccomp, thermal_throttles: Vec::new() }
+    }
+
+    /// Returns the host-specific paths to mask in unprivileged containers.
+    pub(crate) fn masked_paths(&self) -> impl Iterator<Item = &str> {
+        self.thermal_throttles.iter().map(String::as_str)
     }
 
     /// Returns whether seccomp is available.

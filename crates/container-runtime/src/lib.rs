@@ -24,14 +24,15 @@ mod pinned_namespaces;
 mod pull;
 mod reference;
 mod registry;
+mod stop_signal;
 mod usage;
 mod user_namespace;
 
 pub use archive::ArchiveError;
 pub use container_types::{
-    CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment, ExecSpec, Exit,
-    Features, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit, Sandbox,
-    SandboxId, SandboxSpec, Seccomp, Security, User, UserNamespaceSpec, Version,
+    AppArmor, CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment,
+    ExecSpec, Exit, Features, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources,
+    Rlimit, Sandbox, SandboxId, SandboxSpec, Seccomp, Security, User, UserNamespaceSpec, Version,
 };
 pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
 pub use error::RuntimeError;

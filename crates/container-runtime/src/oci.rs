@@ -14,7 +14,7 @@ pub(crate) use user::{ResolvedUser, resolve};
 
 use crate::cgroup::huge_pages;
 use crate::host::Host;
-use crate::{ContainerSpec, ExecSpec, ImageConfig, Mount, Namespaces, Propagation, Resources, RuntimeError};
+use crate::{AppArmor, ContainerSpec, ExecSpec, ImageConfig, Mount, Namespaces, Propagation, Resources, RuntimeError};
 
 /// The default capabilities, without `CAP_`. The same as in containerd and Docker.
 const CAPABILITIES: &[&str] = &[
@@ -38,6 +38,7 @@ const CAPABILITIES: &[&str] = &[
 const MASKED: &[&str] = &[
     "/proc/acpi",
     "/proc/asound",
+    "/proc/interrupts",
     "/proc/kcore",
     "/proc/keys",
     "/proc/latency_stats",
@@ -105,7 +106,7 @@ pub(crate) fn container(input: &Input<'_>) -> Result<Value, RuntimeError> {
         (linux["uidMappings"], linux["gidMappings"]) = (ids.clone(), ids);
     }
     if !security.privileged && !security.unmasked_proc {
-        linux["maskedPaths"] = json!(MASKED);
+        linux["maskedPaths"] = MASKED.iter().copied().chain(input.host.masked_paths()).collect();
         linux["readonlyPaths"] = json!(READ_ONLY);
     }
     if spec.mounts.iter().any(|mount| mount.propagation != Propagation::Private) {
@@ -175,28 +176,35 @@ pub(crate) fn check_sysctls<'a>(
 
 fn process(input: &Input<'_>, capabilities: &[String]) -> Result<Value, RuntimeError> {
     let (spec, security, image) = (input.spec, &input.spec.security, input.image);
-    let mut groups = if security.strict_groups { Vec::new() } else { input.user.groups.clone() };
-    for group in &security.groups {
+    // The primary group is also a supplemental group, so that a setgid binary cannot shed it (CVE-2023-25173).
+    let mut groups = vec![input.user.gid];
+    let of_image: &[u32] = if security.strict_groups { &[] } else { &input.user.groups };
+    for group in of_image.iter().chain(&security.groups) {
         if !groups.contains(group) {
             groups.push(*group);
         }
     }
     let cwd = spec.working_dir.clone().unwrap_or_else(|| image.working_dir.clone().into());
     let cwd = if cwd.as_os_str().is_empty() { PathBuf::from("/") } else { cwd };
-    // As in other runtimes, a non-root process gains capabilities only from file capabilities.
-    let effective = if input.user.uid == 0 { capabilities } else { &[] };
+    // A non-root process loses these capabilities at `execve`, except for its binary's file capabilities. With
+    // `noNewPrivileges`, the kernel grants file capabilities only if they were permitted before.
     let mut process = json!({
         "args": arguments(spec, image)?,
         "env": environment(spec, image),
         "cwd": cwd,
         "terminal": spec.tty,
         "user": { "uid": input.user.uid, "gid": input.user.gid, "additionalGids": groups },
-        "capabilities": { "bounding": capabilities, "effective": effective, "permitted": effective },
+        "capabilities": { "bounding": capabilities, "effective": capabilities, "permitted": capabilities },
         "noNewPrivileges": security.no_new_privileges,
         "rlimits": rlimits(input)?,
     });
-    if let Some(profile) = &security.app_armor {
-        process["apparmorProfile"] = json!(profile);
+    match &security.app_armor {
+        AppArmor::Unconfined => {}
+        AppArmor::Profile(name) => process["apparmorProfile"] = json!(name),
+        AppArmor::HostDefault => {
+            let reason = "the default profile was not resolved".to_owned();
+            return Err(RuntimeError::Invalid { field: "AppArmor profile", value: String::new(), reason });
+        }
     }
     if let Some(adjustment) = spec.resources.oom_score_adj {
         process["oomScoreAdj"] = json!(input.host.clamp_oom_score_adj(adjustment));
@@ -241,6 +249,7 @@ fn environment(spec: &ContainerSpec, image: &ImageConfig) -> Vec<String> {
     all
 }
 
+/// Returns the capability set. As in containerd, `ALL` applies first, then the named additions, then the named drops.
 fn capabilities(input: &Input<'_>) -> Result<Vec<String>, RuntimeError> {
     let security = &input.spec.security;
     let named = |names: &[String]| -> Result<Vec<String>, RuntimeError> {
@@ -249,7 +258,7 @@ fn capabilities(input: &Input<'_>) -> Result<Vec<String>, RuntimeError> {
             let plain = name.to_uppercase();
             let plain = plain.strip_prefix("CAP_").unwrap_or(&plain);
             match plain {
-                "ALL" => found.extend(input.host.capabilities().iter().map(|one| (*one).to_owned())),
+                "ALL" => {}
                 known if Host::is_capability(known) => found.push(known.to_owned()),
                 _ => {
                     let reason = "is not a known capability".to_owned();
@@ -260,15 +269,15 @@ fn capabilities(input: &Input<'_>) -> Result<Vec<String>, RuntimeError> {
         Ok(found)
     };
     let (add, drop) = (named(&security.add_capabilities)?, named(&security.drop_capabilities)?);
-    let everything = security.drop_capabilities.iter().any(|name| name.eq_ignore_ascii_case("ALL"));
-    let default: &[&str] = match (security.privileged, everything) {
-        (true, _) => input.host.capabilities(),
-        (false, true) => &[],
+    let has_all = |names: &[String]| names.iter().any(|name| name.eq_ignore_ascii_case("ALL"));
+    let base: &[&str] = match (has_all(&security.add_capabilities), has_all(&security.drop_capabilities)) {
+        _ if security.privileged => input.host.capabilities(),
+        (_, true) => &[],
+        (true, false) => input.host.capabilities(),
         (false, false) => CAPABILITIES,
     };
-    let mut all: Vec<String> = default.iter().map(|name| (*name).to_owned()).collect();
+    let mut all: Vec<String> = base.iter().map(|name| (*name).to_owned()).chain(add).collect();
     all.retain(|name| security.privileged || !drop.contains(name));
-    all.extend(add);
     all.sort();
     all.dedup();
     all.retain(|name| input.host.capabilities().contains(&name.as_str()));

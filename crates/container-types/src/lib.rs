@@ -11,8 +11,8 @@ mod usage;
 
 pub use ids::{ContainerId, SandboxId, hex};
 pub use spec::{
-    ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation, Resources, Rlimit,
-    SandboxSpec, Seccomp, Security, User, UserNamespaceSpec,
+    AppArmor, ContainerSpec, Environment, ExecSpec, Hook, HostDevice, Mount, Namespaces, PodRef, Propagation,
+    Resources, Rlimit, SandboxSpec, Seccomp, Security, User, UserNamespaceSpec,
 };
 pub use state::{
     Container, ContainerEvent, ContainerState, Exit, Features, Image, ImageConfig, ProcessUser, Sandbox, Version,

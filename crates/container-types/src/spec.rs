@@ -208,6 +208,8 @@ pub struct Resources {
 pub struct Security {
     /// Overrides the image's user.
     pub user: Option<User>,
+    /// Overrides only the image's group. It is ignored if [`Self::user`] is set.
+    pub group: Option<u32>,
     /// Supplemental groups.
     pub groups: Vec<u32>,
     /// Capabilities to add to the default set, without `CAP_`. `ALL` adds all that the host has.
@@ -228,8 +230,22 @@ pub struct Security {
     pub strict_groups: bool,
     /// The seccomp profile.
     pub seccomp: Seccomp,
-    /// The AppArmor profile, which must already be loaded.
-    pub app_armor: Option<String>,
+    /// The AppArmor profile.
+    pub app_armor: AppArmor,
+}
+
+/// `appArmorProfile`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum AppArmor {
+    /// No profile.
+    #[default]
+    Unconfined,
+    /// The default profile if the host can enforce it, and otherwise none.
+    ///
+    /// The kubelet replaces this variant with one of the others before it creates the container.
+    HostDefault,
+    /// The profile with this name, which must be loaded.
+    Profile(String),
 }
 
 /// `seccompProfile`.

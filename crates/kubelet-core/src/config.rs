@@ -12,6 +12,7 @@ use jiff::SignedDuration;
 use serde_json::Value;
 
 use crate::eviction_thresholds::EvictionThresholds;
+use crate::node::reserved::Reserved;
 use crate::node::sysctls;
 use crate::shutdown::GracePeriods;
 use crate::user_namespaces;
@@ -34,6 +35,8 @@ pub struct Config {
     pub allowed_unsafe_sysctls: Vec<String>,
     /// `evictionHard`.
     pub eviction_thresholds: EvictionThresholds,
+    /// `systemReserved`, `kubeReserved`.
+    pub reserved: Reserved,
     /// Thresholds for image garbage collection.
     pub images: ImageGcPolicy,
     /// Limits for container log rotation.
@@ -258,6 +261,7 @@ impl Default for Config {
             seccomp_default: false,
             allowed_unsafe_sysctls: Vec::new(),
             eviction_thresholds: EvictionThresholds::default(),
+            reserved: Reserved::default(),
             images: ImageGcPolicy::default(),
             container_logs: LogLimits::default(),
             lease: LEASE,
@@ -303,6 +307,7 @@ impl Config {
                 Err(why) => errors.push(format!("evictionHard: {why}")),
             },
         }
+        config.reserved = Reserved::read(&fields, &mut errors);
         config.images = ImageGcPolicy::read(&fields, &mut errors);
         match &fields["userNamespaces"]["idsPerPod"] {
             Value::Null => {}

@@ -62,6 +62,16 @@ pub struct Metadata {
     pub labels: BTreeMap<String, String>,
     /// Annotations.
     pub annotations: BTreeMap<String, String>,
+    /// The pod's owners.
+    pub owner_references: Vec<OwnerReference>,
+}
+
+/// An entry of `ownerReferences`.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct OwnerReference {
+    /// Whether the owner manages the pod.
+    pub controller: bool,
 }
 
 /// When exited containers are restarted.

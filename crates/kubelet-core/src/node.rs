@@ -12,6 +12,7 @@ mod conditions;
 mod host_info;
 pub mod lease;
 pub mod log_query;
+pub mod reserved;
 mod resources;
 mod static_pods;
 pub mod sysctls;

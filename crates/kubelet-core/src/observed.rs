@@ -172,6 +172,8 @@ pub struct NodeInfo {
     pub cgroup_root: PathBuf,
     /// Total memory in bytes.
     pub memory_bytes: i64,
+    /// The memory limit of the cgroup of all pods in bytes, once it is set.
+    pub pods_memory_max: Option<i64>,
     /// The node's `allocatable` resources. The downward API uses them as default limits.
     pub allocatable: BTreeMap<String, Value>,
     /// The PID limit of each container. `None` means unlimited.

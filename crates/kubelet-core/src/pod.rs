@@ -29,6 +29,7 @@ mod restart_all;
 mod results;
 pub(crate) mod run;
 mod start;
+mod suspend;
 mod termination;
 pub(crate) mod view;
 
@@ -97,6 +98,7 @@ pub fn plan(input: &Input<'_>) -> Plan {
     exited::read_messages(&mut run);
     match run.history.ending.clone() {
         Some(ending) => termination::advance(&mut run, &ending),
+        None if suspend::is_suspended(&run) => suspend::advance(&mut run),
         None => {
             if restart_all::advance(&mut run) {
                 start::advance(&mut run);

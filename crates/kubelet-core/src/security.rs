@@ -64,6 +64,7 @@ pub fn resolve(
     let user = user.and_then(id).or_else(|| group.and(image_uid(image_user)));
     Ok(Security {
         user: user.map(|uid| User { uid, gid: group.and_then(id) }),
+        group: group.and_then(id),
         groups: all.supplemental_groups.iter().copied().chain(all.fs_group).filter_map(id).collect(),
         add_capabilities: own.capabilities.add.iter().map(|name| normalize_capability(name)).collect(),
         drop_capabilities: own.capabilities.drop.iter().map(|name| normalize_capability(name)).collect(),
@@ -78,7 +79,7 @@ pub fn resolve(
             Some(profile) => seccomp(profile),
             None => default,
         },
-        app_armor: app_armor::profile(pod, container).map(str::to_owned),
+        app_armor: app_armor::profile(pod, container),
     })
 }
 
@@ -139,6 +140,13 @@ mod tests {
         check(json!({"runAsUser": 5}), json!({"runAsUser": 7, "runAsGroup": 8}), "", Ok((Some(7), Some(8))));
         check(json!({"runAsGroup": 6}), json!({}), "33:44", Ok((Some(33), Some(6))));
         check(json!({"runAsGroup": 6}), json!({}), "www", Ok((None, None)));
+    }
+
+    #[test]
+    fn group_applies_to_named_image_user() {
+        let pod = Pod::read(&json!({"spec": {"securityContext": {"runAsGroup": 6}, "containers": [{}]}})).unwrap();
+        let found = resolve(&pod, &pod.spec.containers[0], "www", Seccomp::Unconfined).unwrap();
+        assert_eq!((found.user, found.group), (None, Some(6)));
     }
 
     #[test]

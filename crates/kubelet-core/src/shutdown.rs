@@ -1,7 +1,7 @@
 //! Graceful node shutdown: pods terminate in priority groups, each within its grace period.
 //!
-//! Static pods are excluded, because nothing would replace them and a failed one would not run again after the reboot.
-//! They stop with the host's other processes.
+//! A pod that has a controller fails, so that it is replaced on another node. Nothing would replace a bare or static
+//! pod, so it is only suspended: its containers stop gracefully and start again after the reboot.
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/node-shutdown/#graceful-node-shutdown>.
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::config::read_duration;
 use crate::eviction::{CRITICAL, Eviction, is_static};
-use crate::model::Pod;
+use crate::model::{Pod, RestartPolicy};
 
 /// The `status.reason` of a pod that was terminated by a node shutdown.
 pub const REASON: &str = "Terminated";
@@ -50,6 +50,34 @@ pub struct ShutdownGroup {
     pub within: Duration,
     /// The pods to terminate.
     pub pods: Vec<Eviction>,
+}
+
+/// What a node shutdown does to a pod.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Effect {
+    /// The pod fails.
+    Terminate,
+    /// The containers stop and restart after the reboot.
+    Suspend,
+    /// The containers stop with the machine. A graceful exit would count as completion.
+    Ignore,
+}
+
+fn effect(pod: &Pod) -> Effect {
+    // A static pod's controller is its Node.
+    let is_replaced = !is_static(pod) && pod.metadata.owner_references.iter().any(|owner| owner.controller);
+    match pod.spec.restart_policy {
+        _ if is_replaced => Effect::Terminate,
+        RestartPolicy::Always => Effect::Suspend,
+        RestartPolicy::Never if !is_static(pod) => Effect::Terminate,
+        _ => Effect::Ignore,
+    }
+}
+
+/// Returns whether an eviction only stops the pod's containers until the node has rebooted.
+#[must_use]
+pub fn is_suspension(pod: &Pod, eviction: &Eviction) -> bool {
+    eviction.reason == REASON && effect(pod) == Effect::Suspend
 }
 
 impl Default for GracePeriods {
@@ -128,7 +156,7 @@ impl GracePeriods {
     pub fn groups(&self, pods: &[Arc<Pod>]) -> Vec<ShutdownGroup> {
         let mut groups: Vec<ShutdownGroup> =
             self.0.iter().map(|one| ShutdownGroup { within: one.whole(), pods: Vec::new() }).collect();
-        for pod in pods.iter().filter(|pod| !is_static(pod)) {
+        for pod in pods.iter().filter(|pod| effect(pod) != Effect::Ignore) {
             let priority = pod.spec.priority.unwrap_or_default();
             // A pod below the lowest priority joins the lowest group.
             let at = self.0.iter().rposition(|one| one.priority <= priority).unwrap_or_default();
@@ -205,6 +233,23 @@ mod tests {
             rows.iter().map(|(at, time)| json!({ "priority": at, "shutdownGracePeriodSeconds": time })).collect();
         let expect = ["61: low 5, usual 60", "11: high 10", "1: critical 0"];
         check(&periods(&json!({ "shutdownGracePeriodByPodPriority": rows })), &expect, 254);
+    }
+
+    #[test]
+    fn only_pods_that_are_replaced_or_never_restart_fail() {
+        let owned = json!({ "ownerReferences": [{ "controller": true }] });
+        let mut of_file = owned.clone();
+        of_file["annotations"] = json!({ "kubernetes.io/config.source": "file" });
+        let cases = [
+            (owned, [Effect::Terminate; 3]),
+            (json!({ "ownerReferences": [{}] }), [Effect::Suspend, Effect::Ignore, Effect::Terminate]),
+            (of_file, [Effect::Suspend, Effect::Ignore, Effect::Ignore]),
+        ];
+        for (metadata, expect) in cases {
+            let pod =
+                |policy| Pod::read(&json!({ "metadata": metadata, "spec": { "restartPolicy": policy } })).unwrap();
+            assert_eq!(["Always", "OnFailure", "Never"].map(|policy| effect(&pod(policy))), expect, "{metadata}");
+        }
     }
 
     #[test]

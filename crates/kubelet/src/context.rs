@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use api::kinds::read::text;
 use api::meta;
 use api_client::Api;
-use container_runtime::{ContainerRuntime, Features, RuntimeError};
+use container_runtime::{CgroupUsage, ContainerRuntime, Features, RuntimeError};
 use kubelet_core::eviction::Eviction;
 use kubelet_core::model::Pod;
 use kubelet_core::node::HostInfo;
@@ -195,12 +195,26 @@ impl KubeletContext {
         let images = self.images_dir.get_or_try_init(|| self.runtime.images_dir()).await.ok().cloned().flatten();
         let network_error = self.network_error.read().clone();
         let own = &self.paths.pods;
+        let (node_info, host) = (self.node_info(), host_info::collect(own, self.cache.outage(), network_error));
+        // Pods run out of memory when they reach their common limit, even if the host has some left.
+        let below_limit = match node_info.pods_memory_max {
+            Some(limit) => limit.saturating_sub(self.pods_usage().await.resident),
+            None => i64::MAX,
+        };
         HostInfo {
             image_disk: images.and_then(|dir| host_info::other_disk(&dir, own)),
-            eviction_thresholds: self.node_info().config.eviction_thresholds.clone(),
+            eviction_thresholds: node_info.config.eviction_thresholds.clone(),
+            reserved: node_info.config.reserved.list(host.memory_bytes),
+            memory_bytes_free: host.memory_bytes_free.min(below_limit),
             shutting_down: *self.shutting_down.borrow(),
-            ..host_info::collect(own, self.cache.outage(), network_error)
+            ..host
         }
+    }
+
+    /// Returns the resource usage of all pods together, or zero if it is unknown.
+    pub async fn pods_usage(&self) -> CgroupUsage {
+        let usage = self.runtime.usage(vec![self.node_info().cgroup_root.clone()]).await;
+        usage.unwrap_or_default().into_values().next().unwrap_or_default()
     }
 
     /// Returns the runtime's features.

@@ -35,6 +35,7 @@ pub mod dra;
 pub mod events;
 pub mod eviction;
 pub mod grpc;
+pub mod host_files;
 pub mod host_info;
 pub mod image_gc;
 pub mod log_archive;
@@ -50,6 +51,7 @@ pub mod pod_store;
 pub mod pod_worker;
 pub mod prober;
 pub mod pull_records;
+pub mod qos_cgroups;
 pub mod references;
 pub mod runtime_cache;
 pub mod security_profiles;
@@ -123,6 +125,9 @@ impl Kubelet {
         let mut pod = worker.read(object)?;
         let references = self.kubelet.references.of(&pod);
         let observed = self.observe(worker, Some((&pod, &references))).await;
+        if !observed.sandboxes.iter().any(|sandbox| sandbox.ready) {
+            host_files::refresh(&self.kubelet.node_info);
+        }
         let node_info = self.kubelet.node_info();
         let now = clock::now();
         let (history, results, in_flight) = worker.begin_plan();

@@ -6,7 +6,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/logging/#log-location-node>.
 
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -76,6 +76,25 @@ pub fn remove(pod: &Path) -> io::Result<()> {
     fs::remove_dir_all(pod)
 }
 
+/// Opens up the log directories that an earlier release created with a umask of 077. That left `own`, the node's log
+/// directory, private too. It is changed last, so that this runs only once.
+pub fn repair_modes(collected: &Path, own: &Path) {
+    let is_private =
+        |dir: &Path| fs::metadata(dir).is_ok_and(|found| found.is_dir() && found.permissions().mode() & 0o777 == 0o700);
+    if !is_private(own) {
+        return;
+    }
+    let children =
+        |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect::<Vec<_>>();
+    let pods = children(own).into_iter().flat_map(|pod| children(&pod).into_iter().chain([pod]));
+    let dirs = pods.chain([collected.join("pods"), collected.join("containers"), own.to_owned()]);
+    for dir in dirs.filter(|dir| is_private(dir)) {
+        if let Err(error) = fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)) {
+            warn!(%error, dir = %dir.display(), "cannot make a log directory readable for log collectors");
+        }
+    }
+}
+
 /// Removes dangling log symlinks.
 pub fn clean(collected: &Path) {
     let pods = collected.join("pods");
@@ -141,5 +160,21 @@ mod tests {
         assert_eq!(fs::read_link(&linked).unwrap(), collected.join("pods/n_p_uid/c/0.log"));
         clean(&collected);
         assert!(fs::symlink_metadata(&linked).is_err());
+    }
+
+    #[test]
+    fn private_directories_of_earlier_release_are_opened_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let (own, collected) = (dir.path().join("logs/pods"), dir.path().join("var-log"));
+        prepare(&collected, &own.join("n_p_uid/c/0.log")).unwrap();
+        let dirs = ["pods", "pods/n_p_uid", "pods/n_p_uid/c"].map(|name| collected.join(name));
+        let make_private = |dir: &PathBuf| fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).unwrap();
+        let modes = || dirs.each_ref().map(|dir| fs::metadata(dir).unwrap().permissions().mode() & 0o777);
+        dirs.iter().chain([&own]).for_each(make_private);
+        repair_modes(&collected, &own);
+        assert_eq!(modes(), [0o755; 3]);
+        make_private(&dirs[0]);
+        repair_modes(&collected, &own);
+        assert_eq!(modes(), [0o700, 0o755, 0o755], "an administrator's later choice stays");
     }
 }

@@ -16,7 +16,7 @@ use futures::StreamExt;
 use kubelet_core::Config;
 use kubelet_core::eviction::Eviction;
 use kubelet_core::observed::{ContainerState, Observed};
-use kubelet_core::shutdown::{GracePeriods, ShutdownGroup};
+use kubelet_core::shutdown::{self, GracePeriods, ShutdownGroup};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 use zbus::{Connection, OwnedFd, fdo};
@@ -147,6 +147,7 @@ pub(crate) async fn watch(kubelet: &KubeletContext, bus: &Connection, desired: &
                 // Dropping the lock lets the shutdown proceed.
                 lock = None;
             } else if lock.is_none() {
+                resume_pods(kubelet);
                 lock = Some(hold(&logind).await?);
             }
         }
@@ -197,9 +198,11 @@ async fn terminate_pods(kubelet: &KubeletContext, periods: &GracePeriods) {
         let named = |one: Eviction| (one.uid.clone(), one);
         kubelet.evictions.lock().extend(pods.into_iter().map(named));
         uids.iter().for_each(|uid| kubelet.wake(uid));
+        let failing: BTreeSet<Uid> = uids.difference(&suspended(kubelet)).cloned().collect();
         let ended = async {
-            wait(kubelet, || !uids.iter().any(|uid| is_here(kubelet, uid))).await;
-            let is_reported = || !kubelet.running().iter().any(|pod| uids.contains(&pod.metadata.uid));
+            let is_busy = |uid: &Uid| is_running(kubelet, uid) || (failing.contains(uid) && is_attached(kubelet, uid));
+            wait(kubelet, || !uids.iter().any(is_busy)).await;
+            let is_reported = || !kubelet.running().iter().any(|pod| failing.contains(&pod.metadata.uid));
             timeout(STATUS_TIMEOUT, wait(kubelet, is_reported)).await.is_ok()
         };
         match timeout(within, ended).await {
@@ -207,6 +210,22 @@ async fn terminate_pods(kubelet: &KubeletContext, periods: &GracePeriods) {
             Ok(false) => warn!("the final pod statuses were not written before shutdown"),
             Err(_) => warn!(?within, "pods did not terminate within the shutdown grace period"),
         }
+    }
+}
+
+/// Returns the pods whose containers are stopped only until the node has rebooted.
+fn suspended(kubelet: &KubeletContext) -> BTreeSet<Uid> {
+    let mut pods = kubelet.running();
+    let evictions = kubelet.evictions.lock();
+    pods.retain(|pod| evictions.get(&pod.metadata.uid).is_some_and(|eviction| shutdown::is_suspension(pod, eviction)));
+    pods.iter().map(|pod| pod.metadata.uid.clone()).collect()
+}
+
+/// Restarts the suspended pods after a cancelled shutdown.
+fn resume_pods(kubelet: &KubeletContext) {
+    for uid in suspended(kubelet) {
+        kubelet.evictions.lock().remove(&uid);
+        kubelet.wake(&uid);
     }
 }
 
@@ -222,10 +241,14 @@ async fn wait(kubelet: &KubeletContext, holds: impl Fn() -> bool) {
     }
 }
 
-/// Returns whether a pod still has a running container, a network attachment or a CSI volume.
-fn is_here(kubelet: &KubeletContext, uid: &Uid) -> bool {
+/// Returns whether a pod still has a running container.
+fn is_running(kubelet: &KubeletContext, uid: &Uid) -> bool {
     let mut observed = Observed::default();
     kubelet.cache.observe(uid, &mut observed);
-    let runs = observed.containers.iter().any(|one| matches!(one.state, ContainerState::Running { .. }));
-    runs || kubelet.attachment(uid).is_some() || kubelet.csi.has(uid)
+    observed.containers.iter().any(|one| matches!(one.state, ContainerState::Running { .. }))
+}
+
+/// Returns whether a pod still has a network attachment or a CSI volume.
+fn is_attached(kubelet: &KubeletContext, uid: &Uid) -> bool {
+    kubelet.attachment(uid).is_some() || kubelet.csi.has(uid)
 }

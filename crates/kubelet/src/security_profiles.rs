@@ -1,4 +1,4 @@
-//! Loads `Localhost` seccomp profiles from the node ([`seccomp`]) and checks AppArmor profiles.
+//! Loads `Localhost` seccomp profiles from the node ([`seccomp`]) and checks and loads AppArmor profiles.
 //!
 //! See <https://kubernetes.io/docs/tutorials/security/seccomp/> and
 //! <https://kubernetes.io/docs/tutorials/security/apparmor/>.
@@ -6,16 +6,18 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Once;
 use std::time::Duration;
 
-use container_runtime::Seccomp;
+use container_runtime::{AppArmor, Seccomp};
 use kubelet_core::model::Pod;
 use kubelet_core::node::app_armor;
 use kubelet_core::pod_history::PodFailure;
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::host_info;
 use super::volumes::beneath;
@@ -25,7 +27,7 @@ use super::volumes::mounts::blocking;
 const PARSER: &str = "apparmor_parser";
 
 /// The timeout of the parser, because other pods wait for it.
-const PARSER_MAX: Duration = Duration::from_secs(10);
+const PARSER_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum size of a seccomp profile. One that lists every syscall with its arguments is a tenth of this.
 const BYTES_MAX: u64 = 1 << 20;
@@ -54,14 +56,63 @@ pub async fn seccomp(dir: &Path, profile: &Seccomp) -> Result<Seccomp, String> {
 pub async fn app_armor(pod: &Pod) -> Result<(), PodFailure> {
     let (mut loaded, mut failure) = (host_info::app_armor(), None);
     if app_armor::lacks_default(pod, loaded.as_deref()) {
-        match timeout(PARSER_MAX, load(PARSER, app_armor::PROFILE)).await {
-            Ok(Ok(())) => info!("loaded the RuntimeDefault AppArmor profile"),
-            Ok(Err(why)) => failure = Some(why),
-            Err(_) => failure = Some(format!("{PARSER} took more than {PARSER_MAX:?}")),
-        }
+        failure = load_default().await.flatten().err();
         loaded = host_info::app_armor();
     }
     app_armor::check_profiles(pod, loaded.as_deref(), failure.as_deref())
+}
+
+/// Resolves a container's AppArmor profile, and loads the default profile if it is missing, as after a reboot.
+///
+/// # Errors
+/// Fails if a requested profile cannot be enforced.
+pub async fn resolve_app_armor(profile: &AppArmor) -> Result<AppArmor, String> {
+    resolve_with(profile, host_info::app_armor().as_deref(), load_default()).await
+}
+
+/// `loaded` lists the kernel's profiles, or is `None` without AppArmor. `load` is awaited only if it is needed.
+async fn resolve_with(
+    profile: &AppArmor,
+    loaded: Option<&[String]>,
+    load: impl Future<Output = Result<Result<(), String>, String>>,
+) -> Result<AppArmor, String> {
+    static WARNING: Once = Once::new();
+    let name = match (profile, loaded) {
+        (AppArmor::Unconfined, _) | (AppArmor::HostDefault, None) => return Ok(AppArmor::Unconfined),
+        (AppArmor::Profile(_), None) => return Err("AppArmor is not enabled on the host".to_owned()),
+        (AppArmor::HostDefault, Some(_)) => app_armor::RUNTIME_DEFAULT,
+        (AppArmor::Profile(name), Some(_)) => name,
+    };
+    if loaded.unwrap_or_default().iter().any(|one| one == name) {
+        return Ok(AppArmor::Profile(name.to_owned()));
+    }
+    if name != app_armor::RUNTIME_DEFAULT {
+        return Err(format!("apparmor profile not found {name}"));
+    }
+    match load.await? {
+        Ok(()) => Ok(AppArmor::Profile(name.to_owned())),
+        // The kernel has AppArmor, but this node cannot use it, as in a container.
+        Err(why) if *profile == AppArmor::HostDefault => {
+            WARNING.call_once(|| warn!(why, "cannot load the default AppArmor profile; containers run without one"));
+            Ok(AppArmor::Unconfined)
+        }
+        Err(why) => Err(format!("cannot load the default AppArmor profile: {why}")),
+    }
+}
+
+/// Loads the default profile unless another task just did. The outer error is a timeout, which says nothing about
+/// whether the host supports AppArmor.
+async fn load_default() -> Result<Result<(), String>, String> {
+    static LOADING: Mutex<()> = Mutex::const_new(());
+    let work = async {
+        let _turn = LOADING.lock().await;
+        if !host_info::app_armor().unwrap_or_default().iter().any(|one| one == app_armor::RUNTIME_DEFAULT) {
+            load(PARSER, app_armor::PROFILE).await?;
+            info!("loaded the RuntimeDefault AppArmor profile");
+        }
+        Ok(())
+    };
+    timeout(PARSER_MAX, work).await.map_err(|_| format!("{PARSER} took more than {PARSER_MAX:?}"))
 }
 
 async fn load(parser: &str, profile: &str) -> Result<(), String> {
@@ -112,6 +163,29 @@ mod tests {
         assert_eq!(std::fs::read_to_string(&taken).unwrap(), "profile");
         script("echo syntax error >&2; exit 1");
         assert_eq!(load(name, "profile").await, Err(format!("{name}: syntax error")));
+    }
+
+    #[tokio::test]
+    async fn default_profile_is_loaded_when_a_container_needs_it() {
+        let named = |name: &str| AppArmor::Profile(name.to_owned());
+        let (implicit, explicit) = (AppArmor::HostDefault, named(app_armor::RUNTIME_DEFAULT));
+        let (works, fails, hangs) = (Ok(Ok(())), Ok(Err("no parser".to_owned())), Err("timeout".to_owned()));
+        let (nothing, default): (&[String], &[String]) = (&[], &[app_armor::RUNTIME_DEFAULT.to_owned()]);
+        let cases = [
+            (&implicit, None, &works, Some(AppArmor::Unconfined)),
+            (&implicit, Some(nothing), &works, Some(explicit.clone())),
+            (&implicit, Some(default), &fails, Some(explicit.clone())),
+            (&implicit, Some(nothing), &fails, Some(AppArmor::Unconfined)),
+            (&implicit, Some(nothing), &hangs, None),
+            (&explicit, Some(nothing), &works, Some(explicit.clone())),
+            (&explicit, Some(nothing), &fails, None),
+            (&explicit, None, &works, None),
+            (&named("own"), Some(default), &works, None),
+        ];
+        for (profile, loaded, load, expect) in cases {
+            let found = resolve_with(profile, loaded, std::future::ready(load.clone())).await;
+            assert_eq!(found.ok(), expect, "{profile:?} {loaded:?} {load:?}");
+        }
     }
 
     #[tokio::test]

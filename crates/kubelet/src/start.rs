@@ -38,18 +38,16 @@ use super::pull_records::{FetchImage, PullRecords};
 use super::references::ReferenceCache;
 use super::runtime_cache::RuntimeCache;
 use super::user_namespaces::UserRanges;
-use super::{Kubelet, RULES, Uid, csi, node_shutdown, plugin_watcher, pod_resources, static_pods, sync_triggers};
+use super::{
+    Kubelet, RULES, Uid, csi, host_files, log_links, node_shutdown, plugin_watcher, pod_resources, static_pods,
+    sync_triggers,
+};
 
 /// The retry delay after the pod network fails to open.
 const NETWORK_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// The PID limit per container, so that one container cannot exhaust the host's PIDs.
 const PIDS_MAX: i64 = 32_768;
-
-const RESOLV_CONF: &str = "/etc/resolv.conf";
-
-/// The file in which systemd-resolved lists its upstream servers.
-const RESOLVED_UPSTREAM_CONF: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The parameters for starting a kubelet.
 pub struct Setup {
@@ -121,6 +119,8 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
     let dir = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
     let kubelet = Arc::new(kubelet_context(setup));
+    host_files::refresh(&kubelet.node_info);
+    log_links::repair_modes(&kubelet.paths.collected, &kubelet.paths.logs);
     let made = kubelet.clone();
     let pods = system.host(RULES, move || Kubelet::new(made.clone()));
     // This cannot fail, because nothing else has set the handle yet.
@@ -197,7 +197,6 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
 }
 
 fn node_info(setup: &Setup, paths: &KubeletPaths) -> NodeInfo {
-    let text = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
     NodeInfo {
         name: setup.name.clone(),
@@ -208,23 +207,10 @@ fn node_info(setup: &Setup, paths: &KubeletPaths) -> NodeInfo {
         logs_dir: paths.logs.clone(),
         cgroup_root: PathBuf::from("/mesh").join(&setup.name).join("pods"),
         pids_max: Some(PIDS_MAX),
-        resolv_conf: resolv_conf(text),
-        hosts: text("/etc/hosts"),
         hostname,
         runtime: "containerd".to_owned(),
         ..NodeInfo::default()
     }
-}
-
-/// Returns the host's resolver configuration. A loopback stub resolver is unreachable from pods, so its upstream
-/// servers are used instead.
-fn resolv_conf(read: impl Fn(&str) -> String) -> String {
-    let own = read(RESOLV_CONF);
-    let servers = own.lines().filter_map(|line| line.trim().strip_prefix("nameserver"));
-    let mut servers = servers.filter_map(|server| server.trim().parse::<IpAddr>().ok()).peekable();
-    let is_stub = servers.peek().is_some() && servers.all(|server| server.is_loopback());
-    let behind = if is_stub { read(RESOLVED_UPSTREAM_CONF) } else { String::new() };
-    if behind.is_empty() { own } else { behind }
 }
 
 /// Applies membership changes for this node. Opens the pod network once its CIDRs are known, and adds CIDRs that appear
@@ -252,9 +238,20 @@ async fn follow_membership(
             own.iter().for_each(|(network, _)| set_congestion(network, &kubelet));
             node.refresh(());
         }
-        if membership.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = membership.changed() => if changed.is_err() { return },
+            () = guard_routes(own.as_ref().map(|(network, _)| network)) => {}
         }
+    }
+}
+
+/// Restores the pod network's routes whenever another program deletes them. Never returns.
+async fn guard_routes(network: Option<&PodNetwork>) {
+    let Some(network) = network else { return std::future::pending().await };
+    loop {
+        let Err(error) = network.guard_routes().await;
+        warn!(error = error_chain(&error), "cannot guard the pod routes; retrying");
+        tokio::time::sleep(NETWORK_RETRY_DELAY).await;
     }
 }
 
@@ -375,21 +372,4 @@ async fn wake_node(kubelet: Arc<KubeletContext>, own: Informer, node: Handle<()>
         }
     };
     tokio::join!(synced, changes, network, runtime, devices, volumes, shutdown);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn pods_bypass_loopback_stub_resolver() {
-        let check = |own: &str, behind: &str, expect: &str| {
-            let read = |path: &str| if path == RESOLV_CONF { own.to_owned() } else { behind.to_owned() };
-            assert_eq!(resolv_conf(read), expect);
-        };
-        check("nameserver 127.0.0.53\n", "nameserver 192.0.2.1\n", "nameserver 192.0.2.1\n");
-        check("nameserver 192.0.2.2\n", "nameserver 192.0.2.1\n", "nameserver 192.0.2.2\n");
-        check("nameserver 127.0.0.1\n", "", "nameserver 127.0.0.1\n");
-        check("", "nameserver 192.0.2.1\n", "");
-    }
 }

@@ -133,6 +133,8 @@ impl<'a> StepExecutor<'a> {
                 let mut runtime_spec = spec.clone();
                 runtime_spec.security.seccomp =
                     security_profiles::seccomp(&self.kubelet.paths.seccomp, &spec.security.seccomp).await?;
+                runtime_spec.security.app_armor =
+                    security_profiles::resolve_app_armor(&spec.security.app_armor).await?;
                 if let Some(object) = self.kubelet.pod(&self.worker.uid)
                     && let Ok(pod) = Pod::read(&object)
                 {

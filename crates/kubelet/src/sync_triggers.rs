@@ -10,15 +10,14 @@ use api::{condition, meta};
 use api_client::Key;
 use container_runtime::{ContainerEvent, ContainerId, RuntimeError};
 use futures::StreamExt;
-use kubelet_core::resources;
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::context::KubeletContext;
 use super::network::error_chain;
 use super::runtime_cache::Scope;
-use super::{Uid, devices, host_info};
+use super::{Uid, devices};
 
 /// The interval of the full relist and resync, which recovers from lost events.
 const RESYNC: Duration = Duration::from_secs(60);
@@ -43,7 +42,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
         follow_runtime(&kubelet),
         follow_network(&kubelet),
         follow_listing(&kubelet),
-        follow_qos_classes(&kubelet),
+        super::qos_cgroups::run(&kubelet),
         follow_devices(&kubelet),
         follow_imports(&kubelet),
         resync(&kubelet),
@@ -194,25 +193,6 @@ async fn follow_listing(kubelet: &KubeletContext) {
         if outage.borrow_and_update().is_none() {
             wake_all(kubelet);
         }
-    }
-}
-
-/// Keeps the CPU shares of the QoS cgroups up to date.
-async fn follow_qos_classes(kubelet: &KubeletContext) {
-    let mut changes = kubelet.pods.changes();
-    kubelet.pods.wait_synced().await;
-    loop {
-        let node_info = kubelet.node_info();
-        let pods = kubelet.running();
-        let shares =
-            resources::qos_cgroups(&node_info.cgroup_root, host_info::cpu_milli(), pods.iter().map(|pod| &**pod));
-        for (cgroup, bounds) in shares {
-            if let Err(error) = kubelet.runtime.set_cgroup_limits(&cgroup, &bounds).await {
-                debug!(group = %cgroup.display(), error = error_chain(&error), "cannot set the CPU shares of a QoS cgroup");
-            }
-        }
-        changes.next().await;
-        tokio::time::sleep(SAVE_PAUSE).await;
     }
 }
 

@@ -1,7 +1,6 @@
 //! Creates, starts, stops, lists and removes containers. [`super::tasks`] manages their processes.
 
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::time::Duration;
 
 use containerd_client::services::v1::Container as Record;
@@ -47,7 +46,8 @@ impl Containerd {
         let image = image.ok_or_else(|| RuntimeError::ImageMissing(spec.image.clone()))?;
         let rootfs = self.rootfs(id.as_str(), &image.chain).await?;
         let (passwd, group) = blocking("read an image's users", move || Ok(users(&rootfs))).await?;
-        let user = oci::resolve(spec.security.user, &image.image.config.user, &passwd, &group)?;
+        let mut user = oci::resolve(spec.security.user, &image.image.config.user, &passwd, &group)?;
+        user.gid = spec.security.group.filter(|_| spec.security.user.is_none()).unwrap_or(user.gid);
         let namespaces = namespaces(&sandbox)?;
         let shared = (namespaces.shared_pid && has_container(&sandbox)).then_some(sandbox.id.as_str());
         let pid_namespace = match spec.pid_target.as_ref().map(ContainerId::as_str).or(shared) {
@@ -149,8 +149,14 @@ impl Containerd {
             return Ok(runtime.clone());
         }
         let handler = sandbox.labels.get(labels::HANDLER).map(String::as_str).unwrap_or_default();
-        let found = handlers::find(&self.shared.config.config, &self.shared.installed, handler);
-        let runtime = found.map_err(RuntimeError::NoHandler)?.runtime();
+        let runtime = match &sandbox.runtime {
+            // A change of the default handler applies only to new sandboxes.
+            Some(runtime) if handler.is_empty() => runtime.clone(),
+            _ => {
+                let found = handlers::find(&self.shared.config.config, &self.shared.installed, handler);
+                found.map_err(RuntimeError::NoHandler)?.runtime()
+            }
+        };
         Ok(match users {
             Some(users) => Runtime { options: Some(handlers::with_io_owner(runtime.options, users.first)), ..runtime },
             None => runtime,
@@ -218,7 +224,7 @@ impl Containerd {
         let Some(task) = self.task(id.as_str()).await? else { return Ok(()) };
         let mut ended = !is_alive(&task);
         if !ended && !grace.is_zero() && !is_waiting(&task) {
-            self.kill(id.as_str(), stop_signal(&record) as i32, false).await?;
+            self.kill(id.as_str(), stop_signal(&record), false).await?;
             ended = match timeout(grace, self.wait(id.as_str())).await {
                 Ok(waited) => waited.map(|()| true)?,
                 Err(_) => false,
@@ -321,11 +327,9 @@ fn container(record: Record, identity: Identity, sandbox: SandboxId, name: Strin
 }
 
 /// Returns the image's stop signal if it is valid, and otherwise SIGTERM.
-fn stop_signal(record: &Record) -> Signal {
-    let named = record.labels.get(labels::STOP_SIGNAL).map(String::as_str).unwrap_or_default();
-    let number = named.parse().ok().and_then(|number: i32| Signal::try_from(number).ok());
-    let full = if named.starts_with("SIG") { named.to_owned() } else { format!("SIG{named}") };
-    number.or_else(|| Signal::from_str(&full).ok()).unwrap_or(Signal::SIGTERM)
+fn stop_signal(record: &Record) -> i32 {
+    let named = record.labels.get(labels::STOP_SIGNAL);
+    named.and_then(|name| crate::stop_signal::parse(name)).unwrap_or(Signal::SIGTERM as i32)
 }
 
 /// Returns the directories of a root filesystem: the writable layer, then the image layers from top to bottom.

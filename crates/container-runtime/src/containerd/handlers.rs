@@ -19,7 +19,7 @@ use toml_edit::{DocumentMut, Item, TableLike};
 
 use super::SHIM;
 
-/// The default handler, which every node has.
+/// The handler that every node has. It is the default unless containerd's `default_runtime_name` names another.
 const DEFAULT_HANDLER: &str = "runc";
 
 /// The plugin sections that hold the handlers in containerd 1 and 2.
@@ -95,16 +95,19 @@ pub(super) fn needs_sandbox_container(runtime: Option<&Runtime>) -> bool {
     runtime.is_some_and(|runtime| runtime.name != SHIM)
 }
 
-/// Resolves a handler.
+/// Resolves a handler. The empty name stands for the default handler.
 ///
 /// # Errors
 /// Fails with a suggested fix if the handler is not available on this node.
 pub(super) fn find(config: &Path, installed: &InstalledHandlers, handler: &str) -> Result<RuntimeHandler, String> {
     let documents = read(config)?;
-    if let Some(found) = tables(&documents).find_map(|table| table.get(handler)) {
+    let default = settings(&documents, "default_runtime_name").filter_map(Item::as_str).last();
+    let handler =
+        [Some(handler), default].into_iter().flatten().find(|name| !name.is_empty()).unwrap_or(DEFAULT_HANDLER);
+    if let Some(found) = settings(&documents, "runtimes").filter_map(|table| table.get(handler)).last() {
         return Ok(configured(found));
     }
-    if ["", DEFAULT_HANDLER].contains(&handler) {
+    if handler == DEFAULT_HANDLER {
         return Ok(RuntimeHandler::runc_compatible(None));
     }
     installed.find(handler).ok_or_else(|| {
@@ -120,10 +123,11 @@ pub(super) fn find(config: &Path, installed: &InstalledHandlers, handler: &str) 
 /// the empty name and comes first.
 pub(super) fn all(config: &Path, installed: &InstalledHandlers) -> BTreeMap<String, bool> {
     let documents = read(config).unwrap_or_default();
-    let named = tables(&documents).filter_map(Item::as_table_like).flat_map(TableLike::iter);
+    let named = settings(&documents, "runtimes").filter_map(Item::as_table_like).flat_map(TableLike::iter);
     let named = named.map(|(name, found)| (name.to_owned(), configured(found)));
     let usual = ["", DEFAULT_HANDLER].map(|name| (name.to_owned(), RuntimeHandler::runc_compatible(None)));
-    let all = installed.all().into_iter().chain(usual).chain(named);
+    let default = find(config, installed, "").ok().map(|resolved| (String::new(), resolved));
+    let all = installed.all().into_iter().chain(usual).chain(named).chain(default);
     all.map(|(name, resolved)| (name, !needs_sandbox_container(Some(&resolved.runtime())))).collect()
 }
 
@@ -139,8 +143,11 @@ fn read(config: &Path) -> Result<Vec<DocumentMut>, String> {
     Ok(documents)
 }
 
-fn tables(documents: &[DocumentMut]) -> impl Iterator<Item = &Item> {
-    documents.iter().flat_map(|document| PLUGINS.iter().filter_map(|plugin| table(document, plugin)))
+/// Returns each value of a setting in the CRI plugin's `containerd` section. The last one applies, because imported
+/// files override the main file.
+fn settings<'a>(documents: &'a [DocumentMut], name: &'a str) -> impl Iterator<Item = &'a Item> {
+    let plugins = documents.iter().filter_map(|document| document.get("plugins"));
+    plugins.flat_map(move |all| PLUGINS.iter().filter_map(move |plugin| all.get(*plugin)?.get("containerd")?.get(name)))
 }
 
 /// Returns the options with stdio owned by `root`, the host ID of the root user in the container's user namespace.
@@ -151,10 +158,6 @@ pub(super) fn with_io_owner(options: Option<Any>, root: u32) -> Any {
 
 fn any(options: &Options) -> Any {
     Any { type_url: "containerd.runc.v1.Options".to_owned(), value: options.encode_to_vec() }
-}
-
-fn table<'a>(document: &'a DocumentMut, plugin: &str) -> Option<&'a Item> {
-    document.get("plugins")?.get(plugin)?.get("containerd")?.get("runtimes")
 }
 
 fn configured(found: &Item) -> RuntimeHandler {
@@ -250,6 +253,26 @@ runtime_type = "io.containerd.kata.v2"
             ("youki", true),
         ];
         assert_eq!(found, expect.map(|(name, users)| (name.to_owned(), users)));
+    }
+
+    #[test]
+    fn pods_without_runtime_class_get_the_default_runtime() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (config, installed) = (dir.path().join("config.toml"), InstalledHandlers::within(Vec::new()));
+        fs::create_dir(dir.path().join("more")).expect("a directory");
+        let set_default = |file: &str, before: &str, name: &str| {
+            let text = format!("{before}[plugins.'{}'.containerd]\ndefault_runtime_name = '{name}'\n", PLUGINS[0]);
+            fs::write(dir.path().join(file), text).expect("writes");
+        };
+        let resolve = |handler| find(&config, &installed, handler);
+        set_default("config.toml", CONFIG, "nvidia");
+        assert_eq!(resolve(""), Ok(RuntimeHandler::runc_compatible(Some("/usr/bin/nvidia-container-runtime"))));
+        assert_eq!(resolve("runc"), Ok(RuntimeHandler::runc_compatible(None)));
+        set_default("more/99.toml", "", "kata");
+        assert_eq!(resolve(""), resolve("kata"));
+        assert!(!all(&config, &installed)[""], "Kata does not support user namespaces");
+        set_default("more/99.toml", "", "missing");
+        assert!(resolve("").is_err_and(|why| why.starts_with("no runtime for \"missing\"")));
     }
 
     #[test]

@@ -31,7 +31,7 @@ const GATED: &[(&str, &str)] = &[
     ("CAP_SYS_MODULE", "delete_module finit_module init_module"),
     ("CAP_SYS_NICE", "get_mempolicy mbind set_mempolicy set_mempolicy_home_node"),
     ("CAP_SYS_PACCT", "acct"),
-    ("CAP_SYS_PTRACE", "kcmp pidfd_getfd process_madvise process_vm_readv process_vm_writev ptrace"),
+    ("CAP_SYS_PTRACE", "kcmp pidfd_getfd process_madvise"),
     ("CAP_SYS_RAWIO", "ioperm iopl"),
     ("CAP_SYS_TIME", "clock_settime clock_settime64 settimeofday stime"),
     ("CAP_SYS_TTY_CONFIG", "vhangup"),
@@ -44,7 +44,8 @@ const PERSONALITIES: [u32; 5] = [0x0, 0x8, 0x2_0000, 0x2_0008, 0xffff_ffff];
 /// All `clone` flags that create a namespace.
 const CLONE_NAMESPACES: u64 = 0x7e02_0000;
 
-/// vsock sockets are not namespaced.
+/// The denied socket families. `AF_ALG` exposes the kernel's crypto code, and vsock sockets are not namespaced.
+const AF_ALG: u64 = 38;
 const AF_VSOCK: u64 = 40;
 
 const EPERM: u32 = 1;
@@ -83,7 +84,8 @@ fn default(capabilities: &[String]) -> Value {
     names.dedup();
     let mut rules = vec![json!({ "names": names, "action": "SCMP_ACT_ALLOW" })];
     rules.extend(PERSONALITIES.map(|domain| allow_if("personality", domain.into(), "SCMP_CMP_EQ", None)));
-    rules.push(allow_if("socket", AF_VSOCK, "SCMP_CMP_NE", None));
+    let families = [(AF_ALG, "SCMP_CMP_LT"), (AF_ALG + 1, "SCMP_CMP_EQ"), (AF_VSOCK, "SCMP_CMP_GT")];
+    rules.extend(families.map(|(family, op)| allow_if("socket", family, op, None)));
     if !has("CAP_SYS_ADMIN") {
         rules.push(allow_if("clone", CLONE_NAMESPACES, "SCMP_CMP_MASKED_EQ", Some(0)));
         // A filter cannot inspect the flags of `clone3`, which are behind a pointer. `ENOSYS` makes C libraries fall
@@ -141,7 +143,10 @@ mod tests {
         check(&["CAP_SYS_ADMIN"], "mount", true);
         check(&["CAP_SYS_ADMIN"], "clone3", true);
         check(&["CAP_SYS_TIME"], "clock_settime", true);
-        check(&["CAP_SYS_PTRACE"], "ptrace", true);
+        check(&[], "ptrace", true);
+        check(&[], "process_vm_readv", true);
+        check(&[], "pidfd_getfd", false);
+        check(&["CAP_SYS_PTRACE"], "pidfd_getfd", true);
         check(&["CAP_SYS_TIME"], "mount", false);
     }
 
@@ -150,6 +155,23 @@ mod tests {
         for call in ["kexec_load", "add_key", "keyctl", "userfaultfd", "io_uring_setup", "pivot_root", "swapon"] {
             check(&["CAP_SYS_ADMIN", "CAP_SYS_BOOT", "CAP_SYS_MODULE"], call, false);
         }
+    }
+
+    #[test]
+    fn denies_only_crypto_and_vsock_sockets() {
+        let all = rules(&[]);
+        let allows = |family: u64| {
+            all.iter().filter(|rule| rule["names"][0] == "socket").any(|rule| {
+                let value = rule["args"][0]["value"].as_u64().expect("a number");
+                match rule["args"][0]["op"].as_str() {
+                    Some("SCMP_CMP_LT") => family < value,
+                    Some("SCMP_CMP_EQ") => family == value,
+                    Some("SCMP_CMP_GT") => family > value,
+                    other => panic!("unexpected operator {other:?}"),
+                }
+            })
+        };
+        assert_eq!((0..64).filter(|family| !allows(*family)).collect::<Vec<_>>(), [AF_ALG, AF_VSOCK]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Table-driven tests of OCI spec generation.
 
 use super::*;
-use crate::{Resources, Rlimit, Seccomp, Security};
+use crate::{Resources, Rlimit, Seccomp, Security, User};
 
 fn host() -> Host {
     Host::read().expect("reads the host's capabilities and limits")
@@ -99,7 +99,33 @@ fn capabilities_match_security_context() {
     };
     check(&spec(&[], &["ALL"]), "/process/capabilities/bounding", json!([]));
     check(&spec(&["chown"], &["ALL"]), "/process/capabilities/bounding", json!(["CAP_CHOWN"]));
+    check(&spec(&["ALL", "KILL"], &["ALL"]), "/process/capabilities/bounding", json!(["CAP_KILL"]));
+    check(&spec(&["KILL"], &["ALL", "KILL"]), "/process/capabilities/bounding", json!([]));
+    let generated = describe(&spec(&["ALL"], &["CHOWN"]), &Namespaces::default()).expect("the spec is valid");
+    let bounding = generated["process"]["capabilities"]["bounding"].as_array().expect("a list");
+    assert!(bounding.contains(&json!("CAP_SYS_PTRACE")) && !bounding.contains(&json!("CAP_CHOWN")));
     assert!(describe(&spec(&["NOPE"], &[]), &Namespaces::default()).is_err());
+}
+
+#[test]
+fn hardened_non_root_container_can_use_file_capabilities() {
+    let security = Security {
+        user: Some(User { uid: 1000, gid: Some(2000) }),
+        groups: vec![5, 2000],
+        add_capabilities: vec!["NET_BIND_SERVICE".into()],
+        drop_capabilities: vec!["ALL".into()],
+        no_new_privileges: true,
+        ..Security::default()
+    };
+    let (spec, set) = (ContainerSpec { security, ..ContainerSpec::default() }, ["CAP_NET_BIND_SERVICE"]);
+    check(&spec, "/process/capabilities", json!({ "bounding": set, "effective": set, "permitted": set }));
+    check(&spec, "/process/user/additionalGids", json!([2000, 5]));
+}
+
+#[test]
+fn masks_interrupt_counts() {
+    let generated = describe(&ContainerSpec::default(), &Namespaces::default()).expect("the spec is valid");
+    assert!(generated["linux"]["maskedPaths"].as_array().expect("a list").contains(&json!("/proc/interrupts")));
 }
 
 #[test]
@@ -110,7 +136,7 @@ fn includes_security_profiles() {
     check(&of(Seccomp::Unconfined), "/linux/seccomp", Value::Null);
     check(&of(Seccomp::RuntimeDefault), "/linux/seccomp/defaultAction", json!("SCMP_ACT_ERRNO"));
     check(&of(own), "/linux/seccomp/defaultAction", json!("SCMP_ACT_KILL"));
-    let profile = confined(Security { app_armor: Some("own".into()), ..Security::default() });
+    let profile = confined(Security { app_armor: AppArmor::Profile("own".into()), ..Security::default() });
     check(&profile, "/process/apparmorProfile", json!("own"));
     check(&ContainerSpec::default(), "/process/apparmorProfile", Value::Null);
 }

@@ -1,38 +1,86 @@
-//! Checks that the node can enforce a pod's AppArmor profiles. The deprecated annotations are not supported.
+//! Chooses each container's AppArmor profile, and checks that the node can enforce it.
 //!
 //! See <https://kubernetes.io/docs/tutorials/security/apparmor/>.
 
 use api::gotext::quote;
+use container_types::AppArmor;
 
 use super::admission::REJECTED;
-use crate::model::{Container, Pod};
+use crate::model::{Container, Pod, Profile};
 use crate::pod_history::PodFailure;
 
 /// The profile name for `RuntimeDefault`, which is the one containerd loads for Kubernetes. If containerd has loaded
 /// it, that profile is used.
-const RUNTIME_DEFAULT: &str = "cri-containerd.apparmor.d";
+pub const RUNTIME_DEFAULT: &str = "cri-containerd.apparmor.d";
 
 /// The default profile in `apparmor_parser` syntax, for nodes where it is not loaded yet.
 pub const PROFILE: &str = include_str!("runtime-default.apparmor");
 
-/// Returns a container's profile name, or `None` to leave the choice to the runtime.
+/// The prefix of the deprecated annotation that sets a container's profile.
+const ANNOTATION: &str = "container.apparmor.security.beta.kubernetes.io/";
+
+/// Returns the profile that a container runs with. As in containerd, a privileged container never gets the default.
 #[must_use]
-pub fn profile<'a>(pod: &'a Pod, container: &'a Container) -> Option<&'a str> {
-    let own = container.security_context.app_armor_profile.as_ref();
-    let profile = own.or(pod.spec.security_context.app_armor_profile.as_ref())?;
-    match profile.kind.as_str() {
-        "RuntimeDefault" => Some(RUNTIME_DEFAULT),
-        "Localhost" => profile.localhost_profile.as_deref(),
-        _ => None,
+pub fn profile(pod: &Pod, container: &Container) -> AppArmor {
+    match requested(pod, container) {
+        None | Some(Request::RuntimeDefault) if container.security_context.privileged => AppArmor::Unconfined,
+        None => AppArmor::HostDefault,
+        Some(request) => request.name().map_or(AppArmor::Unconfined, |name| AppArmor::Profile(name.to_owned())),
     }
+}
+
+/// A profile that the pod's spec asks for.
+#[derive(Clone, Copy)]
+enum Request<'a> {
+    Unconfined,
+    RuntimeDefault,
+    Localhost(&'a str),
+}
+
+impl<'a> Request<'a> {
+    fn of_field(profile: &'a Profile) -> Self {
+        match profile.kind.as_str() {
+            "Unconfined" => Self::Unconfined,
+            "Localhost" => Self::Localhost(profile.localhost_profile.as_deref().unwrap_or_default()),
+            _ => Self::RuntimeDefault,
+        }
+    }
+
+    fn of_annotation(value: &'a str) -> Option<Self> {
+        match value {
+            "unconfined" => Some(Self::Unconfined),
+            "runtime/default" => Some(Self::RuntimeDefault),
+            _ => value.strip_prefix("localhost/").map(Self::Localhost),
+        }
+    }
+
+    fn name(self) -> Option<&'a str> {
+        match self {
+            Self::Unconfined => None,
+            Self::RuntimeDefault => Some(RUNTIME_DEFAULT),
+            Self::Localhost(name) => Some(name),
+        }
+    }
+}
+
+/// Returns the container's field, or else its annotation, or else the pod's field.
+fn requested<'a>(pod: &'a Pod, container: &'a Container) -> Option<Request<'a>> {
+    let annotation =
+        || Request::of_annotation(pod.metadata.annotations.get(&format!("{ANNOTATION}{}", container.name))?);
+    let own = container.security_context.app_armor_profile.as_ref().map(Request::of_field);
+    own.or_else(annotation).or_else(|| pod.spec.security_context.app_armor_profile.as_ref().map(Request::of_field))
+}
+
+/// Returns the names of the profiles that a pod asks for.
+fn required(pod: &Pod) -> impl Iterator<Item = &str> {
+    pod.all_containers().filter_map(|(_, container)| requested(pod, container)?.name())
 }
 
 /// Returns whether [`PROFILE`] must be loaded for a pod. `loaded` lists the kernel's profiles, or is `None` without
 /// AppArmor.
 #[must_use]
 pub fn lacks_default(pod: &Pod, loaded: Option<&[String]>) -> bool {
-    let mut required = pod.all_containers().filter_map(|(_, container)| profile(pod, container));
-    required.any(|name| name == RUNTIME_DEFAULT)
+    required(pod).any(|name| name == RUNTIME_DEFAULT)
         && loaded.is_some_and(|all| !all.iter().any(|one| one == RUNTIME_DEFAULT))
 }
 
@@ -42,7 +90,7 @@ pub fn lacks_default(pod: &Pod, loaded: Option<&[String]>) -> bool {
 /// # Errors
 /// Returns the `status.reason` and `status.message` of the rejected pod.
 pub fn check_profiles(pod: &Pod, loaded: Option<&[String]>, failure: Option<&str>) -> Result<(), PodFailure> {
-    let mut required = pod.all_containers().filter_map(|(_, container)| profile(pod, container)).peekable();
+    let mut required = required(pod).peekable();
     if required.peek().is_none() {
         return Ok(());
     }
@@ -88,5 +136,30 @@ mod tests {
         let parser = r#"profile "cri-containerd.apparmor.d" is not loaded: no parser"#;
         check(profile("RuntimeDefault"), json!({}), Some(&["own"]), Some(parser));
         assert!(PROFILE.contains(&format!("\nprofile {RUNTIME_DEFAULT} ")));
+    }
+
+    #[test]
+    fn chooses_profile_like_kubelet_and_containerd() {
+        let check = |of_pod: Option<&str>, annotation: &str, own: Value, expect: AppArmor| {
+            let object = json!({
+                "metadata": {"annotations": {format!("{ANNOTATION}c"): annotation}},
+                "spec": {
+                    "securityContext": {"appArmorProfile": of_pod.map(|kind| json!({"type": kind}))},
+                    "containers": [{"name": "c", "securityContext": own}],
+                },
+            });
+            let pod = Pod::read(&object).unwrap();
+            assert_eq!(profile(&pod, &pod.spec.containers[0]), expect, "{object}");
+        };
+        let named = |name: &str| AppArmor::Profile(name.to_owned());
+        let privileged = || json!({"privileged": true});
+        check(None, "", json!({}), AppArmor::HostDefault);
+        check(None, "", privileged(), AppArmor::Unconfined);
+        check(Some("RuntimeDefault"), "", json!({}), named(RUNTIME_DEFAULT));
+        check(Some("RuntimeDefault"), "", privileged(), AppArmor::Unconfined);
+        check(Some("RuntimeDefault"), "unconfined", json!({}), AppArmor::Unconfined);
+        check(Some("Unconfined"), "runtime/default", json!({}), named(RUNTIME_DEFAULT));
+        check(None, "localhost/own", privileged(), named("own"));
+        check(None, "localhost/own", json!({"appArmorProfile": {"type": "Unconfined"}}), AppArmor::Unconfined);
     }
 }

@@ -54,7 +54,7 @@ pub(super) fn delay_deletion(run: &mut PlanRun<'_>) {
 /// Starts terminating an evicted pod with the eviction's grace period.
 fn evict(run: &mut PlanRun<'_>) {
     let is_over = run.history.failure.is_some() || status::is_finished(run);
-    let Some(eviction) = run.input.evicted.filter(|_| !is_over) else { return };
+    let Some(eviction) = run.input.evicted.filter(|_| !is_over && !super::suspend::is_suspended(run)) else { return };
     let (now, grace_seconds) = (run.input.now, eviction.grace_seconds);
     let deadline = later(now, seconds(grace_seconds));
     if let Some(ending) = &mut run.history.ending {

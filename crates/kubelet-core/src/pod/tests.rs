@@ -10,6 +10,7 @@ mod resize;
 mod restart_all;
 mod retries;
 mod single_plans;
+mod suspend;
 mod world;
 
 use world::{Behavior, World};

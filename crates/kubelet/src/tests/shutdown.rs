@@ -43,7 +43,9 @@ async fn shutdown_waits_for_pods() {
     let (server, bus) = (server.unwrap(), bus.unwrap());
 
     let node = node().await;
-    node.create("web", "serve", Value::Null).await;
+    node.create("bare", "serve", Value::Null).await;
+    node.until("bare", |pod| phase(pod) == "Running").await;
+    node.create("web", "serve", json!({ "restartPolicy": "Never" })).await;
     node.until("web", |pod| phase(pod) == "Running").await;
     let kubelet = node.kubelet.kubelet.clone();
     let periods = Config::read("shutdownGracePeriod: 30s\nshutdownGracePeriodCriticalPods: 10s").0.shutdown;
@@ -57,6 +59,11 @@ async fn shutdown_waits_for_pods() {
     assert_eq!(text(&pod, "/status/message"), "Pod was terminated in response to imminent node shutdown.");
     let disrupted = api::condition::of(&pod, "DisruptionTarget").expect("a condition");
     assert_eq!(text(disrupted, "/reason"), "TerminationByKubelet");
+    let has = |pod: Option<&Value>, state: &str| {
+        pod.is_some_and(|pod| pod["status"]["containerStatuses"][0]["state"].get(state).is_some())
+    };
+    let bare = node.until("bare", |pod| !has(pod, "running")).await;
+    assert_eq!(phase(bare.as_ref()), "Running");
     let released = tokio::task::spawn_blocking(move || lock.read(&mut [0]));
     assert_eq!(released.await.unwrap().unwrap(), 0, "the inhibitor lock is released");
 
@@ -65,5 +72,6 @@ async fn shutdown_waits_for_pods() {
     assert_eq!(text(&late, "/status/reason"), "NodeShutdown");
     Logind::prepare_for_shutdown(&emitter, false).await.unwrap();
     timeout(TIMEOUT, locks.recv()).await.expect("no timeout").expect("the inhibitor lock is taken again");
+    node.until("bare", |pod| has(pod, "running")).await;
     watching.abort();
 }

@@ -1,0 +1,26 @@
+//! A bare pod across a graceful reboot.
+
+use super::*;
+use crate::eviction::Eviction;
+use crate::shutdown;
+
+#[test]
+fn bare_pod_stops_for_shutdown_and_runs_after_reboot() {
+    let (mut pod, mut sidecar) = (spec(&[container("a")]), container("s"));
+    sidecar["restartPolicy"] = json!("Always");
+    pod["initContainers"] = json!([sidecar]);
+    let mut world = World::new(pod, |name, _| if name == "a" { Behavior::IgnoreSignals } else { Behavior::Serve });
+    world.run_to(10);
+    world.evicted =
+        Some(Eviction { uid: "u".into(), reason: shutdown::REASON, message: String::new(), grace_seconds: 5 });
+    world.run_to(13);
+    assert_eq!(world.running().len(), 2, "the sidecar outlives the main container");
+    world.run_to(60);
+    assert!(world.running().is_empty());
+    assert_eq!(world.status()["phase"], "Running");
+    assert!(!world.steps.iter().any(|step| step.ends_with("RemoveVolumes")));
+    world.evicted = None;
+    world.reboot();
+    world.run_to(65);
+    assert_eq!([state(&world, "a"), state(&world, "s")], ["running 1 ready", "running 1 ready"]);
+}
