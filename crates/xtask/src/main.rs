@@ -5,6 +5,7 @@
 mod bench;
 mod build;
 mod codegen;
+mod compare;
 mod demo;
 mod fuzz;
 mod kubectl;
@@ -51,6 +52,13 @@ enum Xtask {
     Soak(soak::Options),
     /// Fuzz the parsers of untrusted input and report failures
     Fuzz(fuzz::Options),
+    /// Send the same requests to Mesh and to a kube-apiserver, and print every difference
+    #[command(disable_help_flag = true)]
+    Compare {
+        /// Options of the comparison. See `cargo xtask compare --help`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<std::ffi::OsString>,
+    },
     /// Check the repository's rules: layering, file headers and sizes, and no sleeps in tests (takes under two seconds)
     Tidy,
     /// Check the licences, sources and advisories of dependencies with cargo-deny. Also part of `verify`
@@ -83,6 +91,7 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::Bench(options) => bench::run(&options),
         Xtask::Soak(options) => soak::run(&options),
         Xtask::Fuzz(options) => fuzz::run(&options),
+        Xtask::Compare { arguments } => compare::run(&arguments),
         Xtask::Deny => verify::deny(),
         Xtask::Tidy => tidy::run(&Workspace::load(Features::Default)?),
         Xtask::Codegen { check } => codegen::run(&Workspace::load(Features::All)?, check),

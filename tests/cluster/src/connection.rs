@@ -48,6 +48,8 @@ impl HttpResponse {
 pub struct Connection {
     stream: BufReader<StreamOwned<ClientConnection, TcpStream>>,
     server: SocketAddr,
+    /// The value of the `Accept` header.
+    accept: String,
     /// Stream data that has been read but not yet returned.
     pending: Vec<u8>,
 }
@@ -63,7 +65,12 @@ impl Connection {
         stream.set_read_timeout(Some(limit))?;
         stream.set_write_timeout(Some(limit))?;
         let stream = BufReader::new(StreamOwned::new(access.session(server.ip())?, stream));
-        Ok(Self { stream, server, pending: Vec::new() })
+        Ok(Self { stream, server, accept: "application/json".to_owned(), pending: Vec::new() })
+    }
+
+    /// Sets the media type that later requests accept. The default is JSON.
+    pub fn accept(&mut self, media: &str) {
+        media.clone_into(&mut self.accept);
     }
 
     /// Sends a request and reads the whole response.
@@ -124,9 +131,9 @@ impl Connection {
     }
 
     fn send(&mut self, method: &str, path: &str, media: &str, body: &[u8]) -> Result<()> {
-        let (server, length) = (self.server, body.len());
+        let (server, accept, length) = (self.server, &self.accept, body.len());
         let mut request = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAccept: application/json\r\n\
+            "{method} {path} HTTP/1.1\r\nHost: {server}\r\nAccept: {accept}\r\n\
              Content-Type: {media}\r\nContent-Length: {length}\r\n\r\n"
         )
         .into_bytes();

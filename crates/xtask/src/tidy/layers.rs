@@ -123,6 +123,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("sim", &["*"]),
     ("cluster", &["*"]),
     ("kube-rs", &["*"]),
+    ("compare", &["cluster"]),
     ("fuzz", &["*"]),
     ("conformance", &["*"]),
 ];
