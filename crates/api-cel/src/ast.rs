@@ -13,7 +13,16 @@ pub(crate) struct Expr {
     pub(crate) at: usize,
     /// Levels of the tree from here down.
     pub(crate) height: u32,
+    /// Upstream computes the value once, so evaluating it costs nothing.
+    pub(crate) is_constant: bool,
     pub(crate) kind: Box<Kind>,
+}
+
+impl Expr {
+    /// The value of a string literal.
+    pub(crate) fn as_text(&self) -> Option<&str> {
+        if let Kind::Literal(Value::String(text)) = &*self.kind { Some(text) } else { None }
+    }
 }
 
 pub(crate) enum Kind {
@@ -45,8 +54,16 @@ pub(crate) enum Kind {
         is_method: bool,
         arguments: Vec<Expr>,
     },
-    List(Vec<Element>),
-    Map(Vec<(Expr, Element)>),
+    List {
+        items: Vec<Element>,
+        /// A list of literals is built once, not on each evaluation.
+        value: Option<Value>,
+    },
+    Map {
+        entries: Vec<(Expr, Element)>,
+        /// The type name in `Object{...}` or `JSONPatch{...}`.
+        message: Option<Name>,
+    },
     Comprehension(Comprehension),
     Bind {
         name: Name,
@@ -80,6 +97,12 @@ pub(crate) enum Binding {
 pub(crate) struct Element {
     pub(crate) value: Expr,
     pub(crate) optional: bool,
+}
+
+impl Element {
+    pub(crate) fn parts(&self) -> (&Expr, bool) {
+        (&self.value, self.optional)
+    }
 }
 
 pub(crate) struct Comprehension {
@@ -151,12 +174,15 @@ impl Kind {
             | Self::Bind { value: left, body: right, .. } => [left, right].into_iter().for_each(visit),
             Self::Logic { operands: all, .. } | Self::Call { arguments: all, .. } => all.iter().for_each(visit),
             Self::Conditional(all) => all.iter().for_each(visit),
-            Self::List(items) => items.iter().map(|item| &item.value).for_each(visit),
-            Self::Map(entries) => entries.iter().flat_map(|(key, entry)| [key, &entry.value]).for_each(visit),
+            Self::List { items, .. } => items.iter().map(|item| &item.value).for_each(visit),
+            Self::Map { entries, .. } => entries.iter().flat_map(|(key, entry)| [key, &entry.value]).for_each(visit),
             Self::Comprehension(parts) => [&parts.range, &parts.body].into_iter().chain(&parts.filter).for_each(visit),
         }
     }
 }
+
+/// Bytes of the longest source line that an error quotes, and after which no more errors are printed.
+const RENDERED_MAX: usize = 16 << 10;
 
 /// A syntax or type error at a byte offset of the source.
 pub(crate) struct CompileError {
@@ -165,6 +191,9 @@ pub(crate) struct CompileError {
 }
 
 impl CompileError {
+    /// How many errors are collected for one expression.
+    pub(crate) const COUNT_MAX: usize = 100;
+
     pub(crate) fn new(at: usize, message: impl Into<String>) -> Self {
         Self { at, message: message.into().into() }
     }
@@ -174,7 +203,26 @@ impl CompileError {
         let before = source.get(..self.at).unwrap_or(source);
         let start = before.rfind('\n').map_or(0, |end| end + 1);
         let (number, column) = (before.matches('\n').count() + 1, before[start..].chars().count());
-        let line = source[start..].lines().next().unwrap_or_default();
-        format!("ERROR: <input>:{number}:{}: {}\n | {line}\n | {}^", column + 1, self.message, ".".repeat(column))
+        let head = format!("ERROR: <input>:{number}:{}: {}", column + 1, self.message);
+        let line = source[start..].split('\n').next().unwrap_or_default();
+        if line.len() > RENDERED_MAX {
+            return head;
+        }
+        // Characters outside ASCII are taken to be twice as wide.
+        let dots: String = before[start..].chars().map(|one| if one.is_ascii() { '.' } else { '\u{ff0e}' }).collect();
+        let caret = if source[before.len()..].starts_with(|one: char| !one.is_ascii()) { '\u{ff3e}' } else { '^' };
+        format!("{head}\n | {}\n | {dots}{caret}", line.replace('\t', " "))
+    }
+
+    /// Formats errors in the order of their positions, until the text is long.
+    pub(crate) fn render_all(mut errors: Vec<Self>, source: &str) -> String {
+        errors.sort_by_key(|error| error.at);
+        let mut text = String::new();
+        for error in errors {
+            if text.len() <= RENDERED_MAX {
+                text.extend([if text.is_empty() { "" } else { "\n" }, &error.render(source)]);
+            }
+        }
+        text
     }
 }

@@ -5,22 +5,15 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::library::{Declarations, Returns};
+use crate::cost;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value;
-
-/// Cost units of one check, as upstream: an expression can make two.
-const CHECK_COST: u64 = 350_000;
 
 /// Cost units for copying an [`AccessCheck`], apart from its text.
 const COPY_COST: u64 = 10;
 
-pub(crate) const FUNCTIONS: Declarations = &[
-    (Returns::Scalar, &["check", "fieldSelector", "group", "labelSelector", "name", "namespace", "path"]),
-    (Returns::Scalar, &["resource", "serviceAccount", "subresource"]),
-    (Returns::Bool, &["allowed", "errored"]),
-    (Returns::Text, &["error", "reason"]),
-];
+pub(crate) const FUNCTIONS: &str = "allowed check error errored fieldSelector group labelSelector name namespace
+    path reason resource serviceAccount subresource";
 
 /// The attributes of an authorization check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,7 +82,7 @@ pub(crate) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         (_, [Value::Authorizer(authorizer), rest @ ..]) => (authorizer, rest),
         _ => return Err(Error::NoOverload),
     };
-    meter.charge(if name == "check" { CHECK_COST } else { COPY_COST })?;
+    meter.charge(if name == "check" { cost::AUTHORIZATION } else { COPY_COST })?;
     let mut access = authorizer.access.clone();
     match (name, rest) {
         ("serviceAccount", [Value::String(namespace), Value::String(account)]) => {

@@ -2,8 +2,9 @@
 
 use std::cmp::Ordering;
 
+use crate::keyed_list;
 use crate::meter::{Error, Meter, Outcome};
-use crate::value::{List, Value};
+use crate::value::Value;
 
 /// Weight that one cost unit pays for in a comparison: eight small values, or 64 bytes of text.
 const WEIGHT_PER_UNIT: u64 = 64;
@@ -23,7 +24,7 @@ fn equal_prepaid(meter: &Meter<'_>, left: &Value, right: &Value) -> Outcome<bool
         (Value::List(left), Value::List(right)) | (Value::Optional(left), Value::Optional(right)) => {
             left.items.len() == right.items.len()
                 && (pairwise(meter, left.items.iter().zip(&right.items))?
-                    || (left.is_unordered && same_items(meter, left, right)?))
+                    || keyed_list::contains_all(meter, equal, left, right)?)
         }
         (Value::Map(left), Value::Map(right)) => {
             let pairs = left.entries.iter().zip(&right.entries);
@@ -39,17 +40,6 @@ fn pairwise<'a>(meter: &Meter<'_>, pairs: impl Iterator<Item = (&'a Value, &'a V
         if !equal_prepaid(meter, left, right)? {
             return Ok(false);
         }
-    }
-    Ok(true)
-}
-
-/// Whether the lists contain the same items, in any order.
-fn same_items(meter: &Meter<'_>, left: &List, right: &List) -> Outcome<bool> {
-    meter.charge(right.items.len() as u64)?;
-    let mut unmatched: Vec<&Value> = right.items.iter().collect();
-    for item in &left.items {
-        let Some(at) = position(meter, unmatched.iter().copied(), item)? else { return Ok(false) };
-        unmatched.swap_remove(at);
     }
     Ok(true)
 }
@@ -72,7 +62,7 @@ fn equal_scalars(left: &Value, right: &Value) -> bool {
     match (left, right) {
         (Value::Null, Value::Null) => true,
         (Value::Type(left), Value::Type(right)) => left == right,
-        (Value::Quantity(left), Value::Quantity(right)) => left == right,
+        (Value::Quantity(left), Value::Quantity(right)) => left.nanos == right.nanos,
         (Value::Ip(left), Value::Ip(right)) => left == right,
         (Value::Cidr(left, bits), Value::Cidr(right, other_bits)) => (left, bits) == (right, other_bits),
         (Value::Semver(left), Value::Semver(right)) => left == right,
@@ -85,7 +75,8 @@ fn equal_scalars(left: &Value, right: &Value) -> bool {
 /// The order of two values, or an error if they have none.
 pub(crate) fn order(meter: &Meter<'_>, left: &Value, right: &Value) -> Outcome<Ordering> {
     charge(meter, left, right)?;
-    scalars(left, right).ok_or(Error::NoOverload)
+    let is_nan = || double(left).is_some() && double(right).is_some();
+    scalars(left, right).ok_or_else(|| if is_nan() { "NaN values cannot be ordered".into() } else { Error::NoOverload })
 }
 
 /// Numbers of different types compare by value. `None` for NaN and for types that have no order.
@@ -95,7 +86,7 @@ pub(crate) fn scalars(left: &Value, right: &Value) -> Option<Ordering> {
         (Value::Bool(left), Value::Bool(right)) => Some(left.cmp(right)),
         (Value::Bytes(left), Value::Bytes(right)) => Some(left.cmp(right)),
         (Value::Duration(left), Value::Duration(right)) => Some(left.cmp(right)),
-        (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.cmp(right)),
+        (Value::Timestamp(left), Value::Timestamp(right)) => Some(left.nanos().cmp(&right.nanos())),
         (Value::Double(_), _) | (_, Value::Double(_)) => double(left)?.partial_cmp(&double(right)?),
         _ => Some(integer(left)?.cmp(&integer(right)?)),
     }

@@ -7,9 +7,9 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value as Json;
 
 use crate::authorizer::{AccessCheck, AuthorizeFn, Authorizer};
-use crate::library::{Semver, parse_duration, parse_quantity, parse_timestamp};
-use crate::value::{List, Lookup, Map, Value};
-use crate::{Steps, compare};
+use crate::library::{Quantity, Semver, Timestamp, parse_schema_duration};
+use crate::value::{Identity, List, Lookup, Map, Value};
+use crate::{Steps, compare, names};
 
 /// The largest weight that is converted to JSON, where shared parts are copied. The largest stored object weighs less.
 const JSON_WEIGHT_MAX: u64 = 8 << 20;
@@ -56,19 +56,19 @@ impl Datum {
     /// A timestamp from RFC 3339, or `None` if the text is invalid.
     #[must_use]
     pub fn time(text: &str) -> Option<Self> {
-        parse_timestamp(text).map(|time| Self(Value::Timestamp(time)))
+        Timestamp::parse(&text.to_ascii_uppercase()).map(|time| Self(Value::Timestamp(time)))
     }
 
-    /// A duration such as `1h30m`, or `None` if the text is invalid.
+    /// A duration such as `1h30m` or `2 days`, or `None` if the text is invalid.
     #[must_use]
     pub fn duration(text: &str) -> Option<Self> {
-        parse_duration(text).map(|nanos| Self(Value::Duration(nanos)))
+        parse_schema_duration(text).map(|nanos| Self(Value::Duration(nanos)))
     }
 
     /// A quantity such as `1Gi`, or `null` if the text is invalid.
     #[must_use]
     pub fn quantity(text: &str) -> Self {
-        parse_quantity(text).map_or(Self::NULL, |nanos| Self(Value::Quantity(nanos.into())))
+        Quantity::parse(text).map_or(Self::NULL, |quantity| Self(Value::Quantity(quantity.into())))
     }
 
     /// A semantic version, or `null` if the text is invalid.
@@ -89,10 +89,20 @@ impl Datum {
         Self(Value::list(items.into_iter().map(|item| item.0).collect()))
     }
 
-    /// A list that equals any list of the same items in another order.
+    /// A list whose `x-kubernetes-list-type` is `set`.
     #[must_use]
-    pub fn unordered_list(items: impl IntoIterator<Item = Self>) -> Self {
-        Self(Value::List(List::new(items.into_iter().map(|item| item.0).collect(), true)))
+    pub fn set(items: impl IntoIterator<Item = Self>) -> Self {
+        Self::keyed_list(items, Identity::Item)
+    }
+
+    /// A list of [objects](Self::object) whose `x-kubernetes-list-type` is `map`. The `keys` are not escaped.
+    #[must_use]
+    pub fn map_list(items: impl IntoIterator<Item = Self>, keys: &[&str]) -> Self {
+        Self::keyed_list(items, Identity::Fields(keys.iter().map(|key| names::escaped(key)).collect()))
+    }
+
+    fn keyed_list(items: impl IntoIterator<Item = Self>, identity: Identity) -> Self {
+        Self(Value::List(List::new(items.into_iter().map(|item| item.0).collect(), Some(identity.into()))))
     }
 
     /// A map.

@@ -1,104 +1,300 @@
-//! The estimated cost and the result type of a function call.
+//! Estimates the worst-case cost of a checked expression.
 //! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#estimated-cost-limits>.
 //!
-//! The formulas are upstream's. Where upstream does not know a size and assumes the largest number, a smaller one is used here.
-//! So the estimate is not higher than upstream's, and an expression that upstream accepts is accepted.
+//! The estimate decides which expressions are accepted, so it equals upstream's even where that is inaccurate. An unknown size
+//! counts as the largest number. The constants of a macro are the cost of the loop that upstream expands it to.
 
-use crate::ast::{Expr, Kind};
-use crate::library::Returns;
+mod calls;
+mod path;
+
+use path::Path;
+
+use crate::ast::{Binding, Comprehension, Element, Expr, Fold, Kind, Name, Operator, Selection};
+use crate::check::{Annotations, Checked};
+use crate::cost::{LIST, MAP, MESSAGE, sum};
 use crate::types::Type;
 use crate::value::Value;
 
-/// Bytes of the longest text that `string()` makes of a number or a timestamp.
-const SCALAR_TEXT_MAX: u64 = 32;
+/// Returns the largest size of the value at a path such as `["self", "ports", "@items", "name"]`, if it is known.
+pub type Sizes<'s> = dyn Fn(&[&str]) -> Option<u64> + 's;
 
-/// The cost of reading a string of this size.
-pub(crate) fn traversal(size: u64) -> u64 {
-    size.div_ceil(10)
+/// The range of a number of code points, bytes, items or entries.
+#[derive(Clone, Copy)]
+struct Size {
+    min: u64,
+    max: u64,
 }
 
-fn size(types: &[Type<'_>], at: usize) -> u64 {
-    types.get(at).map_or(0, Type::size)
-}
+impl Size {
+    const UNKNOWN: Self = Self::up_to(u64::MAX);
 
-fn constant(arguments: &[Expr], at: usize) -> Option<&Value> {
-    if let Kind::Literal(value) = &*arguments.get(at)?.kind { Some(value) } else { None }
-}
+    const fn up_to(max: u64) -> Self {
+        Self { min: 0, max }
+    }
 
-/// The cost of a call without that of its arguments. The receiver is the first of `types`.
-pub(crate) fn call_cost(name: &str, types: &[Type<'_>]) -> u64 {
-    let (first, second) = (size(types, 0), size(types, 1));
-    match (name, types.first()) {
-        ("check", _) => 350_000,
-        ("isSorted" | "sum" | "min" | "max" | "indexOf" | "lastIndexOf", Some(Type::List(item, _))) => {
-            let is_text = matches!(**item, Type::Text(_) | Type::Bytes(_));
-            first.saturating_mul(1 + if is_text { traversal(item.size()) } else { 0 })
-        }
-        ("contains", _) => traversal(first).saturating_mul(traversal(second)),
-        ("matches" | "find" | "findAll", _) => traversal(first.saturating_add(1)).saturating_mul(second.div_ceil(4)),
-        ("startsWith" | "endsWith", _) => traversal(second),
-        ("replace" | "split" | "ip.isCanonical", _) => traversal(first.saturating_mul(2)),
-        ("join", _) => traversal(joined_size(types)),
-        ("validate", _) => traversal(second).saturating_mul(32),
-        ("containsIP" | "containsCIDR", _) => {
-            4 + if let Some(Type::Text(size)) = types.get(1) { traversal(*size) } else { 0 }
-        }
-        ("sets.contains" | "sets.intersects", _) => first.saturating_mul(second).saturating_add(1),
-        ("sets.equivalent", _) => first.saturating_mul(second).saturating_mul(2).saturating_add(1),
-        ("distinct" | "sort", _) => first.saturating_mul(first).saturating_mul(2),
-        ("flatten" | "reverse", Some(Type::List(..))) => first,
-        ("string", Some(Type::Bytes(_))) => traversal(first),
-        (
-            "bytes" | "cidr" | "format" | "indexOf" | "ip" | "isCIDR" | "isIP" | "isQuantity" | "isSemver"
-            | "lastIndexOf" | "lowerAscii" | "quantity" | "semver" | "strings.quote" | "substring" | "trim"
-            | "upperAscii" | "url",
-            _,
-        ) => traversal(first),
-        _ => 1,
+    const fn exactly(size: u64) -> Self {
+        Self { min: size, max: size }
+    }
+
+    fn union(self, other: Self) -> Self {
+        Self { min: self.min.min(other.min), max: self.max.max(other.max) }
     }
 }
 
-fn joined_size(types: &[Type<'_>]) -> u64 {
-    let (count, item) = (size(types, 0), types.first().and_then(Type::inner).map_or(0, Type::size));
-    count.saturating_mul(item).saturating_add(count.saturating_sub(1).saturating_mul(size(types, 1)))
+/// The sizes of the keys and values of a list or map that the expression builds.
+#[derive(Clone, Copy)]
+struct Entries {
+    is_list: bool,
+    key: Size,
+    value: Size,
 }
 
-fn replaced_size(types: &[Type<'_>], arguments: &[Expr]) -> u64 {
-    let (text, replacement) = (size(types, 0), size(types, 2));
-    match constant(arguments, 1).map_or(0, Value::text_len) as u64 {
-        0 => text.saturating_add(1).saturating_mul(replacement).saturating_add(text),
-        replaced if replacement <= replaced => text,
-        replaced => text.div_ceil(replaced).saturating_mul(replacement),
+impl Entries {
+    fn union(one: Option<Self>, other: Option<Self>) -> Option<Self> {
+        let (one, other) = (one?, other?);
+        Some(Self { key: one.key.union(other.key), value: one.value.union(other.value), ..one })
     }
 }
 
-pub(crate) fn result<'a>(name: &str, returns: Returns, types: &[Type<'a>], arguments: &[Expr]) -> Type<'a> {
-    let first = types.first().unwrap_or(&Type::Sized(0));
-    let item = || first.inner().cloned().unwrap_or(Type::Sized(first.size()));
-    match (returns, name) {
-        (Returns::Bool, _) => Type::Bool,
-        (Returns::Int, _) => Type::Int,
-        (Returns::Uint, _) => Type::Uint,
-        (Returns::Double, _) => Type::Double,
-        (Returns::Duration, _) => Type::Duration,
-        (Returns::Timestamp, _) => Type::Time,
-        (Returns::Text, "join") => Type::Text(joined_size(types)),
-        (Returns::Text, "replace") => Type::Text(replaced_size(types, arguments)),
-        (Returns::Text, "charAt") => Type::Text(1),
-        (Returns::Text, "string") if first.size() == 1 => Type::Text(SCALAR_TEXT_MAX),
-        (Returns::Text, _) => Type::Text(first.size()),
-        (Returns::Bytes, _) => Type::Bytes(first.size()),
-        (Returns::Texts, _) => match constant(arguments, 2) {
-            Some(Value::Int(limit @ 0..)) => Type::list(Type::Text(first.size()), limit.unsigned_abs()),
-            _ => Type::list(Type::Text(first.size()), first.size()),
-        },
-        (Returns::First, "or") => types.get(1).map_or_else(|| first.clone(), |other| first.or(other)),
-        (Returns::First, _) => first.clone(),
-        (Returns::Item, "orValue") => types.get(1).map_or_else(item, |other| item().or(other)),
-        (Returns::Item, _) => item(),
-        (Returns::OptionalFirst, _) => Type::optional(first.clone()),
-        (Returns::OptionalItem, _) => Type::optional(item()),
-        (Returns::Scalar, _) => Type::Sized(1),
-        (Returns::Collection, _) => Type::Sized(first.size()),
+/// What is known about a subexpression.
+#[derive(Clone, Default)]
+struct Estimate<'r> {
+    cost: u64,
+    size: Option<Size>,
+    /// The size if neither the path nor the type gives one.
+    fallback: Option<Size>,
+    entries: Option<Entries>,
+    path: Path<'r>,
+}
+
+/// Boxed to keep the recursive stack frames small.
+type Node<'r> = Box<Estimate<'r>>;
+
+fn node<'r>(cost: u64, size: Option<Size>, entries: Option<Entries>) -> Node<'r> {
+    Box::new(Estimate { cost, size, entries, ..Estimate::default() })
+}
+
+struct Estimator<'r, 'a> {
+    annotations: &'r Annotations<'a>,
+    sizes: &'r Sizes<'r>,
+    locals: Vec<(&'r Name, Node<'r>)>,
+}
+
+impl Checked<'_, '_> {
+    /// The estimated worst-case cost of one evaluation.
+    #[must_use]
+    pub fn cost(&self, sizes: &Sizes<'_>) -> u64 {
+        Estimator { annotations: &self.annotations, sizes, locals: Vec::new() }.estimate(self.tree).cost
+    }
+}
+
+fn is_scalar(ty: &Type<'_>) -> bool {
+    match ty {
+        Type::Optional(inner) => is_scalar(inner),
+        _ => matches!(ty, Type::Bool | Type::Int | Type::Uint | Type::Double | Type::Duration | Type::Time),
+    }
+}
+
+impl<'r> Estimator<'r, '_> {
+    fn estimate(&mut self, expr: &'r Expr) -> Node<'r> {
+        match &*expr.kind {
+            Kind::Literal(value) => literal(value),
+            Kind::Ident(name) => self.variable(name),
+            Kind::Select { operand, field, mode } => self.select(operand, field, *mode),
+            Kind::Index { operand, index, optional } => self.index(expr, [operand, index], *optional),
+            Kind::Not(operand) | Kind::Negate(operand) => self.call(expr, "", false, &[operand]),
+            Kind::Binary(operator, left, right) => self.call(expr, operator.name(), false, &[left, right]),
+            Kind::Logic { operands, .. } => self.logic(operands),
+            Kind::Conditional(parts) => self.conditional(parts),
+            Kind::Call { name, is_method, arguments, .. } => {
+                self.call(expr, name, *is_method, &arguments.iter().collect::<Vec<_>>())
+            }
+            Kind::List { items, .. } => self.list(items),
+            Kind::Map { entries, message } => self.map(entries, if message.is_some() { MESSAGE } else { MAP }),
+            Kind::Comprehension(parts) => self.comprehension(expr, parts),
+            Kind::Bind { name, value, body, mode } => self.bind(name, [value, body], *mode),
+        }
+    }
+
+    /// Determines the size of a subexpression, if it has none yet.
+    fn measure(&self, expr: &Expr, node: &mut Estimate<'r>) -> Size {
+        let by_type = || is_scalar(&self.annotations.type_of(expr)).then_some(Size::exactly(1));
+        let by_path = || node.path.max_size(self.sizes).map(Size::up_to);
+        node.size = node.size.or_else(by_path).or_else(by_type).or(node.fallback);
+        node.size.unwrap_or(Size::UNKNOWN)
+    }
+
+    fn measured(&mut self, expr: &'r Expr) -> Node<'r> {
+        let mut node = self.estimate(expr);
+        self.measure(expr, &mut node);
+        node
+    }
+
+    fn variable(&self, name: &'r Name) -> Node<'r> {
+        match self.locals.iter().rev().find(|(known, _)| *known == name) {
+            Some((_, local)) => Box::new(Estimate { cost: 1, size: None, fallback: local.size, ..*local.clone() }),
+            None => Box::new(Estimate { cost: 1, path: Path::default().child(name), ..Estimate::default() }),
+        }
+    }
+
+    fn select(&mut self, operand: &'r Expr, field: &'r str, mode: Selection) -> Node<'r> {
+        let base = self.estimate(operand);
+        let mut selected = node(base.cost, None, None);
+        let is_charged = match mode {
+            Selection::Presence => false,
+            Selection::Optional => true,
+            Selection::Plain => {
+                selected.path = base.path.child(field);
+                matches!(self.annotations.type_of(operand), Type::Map(..) | Type::Object(_) | Type::Named(_))
+            }
+        };
+        selected.cost = sum([base.cost, is_charged.into()]);
+        selected
+    }
+
+    fn index(&mut self, expr: &Expr, [operand, index]: [&'r Expr; 2], optional: bool) -> Node<'r> {
+        let (base, index) = (self.estimate(operand), self.estimate(index));
+        let mut item = node(sum([base.cost, index.cost, 1]), None, None);
+        if !optional && !matches!(self.annotations.type_of(operand), Type::Optional(_)) {
+            (item.size, item.path) = (base.entries.map(|entries| entries.value), base.path.child("@items"));
+        }
+        self.measure(expr, &mut item);
+        item
+    }
+
+    fn logic(&mut self, operands: &'r [Expr]) -> Node<'r> {
+        let mut cost = 0;
+        for operand in operands {
+            cost = sum([cost, self.estimate(operand).cost]);
+        }
+        node(cost, None, None)
+    }
+
+    fn conditional(&mut self, [condition, then, otherwise]: &'r [Expr; 3]) -> Node<'r> {
+        let (condition, then, otherwise) = (self.estimate(condition), self.measured(then), self.measured(otherwise));
+        let size = then.size.unwrap_or(Size::UNKNOWN).union(otherwise.size.unwrap_or(Size::UNKNOWN));
+        let cost = sum([condition.cost, then.cost.max(otherwise.cost)]);
+        node(cost, Some(size), Entries::union(then.entries, otherwise.entries))
+    }
+
+    fn call(&mut self, expr: &Expr, name: &str, is_method: bool, arguments: &[&'r Expr]) -> Node<'r> {
+        // The receiver comes last, because the order affects shared paths.
+        let (receiver, others) = arguments.split_at(is_method.into());
+        let mut nodes = Vec::new();
+        for argument in others.iter().chain(receiver) {
+            nodes.push(*self.measured(argument));
+        }
+        nodes.rotate_right(receiver.len());
+        self.apply(expr, name, arguments, &nodes)
+    }
+
+    /// The most expensive of the overloads that a call can have.
+    fn apply(&self, expr: &Expr, name: &str, arguments: &[&Expr], nodes: &[Estimate<'r>]) -> Node<'r> {
+        let is_method = matches!(*expr.kind, Kind::Call { is_method: true, .. });
+        let call = calls::Call { name, is_method, arguments, nodes, annotations: self.annotations, sizes: self.sizes };
+        let each = || self.annotations.overloads_of(expr).iter().map(|overload| call.estimate(&overload.parameters));
+        let own = each().map(|(cost, _)| cost).max().unwrap_or(1);
+        let entries = match nodes {
+            [only] if name == "dyn" => only.entries,
+            [left, right] if name == Operator::Add.name() => Entries::union(left.entries, right.entries),
+            _ => None,
+        };
+        let cost = nodes.iter().fold(own, |cost, argument| sum([cost, argument.cost]));
+        node(cost, each().filter_map(|(_, size)| size).reduce(Size::union), entries)
+    }
+
+    /// Adds the cost of an element to `cost`, and its size to `sizes`.
+    fn element(&mut self, element: &'r Expr, cost: &mut u64, sizes: &mut Option<Size>) {
+        let element = self.measured(element);
+        let size = element.size.unwrap_or(Size::UNKNOWN);
+        (*cost, *sizes) = (sum([*cost, element.cost]), Some(sizes.unwrap_or(size).union(size)));
+    }
+
+    fn list(&mut self, items: &'r [Element]) -> Node<'r> {
+        let (mut cost, mut values) = (LIST, None);
+        for item in items {
+            self.element(&item.value, &mut cost, &mut values);
+        }
+        let entries = Entries { is_list: true, key: Size::exactly(1), value: values.unwrap_or(Size::exactly(0)) };
+        node(cost, Some(Size::exactly(items.len() as u64)), Some(entries))
+    }
+
+    fn map(&mut self, all: &'r [(Expr, Element)], mut cost: u64) -> Node<'r> {
+        let (mut keys, mut values) = (None, None);
+        for (key, element) in all {
+            self.element(key, &mut cost, &mut keys);
+            self.element(&element.value, &mut cost, &mut values);
+        }
+        let [key, value] = [keys, values].map(|size| size.unwrap_or(Size::exactly(0)));
+        node(cost, Some(Size::exactly(all.len() as u64)), Some(Entries { is_list: false, key, value }))
+    }
+
+    fn bind(&mut self, name: &'r Name, [value, body]: [&'r Expr; 2], mode: Binding) -> Node<'r> {
+        let value = self.measured(value);
+        let value_cost = value.cost;
+        self.locals.push((name, if mode == Binding::Plain { value } else { node(0, None, None) }));
+        let body = self.measured(body);
+        self.locals.pop();
+        let cost = sum([LIST, value_cost, body.cost]);
+        match mode {
+            Binding::Plain => node(cost, body.size, body.entries),
+            // The receiver is evaluated twice, for `hasValue()` and for `value()`.
+            Binding::OptMap => node(sum([cost, value_cost, 3]), None, None),
+            Binding::OptFlatMap => node(sum([cost, value_cost, 2]), None, None),
+        }
+    }
+
+    fn comprehension(&mut self, expr: &Expr, parts: &'r Comprehension) -> Node<'r> {
+        let (range, outer) = (self.estimate(&parts.range), self.locals.len());
+        self.declare_loop_variables(parts, &range);
+        let filter = parts.filter.as_ref().map_or(0, |filter| self.estimate(filter).cost);
+        let mut body = self.measured(&parts.body);
+        body.cost = sum([body.cost, filter]);
+        self.locals.truncate(outer);
+        self.fold(expr, parts, range, &body)
+    }
+
+    fn declare_loop_variables(&mut self, parts: &'r Comprehension, range: &Estimate<'r>) {
+        let is_list = range
+            .entries
+            .map_or_else(|| matches!(self.annotations.type_of(&parts.range), Type::List(_)), |entries| entries.is_list);
+        let local = |step, size| Box::new(Estimate { path: range.path.child(step), size, ..Estimate::default() });
+        let key = || local(if is_list { "@indices" } else { "@keys" }, range.entries.map(|entries| entries.key));
+        let value = || local("@items", range.entries.map(|entries| entries.value));
+        self.locals.push((&parts.first, if is_list && parts.second.is_none() { value() } else { key() }));
+        self.locals.extend(parts.second.as_ref().map(|name| (name, value())));
+    }
+
+    fn fold(&self, expr: &Expr, parts: &Comprehension, mut range: Node<'r>, body: &Estimate<'r>) -> Node<'r> {
+        let count = self.measure(&parts.range, &mut range);
+        let (once, each) = match parts.fold {
+            Fold::All => (1, 3),
+            Fold::Exists => (1, 4),
+            Fold::ExistsOne => (2, 2),
+            Fold::List => (LIST + 1, LIST + 2),
+            Fold::SortBy => (2 * LIST + 3, LIST + 2),
+            Fold::Map => (MAP + 1, 3),
+            Fold::MapEntries => (MAP + 1, 2),
+        };
+        let cost = sum([range.cost, once, count.max.saturating_mul(sum([body.cost, each]))]);
+        match parts.fold {
+            Fold::All | Fold::Exists | Fold::ExistsOne => node(cost, None, None),
+            Fold::Map | Fold::MapEntries => node(cost, Some(count), None),
+            Fold::List => {
+                let value = Size::up_to(body.size.unwrap_or(Size::UNKNOWN).max);
+                node(cost, Some(count), Some(Entries { is_list: true, key: Size::exactly(1), value }))
+            }
+            Fold::SortBy => self.apply(expr, "sort", &[], &[*node(cost, Some(count), None)]),
+        }
+    }
+}
+
+fn literal<'r>(value: &Value) -> Node<'r> {
+    match value {
+        Value::String(text) => node(0, Some(Size::exactly(text.chars().count() as u64)), None),
+        Value::Bytes(bytes) => node(0, Some(Size::exactly(bytes.len() as u64)), None),
+        // A qualified type name counts as a variable.
+        Value::Type(name) => Box::new(Estimate { cost: 1, path: Path::default().child(name), ..Estimate::default() }),
+        _ => node(0, Some(Size::exactly(1)), None),
     }
 }

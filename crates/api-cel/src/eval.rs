@@ -1,6 +1,7 @@
 //! Evaluates a syntax tree. Spec: <https://github.com/google/cel-spec/blob/master/doc/langdef.md#evaluation>.
 //!
-//! Each kind of node has its own function, which keeps the recursive stack frames small.
+//! Each kind of node has its own function, which keeps the recursive stack frames small. The constants passed to `add_cost` are
+//! upstream's, including those of the loops that it expands macros to.
 
 use std::sync::Arc;
 
@@ -8,13 +9,15 @@ use crate::ast::{Binding, Comprehension, Element, Expr, Fold, Kind, Name, Operat
 use crate::library::{self, Function};
 use crate::meter::{Error, Meter, Outcome, within_depth};
 use crate::value::{Lookup, Map, TYPE_NAMES, Value};
-use crate::{Datum, compare, operators};
+use crate::{Datum, compare, cost, operators};
 
 pub(crate) struct Evaluator<'a> {
     meter: &'a Meter<'a>,
     variables: &'a [(&'a str, &'a Datum)],
     /// The variables of the enclosing macros, innermost last.
     locals: Vec<(&'a Name, Value)>,
+    /// See [`crate::Rule::stored_untyped`].
+    has_dyn_variables: bool,
 }
 
 /// What a comprehension has collected so far.
@@ -28,71 +31,115 @@ struct Accumulator {
 }
 
 impl<'a> Evaluator<'a> {
-    pub(crate) fn new(meter: &'a Meter<'a>, variables: &'a [(&'a str, &'a Datum)]) -> Self {
-        Self { meter, variables, locals: Vec::new() }
+    pub(crate) fn new(meter: &'a Meter<'a>, variables: &'a [(&'a str, &'a Datum)], has_dyn_variables: bool) -> Self {
+        Self { meter, variables, locals: Vec::new(), has_dyn_variables }
     }
 
     pub(crate) fn eval(&mut self, expr: &'a Expr) -> Outcome {
         match &*expr.kind {
-            Kind::Literal(value) => Ok(value.clone()),
-            Kind::Ident(name) => self.variable(name),
-            Kind::Select { operand, field, mode } => self.select(operand, field, *mode),
-            Kind::Index { operand, index, optional } => self.index(operand, index, *optional),
+            Kind::Literal(value) | Kind::List { value: Some(value), .. } => Ok(value.clone()),
+            Kind::Ident(_) | Kind::Select { .. } | Kind::Index { .. } | Kind::Conditional(_) => {
+                self.attribute(expr, (!expr.is_constant).into())
+            }
             Kind::Not(operand) => self.not(operand),
             Kind::Negate(operand) => self.negate(operand),
             Kind::Binary(operator, left, right) => self.binary(*operator, left, right),
             Kind::Logic { decisive, operands } => self.logic(*decisive, operands),
-            Kind::Conditional(parts) => self.conditional(parts),
-            Kind::Call { name, function, arguments, .. } => self.call(name, *function, arguments),
-            Kind::List(items) => self.list(items),
-            Kind::Map(entries) => self.map(entries),
+            Kind::Call { name, function, arguments, .. } => self.call(name, *function, arguments, expr.is_constant),
+            Kind::List { items, .. } => self.list(items, expr),
+            Kind::Map { entries, .. } => self.map(entries, expr),
             Kind::Comprehension(parts) => self.comprehension(parts),
             Kind::Bind { name, value, body, mode } => self.bind(name, value, body, *mode),
         }
     }
 
-    fn variable(&self, name: &Name) -> Outcome {
-        self.meter.charge(1)?;
+    /// Evaluates a chain of selections and indices. `base_cost` is the cost of what the chain starts from: it is free in a presence
+    /// test, in an index and in the branches of a conditional.
+    fn attribute(&mut self, expr: &'a Expr, base_cost: u64) -> Outcome {
+        match &*expr.kind {
+            Kind::Ident(name) => self.variable(name, base_cost),
+            Kind::Select { operand, field, mode } => self.select(operand, field, *mode, base_cost),
+            Kind::Index { operand, index, optional } => self.index(operand, index, *optional, base_cost),
+            Kind::Conditional(parts) => self.conditional(parts),
+            _ => self.meter.add_cost(base_cost).and_then(|()| self.eval(expr)),
+        }
+    }
+
+    fn variable(&self, name: &Name, cost: u64) -> Outcome {
+        self.meter.add_cost(cost)?;
         let local = self.locals.iter().rev().find(|(known, _)| Arc::ptr_eq(known, name)).map(|(_, value)| value);
         let given = || self.variables.iter().rev().find(|(known, _)| *known == &**name).map(|(_, datum)| &datum.0);
         let of_type = || TYPE_NAMES.iter().find(|known| **known == &**name).map(|name| Value::Type(name));
-        let found = local.or_else(given).cloned().or_else(of_type);
-        found.ok_or_else(|| format!("no such attribute(s): {name:.100}").into())
+        match local.or_else(given).cloned().or_else(of_type) {
+            Some(Value::Error(message)) => Err(Error::Failed(message)),
+            found => found.ok_or_else(|| format!("no such attribute(s): {name:.100}").into()),
+        }
     }
 
     fn boolean(&mut self, expr: &'a Expr) -> Outcome<bool> {
-        if matches!(*expr.kind, Kind::Literal(_)) {
+        if expr.is_constant {
             // A chain of constants must not be free.
             self.meter.charge(1)?;
         }
         if let Value::Bool(is) = self.eval(expr)? { Ok(is) } else { Err(Error::NoOverload) }
     }
 
-    fn select(&mut self, operand: &'a Expr, field: &str, mode: Selection) -> Outcome {
+    fn select(&mut self, operand: &'a Expr, field: &str, mode: Selection, base_cost: u64) -> Outcome {
         self.meter.charge(1)?;
-        operators::select(self.meter, &self.eval(operand)?, field, mode)
+        let operand = self.attribute(operand, if mode == Selection::Presence { 0 } else { base_cost })?;
+        self.count_access(operators::select(self.meter, &operand, field, mode))
     }
 
-    fn index(&mut self, operand: &'a Expr, index: &'a Expr, optional: bool) -> Outcome {
+    fn index(&mut self, operand: &'a Expr, index: &'a Expr, optional: bool, base_cost: u64) -> Outcome {
         self.meter.charge(1)?;
-        operators::index(self.meter, &self.eval(operand)?, &self.eval(index)?, optional)
+        let (operand, index) = (self.attribute(operand, base_cost)?, self.attribute(index, 0)?);
+        self.count_access(operators::index(self.meter, &operand, &index, optional))
+    }
+
+    /// An optional access costs nothing if there is no value.
+    fn count_access(&self, result: Outcome) -> Outcome {
+        let is_absent = matches!(&result, Ok(Value::Optional(inner)) if inner.items.is_empty());
+        self.meter.add_cost((!is_absent).into()).and(result)
     }
 
     fn not(&mut self, operand: &'a Expr) -> Outcome {
-        self.meter.charge(1)?;
+        self.meter.add_cost(1)?;
         Ok(Value::Bool(!self.boolean(operand)?))
     }
 
     fn negate(&mut self, operand: &'a Expr) -> Outcome {
-        self.meter.charge(1)?;
+        self.meter.add_cost(1)?;
         operators::negate(&self.eval(operand)?)
     }
 
     fn binary(&mut self, operator: Operator, left: &'a Expr, right: &'a Expr) -> Outcome {
         // Comparisons charge for themselves, but not if an operand fails first.
-        let operands = self.eval(left).and_then(|left| Ok((left, self.eval(right)?)));
-        let (left, right) = operands.or_else(|error| self.meter.charge(1).and(Err(error)))?;
-        operators::binary(self.meter, operator, &left, &right)
+        match self.eval(left).and_then(|left| Ok([left, self.eval(right)?])) {
+            Ok(values) => self.apply(operator, [left, right], values),
+            Err(error) => self.meter.charge(1).and(Err(error)),
+        }
+    }
+
+    fn apply(&self, operator: Operator, operands: [&Expr; 2], mut values: [Value; 2]) -> Outcome {
+        // The sum of an empty list is the zero of its item type. Types are unknown here, but the other operand has the same one.
+        for (at, operand) in operands.into_iter().enumerate() {
+            if matches!((&*operand.kind, &values[at]), (Kind::Call { name, .. }, Value::Int(0)) if &**name == "sum") {
+                values[at] = match values[1 - at] {
+                    Value::Uint(_) => Value::Uint(0),
+                    Value::Double(_) => Value::Double(0.0),
+                    Value::Duration(_) | Value::Timestamp(_) => Value::Duration(0),
+                    _ => continue,
+                };
+            }
+        }
+        let [left, right] = &values;
+        self.meter.add_cost(match (operator, &*operands[1].kind) {
+            // Upstream turns a constant list into a set.
+            (Operator::In, Kind::List { value: Some(_), .. }) => 0,
+            (Operator::In, _) if self.has_dyn_variables => 1,
+            _ => cost::of_operator(operator, left, right),
+        })?;
+        operators::binary(self.meter, operator, left, right)
     }
 
     /// Evaluates a chain of `||` or `&&`. An operand equal to `decisive` determines the result, even if another operand
@@ -114,22 +161,34 @@ impl<'a> Evaluator<'a> {
     fn conditional(&mut self, [condition, then, otherwise]: &'a [Expr; 3]) -> Outcome {
         self.meter.charge(1)?;
         let branch = if self.boolean(condition)? { then } else { otherwise };
-        self.eval(branch)
+        self.attribute(branch, 0)
     }
 
-    fn call(&mut self, name: &str, function: Option<&Function>, arguments: &'a [Expr]) -> Outcome {
+    fn call(&mut self, name: &str, function: Option<&Function>, arguments: &'a [Expr], is_constant: bool) -> Outcome {
         self.meter.charge(1 + arguments.len() as u64 / 4)?;
         let mut values = Vec::with_capacity(arguments.len());
         for argument in arguments {
             // The alternative of `or` and `orValue` is evaluated only if it is needed.
-            if let ("or" | "orValue", [first @ Value::Optional(inner)]) = (name, values.as_slice())
-                && let Some(value) = inner.items.first()
-            {
-                return Ok(if name == "or" { first } else { value }.clone());
+            match (name, values.as_slice()) {
+                ("or" | "orValue", [Value::Optional(inner)]) if inner.items.is_empty() => {}
+                ("orValue", [Value::Optional(inner)]) => return Ok(inner.items[0].clone()),
+                // A `dyn` receiver need not be an optional.
+                ("or" | "orValue", [receiver]) => return Ok(Value::clone(receiver)),
+                _ => {}
             }
             values.push(self.eval(argument)?);
         }
-        library::call(self.meter, name, function, &values)
+        self.invoke(name, function, &values, is_constant)
+    }
+
+    fn invoke(&self, name: &str, function: Option<&Function>, arguments: &[Value], is_constant: bool) -> Outcome {
+        let result = library::call(self.meter, name, function, arguments);
+        if self.has_dyn_variables && name == "sort" {
+            self.meter.add_cost(1)?;
+        } else if !is_constant && !matches!(result, Err(Error::Cost)) {
+            self.meter.add_cost(cost::of_call(self.meter, name, arguments, result.as_ref().ok())?)?;
+        }
+        result
     }
 
     fn element(&mut self, element: &'a Element) -> Outcome<Option<Value>> {
@@ -140,7 +199,8 @@ impl<'a> Evaluator<'a> {
         }
     }
 
-    fn list(&mut self, elements: &'a [Element]) -> Outcome {
+    fn list(&mut self, elements: &'a [Element], expr: &Expr) -> Outcome {
+        self.meter.add_cost(if expr.is_constant { 0 } else { cost::LIST })?;
         self.meter.charge(2 + elements.len() as u64)?;
         let mut items = Vec::with_capacity(elements.len());
         for element in elements {
@@ -149,23 +209,34 @@ impl<'a> Evaluator<'a> {
         within_depth(Value::list(items))
     }
 
-    fn map(&mut self, elements: &'a [(Expr, Element)]) -> Outcome {
+    fn map(&mut self, elements: &'a [(Expr, Element)], expr: &Expr) -> Outcome {
+        let cost = if matches!(*expr.kind, Kind::Map { message: None, .. }) { cost::MAP } else { cost::MESSAGE };
+        self.meter.add_cost(if expr.is_constant { 0 } else { cost })?;
         self.meter.charge(2 + elements.len() as u64)?;
         let mut entries = Vec::with_capacity(elements.len());
         for (key, element) in elements {
             let key = self.eval(key)?;
             entries.extend(self.element(element)?.map(|value| (key, value)));
         }
-        build_map(self.meter, entries)
+        build_map(self.meter, entries, true)
     }
 
     fn bind(&mut self, name: &'a Name, value: &'a Expr, body: &'a Expr, mode: Binding) -> Outcome {
         self.meter.charge(2)?;
-        let value = match (self.eval(value)?, mode) {
-            (value, Binding::Plain) => value,
-            (Value::Optional(inner), _) if inner.items.is_empty() => return Ok(Value::Optional(inner)),
-            (Value::Optional(inner), _) => inner.items[0].clone(),
-            _ => return Err(Error::NoOverload),
+        let before = self.meter.cost_left();
+        let value = match (self.eval(value), mode) {
+            // The error counts only if the body reads the variable.
+            (Err(Error::Failed(message)), Binding::Plain) => Value::Error(message),
+            (value, Binding::Plain) => value?,
+            (Ok(Value::Optional(inner)), _) => {
+                let Some(value) = inner.items.first() else {
+                    return self.meter.add_cost(2).map(|()| Value::Optional(inner));
+                };
+                // Upstream evaluates the receiver twice.
+                self.meter.add_cost(before - self.meter.cost_left() + 2 + u64::from(mode == Binding::OptMap))?;
+                value.clone()
+            }
+            (other, _) => return other.and(Err(Error::NoOverload)),
         };
         self.locals.push((name, value));
         let result = self.eval(body);
@@ -175,6 +246,11 @@ impl<'a> Evaluator<'a> {
 
     fn comprehension(&mut self, parts: &'a Comprehension) -> Outcome {
         self.meter.charge(2)?;
+        self.meter.add_cost(match parts.fold {
+            Fold::ExistsOne => 2,
+            Fold::SortBy => 3,
+            _ => 1,
+        })?;
         let range = self.eval(&parts.range)?;
         self.iterate(parts, &range)
     }
@@ -183,15 +259,22 @@ impl<'a> Evaluator<'a> {
         let (mut accumulator, outer) = (Accumulator::default(), self.locals.len());
         let mut at = 0;
         while let Some((first, second)) = bindings(range, at, parts.second.is_some())? {
-            self.meter.charge(2)?;
+            self.meter.charge(1)?;
             self.locals.push((&parts.first, first.clone()));
             self.locals.extend(parts.second.as_ref().zip(second));
             let result = self.iteration(parts);
             self.locals.truncate(outer);
-            if accumulator.add(self.meter, parts.fold, first, result)? {
+            at += 1;
+            if accumulator.add(self.meter, parts, first, result)? {
+                // Upstream tests the loop condition once more if an item is left.
+                let has_more = bindings(range, at, false)?.is_some();
+                self.meter.add_cost(if has_more { 2 + u64::from(parts.fold == Fold::Exists) } else { 0 })?;
                 return Ok(Value::Bool(parts.fold == Fold::Exists));
             }
-            at += 1;
+        }
+        if parts.fold == Fold::SortBy {
+            let (count, first) = (accumulator.entries.len(), accumulator.entries.first().map(|(key, _)| key));
+            self.meter.add_cost(if self.has_dyn_variables { 1 } else { cost::of_sort(count, first) })?;
         }
         accumulator.finish(self.meter, parts.fold)
     }
@@ -219,8 +302,23 @@ fn bindings(range: &Value, at: usize, two_variables: bool) -> Outcome<Option<(Va
 
 impl Accumulator {
     /// Adds the result of one iteration. Returns true if that decides an `all` or `exists`.
-    fn add(&mut self, meter: &Meter<'_>, fold: Fold, first: Value, result: Outcome<Option<Value>>) -> Outcome<bool> {
+    fn add(
+        &mut self,
+        meter: &Meter<'_>,
+        parts: &Comprehension,
+        first: Value,
+        result: Outcome<Option<Value>>,
+    ) -> Outcome<bool> {
         let Some(result) = result.transpose() else { return Ok(false) };
+        let fold = parts.fold;
+        meter.charge((!matches!(fold, Fold::All | Fold::Exists | Fold::ExistsOne)).into())?;
+        meter.add_cost(match (fold, &result) {
+            (Fold::All | Fold::Map, _) => 3,
+            (Fold::Exists, _) => 4,
+            (Fold::ExistsOne, Ok(Value::Bool(false))) => 0,
+            (Fold::List | Fold::SortBy, _) if !parts.body.is_constant => cost::LIST + 2,
+            _ => 2,
+        })?;
         match (fold, result) {
             (_, Err(Error::Cost)) => return Err(Error::Cost),
             (Fold::All | Fold::Exists, Ok(Value::Bool(is))) => return Ok(is == (fold == Fold::Exists)),
@@ -244,18 +342,24 @@ impl Accumulator {
             Fold::All | Fold::Exists => self.error.map_or(Ok(Value::Bool(fold == Fold::All)), Err),
             Fold::ExistsOne => Ok(Value::Bool(self.matches == 1)),
             Fold::List => within_depth(Value::list(self.items)),
-            Fold::Map | Fold::MapEntries => build_map(meter, self.entries),
+            Fold::Map | Fold::MapEntries => build_map(meter, self.entries, false),
             Fold::SortBy => library::sort_by_key(meter, self.entries),
         }
     }
 }
 
-fn build_map(meter: &Meter<'_>, entries: Vec<(Value, Value)>) -> Outcome {
+/// In a literal, the last of several entries with one key wins. In a comprehension they are an error.
+fn build_map(meter: &Meter<'_>, mut entries: Vec<(Value, Value)>, is_literal: bool) -> Outcome {
     let is_key = |key: &Value| matches!(key, Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::String(_));
     if let Some((key, _)) = entries.iter().find(|(key, _)| !is_key(key)) {
         return Err(format!("unsupported key type: {}", key.type_name()).into());
     }
     meter.charge_sort(entries.len(), entries.iter().map(|(key, _)| key.weight()).sum())?;
+    if is_literal {
+        entries.reverse();
+        entries.sort_by(|(left, _), (right, _)| compare::keys(left, right));
+        entries.dedup_by(|(left, _), (right, _)| compare::keys(left, right).is_eq());
+    }
     let map = Map::new(entries, Lookup::Exact);
     if let Some(pair) = map.entries.windows(2).find(|pair| compare::keys(&pair[0].0, &pair[1].0).is_eq()) {
         return Err(format!("insert failed: key {} already exists", operators::describe_key(&pair[0].0)).into());

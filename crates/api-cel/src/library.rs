@@ -1,11 +1,14 @@
 //! The functions that expressions can call: CEL's standard ones and the libraries that Kubernetes adds.
 //! Spec: <https://kubernetes.io/docs/reference/using-api/cel/#cel-options-language-features-and-libraries>.
 //!
-//! To add a function, list it in its module's `FUNCTIONS` and handle it in that module's `call`. [`call`] charges for reading the
-//! text arguments once. A function must charge for any other work and for the memory of its result before it does that work.
+//! To add a function, list it in its module's `FUNCTIONS`, handle it in that module's `call`, and give it a signature in
+//! `check/overloads.rs`. [`call`] charges for reading the text arguments once. A function must charge for any other work and for
+//! the memory of its result before it does that work.
+//!
+//! Functions without a signature, such as `math.abs`, are not part of Kubernetes. Only stored expressions can call them.
 
 mod convert;
-mod format;
+pub(crate) mod format;
 mod lists;
 mod math;
 mod named_formats;
@@ -14,6 +17,7 @@ mod quantity;
 mod semver;
 mod strings;
 mod time;
+mod timestamp;
 mod url;
 
 use std::collections::BTreeMap;
@@ -21,9 +25,10 @@ use std::sync::LazyLock;
 
 pub(crate) use lists::sort_by_key;
 pub(crate) use named_formats::NamedFormat;
-pub(crate) use quantity::parse as parse_quantity;
+pub(crate) use quantity::Quantity;
 pub(crate) use semver::Semver;
-pub(crate) use time::{parse_duration, parse_timestamp};
+pub(crate) use time::{parse_duration, parse_schema_duration};
+pub(crate) use timestamp::Timestamp;
 pub(crate) use url::Url;
 
 use crate::authorizer;
@@ -37,10 +42,8 @@ const CHEAP: &[&str] =
 /// Runs a function of one module. Returns [`Error::NoOverload`] if the arguments do not fit.
 type Implementation = fn(&Meter<'_>, &str, &[Value]) -> Outcome;
 
-/// The functions of one module, grouped by the type of their result.
-pub(crate) type Declarations = &'static [(Returns, &'static [&'static str])];
-
-const MODULES: &[(Declarations, Implementation)] = &[
+/// The names of the functions of each module, separated by spaces.
+const MODULES: &[(&str, Implementation)] = &[
     (strings::FUNCTIONS, strings::call),
     (lists::FUNCTIONS, lists::call),
     (convert::FUNCTIONS, convert::call),
@@ -55,45 +58,18 @@ const MODULES: &[(Declarations, Implementation)] = &[
     (authorizer::FUNCTIONS, authorizer::call),
 ];
 
-/// The type of a function's result. "First" is the receiver or the first argument.
-#[derive(Clone, Copy)]
-pub(crate) enum Returns {
-    Bool,
-    Int,
-    Uint,
-    Double,
-    Duration,
-    Timestamp,
-    Text,
-    Bytes,
-    Texts,
-    /// The type of the first argument.
-    First,
-    /// An item of the first argument, or its value if it is an optional.
-    Item,
-    OptionalFirst,
-    OptionalItem,
-    /// A number, or a value of a library's own type.
-    Scalar,
-    /// A list or map of which the checker knows only that it is about as large as the first argument.
-    Collection,
-}
-
 /// All overloads of one name.
 pub(crate) struct Function {
-    pub(crate) returns: Returns,
     implementations: Vec<Implementation>,
     is_cheap: bool,
 }
 
 pub(crate) static FUNCTIONS: LazyLock<BTreeMap<&str, Function>> = LazyLock::new(|| {
     let mut all = BTreeMap::new();
-    for (declarations, implementation) in MODULES {
-        for (returns, names) in *declarations {
-            for name in *names {
-                let new = Function { returns: *returns, implementations: Vec::new(), is_cheap: CHEAP.contains(name) };
-                all.entry(*name).or_insert(new).implementations.push(*implementation);
-            }
+    for (names, implementation) in MODULES {
+        for name in names.split_whitespace() {
+            let new = Function { implementations: Vec::new(), is_cheap: CHEAP.contains(&name) };
+            all.entry(name).or_insert(new).implementations.push(*implementation);
         }
     }
     all

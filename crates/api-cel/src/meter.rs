@@ -1,8 +1,9 @@
-//! Run-time cost accounting. Every operation is charged before it runs.
+//! Run-time accounting. An evaluation has two counters with the same limit, and fails when either runs out.
 //!
-//! The unit is upstream's: about one for a variable, a field or a call, and one for ten bytes of text. Operations that upstream
-//! undercharges, such as list concatenation and deep equality, are charged by the work that they really do. One unit allocates at
-//! most [`BYTES_PER_UNIT`], so the cost limit is also the memory limit.
+//! - Its cost is upstream's number, from [`crate::cost`]. It makes Mesh reject the evaluations that upstream rejects.
+//! - Its work is charged before each operation runs, and is usually lower. It is higher for the operations that upstream
+//!   undercharges, such as list concatenation and deep equality. One unit of work allocates at most [`BYTES_PER_UNIT`], so the
+//!   limit is also the memory limit.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::value::Value;
 /// Cost units that one evaluation of one expression may use, as upstream.
 pub const EXPRESSION_COST_MAX: u64 = 1_000_000;
 
-/// Bytes that one cost unit allocates at most.
+/// Bytes that one unit of work allocates at most.
 pub const BYTES_PER_UNIT: u64 = 64;
 
 /// The error of an evaluation that ran out of cost units.
@@ -59,6 +60,7 @@ impl Error {
 #[derive(Debug)]
 pub struct Steps {
     left: Cell<u64>,
+    cost_left: Cell<u64>,
     /// Regular expressions whose compilation this budget has paid for.
     regexes: RefCell<Cache>,
 }
@@ -67,19 +69,26 @@ impl Steps {
     /// A budget of this many cost units.
     #[must_use]
     pub fn new(most: i64) -> Self {
-        Self { left: Cell::new(most.try_into().unwrap_or(0)), regexes: RefCell::default() }
+        let most = most.try_into().unwrap_or(0);
+        Self { left: Cell::new(most), cost_left: Cell::new(most), regexes: RefCell::default() }
     }
 
-    /// Cost units that are left.
+    /// Units of work that are left.
     #[must_use]
     pub fn left(&self) -> u64 {
         self.left.get()
     }
 
-    /// Whether nothing is left.
+    /// Units of upstream's cost that are left.
+    #[must_use]
+    pub fn cost_left(&self) -> u64 {
+        self.cost_left.get()
+    }
+
+    /// Whether either counter has run out.
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
-        self.left() == 0
+        self.left() == 0 || self.cost_left() == 0
     }
 
     /// Charges for work that the caller is about to do. Returns false, and exhausts the budget, if too little is left.
@@ -102,25 +111,41 @@ impl Steps {
 
     /// Runs with a meter that allows at most `limit` units of this budget.
     pub(crate) fn metered<T>(&self, limit: u64, run: impl FnOnce(&Meter<'_>) -> Outcome<T>) -> Result<T, String> {
-        let allowed = self.left().min(limit);
-        let meter = Meter { left: Cell::new(allowed), regexes: &self.regexes };
+        let (work, cost) = (self.left().min(limit), self.cost_left().min(limit));
+        let meter = Meter { left: Cell::new(work), cost_left: Cell::new(cost), regexes: &self.regexes };
         let outcome = run(&meter);
-        self.spend(allowed - meter.left.get());
+        self.spend(work - meter.left.get());
+        self.cost_left.set(self.cost_left() - (cost - meter.cost_left.get()));
         outcome.map_err(|error| error.message())
     }
 }
 
-/// Counts the cost of one evaluation.
+/// Counts the work and the cost of one evaluation.
 pub(crate) struct Meter<'a> {
     left: Cell<u64>,
+    cost_left: Cell<u64>,
     regexes: &'a RefCell<Cache>,
 }
 
+fn subtract(counter: &Cell<u64>, units: u64) -> Outcome<()> {
+    let left = counter.get().checked_sub(units);
+    counter.set(left.unwrap_or(0));
+    left.map(drop).ok_or(Error::Cost)
+}
+
 impl Meter<'_> {
+    /// Charges for work that is about to be done.
     pub(crate) fn charge(&self, units: u64) -> Outcome<()> {
-        let left = self.left.get().checked_sub(units);
-        self.left.set(left.unwrap_or(0));
-        left.map(drop).ok_or(Error::Cost)
+        subtract(&self.left, units)
+    }
+
+    /// Adds to upstream's cost.
+    pub(crate) fn add_cost(&self, units: u64) -> Outcome<()> {
+        subtract(&self.cost_left, units)
+    }
+
+    pub(crate) fn cost_left(&self) -> u64 {
+        self.cost_left.get()
     }
 
     /// Charges for reading or writing this many bytes of text.

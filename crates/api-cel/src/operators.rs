@@ -1,11 +1,9 @@
 //! Field selection, indexing, arithmetic and comparison.
 
-use jiff::SignedDuration;
-
 use crate::ast::{Operator, Selection};
-use crate::compare;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::{Map, Value};
+use crate::{compare, keyed_list};
 
 const OVERFLOW: &str = "integer overflow";
 
@@ -45,6 +43,7 @@ pub(crate) fn select(meter: &Meter<'_>, operand: &Value, field: &str, mode: Sele
     let value = match operand {
         Value::Map(map) => charge_lookup(meter, map, field.len()).map(|()| map.field(field))?,
         Value::Authorizer(authorizer) if field == "requestResource" => authorizer.request_resource.as_ref(),
+        Value::List(_) => return Err("unsupported index type 'string' in list".into()),
         _ => None,
     };
     if mode == Selection::Presence {
@@ -61,7 +60,8 @@ pub(crate) fn index(meter: &Meter<'_>, operand: &Value, index: &Value, optional:
     meter.charge(optional.into())?;
     match operand {
         Value::List(list) => {
-            let at = compare::double(index).filter(|at| at.fract() == 0.0).ok_or(Error::NoOverload)?;
+            let unsupported = || format!("unsupported index type '{}' in list", index.type_name());
+            let at = compare::double(index).filter(|at| at.fract() == 0.0).ok_or_else(unsupported)?;
             let item = list.items.get(at as usize).filter(|_| at >= 0.0);
             found(item, optional, || format!("index out of bounds: {}", describe_key(index)))
         }
@@ -70,7 +70,7 @@ pub(crate) fn index(meter: &Meter<'_>, operand: &Value, index: &Value, optional:
             found(map.get(index), optional, || format!("no such key: {}", describe_key(index)))
         }
         _ if optional => Ok(Value::optional(None)),
-        _ => Err(Error::NoOverload),
+        _ => Err(format!("no such key: {}", describe_key(index)).into()),
     }
 }
 
@@ -115,6 +115,7 @@ fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value
             Subtract => Ok(left - right),
             Multiply => Ok(left.checked_mul(right).ok_or(OVERFLOW)?),
             Divide => Ok(left.checked_div(right).ok_or("division by zero")?),
+            _ if left == i64::MIN.into() && right == -1 => Err(OVERFLOW.into()),
             _ => Ok(left.checked_rem(right).ok_or("modulus by zero")?),
         }
     };
@@ -131,19 +132,15 @@ fn arithmetic(meter: &Meter<'_>, operator: Operator, left: &Value, right: &Value
         (Divide, Value::Double(left), Value::Double(right)) => Ok(Value::Double(left / right)),
         (Add, Value::String(left), Value::String(right)) => Ok(Value::text(&[&**left, &**right].concat())),
         (Add, Value::Bytes(left), Value::Bytes(right)) => Ok(Value::Bytes([&**left, &**right].concat().into())),
-        (Add, Value::List(left), Value::List(right)) => {
-            meter.charge(1 + (left.items.len() + right.items.len()) as u64)?;
-            Ok(Value::list([&*left.items, &*right.items].concat()))
-        }
+        (Add, Value::List(left), Value::List(right)) => keyed_list::add(meter, compare::equal, left, right),
         (Add | Subtract, Value::Duration(left), Value::Duration(right)) => int(*left, *right).map(Value::Duration),
         (Add | Subtract, Value::Timestamp(time), Value::Duration(nanos))
         | (Add, Value::Duration(nanos), Value::Timestamp(time)) => {
-            let duration = SignedDuration::from_nanos(*nanos);
-            let moved = if operator == Add { time.checked_add(duration) } else { time.checked_sub(duration) };
-            Ok(Value::Timestamp(moved.map_err(|_| "timestamp overflow")?))
+            let moved = exact(time.nanos(), (*nanos).into())?;
+            Ok(Value::Timestamp(time.with_nanos(moved).ok_or("timestamp overflow")?))
         }
         (Subtract, Value::Timestamp(left), Value::Timestamp(right)) => {
-            Ok(Value::Duration((left.as_nanosecond() - right.as_nanosecond()).try_into().map_err(|_| OVERFLOW)?))
+            Ok(Value::Duration((left.nanos() - right.nanos()).try_into().map_err(|_| OVERFLOW)?))
         }
         _ => Err(Error::NoOverload),
     }

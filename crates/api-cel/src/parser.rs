@@ -34,6 +34,10 @@ const OPERATORS: &[(&str, Operator, u8)] = &[
     ("%", Operator::Remainder, 3),
 ];
 
+/// Functions that upstream applies once if their argument is constant.
+const CONVERSIONS: &[&str] =
+    &["bool", "bytes", "double", "duration", "dyn", "int", "string", "timestamp", "type", "uint"];
+
 type Parsed<T = Expr> = Result<T, CompileError>;
 
 struct Parser<'a> {
@@ -56,11 +60,22 @@ pub(crate) fn parse(source: &str) -> Parsed<(Expr, BTreeSet<Name>)> {
 
 fn node(at: usize, kind: Kind) -> Parsed {
     let mut height = 1;
-    kind.for_each_child(&mut |child| height = height.max(child.height + 1));
+    let mut is_constant = match &kind {
+        Kind::Literal(_) | Kind::List { .. } | Kind::Map { message: None, .. } => true,
+        Kind::Ident(name) => value::TYPE_NAMES.contains(&&**name),
+        Kind::Call { name, arguments, .. } => arguments.len() == 1 && CONVERSIONS.contains(&&**name),
+        _ => false,
+    };
+    if !matches!(kind, Kind::List { value: Some(_), .. }) {
+        kind.for_each_child(&mut |child| {
+            height = height.max(child.height + 1);
+            is_constant &= child.is_constant;
+        });
+    }
     if height > HEIGHT_MAX {
         return Err(CompileError::new(at, format!("expression is more than {HEIGHT_MAX} operations deep")));
     }
-    Ok(Expr { at, height, kind: Box::new(kind) })
+    Ok(Expr { at, height, is_constant, kind: Box::new(kind) })
 }
 
 /// `a.b.c`, if the expression is only a dotted name.
@@ -161,19 +176,21 @@ impl<'a> Parser<'a> {
         while self.eat(symbol) {
             is_odd = !is_odd;
         }
-        let is_negative_int = is_odd && symbol == "-" && matches!(self.peek(), Token::Int(_));
-        let mut operand = self.primary(is_negative_int)?;
+        // A minus sign before a number is part of the literal.
+        let is_number = matches!(self.peek(), Token::Int(_) | Token::Literal(Value::Double(_)));
+        let is_negative = is_odd && symbol == "-" && is_number;
+        let mut operand = if is_negative { self.literal(at, true) } else { self.primary() }?;
         while [".", "[", "{"].iter().any(|symbol| self.sees(symbol)) {
             operand = self.postfix(operand)?;
         }
         match symbol {
-            _ if !is_odd || is_negative_int => Ok(operand),
+            _ if !is_odd || is_negative => Ok(operand),
             "!" => node(at, Kind::Not(operand)),
             _ => node(at, Kind::Negate(operand)),
         }
     }
 
-    fn primary(&mut self, is_negative: bool) -> Parsed {
+    fn primary(&mut self) -> Parsed {
         let at = self.at();
         if self.eat("(") {
             let inner = self.expression()?;
@@ -183,17 +200,17 @@ impl<'a> Parser<'a> {
             return self.list(at);
         }
         if self.eat("{") {
-            return self.map(at, false);
+            return self.map(at, None);
         }
         if self.eat(".") || matches!(self.peek(), Token::Ident(_)) {
             return self.name();
         }
-        self.literal(is_negative)
+        self.literal(at, false)
     }
 
-    fn literal(&mut self, is_negative: bool) -> Parsed {
-        let at = self.at();
+    fn literal(&mut self, at: usize, is_negative: bool) -> Parsed {
         let value = match self.peek() {
+            Token::Literal(Value::Double(number)) if is_negative => Value::Double(-number),
             Token::Literal(value) => value.clone(),
             Token::Int(number) => {
                 let number = i64::try_from(i128::from(*number) * if is_negative { -1 } else { 1 });
@@ -240,7 +257,7 @@ impl<'a> Parser<'a> {
         match dotted(name) {
             Some(name) if name == "JSONPatch" || name.split('.').next() == Some("Object") => {
                 self.expect("{")?;
-                self.map(at, true)
+                self.map(at, Some(name.into()))
             }
             Some(name) => Err(CompileError::new(at, format!("undeclared reference to '{name}' (in container '')"))),
             None => Err(self.unexpected("an operator")),
@@ -261,6 +278,9 @@ impl<'a> Parser<'a> {
 
     /// Whether a list or map ends here. Otherwise consumes the comma that precedes every item but the first.
     fn closes(&mut self, bracket: &str, is_first: bool) -> Parsed<bool> {
+        if is_first && self.eat(",") {
+            return self.expect(bracket).map(|()| true);
+        }
         if !is_first && !self.sees(bracket) {
             self.expect(",")?;
         }
@@ -275,30 +295,30 @@ impl<'a> Parser<'a> {
         list(at, items)
     }
 
-    fn map(&mut self, at: usize, is_message: bool) -> Parsed {
+    fn map(&mut self, at: usize, message: Option<Name>) -> Parsed {
         let mut entries = Vec::new();
         while !self.closes("}", entries.is_empty())? {
             let optional = self.eat("?");
-            let key = if is_message { self.field_name() } else { self.expression() }?;
+            let key = if message.is_some() { self.field_name() } else { self.expression() }?;
             self.expect(":")?;
             entries.push((key, Element { optional, value: self.expression()? }));
         }
-        node(at, Kind::Map(entries))
+        node(at, Kind::Map { entries, message })
     }
 
     fn field_name(&mut self) -> Parsed {
-        node(self.at(), Kind::Literal(Value::text(self.identifier()?)))
+        let field = self.identifier()?;
+        node(self.at(), Kind::Literal(Value::text(field)))
     }
 }
 
-/// A list of constants is built once, not on each evaluation.
 fn list(at: usize, items: Vec<Element>) -> Parsed {
     let constant = |item: &Element| match &*item.value.kind {
-        Kind::Literal(value) if !item.optional && value.depth() == 0 => Some(value.clone()),
+        Kind::Literal(value) if !item.optional => Some(value.clone()),
         _ => None,
     };
     let constants: Option<Vec<Value>> = items.iter().map(constant).collect();
-    node(at, constants.map_or(Kind::List(items), |items| Kind::Literal(Value::list(items))))
+    node(at, Kind::List { items, value: constants.map(Value::list) })
 }
 
 fn select(at: usize, operand: Expr, field: &str, optional: bool) -> Parsed {
@@ -323,9 +343,7 @@ fn call(at: usize, name: &str, receiver: Option<Expr>, mut arguments: Vec<Expr>)
     arguments.splice(..0, receiver.filter(|_| is_method));
     let name = qualified.as_deref().unwrap_or(name);
     let kind = match macros::find(name, is_method, arguments.len()) {
-        Some(found) => found
-            .expand(arguments)
-            .ok_or_else(|| CompileError::new(at, format!("invalid argument to {name}() macro")))?,
+        Some(found) => found.expand(at, arguments)?,
         None => Kind::Call { name: name.into(), function: library::find(name), is_method, arguments },
     };
     node(at, kind)

@@ -10,11 +10,16 @@ use super::*;
 use crate::authorizer::AccessCheck;
 
 fn evaluate(text: &str) -> Result<Datum, String> {
+    run(text).0
+}
+
+/// Evaluates without checking, as for a stored expression. Also returns the cost.
+fn run(text: &str) -> (Result<Datum, String>, u64) {
     let object =
         json!({ "replicas": 3, "max": 5, "name": "web-1", "none": null, "labels": { "a": "x" }, "list": [1, 2, 3] });
-    let rule = Rule::read(text)?;
-    rule.check(text, &[("self", Type::Any)])?;
-    rule.evaluate(&[("self", &Datum::json(&object))], &Steps::new(10_000_000))
+    let steps = Steps::new(10_000_000);
+    let result = Rule::read(text).and_then(|rule| rule.evaluate(&[("self", &Datum::json(&object))], &steps));
+    (result, 10_000_000 - steps.cost_left())
 }
 
 /// Each line of `table` is an expression that must be true.
@@ -74,7 +79,7 @@ fn optionals() {
         self.?labels.a.value() == 'x' && self.?labels.?a == optional.of('x') && self.?other == optional.none()
         self.labels[?'b'].or(self.labels[?'a']).value() == 'x' && !self.list[?3].hasValue() && self.?list[0].value() == 1
         !self.?other[?'a'].hasValue() && has(self.?labels.a) && !has(self.?other.a)
-        self.?name.orValue(self.other) == 'web-1'
+        self.?name.orValue(self.other) == 'web-1' && self.name.orValue(self.other) == 'web-1'
         [?self.?other, ?self.?max] == [5] && {?'a': self.?other, ?'b': self.?max} == {'b': 5}
         self.?max.optMap(x, x + 1).value() == 6 && !self.?labels.optFlatMap(x, x.?b).hasValue()
         !optional.ofNonZeroValue('').hasValue() && self.list.last().value() == 3 && ![].first().hasValue()
@@ -135,6 +140,74 @@ fn kubernetes_libraries() {
 }
 
 #[test]
+fn edge_cases_follow_upstream() {
+    assert_true(
+        r#"
+        {'a': 1, 'a': 2} == {'a': 2} && [,] == [] && bool('T') && cel.bind(x, self.other, true)
+        [0.5].filter(x, x > 1.0).sum() + 0.5 == 0.5 && [duration('1s')].filter(x, false).sum() < duration('1s')
+        'ab'.indexOf('b', 9) == -1 && 'ab'.lastIndexOf('b', 2) == -1 && 'ab'.indexOf('', 7) == 7
+        timestamp('9999-12-31T23:59:59Z').getFullYear() == 9999 && timestamp('9999-12-31T12:00:00Z').getDayOfWeek() == 5
+        string(timestamp('2026-05-01T08:00:00.50-03:30') + duration('1h')) == '2026-05-01T09:00:00.5-03:30'
+        int(timestamp('1969-12-31T23:59:58.5Z')) == -2 && timestamp('2026-05-01T08:00:00+02:00').getHours() == 6
+        '%.1f|%f|%e'.format([-98765.43, 12.0, 0.025]) == '-98,765.4|12.000000|2.500000×10⁻⁰²'
+        '%s'.format([[0.5, duration('2s'), '\x02', {20: 1, 3: 2}]]) == r'[0.500000, duration("2s"), "\x02", {20:1, 3:2}]'
+        quantity('2.5M').isInteger() && !quantity('2000m').isInteger() && !quantity('2.5Gi').isInteger() && isQuantity('Mi')
+        url('/a%2Fb (c)').getEscapedPath() == '/a/b%20%28c%29' && !isURL('http://[host]/') && !isURL('http://a:1:2/')
+        format.dns1123Label().validate('x.y').value() == ['must not contain dots']
+        format.qualifiedName().validate('/').value().size() == 3 && format.byte().validate('').hasValue()
+        "#,
+    );
+    assert_eq!(evaluate("\"\"\"a\r\nb\"\"\""), Ok(Datum::text("a\nb")));
+    assert_eq!(Datum::duration("1 week 2d"), Datum::duration("216h"));
+}
+
+/// The expected costs are those that cel-go counts.
+#[test]
+fn runtime_costs_match_upstream() {
+    for (text, cost) in [
+        ("self.labels.a", 3),
+        ("has(self.labels.a) && !has(self.other)", 4),
+        ("self.max > 1 ? self.name : self.labels.a", 4),
+        ("self.list[self.replicas - 1]", 6),
+        ("self.name in ['a', 'b'] || duration('1s') < duration('2s')", 3),
+        ("[self.max].size() + {'a': self.max}.a", 48),
+        ("self.list.all(x, x < 2)", 15),
+        ("self.list.exists(x, x == 3)", 21),
+        ("self.list.exists_one(x, x == 3)", 12),
+        ("self.list.filter(x, x > 1).map(x, 1)", 40),
+        ("self.list.transformMap(i, x, x)", 15),
+        ("[3, 1].sortBy(x, -x)", 50),
+        ("self.?other.orValue(1) + self.?max.optMap(x, x + 1).value()", 12),
+        ("self.name.matches('^[a-z]+-[0-9]+$')", 6),
+        ("self.name.split('-').join('a long separator')", 7),
+        ("sets.contains(self.list, [1, 2]) && self.list.isSorted()", 14),
+        ("cidr('10.0.0.0/8').containsIP('10.100.100.100')", 4),
+    ] {
+        let (result, counted) = run(text);
+        assert_eq!((result.map(drop), counted), (Ok(()), cost), "{text}");
+    }
+}
+
+#[test]
+fn sorting_an_untyped_list_does_not_cost_the_square_of_its_size() {
+    let all = Datum::list((0..1000).map(Datum::int));
+    for text in ["all.sort() == all", "all.sortBy(x, x) == all"] {
+        let evaluate = |rule: Rule| rule.evaluate(&[("all", &all)], &Steps::new(i64::MAX));
+        assert_eq!(evaluate(Rule::stored(text)), Err(COST_EXCEEDED.to_owned()), "{text}");
+        assert_eq!(evaluate(Rule::stored_untyped(text)), Ok(Datum::bool(true)), "{text}");
+    }
+}
+
+#[test]
+fn the_cost_limit_is_reached_where_upstream_reaches_it() {
+    let rule = Rule::read("all.all(a, all.all(b, a == b))").unwrap();
+    let evaluate = |count| rule.evaluate(&[("all", &Datum::list(vec![Datum::int(1); count]))], &Steps::new(i64::MAX));
+    // The cost is 6n² + 5n + 2.
+    assert_eq!(evaluate(407), Ok(Datum::bool(true)));
+    assert_eq!(evaluate(408), Err(COST_EXCEEDED.to_owned()));
+}
+
+#[test]
 fn error_messages_name_the_cause() {
     for (text, why) in [
         ("self.other == 1", "no such key: other"),
@@ -146,7 +219,16 @@ fn error_messages_name_the_cause() {
         ("self.name + 1", "no such overload"),
         ("self.other || false", "no such key"),
         ("'ä'.substring(2)", "index out of range: 2"),
-        ("{'a': 1, 'a': 2}", "key a already exists"),
+        ("[1, 2].transformMapEntry(i, x, {'a': x})", "key a already exists"),
+        ("1.0 < 0.0 / 0.0", "NaN values cannot be ordered"),
+        ("-9223372036854775808 % -1", "integer overflow"),
+        ("timestamp('9999-12-31T23:59:59Z') + duration('1s')", "timestamp overflow"),
+        ("timestamp('2026-01-01 00:00:00Z')", "type conversion error"),
+        ("timestamp('2026-01-01T00:00:60Z')", "type conversion error"),
+        ("double('1e400')", "type conversion error"),
+        ("has(self.list.a)", "unsupported index type 'string' in list"),
+        ("'%d'.format([self.name])", "decimal clause can only be used on integers, was given string"),
+        ("cel.bind(x, self.other, x)", "no such key: other"),
         ("[1.0, 0.0 / 0.0].sort()", "comparable"),
         ("self.", "ERROR: <input>:1:6: Syntax error: mismatched input '<EOF>' expecting IDENTIFIER"),
         ("a b", "mismatched input 'b' expecting <EOF>"),
@@ -164,17 +246,26 @@ fn error_messages_name_the_cause() {
 #[test]
 fn special_maps_and_lists() {
     let entry = |key: &str, value| [(key.to_owned(), value)];
+    let port = |name, number| {
+        Datum::object([entry("port__dash__name", Datum::text(name)), entry("number", Datum::int(number))].concat())
+    };
     let variables = [
         ("object", &Datum::object(entry("__namespace__", Datum::int(1)))),
         ("domains", &Datum::map_with_default([], Datum::map([]))),
-        ("set", &Datum::unordered_list([1, 2, 2].map(Datum::int))),
+        ("set", &Datum::set([1, 2, 3].map(Datum::int))),
+        ("ports", &Datum::map_list([port("a", 1), port("b", 2)], &["port-name"])),
+        ("reversed", &Datum::list([port("b", 2), port("a", 1)])),
+        ("changed", &Datum::list([port("c", 4), port("a", 3)])),
         ("variables", &Datum::map(entry("broken", Datum::error("it broke")))),
     ];
     let evaluate = |text: &str| Rule::read(text).unwrap().evaluate(&variables, &Steps::new(1000));
     for text in [
         "object.namespace == object.__namespace__ && has(object.namespace)",
         "!has(domains['a' + 'b'].c) && !('a' in domains)",
-        "set == [2, 1, 2] && set != [1, 1, 2]",
+        "set == [3, 1, 2] && set != [1, 2, 4] && set != [1, 2] && [3, 1, 2] != set",
+        "[1, 2, 3, 5, 4] == set + [5, 2, 4, 5] && set + [4] == [4, 3, 2, 1] && size([1] + set) == 4",
+        "ports == reversed && reversed != ports && ports != changed && ports != [ports[0], changed[1]]",
+        "(ports + changed).map(port, port.number) == [3, 2, 4] && ports + reversed == ports",
     ] {
         assert_eq!(evaluate(text), Ok(Datum::bool(true)), "{text}");
     }

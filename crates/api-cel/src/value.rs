@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use crate::authorizer::{Authorizer, Decision};
-use crate::library::{NamedFormat, Semver, Url};
+use crate::library::{NamedFormat, Quantity, Semver, Timestamp, Url};
 use crate::{compare, names};
 
 /// The weight of a value without its content.
@@ -47,14 +47,13 @@ pub(crate) enum Value {
     Bytes(Arc<[u8]>),
     /// In nanoseconds.
     Duration(i64),
-    Timestamp(jiff::Timestamp),
+    Timestamp(Timestamp),
     Type(&'static str),
     List(Arc<List>),
     Map(Arc<Map>),
     /// A list of at most one item, which records its weight and depth like any other.
     Optional(Arc<List>),
-    /// In units of 10^-9.
-    Quantity(Arc<i128>),
+    Quantity(Arc<Quantity>),
     Ip(IpAddr),
     Cidr(IpAddr, u8),
     Semver(Arc<Semver>),
@@ -62,15 +61,15 @@ pub(crate) enum Value {
     Format(&'static NamedFormat),
     Authorizer(Arc<Authorizer>),
     Decision(Arc<Decision>),
-    /// A policy variable that could not be evaluated. Reading it raises the error.
+    /// A variable that could not be evaluated. Reading it raises the error.
     Error(Arc<str>),
 }
 
 #[derive(Debug)]
 pub(crate) struct List {
     pub(crate) items: Box<[Value]>,
-    /// Equality ignores the order: `x-kubernetes-list-type` is `set` or `map`.
-    pub(crate) is_unordered: bool,
+    /// Set if `x-kubernetes-list-type` is `set` or `map`.
+    pub(crate) identity: Option<Arc<Identity>>,
     weight: u64,
     depth: u32,
 }
@@ -82,6 +81,15 @@ pub(crate) struct Map {
     pub(crate) lookup: Lookup,
     weight: u64,
     depth: u32,
+}
+
+/// What identifies an item of a list whose order does not matter.
+#[derive(Debug)]
+pub(crate) enum Identity {
+    /// The whole item: the list is a set.
+    Item,
+    /// These fields of the item: the list is a map.
+    Fields(Vec<String>),
 }
 
 /// How a map treats a key that it does not contain.
@@ -101,9 +109,9 @@ fn measure<'a>(parts: impl Iterator<Item = &'a Value>) -> (u64, u32) {
 }
 
 impl List {
-    pub(crate) fn new(items: Vec<Value>, is_unordered: bool) -> Arc<Self> {
+    pub(crate) fn new(items: Vec<Value>, identity: Option<Arc<Identity>>) -> Arc<Self> {
         let (weight, depth) = measure(items.iter());
-        Arc::new(Self { items: items.into(), is_unordered, weight, depth })
+        Arc::new(Self { items: items.into(), identity, weight, depth })
     }
 }
 
@@ -148,11 +156,11 @@ impl Value {
     }
 
     pub(crate) fn list(items: Vec<Self>) -> Self {
-        Self::List(List::new(items, false))
+        Self::List(List::new(items, None))
     }
 
     pub(crate) fn optional(value: Option<Self>) -> Self {
-        Self::Optional(List::new(value.into_iter().collect(), false))
+        Self::Optional(List::new(value.into_iter().collect(), None))
     }
 
     pub(crate) fn count(count: usize) -> Self {

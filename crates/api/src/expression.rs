@@ -1,66 +1,64 @@
 //! Validation of CEL expressions in API objects: syntax and result type.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use api_cel::types::{Fields, Object};
-use api_cel::{CheckResult, Rule, Type, names};
+use api_cel::types::Fields;
+use api_cel::{Checked, Extension, Rule, Type, names};
 use serde_json::Value;
 
 use crate::field::{Error, Errors, Path};
 use crate::kinds::read::text;
 use crate::type_info::{self, Shape};
 
-/// The error for a device selector whose estimated cost is too high.
-pub(crate) const TOO_COMPLEX: &str = "too complex, exceeds cost limit";
+pub(crate) mod variables;
 
-/// The result type that an expression must have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ExpectedType {
-    /// A boolean.
-    Bool,
-    /// A string.
-    Text,
-    /// A string or `null`.
-    TextOrNull,
-    /// Any type.
-    Any,
-}
-
-/// Parses and type-checks an expression.
+/// Parses and type-checks an expression, and returns what `inspect` makes of the result.
 ///
 /// # Errors
-/// Fails if it does not compile or has the wrong result type.
+/// Fails if it does not compile, if `inspect` fails, or if one of its constants is invalid.
+pub(crate) fn compile<'a, T>(
+    text: &str,
+    variables: &[(&str, Type<'a>)],
+    extension: Extension,
+    inspect: impl FnOnce(&Rule, &Checked<'_, 'a>) -> Result<T, String>,
+) -> Result<T, String> {
+    let failed = |why| format!("compilation failed: {why}");
+    let rule = Rule::read(text).map_err(failed)?;
+    let checked = rule.check(text, variables, extension).map_err(failed)?;
+    let found = inspect(&rule, &checked)?;
+    checked.check_constants().map_err(|why| format!("program instantiation failed: {why}"))?;
+    Ok(found)
+}
+
+/// Compiles an admission expression and returns its type. That must be one of `expected`, if any are given; `dyn` is not enough.
+///
+/// # Errors
+/// As [`compile`].
 pub(crate) fn check<'a>(
     text: &str,
     variables: &[(&str, Type<'a>)],
-    expected: ExpectedType,
-) -> Result<CheckResult<'a>, String> {
-    let found = Rule::read(text).and_then(|rule| rule.check(text, variables));
-    let found = found.map_err(|why| format!("compilation failed: {why}"))?;
-    match (&found.ty, expected) {
-        (Type::Any, _)
-        | (_, ExpectedType::Any)
-        | (Type::Bool, ExpectedType::Bool)
-        | (Type::Text(_), ExpectedType::Text | ExpectedType::TextOrNull) => Ok(found),
-        (Type::Null, ExpectedType::TextOrNull) => Ok(found),
-        (other, ExpectedType::Bool) => Err(format!("must evaluate to bool but got {other}")),
-        (other, ExpectedType::Text) => Err(format!("must evaluate to string but got {other}")),
-        (other, ExpectedType::TextOrNull) => Err(format!("must evaluate to one of [string null_type] but got {other}")),
-    }
+    extension: Extension,
+    expected: &[Type<'a>],
+) -> Result<Type<'a>, String> {
+    compile(text, variables, extension, |_, checked| {
+        let (names, found) = (expected.iter().map(Type::full_name).collect::<Vec<_>>(), checked.ty.full_name());
+        match names.as_slice() {
+            _ if expected.is_empty() || expected.contains(&checked.ty) => Ok(checked.ty.clone()),
+            [name] => Err(format!("must evaluate to {name} but got {found}")),
+            names => Err(format!("must evaluate to one of [{}] but got {found}", names.join(" "))),
+        }
+    })
 }
 
 /// Drops the errors about expressions and patterns that the stored object has too, as upstream does. An object that an earlier
 /// release accepted must stay writable, or its status and finalizers could never change. Run-time limits still apply to it.
 pub(crate) fn keep_stored_valid(errors: &mut Errors, validate_stored: impl FnOnce(&mut Errors)) {
-    const STARTS: &[&str] = &[
-        "compilation failed",
-        "estimated ",
-        "x-kubernetes-validations estimated ",
-        "must be a valid regular expression",
-        TOO_COMPLEX,
-    ];
-    let is_about_expression = |error: &Error| STARTS.iter().any(|start| error.detail.starts_with(start));
+    const STARTS: &[&str] = &["x-kubernetes-validations estimated ", "must be a valid regular expression"];
+    let is_about_expression = |error: &Error| {
+        error.field.contains(".x-kubernetes-validations")
+            || error.field.ends_with("xpression")
+            || STARTS.iter().any(|start| error.detail.starts_with(start))
+    };
     // A full list may have dropped other errors.
     if errors.0.iter().any(is_about_expression) && !errors.is_full() {
         let mut stored = Errors::new();
@@ -80,7 +78,7 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
         let (path, name, written) = (path.index(index), text(one, "/name"), text(one, "/expression"));
         if written.trim().is_empty() {
             errors.required(&path.child("expression"), "");
-        } else if let Err(why) = check(written, known, ExpectedType::Bool) {
+        } else if let Err(why) = check(written, known, Extension::None, &[Type::Bool]) {
             errors.invalid(&path.child("expression"), written, why);
         }
         if name.is_empty() {
@@ -95,11 +93,6 @@ pub(crate) fn conditions(all: &[Value], known: &[(&str, Type<'_>)], path: &Path<
     }
 }
 
-/// Returns the variables of admission expressions. They are untyped, because object types are known only at evaluation.
-pub(crate) fn admission_variables<'a>() -> Vec<(&'static str, Type<'a>)> {
-    ["object", "oldObject", "request", "namespaceObject", "authorizer"].map(|name| (name, Type::Any)).to_vec()
-}
-
 impl Fields for type_info::Type {
     fn name(&self) -> &str {
         self.name
@@ -112,17 +105,16 @@ impl Fields for type_info::Type {
 }
 
 fn of_shape(shape: Shape) -> Type<'static> {
-    let many = api_cel::types::REQUEST_BYTES;
     match shape {
-        Shape::String | Shape::Quantity => Type::TEXT,
+        Shape::String | Shape::Quantity => Type::Text,
         Shape::Int32 | Shape::Int64 => Type::Int,
         Shape::Bool => Type::Bool,
         Shape::Double => Type::Double,
-        Shape::Bytes => Type::Bytes(many),
+        Shape::Bytes => Type::Bytes,
         Shape::Time | Shape::MicroTime => Type::Time,
-        Shape::Ref(id) => Type::Object(Object::Other(id.get())),
-        Shape::List(inner) => Type::List(Arc::new(of_shape(*inner)), many),
-        Shape::Map(inner) => Type::Map(Arc::new(of_shape(*inner)), many),
+        Shape::Ref(id) => Type::Object(id.get()),
+        Shape::List(inner) => Type::list(of_shape(*inner)),
+        Shape::Map(inner) => Type::map(Type::Text, of_shape(*inner)),
         _ => Type::Any,
     }
 }

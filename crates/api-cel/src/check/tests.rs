@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::SchemaType;
 
 fn schema() -> Value {
     let spec = json!({ "type": "object", "properties": {
@@ -17,9 +18,14 @@ fn schema() -> Value {
 }
 
 fn check(text: &str) -> Result<(String, u64), String> {
-    let schema = schema();
-    let found = Rule::read(text).unwrap().check(text, &[("self", Type::of_resource(&schema))])?;
-    Ok((found.ty.to_string(), found.cost))
+    check_with(&schema(), text, Extension::None)
+}
+
+fn check_with(schema: &Value, text: &str, extension: Extension) -> Result<(String, u64), String> {
+    let (this, rule) = (SchemaType::of(schema, true).unwrap(), Rule::read(text).unwrap());
+    let found = rule.check(text, &[("self", this.ty()), ("oldSelf", this.ty())], extension)?;
+    found.check_constants()?;
+    Ok((found.ty.to_string(), found.cost(&|path| this.max_size(path))))
 }
 
 #[test]
@@ -36,8 +42,13 @@ fn expressions_have_types() {
         ("self.spec.a__dash__b ? 1 : 2", "int"),
         ("self.spec.namespace + self.spec.__namespace__", "string"),
         ("self.spec.labels.transformList(k, v, k + v)", "list(string)"),
-        ("self.spec.any.thing.x > 1", "bool"),
-        ("math.greatest(1, 2) == 2", "bool"),
+        ("self.spec.port + 1", "int"),
+        ("self.spec.port + self.spec.port", "dyn"),
+        ("[] + [[]] + [self.spec.names]", "list(list(string))"),
+        ("self.spec.names.transformMap(i, n, [n].first())", "map(int, optional_type(string))"),
+        ("self.spec.replicas > 1 ? self.spec.until : null", "timestamp"),
+        ("url(self.kind).getQuery()", "map(string, list(string))"),
+        ("'%s %d'.format([self.kind, 1])", "string"),
         ("self.spec.?name.orValue('')", "string"),
         ("self.spec.replicas >= self.spec.ratio", "bool"),
         ("self.spec.names.exists_one(n, n == 'a')", "bool"),
@@ -62,6 +73,23 @@ fn type_errors_have_a_position() {
         ("self.spec.names.foo()", "undeclared reference to 'foo'"),
         ("self.spec.name.matches('a(')", "error parsing regexp: missing closing ): `a(`"),
         ("has(self.spec.other)", "undefined field 'other'"),
+        ("self.spec.any.thing", "undefined field 'thing'"),
+        ("self.spec == self.metadata", "found no matching overload for '_==_'"),
+        ("self.spec.name.substring('1')", "'substring' applied to 'string.(string)'"),
+        ("self.spec.replicas > 1 ? 1 : 'a'", "'_?_:_' applied to '(bool, int, string)'"),
+        ("self.spec.names.all(n, n)", "1:24: expected type 'bool' but found 'string'"),
+        ("self.spec.free.sortBy(list, list)", "found no matching overload for '@sortByAssociatedKeys'"),
+        ("[1, 'a']", "1:5: expected type 'int' but found 'string'"),
+        ("{'a': 1, 'b': self.spec.port}", "expected type 'int' but found 'dyn'"),
+        ("[?1]", "expected type 'optional_type(int)' but found 'int'"),
+        ("duration('1 day')", "invalid duration argument"),
+        ("timestamp('today')", "invalid timestamp argument"),
+        ("int('one')", "type conversion error from 'string' to 'int'"),
+        ("self.kind.find('[')", "missing closing ]"),
+        ("'%d'.format(['a'])", "decimal clause can only be used on integers, was given string"),
+        ("'%s'.format([1, 2])", "too many arguments supplied to string.format (expected 1, got 2)"),
+        ("math.abs(1)", "undeclared reference to 'math.abs'"),
+        ("a + b", "'a' (in container '')\n | a + b\n | ^\nERROR: <input>:1:5: undeclared reference to 'b'"),
     ] {
         let message = check(text).unwrap_err();
         assert!(message.contains(why), "{text}: {message}");
@@ -69,10 +97,60 @@ fn type_errors_have_a_position() {
 }
 
 #[test]
-fn loop_cost_depends_on_max_list_size() {
-    let cost = |text: &str| check(text).unwrap().1;
-    assert!(cost("self.spec.names.all(n, n != 'a')") < 100);
-    assert!(cost("self.spec.free.all(a, self.spec.free.all(b, a == b))") > 1_000_000_000);
+fn extensions_are_available_only_where_upstream_has_them() {
+    for (text, extension) in [
+        ("cel.bind(a, 1, a)", Extension::Bind),
+        ("Object.spec{a: 1}", Extension::Mutation),
+        ("jsonpatch.escapeKey('a')", Extension::Mutation),
+    ] {
+        assert!(check_with(&schema(), text, extension).is_ok(), "{text}");
+        assert!(check(text).unwrap_err().contains("undeclared reference"), "{text}");
+    }
+    let why = check_with(&schema(), "JSONPatch{op: 1}", Extension::Mutation).unwrap_err();
+    assert!(why.contains("expected type of field 'op' is 'string' but provided type is 'int'"), "{why}");
+}
+
+#[test]
+fn each_signature_has_an_implementation() {
+    let is_operator = |name: &str| name.contains(['_', '@']);
+    assert_eq!(OVERLOADS.keys().find(|name| !is_operator(name) && crate::library::find(name).is_none()), None);
+}
+
+/// The expected costs are those that cel-go estimates.
+#[test]
+fn estimates_of_functions_and_macros_match_upstream() {
+    for (text, cost) in [
+        ("self.spec.names.all(n, n != 'a')", 29),
+        ("self.spec.replicas == 1 && self.spec.until == self.spec.until", 13),
+        ("self.spec.name.matches('^[a-z]+$') && matches(self.spec.name, '^[a-z]+$')", 17),
+        ("self.spec.names.map(n, n + n).exists(n, n.contains('a'))", 150),
+        ("self.spec.names.filter(n, n != '').isSorted()", 9_223_372_036_854_776_409),
+        ("self.spec.names.join(', ').lowerAscii() == self.spec.name", 52),
+        ("self.spec.name.replace('a', 'bcd').split('c', 3).all(p, p.startsWith(p))", 51),
+        ("self.spec.names.sortBy(n, n).size() == self.spec.names.distinct().size()", 222),
+        ("self.spec.names.transformMap(i, n, i > 0, n).size() > 1", 66),
+        ("self.spec.?name.optMap(n, n.size()).orValue(0) > 1", 23),
+        ("self.spec.?name.orValue('').contains('a')", 1_844_674_407_370_955_268),
+        ("(string(self.spec.replicas) + 'a').size() > 1", 1_844_674_407_370_955_270),
+        ("self.spec.port + self.spec.port == self.spec.name", 629_159),
+        ("self.spec.labels.exists_one(k, self.spec.labels[k] in self.spec.names)", 5_898_230),
+        ("['a', 'bcdefghijklm'].all(x, x.contains(x))", 21),
+        ("cidr(self.spec.name).containsCIDR(self.spec.name) && url(self.spec.name) == url(self.spec.name)", 39),
+        ("format.uri().validate(self.spec.name).hasValue()", 133),
+    ] {
+        assert_eq!(check(text).map(|(_, cost)| cost), Ok(cost), "{text}");
+    }
+}
+
+#[test]
+fn paths_share_their_last_step_as_upstream() {
+    let list = |most: u64, items| json!({ "type": "array", "maxItems": most, "items": items });
+    let fields = json!({ "b": list(1000, json!({ "type": "integer" })), "c": { "type": "integer" } });
+    let schema =
+        json!({ "type": "object", "properties": { "a": list(1, json!({ "type": "object", "properties": fields })) } });
+    let cost = |text| check_with(&schema, text, Extension::None).unwrap().1;
+    assert_eq!(cost("self.a.all(x, x.b.all(y, y > 0))"), 5009);
+    assert_eq!(cost("self.a.all(x, x.b.all(y, y > x.c))"), 9);
 }
 
 /// The expected costs follow from upstream's formulas.
@@ -99,8 +177,7 @@ fn estimates_match_upstream() {
         (&hundred, "self.all(x, x in ['a', 'b'])", 1602),
         (&hundred, "size(self) > 1 ? self[0] == 'a' : true", 6),
     ] {
-        let variables = [("self", Type::of(schema)), ("oldSelf", Type::of(schema))];
-        assert_eq!(Rule::read(text).unwrap().check(text, &variables).unwrap().cost, cost, "{text} on {schema}");
+        assert_eq!(check_with(schema, text, Extension::None).unwrap().1, cost, "{text} on {schema}");
     }
 }
 
@@ -108,5 +185,5 @@ fn estimates_match_upstream() {
 fn a_repeated_required_field_is_counted_once() {
     let wrap = |inner| json!({ "type": "object", "required": ["a", "a", "a"], "properties": { "a": inner } });
     let schema = (0..50).fold(json!({ "type": "integer" }), |inner, _| wrap(inner));
-    assert_eq!(crate::types::min_size(&schema), 50 * 7 + 1);
+    assert_eq!(SchemaType::of(&schema, false).unwrap().max_per_request(), (3 << 20) / (50 * 7 + 2));
 }

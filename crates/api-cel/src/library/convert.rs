@@ -1,19 +1,9 @@
 //! Type conversions.
 
-use super::{Declarations, Returns};
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value::{self, Bool, Bytes, Double, Int, String as Text, Uint};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["bool"]),
-    (Returns::Int, &["int"]),
-    (Returns::Uint, &["uint"]),
-    (Returns::Double, &["double"]),
-    (Returns::Text, &["string"]),
-    (Returns::Bytes, &["bytes"]),
-    (Returns::Scalar, &["type"]),
-    (Returns::Collection, &["dyn"]),
-];
+pub(super) const FUNCTIONS: &str = "bool bytes double dyn int string type uint";
 
 pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let [value] = arguments else { return Err(Error::NoOverload) };
@@ -22,23 +12,26 @@ pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
         ("type", _) => Value::Type(value.type_name()),
         _ if name == "dyn" || name == value.type_name() => value.clone(),
         ("bool", Text(text)) => match &**text {
-            "1" | "t" | "true" | "TRUE" | "True" => Bool(true),
-            "0" | "f" | "false" | "FALSE" | "False" => Bool(false),
+            "1" | "t" | "T" | "true" | "TRUE" | "True" => Bool(true),
+            "0" | "f" | "F" | "false" | "FALSE" | "False" => Bool(false),
             _ => return Err(failed().into()),
         },
         ("int", Uint(number)) => Int((*number).try_into().map_err(|_| "integer overflow")?),
         ("int", Double(number)) if number.abs() < i64::MAX as f64 => Int(*number as i64),
         ("int", Double(_)) => return Err("integer overflow".into()),
         ("int", Text(text)) => Int(text.parse().map_err(|_| failed())?),
-        ("int", Value::Timestamp(time)) => Int(time.as_second()),
+        ("int", Value::Timestamp(time)) => Int(time.seconds),
         ("int", Value::Duration(nanos)) => Int(*nanos),
         ("uint", Int(number)) => Uint((*number).try_into().map_err(|_| "unsigned integer overflow")?),
         ("uint", Double(number)) if (0.0..u64::MAX as f64).contains(number) => Uint(*number as u64),
         ("uint", Double(_)) => return Err("unsigned integer overflow".into()),
-        ("uint", Text(text)) => Uint(text.parse().map_err(|_| failed())?),
+        ("uint", Text(text)) => Uint(text.parse().ok().filter(|_| !text.starts_with('+')).ok_or_else(failed)?),
         ("double", Int(number)) => Double(*number as f64),
         ("double", Uint(number)) => Double(*number as f64),
-        ("double", Text(text)) => Double(text.parse().map_err(|_| failed())?),
+        ("double", Text(text)) => {
+            let overflows = |number: &f64| number.is_infinite() && !text.contains(['i', 'I']);
+            Double(text.parse().ok().filter(|number| !overflows(number)).ok_or_else(failed)?)
+        }
         ("bytes", Text(text)) => Bytes(text.as_bytes().into()),
         ("string", _) => Value::text(&to_text(value)?),
         _ => return Err(Error::NoOverload),
@@ -73,7 +66,7 @@ fn double(number: f64) -> String {
 }
 
 /// Go prints an exponent with a sign and at least two digits.
-pub(super) fn with_go_exponent(scientific: &str) -> String {
+fn with_go_exponent(scientific: &str) -> String {
     let parts = scientific.split_once('e').and_then(|(digits, power)| Some((digits, power.parse::<i32>().ok()?)));
     parts.map_or_else(|| scientific.to_owned(), |(digits, power)| format!("{digits}e{power:+03}"))
 }

@@ -2,22 +2,15 @@
 
 use std::cmp::Ordering;
 
-use super::{Declarations, Returns};
 use crate::ast::Operator;
 use crate::compare::{self, position};
 use crate::meter::{Error, Meter, Outcome};
 use crate::operators;
 use crate::value::Value::{self, Bool, Int, List, Map, Optional};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["contains", "hasValue", "isSorted", "sets.contains", "sets.equivalent", "sets.intersects"]),
-    (Returns::Int, &["indexOf", "lastIndexOf", "size"]),
-    (Returns::First, &["distinct", "or", "reverse", "slice", "sort"]),
-    (Returns::Item, &["max", "min", "orValue", "sum", "value"]),
-    (Returns::OptionalItem, &["first", "last"]),
-    (Returns::OptionalFirst, &["optional.none", "optional.of", "optional.ofNonZeroValue"]),
-    (Returns::Collection, &["flatten", "lists.range", "optional.unwrap", "unwrapOpt"]),
-];
+pub(super) const FUNCTIONS: &str = "contains distinct first flatten hasValue indexOf isSorted last lastIndexOf
+    lists.range max min optional.none optional.of optional.ofNonZeroValue optional.unwrap or orValue reverse
+    sets.contains sets.equivalent sets.intersects size slice sort sum unwrapOpt value";
 
 pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let optional = |value: Option<&Value>| meter.charge(1).map(|()| Value::optional(value.cloned()));
@@ -77,7 +70,13 @@ fn on_items(meter: &Meter<'_>, name: &str, items: &[Value], rest: &[Value]) -> O
         ("sort", []) => sort_by_key(meter, items.iter().map(|item| (item.clone(), item.clone())).collect())?,
         ("slice", [Int(start), Int(end)]) => {
             let range = usize::try_from(*start).ok().zip(usize::try_from(*end).ok());
-            let invalid = || format!("cannot slice({start}, {end}), list is length {}", items.len());
+            let invalid = || match range {
+                None => format!("cannot slice({start}, {end}), negative indexes not supported"),
+                _ if start > end => {
+                    format!("cannot slice({start}, {end}), start index must be less than or equal to end index")
+                }
+                _ => format!("cannot slice({start}, {end}), list is length {}", items.len()),
+            };
             Value::list(range.and_then(|(start, end)| items.get(start..end)).ok_or_else(invalid)?.to_vec())
         }
         ("distinct", []) => {
@@ -89,6 +88,7 @@ fn on_items(meter: &Meter<'_>, name: &str, items: &[Value], rest: &[Value]) -> O
             }
             Value::list(distinct)
         }
+        ("flatten", [Int(..0)]) => return Err("level must be non-negative".into()),
         ("flatten", [] | [Int(0..)]) => {
             let mut flat = Vec::new();
             flatten(meter, items, if let [Int(levels)] = rest { *levels } else { 1 }, &mut flat)?;
@@ -109,6 +109,7 @@ fn is_zero(value: &Value) -> bool {
     match value {
         Value::Null | Bool(false) | Value::Duration(0) => true,
         Value::String(_) | Value::Bytes(_) => value.text_len() == 0,
+        Value::Timestamp(time) => time.is_first(),
         List(list) => list.items.is_empty(),
         Map(map) => map.entries.is_empty(),
         _ => compare::double(value) == Some(0.0),
@@ -127,7 +128,8 @@ fn any(meter: &Meter<'_>, items: &[Value], set: &[Value], is_member: bool) -> Ou
 }
 
 pub(super) fn extreme(meter: &Meter<'_>, items: &[Value], is_max: bool) -> Outcome {
-    let (mut best, others) = items.split_first().ok_or("min or max called on empty list")?;
+    let (mut best, others) =
+        items.split_first().ok_or(if is_max { "max called on empty list" } else { "min called on empty list" })?;
     for item in others {
         if compare::order(meter, item, best)? == if is_max { Ordering::Greater } else { Ordering::Less } {
             best = item;

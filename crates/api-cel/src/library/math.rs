@@ -1,17 +1,13 @@
 //! The `math` extension. Spec: <https://pkg.go.dev/github.com/google/cel-go/ext#Math>.
 
 use super::lists::extreme;
-use super::{Declarations, Returns};
 use crate::compare;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value::{self, Bool, Double, Int, Uint};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["math.isFinite", "math.isInf", "math.isNaN"]),
-    (Returns::Scalar, &["math.abs", "math.ceil", "math.floor", "math.round", "math.sign", "math.sqrt", "math.trunc"]),
-    (Returns::Scalar, &["math.bitAnd", "math.bitNot", "math.bitOr", "math.bitShiftLeft", "math.bitShiftRight"]),
-    (Returns::Scalar, &["math.bitXor", "math.greatest", "math.least"]),
-];
+pub(super) const FUNCTIONS: &str = "math.abs math.bitAnd math.bitNot math.bitOr math.bitShiftLeft
+    math.bitShiftRight math.bitXor math.ceil math.floor math.greatest math.isFinite math.isInf math.isNaN
+    math.least math.round math.sign math.sqrt math.trunc";
 
 pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let name = name.trim_start_matches("math.");

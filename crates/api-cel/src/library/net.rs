@@ -2,17 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use super::{Declarations, Returns};
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value::{self, Bool, Cidr, Int, Ip, String as Text};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["containsCIDR", "containsIP", "ip.isCanonical", "isCIDR", "isCIDRv4", "isCIDRv6"]),
-    (Returns::Bool, &["isIP", "isIPv4", "isIPv6", "isGlobalUnicast", "isLinkLocalMulticast", "isLinkLocalUnicast"]),
-    (Returns::Bool, &["isLoopback", "isUnspecified"]),
-    (Returns::Int, &["family", "prefixLength"]),
-    (Returns::Scalar, &["cidr", "ip", "masked"]),
-];
+pub(super) const FUNCTIONS: &str = "cidr containsCIDR containsIP family ip ip.isCanonical isCIDR isCIDRv4
+    isCIDRv6 isGlobalUnicast isIP isIPv4 isIPv6 isLinkLocalMulticast isLinkLocalUnicast isLoopback isUnspecified
+    masked prefixLength";
 
 pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let is_of_family = |address: IpAddr| !name.ends_with(if address.is_ipv4() { "v6" } else { "v4" });
@@ -49,8 +44,10 @@ pub(super) fn call(_: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
 fn address(value: &Value) -> Outcome<IpAddr> {
     match value {
         Ip(address) => Ok(*address),
-        Text(text) => parse_address(text)
-            .ok_or_else(|| format!("IP Address \"{text:.100}\" parse error during conversion from string").into()),
+        Text(text) => parse_address(text).ok_or_else(|| match text.parse::<IpAddr>() {
+            Ok(_) => format!("IPv4-mapped IPv6 address \"{text}\" is not allowed").into(),
+            Err(_) => format!("IP Address \"{text:.100}\" parse error during conversion from string").into(),
+        }),
         _ => Err(Error::NoOverload),
     }
 }
@@ -58,8 +55,9 @@ fn address(value: &Value) -> Outcome<IpAddr> {
 fn range(value: &Value) -> Outcome<(IpAddr, u8)> {
     match value {
         Cidr(address, bits) => Ok((*address, *bits)),
-        Text(text) => parse_range(text)
-            .ok_or_else(|| format!("network address \"{text:.100}\" parse error during conversion from string").into()),
+        Text(text) => parse_range(text).ok_or_else(|| {
+            format!("network address parse error during conversion from string: \"{text:.100}\"").into()
+        }),
         _ => Err(Error::NoOverload),
     }
 }

@@ -2,15 +2,11 @@
 
 use std::cmp::Ordering;
 
-use super::{Declarations, Returns, comparison};
+use super::comparison;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value;
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["isGreaterThan", "isLessThan", "isSemver"]),
-    (Returns::Int, &["compareTo", "major", "minor", "patch"]),
-    (Returns::Scalar, &["semver"]),
-];
+pub(super) const FUNCTIONS: &str = "compareTo isGreaterThan isLessThan isSemver major minor patch semver";
 
 /// A version without its build metadata, which comparisons ignore.
 #[derive(Debug, PartialEq, Eq)]

@@ -3,19 +3,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 
-use super::{Declarations, Returns, texts};
+use super::texts;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value::{self, Bool, Bytes, Int, List, String as Text};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["contains", "endsWith", "matches", "startsWith"]),
-    (Returns::Int, &["indexOf", "lastIndexOf", "size"]),
-    (Returns::Text, &["charAt", "find", "join", "lowerAscii", "replace", "substring", "trim", "upperAscii"]),
-    (Returns::Text, &["base64.encode", "jsonpatch.escapeKey", "strings.quote"]),
-    (Returns::Texts, &["findAll", "split"]),
-    (Returns::Bytes, &["base64.decode"]),
-    (Returns::First, &["reverse"]),
-];
+pub(super) const FUNCTIONS: &str = "base64.decode base64.encode charAt contains endsWith find findAll indexOf
+    join jsonpatch.escapeKey lastIndexOf lowerAscii matches replace reverse size split startsWith strings.quote
+    substring trim upperAscii";
 
 pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     Ok(match (name, arguments) {
@@ -39,6 +33,10 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
         }
         ("charAt", [Text(text), Int(at)]) => Value::text(&format!("{:.1}", &text[offset(text, *at)?..])),
         ("indexOf", [Text(text), Text(part)]) => index(text, text.find(&**part)),
+        ("indexOf" | "lastIndexOf", [Text(_), Text(part), from @ Int(_)]) if part.is_empty() => from.clone(),
+        ("indexOf" | "lastIndexOf", [Text(text), Text(_), Int(from)]) if *from >= text.chars().count() as i64 => {
+            Int(-1)
+        }
         ("indexOf", [Text(text), Text(part), Int(from)]) => {
             let start = offset(text, *from)?;
             index(text, text[start..].find(&**part).map(|at| start + at))
@@ -131,7 +129,7 @@ fn join(meter: &Meter<'_>, items: &[Value], separator: &str) -> Outcome {
 }
 
 /// A string as a CEL literal.
-pub(super) fn quote(text: &str) -> String {
+fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for letter in text.chars() {
         match "\x07\x08\x0c\n\r\t\x0b\\\"".find(letter) {

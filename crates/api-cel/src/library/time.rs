@@ -1,19 +1,14 @@
 //! Timestamps and durations. A time zone is an IANA name or a fixed offset such as `+05:30`.
 
-use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{Offset, TimeZone};
 
-use super::{Declarations, Returns};
+use super::Timestamp;
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::Value;
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Duration, &["duration"]),
-    (Returns::Timestamp, &["timestamp"]),
-    (Returns::Int, &["getDate", "getDayOfMonth", "getDayOfWeek", "getDayOfYear", "getFullYear", "getMonth"]),
-    (Returns::Int, &["getHours", "getMilliseconds", "getMinutes", "getSeconds"]),
-];
+pub(super) const FUNCTIONS: &str = "duration getDate getDayOfMonth getDayOfWeek getDayOfYear getFullYear
+    getHours getMilliseconds getMinutes getMonth getSeconds timestamp";
 
 const SECOND: i64 = 1_000_000_000;
 
@@ -27,24 +22,25 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
             parse_duration(text).ok_or("type conversion error from 'string' to 'google.protobuf.Duration'")?,
         ),
         ("timestamp", [Value::String(text)]) => Value::Timestamp(
-            parse_timestamp(text).ok_or("type conversion error from 'string' to 'google.protobuf.Timestamp'")?,
+            Timestamp::parse(text).ok_or("type conversion error from 'string' to 'google.protobuf.Timestamp'")?,
         ),
         ("timestamp", [Value::Int(seconds)]) => {
-            Value::Timestamp(Timestamp::from_second(*seconds).map_err(|_| "timestamp overflow")?)
+            let time = Timestamp::default().with_nanos(i128::from(*seconds) * i128::from(SECOND));
+            Value::Timestamp(time.ok_or("timestamp overflow")?)
         }
         ("getHours", [Value::Duration(nanos)]) => Value::Int(nanos / (3600 * SECOND)),
         ("getMinutes", [Value::Duration(nanos)]) => Value::Int(nanos / (60 * SECOND)),
         ("getSeconds", [Value::Duration(nanos)]) => Value::Int(nanos / SECOND),
         ("getMilliseconds", [Value::Duration(nanos)]) => Value::Int(nanos / 1_000_000),
-        (_, [Value::Timestamp(time)]) => field(name, Offset::UTC.to_datetime(*time))?,
-        (_, [Value::Timestamp(time), Value::String(zone)]) => field(name, time_zone(meter, zone)?.to_datetime(*time))?,
+        (_, [Value::Timestamp(time)]) => field(name, time.local(Some(&TimeZone::UTC)))?,
+        (_, [Value::Timestamp(time), Value::String(zone)]) => field(name, time.local(Some(&time_zone(meter, zone)?)))?,
         _ => return Err(Error::NoOverload),
     })
 }
 
-fn field(name: &str, time: DateTime) -> Outcome {
+fn field(name: &str, (year, time): (i64, DateTime)) -> Outcome {
     Ok(Value::Int(match name {
-        "getFullYear" => time.year().into(),
+        "getFullYear" => year,
         "getMonth" => (time.month() - 1).into(),
         "getDate" => time.day().into(),
         "getDayOfMonth" => (time.day() - 1).into(),
@@ -76,12 +72,32 @@ fn offset(zone: &str) -> Option<Offset> {
     Offset::from_seconds(if zone.starts_with('-') { -seconds } else { seconds }).ok()
 }
 
-/// Parses RFC 3339.
-pub(crate) fn parse_timestamp(text: &str) -> Option<Timestamp> {
-    // `jiff` also accepts other forms of ISO 8601.
-    let bytes = text.as_bytes();
-    let is_rfc3339 = (20..=40).contains(&bytes.len()) && [bytes[4], bytes[13], bytes[16]] == *b"-::";
-    text.parse().ok().filter(|_| is_rfc3339 && !text.ends_with(']'))
+/// Parses a string whose schema has `format: duration`. Besides Go's syntax, it may be written like `1d` or `2 weeks 3 hours`.
+pub(crate) fn parse_schema_duration(text: &str) -> Option<i64> {
+    // The abbreviations of each unit, and how its name starts.
+    const UNITS: &[(&[&str], &str, i64)] = &[
+        (&["ns"], "nano", 1),
+        (&["us", "µs"], "micro", 1000),
+        (&["ms"], "milli", 1_000_000),
+        (&["s"], "sec", SECOND),
+        (&["m"], "min", 60 * SECOND),
+        (&["h", "hr"], "hour", 3600 * SECOND),
+        (&["d"], "day", 86_400 * SECOND),
+        (&["w", "wk"], "week", 7 * 86_400 * SECOND),
+    ];
+    parse_duration(text).or_else(|| {
+        let (mut rest, mut total) = (text, None::<i64>);
+        while let Some(start) = rest.find(|letter: char| letter.is_ascii_digit()) {
+            let number = &rest[start..];
+            rest = number.trim_start_matches(|letter: char| letter.is_ascii_digit());
+            let count: i64 = number[..number.len() - rest.len()].parse().ok()?;
+            let word = rest.trim_start().split(|letter: char| !letter.is_alphabetic()).next()?.to_lowercase();
+            if let Some((.., unit)) = UNITS.iter().find(|one| one.0.contains(&&*word) || word.starts_with(one.1)) {
+                total = Some(total.unwrap_or(0).checked_add(count.checked_mul(*unit)?)?);
+            }
+        }
+        total
+    })
 }
 
 /// Parses a duration as Go writes it, such as `1h30m` or `-1.5s`, into nanoseconds.

@@ -3,18 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 
-use super::{Declarations, Returns};
 use crate::meter::{Error, Meter, Outcome};
 use crate::value::{Lookup, Map, Value};
 
-pub(super) const FUNCTIONS: Declarations = &[
-    (Returns::Bool, &["isURL"]),
-    (Returns::Text, &["getEscapedPath", "getHost", "getHostname", "getPort", "getScheme"]),
-    (Returns::Scalar, &["url"]),
-    (Returns::Collection, &["getQuery"]),
-];
+pub(super) const FUNCTIONS: &str = "getEscapedPath getHost getHostname getPort getQuery getScheme isURL url";
 
 /// The text of a valid URL.
 #[derive(Debug)]
@@ -23,7 +18,7 @@ pub(crate) struct Url {
 }
 
 #[derive(Default)]
-pub(super) struct Parts<'a> {
+struct Parts<'a> {
     scheme: &'a str,
     /// With the port, and with the brackets of an IPv6 address.
     host: &'a str,
@@ -33,7 +28,7 @@ pub(super) struct Parts<'a> {
 
 pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcome {
     let text = match (name, arguments) {
-        ("isURL", [Value::String(text)]) => return Ok(Value::Bool(parse(text).is_some())),
+        ("isURL", [Value::String(text)]) => return Ok(Value::Bool(is_request_uri(text))),
         ("url", [Value::String(text)]) => text,
         (_, [Value::Url(url)]) => &url.text,
         _ => return Err(Error::NoOverload),
@@ -52,7 +47,11 @@ pub(super) fn call(meter: &Meter<'_>, name: &str, arguments: &[Value]) -> Outcom
     })
 }
 
-pub(super) fn parse(text: &str) -> Option<Parts<'_>> {
+pub(super) fn is_request_uri(text: &str) -> bool {
+    parse_request_uri(text).is_some()
+}
+
+fn parse(text: &str) -> Option<Parts<'_>> {
     // Upstream validates the text as a request URI, in which `#` is an ordinary character, before it drops the fragment.
     let parts = parse_request_uri(text)?;
     text.split_once('#').map_or(Some(parts), |(before, _)| parse_request_uri(before))
@@ -61,6 +60,9 @@ pub(super) fn parse(text: &str) -> Option<Parts<'_>> {
 fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
     if text.bytes().any(|byte| byte.is_ascii_control()) {
         return None;
+    }
+    if text == "*" {
+        return Some(Parts { path: text, ..Parts::default() });
     }
     let (text, query) = text.split_once('?').unwrap_or((text, ""));
     let is_scheme = |scheme: &str| {
@@ -74,10 +76,17 @@ fn parse_request_uri(text: &str) -> Option<Parts<'_>> {
     }
     let (authority, path) =
         rest.strip_prefix("//").map_or(("", rest), |rest| rest.split_at(rest.find('/').unwrap_or(rest.len())));
-    let host = authority.rsplit_once('@').map_or(authority, |(_, host)| host);
+    let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
+    let (name, port) = split_port(host);
+    let is_valid_name = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
+        Some(address) => address.split("%25").next()?.parse::<Ipv6Addr>().is_ok(),
+        // Only bytes outside ASCII may be escaped.
+        None => !name.contains(['[', ':']) && name.split('%').skip(1).all(|code| code >= "8" || code.starts_with("25")),
+    };
     let is_valid = !authority.contains([' ', '#', '\\', '^', '`', '{', '|', '}'])
-        && split_port(host).1.bytes().all(|byte| byte.is_ascii_digit())
-        && (!host.starts_with('[') || split_port(host).0.ends_with(']'))
+        && user.is_ascii()
+        && is_valid_name
+        && port.bytes().all(|byte| byte.is_ascii_digit())
         && unescape(rest).is_some();
     is_valid.then_some(Parts { scheme, host, path, query })
 }
@@ -95,10 +104,14 @@ fn unescape(text: &str) -> Option<String> {
     Some(String::from_utf8_lossy(&decoded).into_owned())
 }
 
+/// A path that is validly escaped stays as it was written. Any other is decoded and escaped again.
 fn escape_path(path: &str) -> String {
+    if path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte)) {
+        return path.to_owned();
+    }
     let mut escaped = String::new();
-    for byte in path.bytes() {
-        match byte.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:@[]/%".contains(&byte) {
+    for byte in unescape(path).unwrap_or_default().bytes() {
+        match byte.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&byte) {
             true => escaped.push(byte.into()),
             false => _ = write!(escaped, "%{byte:02X}"),
         }

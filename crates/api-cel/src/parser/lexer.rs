@@ -99,6 +99,11 @@ fn string(text: &str, is_raw: bool, is_bytes: bool) -> Result<(Value, usize), St
         let (literal, after) = rest.split_at(next.len_utf8());
         rest = match next {
             '\\' if !is_raw => escape(after, is_bytes, &mut content).ok_or("invalid escape sequence in string")?,
+            // Line breaks are normalized.
+            '\r' => {
+                content.push(b'\n');
+                after.strip_prefix('\n').unwrap_or(after)
+            }
             _ => {
                 content.extend(literal.bytes());
                 after

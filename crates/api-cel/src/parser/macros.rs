@@ -1,6 +1,6 @@
 //! Calls that are macros: `has`, comprehensions and bindings.
 
-use crate::ast::{Binding, Comprehension, Expr, Fold, Kind, Name, Selection};
+use crate::ast::{Binding, CompileError, Comprehension, Expr, Fold, Kind, Name, Selection};
 
 pub(super) enum Macro {
     Has,
@@ -31,37 +31,44 @@ pub(super) fn find(name: &str, is_method: bool, count: usize) -> Option<Macro> {
 }
 
 impl Macro {
-    /// Returns `None` if an argument does not have the form that the macro needs.
-    pub(super) fn expand(self, arguments: Vec<Expr>) -> Option<Kind> {
+    /// Fails if an argument does not have the form that the macro needs. `at` is the position of the call.
+    pub(super) fn expand(self, at: usize, arguments: Vec<Expr>) -> Result<Kind, CompileError> {
         let mut arguments = arguments.into_iter();
-        let first = arguments.next()?;
-        Some(match self {
+        let mut next = || arguments.next().ok_or_else(|| CompileError::new(at, "too few arguments"));
+        let first = next()?;
+        Ok(match self {
             Self::Has => match *first.kind {
                 Kind::Select { operand, field, mode: Selection::Plain } => {
                     Kind::Select { operand, field, mode: Selection::Presence }
                 }
-                _ => return None,
+                _ => return Err(CompileError::new(first.at, "invalid argument to has() macro")),
             },
             Self::Bind(mode) => {
-                let (second, body) = (arguments.next()?, arguments.next()?);
+                let (second, body) = (next()?, next()?);
                 let (name, value) = if mode == Binding::Plain { (first, second) } else { (second, first) };
                 Kind::Bind { name: variable(&name)?, value, body, mode }
             }
             Self::Filter => {
-                let (body, filter) = (arguments.next()?, arguments.next());
+                let (body, filter) = (next()?, next().ok());
                 let (range, first) = (first, variable(&body)?);
                 Kind::Comprehension(Comprehension { fold: Fold::List, range, first, second: None, filter, body })
             }
             Self::Comprehension { fold, two_variables } => {
-                let (range, first) = (first, variable(&arguments.next()?)?);
-                let second = if two_variables { Some(variable(&arguments.next()?)?) } else { None };
-                let (body, filter) = (arguments.next_back()?, arguments.next());
+                let (range, first) = (first, variable(&next()?)?);
+                let second = if two_variables { Some(variable(&next()?)?) } else { None };
+                let (body, filter) = match (next()?, next()) {
+                    (filter, Ok(body)) => (body, Some(filter)),
+                    (body, Err(_)) => (body, None),
+                };
                 Kind::Comprehension(Comprehension { fold, range, first, second, filter, body })
             }
         })
     }
 }
 
-fn variable(expr: &Expr) -> Option<Name> {
-    if let Kind::Ident(name) = &*expr.kind { Some(name.clone()) } else { None }
+fn variable(expr: &Expr) -> Result<Name, CompileError> {
+    match &*expr.kind {
+        Kind::Ident(name) => Ok(name.clone()),
+        _ => Err(CompileError::new(expr.at, "argument must be a simple name")),
+    }
 }

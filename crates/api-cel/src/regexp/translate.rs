@@ -159,15 +159,16 @@ impl<'a> Translator<'a> {
         if let Some(previous) = self.last_repetition {
             return Err(error("invalid nested repetition operator", &format!("{previous}{operator}")));
         }
-        let item = self.last.as_mut().ok_or_else(|| error("missing argument to repetition operator", operator))?;
         let copies = most.unwrap_or(least).max(1);
-        if most.is_some_and(|most| most < least) || item.repeats.saturating_mul(copies) > REPEAT_MAX {
+        let repeats = self.last.map_or(1, |item| item.repeats).saturating_mul(copies);
+        if most.is_some_and(|most| most < least) || repeats > REPEAT_MAX {
             return Err(error("invalid repeat count", operator));
         }
+        let item = self.last.as_mut().ok_or_else(|| error("missing argument to repetition operator", operator))?;
         // Each copy also has a branch.
         item.size = item.size.saturating_add(ASCII_SIZE / 2).saturating_mul(copies);
         item.states = item.states.saturating_mul(copies).saturating_add(1);
-        item.repeats *= copies;
+        item.repeats = repeats;
         self.out.push_str(operator);
         (self.rest, self.last_repetition) = (rest, Some(operator));
         Ok(())

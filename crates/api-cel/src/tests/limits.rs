@@ -6,7 +6,9 @@ use std::sync::Arc;
 use crate::meter::DEPTH_MAX;
 use crate::parser::{HEIGHT_MAX, NESTING_MAX};
 use crate::value::Value;
-use crate::{BYTES_PER_UNIT, COST_EXCEEDED, Datum, EXPRESSION_COST_MAX, Rule, Steps, TEXT_MAX, Type, library};
+use crate::{
+    BYTES_PER_UNIT, COST_EXCEEDED, Datum, EXPRESSION_COST_MAX, Extension, Rule, Steps, TEXT_MAX, Type, library,
+};
 
 const BUDGET: i64 = 10_000_000;
 
@@ -23,13 +25,16 @@ impl Inputs {
         ])
     }
 
-    /// Parses, checks and evaluates. Returns the result and its cost.
+    /// Parses, checks and evaluates. Returns the result and its work.
     fn run(&self, text: &str) -> (Result<Datum, String>, u64) {
         let steps = Steps::new(BUDGET);
         let variables: Vec<_> = self.0.iter().map(|(name, value)| (*name, value)).collect();
         let result = Rule::read(text).and_then(|rule| {
             // A stored expression runs whatever the checker says.
-            _ = rule.check(text, &variables.iter().map(|(name, _)| (*name, Type::Any)).collect::<Vec<_>>());
+            let types: Vec<_> = variables.iter().map(|(name, _)| (*name, Type::Any)).collect();
+            _ = rule
+                .check(text, &types, Extension::Bind)
+                .map(|checked| (checked.cost(&|_| None), checked.check_constants()));
             rule.evaluate(&variables, &steps)
         });
         (result, BUDGET as u64 - steps.left())
@@ -81,9 +86,24 @@ fn short_expressions_that_need_huge_resources_are_cancelled() {
         format!("numbers.all(a, {})", ["true"; 1000].join(" && ")),
     ] {
         let (result, cost) = inputs.run(&text);
-        assert_eq!((result.map(drop), cost), (Err(COST_EXCEEDED.to_owned()), EXPRESSION_COST_MAX), "{text:.80}");
+        assert_eq!(result.map(drop), Err(COST_EXCEEDED.to_owned()), "{text:.80}");
+        assert!(cost <= EXPRESSION_COST_MAX, "{text:.80}");
     }
     assert!(inputs.run(&shared).0.unwrap().to_json().is_err());
+}
+
+#[test]
+fn types_of_exponential_size_are_cut_off() {
+    let text = format!("[1]{}", ".map(a, {a: a})".repeat(100));
+    let rule = Rule::read(&text).unwrap();
+    assert!(rule.check(&text, &[], Extension::None).unwrap().ty.to_string().len() < 1000);
+}
+
+#[test]
+fn large_sets_are_compared_and_merged_in_linear_time() {
+    let (left, right) = (Datum::set((0..20_000).map(Datum::int)), Datum::list((0..20_000).rev().map(Datum::int)));
+    let rule = Rule::read("left == right && size(left + right) == size(left)").unwrap();
+    assert_eq!(rule.evaluate(&[("left", &left), ("right", &right)], &Steps::new(BUDGET)), Ok(Datum::bool(true)));
 }
 
 #[test]

@@ -3,21 +3,20 @@
 //! Rules run only if the object has no blocking schema errors. For an unchanged value, only transition rules run. See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules>.
 
+use std::ops::ControlFlow;
+
 use api_cel::names::escaped;
 use api_cel::{Datum, FieldUsage, Steps};
 use serde_json::Value;
 
 use super::schema::{JsonType, Schema};
-use super::validation::Validation;
+use super::validation::{OVER_BUDGET, Subject, Validation};
 use super::values::OldItems;
 use crate::field::{Error, Errors, Kind, Path};
 use crate::type_info::ListKind;
 
 /// Cost units that all rules of one object may use together, as upstream.
 const STEPS: i64 = 10_000_000;
-
-const OVER_BUDGET: &str =
-    "validation failed due to running out of cost budget, no further validation rules will be run";
 
 /// The error reported when blocking errors prevent rule evaluation.
 const NOT_CHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to complete validation";
@@ -36,46 +35,70 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
         return;
     }
     let steps = Steps::new(STEPS);
-    walk(object, old, schema, None, &steps, errors);
-    if steps.is_exhausted() {
+    let versions = Versions { new: object, old, is_unchanged: old == Some(object) };
+    if walk(versions, schema, None, &steps, errors).is_continue() && steps.is_exhausted() {
         errors.invalid(&Path::new("<nil>"), schema.json_type.name(), OVER_BUDGET);
     }
 }
 
+/// A value and its stored version.
+#[derive(Clone, Copy)]
+struct Versions<'a> {
+    new: &'a Value,
+    old: Option<&'a Value>,
+    /// Also true for the items of an unchanged list, even if they cannot be matched with stored ones.
+    is_unchanged: bool,
+}
+
+impl<'a> Versions<'a> {
+    fn part(self, new: &'a Value, old: Option<&'a Value>) -> Self {
+        Self { new, old, is_unchanged: self.is_unchanged || old == Some(new) }
+    }
+}
+
+/// Breaks if a rule has reported a cost limit.
 fn walk(
-    value: &Value,
-    old: Option<&Value>,
+    versions: Versions<'_>,
     schema: &Schema,
     at: Option<&Path<'_>>,
     steps: &Steps,
     errors: &mut Errors,
-) {
+) -> ControlFlow<()> {
+    let Versions { new: value, old, is_unchanged } = versions;
     if !schema.has_rules || value.is_null() || errors.is_full() || steps.is_exhausted() {
-        return;
+        return ControlFlow::Continue(());
     }
     if let Some(validations) = schema.validations.as_deref() {
-        let (old, same) = (old.filter(|old| !old.is_null()), old == Some(value));
+        let old = old.filter(|old| !old.is_null());
         let is_due = |one: &&Validation| match one.is_transition() {
             true => old.is_some() || one.is_optional(),
-            false => !same,
+            false => !is_unchanged,
         };
         steps.spend(validations.all.len() as u64);
         let due: Vec<_> = validations.all.iter().filter(is_due).collect();
         if !due.is_empty() {
             let see = |value| datum(value, schema, at.is_none(), &validations.usage, steps);
-            let this = see(value);
-            let before = old.filter(|_| due.iter().any(|one| one.uses_old())).map(see);
-            for one in due {
-                one.evaluate((&this, before.as_ref()), steps, schema.json_type.name(), at, errors);
-            }
+            let old = old.filter(|_| due.iter().any(|one| one.uses_old())).map(see);
+            let subject = Subject { value, this: see(value), old, type_name: schema.json_type.name(), path: at };
+            due.into_iter().try_for_each(|one| one.evaluate(&subject, steps, errors))?;
         }
     }
     match value {
         Value::Object(fields) => {
             for (name, value) in fields {
-                if let Some(schema) = schema.of(name) {
-                    let path = at.map_or_else(|| Path::new(name), |at| at.child(name));
-                    walk(value, old.and_then(|old| old.get(name)), schema, Some(&path), steps, errors);
+                if let Some(of_field) = schema.of(name).filter(|of_field| of_field.has_rules) {
+                    let path = match at {
+                        Some(at) if schema.properties.is_empty() => at.key(name),
+                        Some(at) => at.child(name),
+                        None => Path::new(name),
+                    };
+                    walk(
+                        versions.part(value, old.and_then(|old| old.get(name))),
+                        of_field,
+                        Some(&path),
+                        steps,
+                        errors,
+                    )?;
                 }
             }
         }
@@ -83,17 +106,18 @@ fn walk(
             let keys = if let ListKind::Map(keys) = &schema.list { keys.len() } else { 0 };
             let old_count = old.and_then(Value::as_array).map_or(0, Vec::len);
             if !steps.spend((keys * (items.len() + old_count)) as u64) {
-                return;
+                return ControlFlow::Continue(());
             }
             let old = OldItems::new(old, &schema.list);
             for (index, item) in items.iter().enumerate() {
                 if let (Some(of_items), Some(at)) = (&schema.items, at) {
-                    walk(item, old.get(item), of_items, Some(&at.index(index)), steps, errors);
+                    walk(versions.part(item, old.get(item)), of_items, Some(&at.index(index)), steps, errors)?;
                 }
             }
         }
         _ => {}
     }
+    ControlFlow::Continue(())
 }
 
 /// Converts JSON to a CEL value according to its schema. Only the fields that the rules read are converted.
@@ -124,8 +148,12 @@ fn datum(value: &Value, schema: &Schema, is_resource: bool, seen: &FieldUsage, s
             let free = Schema::default();
             let of_items = schema.items.as_deref().unwrap_or(&free);
             let items = items.iter().map(|item| datum(item, of_items, false, seen, steps));
-            match schema.list {
-                ListKind::Set | ListKind::Map(_) => Datum::unordered_list(items),
+            match &schema.list {
+                ListKind::Set => Datum::set(items),
+                ListKind::Map(keys) => {
+                    steps.spend(keys.iter().map(|key| 1 + key.len() as u64 / 64).sum());
+                    Datum::map_list(items, keys)
+                }
                 ListKind::Atomic | ListKind::Unmarked => Datum::list(items),
             }
         }
@@ -186,9 +214,9 @@ mod tests {
         let object =
             |replicas: i64, max: i64, word: &str| json!({ "spec": { "replicas": replicas, "max": max, "a-b": word } });
         assert!(error_messages(&schema, &object(1, 2, "y"), None).is_empty());
-        assert_eq!(error_messages(&schema, &object(3, 2, "y"), None), [r#"spec: Invalid value: "object": too many"#]);
+        assert_eq!(error_messages(&schema, &object(3, 2, "y"), None), ["spec: Invalid value: too many"]);
         let smaller = error_messages(&schema, &object(1, 2, "y"), Some(&object(1, 3, "y")));
-        assert_eq!(smaller, [r#"spec: Invalid value: "object": not below 3"#]);
+        assert_eq!(smaller, ["spec: Invalid value: not below 3"]);
         assert_eq!(
             error_messages(&schema, &object(1, 2, "x"), None),
             ["spec.a-b: Forbidden: failed rule: self.a__dash__b != 'x'"]
@@ -229,9 +257,39 @@ mod tests {
         let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
         let object = |count| json!({ "all": vec!["a".repeat(2000); count] });
         assert_eq!(error_messages(&schema, &object(20), None), [""; 0]);
-        assert_eq!(
-            error_messages(&schema, &object(100), None),
-            [format!(r#"<nil>: Invalid value: "object": {OVER_BUDGET}"#)]
+        let errors = error_messages(&schema, &object(100), None);
+        assert!(matches!(&errors[..], [only] if only.starts_with("all[") && only.ends_with(OVER_BUDGET)), "{errors:?}");
+    }
+
+    #[test]
+    fn a_rule_that_exceeds_its_cost_limit_stops_validation() {
+        let rules = json!([{ "rule": "lists.range(2000000).size() > 0", "message": "long" }, { "rule": "false" }]);
+        let errors = error_messages(&json!({ "type": "object", "x-kubernetes-validations": rules }), &json!({}), None);
+        assert!(
+            matches!(&errors[..], [only] if only.ends_with("call cost exceeds limit for rule: long")),
+            "{errors:?}"
         );
+    }
+
+    #[test]
+    fn errors_name_map_keys_and_show_scalar_values() {
+        let value =
+            json!({ "type": "integer", "x-kubernetes-validations": [{ "rule": "self > 0", "message": "low" }] });
+        let rule = json!({ "rule": "false", "message": "no", "fieldPath": ".sizes['a.b']" });
+        let sizes = json!({ "type": "object", "additionalProperties": value });
+        let schema = json!({ "type": "object", "x-kubernetes-validations": [rule], "properties": { "sizes": sizes } });
+        assert_eq!(
+            error_messages(&schema, &json!({ "sizes": { "x": 0 } }), None),
+            ["sizes[a.b]: Invalid value: no", "sizes[x]: Invalid value: 0: low"]
+        );
+    }
+
+    #[test]
+    fn the_items_of_an_unchanged_atomic_list_are_not_revalidated() {
+        let item = json!({ "type": "integer", "x-kubernetes-validations": [{ "rule": "self > 0" }] });
+        let schema = json!({ "type": "object", "properties": { "all": { "type": "array", "items": item } } });
+        let old = json!({ "all": [0], "other": 1 });
+        assert_eq!(error_messages(&schema, &json!({ "all": [0] }), Some(&old)), [""; 0]);
+        assert_eq!(error_messages(&schema, &json!({ "all": [0, 1] }), Some(&old)).len(), 1);
     }
 }

@@ -1,6 +1,8 @@
 //! Parsing and evaluation of the entries of `x-kubernetes-validations`.
 
-use api_cel::{Datum, FieldUsage, Rule, Steps};
+use std::ops::ControlFlow;
+
+use api_cel::{COST_EXCEEDED, Datum, FieldUsage, Rule, Steps};
 use serde_json::Value;
 
 use crate::field::{Errors, Kind, Path};
@@ -8,16 +10,20 @@ use crate::kinds::read::{is_true, text};
 
 pub(super) mod text;
 
+pub(super) const OVER_BUDGET: &str =
+    "validation failed due to running out of cost budget, no further validation rules will be run";
+
 /// One rule.
 #[derive(Debug)]
 pub(super) struct Validation {
     rule: Rule,
     text: String,
     message: String,
-    message_expression: Option<Rule>,
+    /// With its source.
+    message_expression: Option<(Rule, String)>,
     reason: Kind,
     /// `fieldPath`: where to report the error, relative to the value.
-    field: String,
+    field: Option<String>,
     /// `optionalOldSelf`: evaluate a transition rule even if there is no old value.
     optional_old_self: bool,
 }
@@ -35,15 +41,18 @@ pub(super) fn read(schema: &Value) -> Option<Validations> {
     let one = |one: &Value| Validation {
         rule: Rule::stored(text(one, "/rule")),
         text: text(one, "/rule").trim().to_owned(),
-        message: text(one, "/message").to_owned(),
-        message_expression: one.get("messageExpression").and_then(Value::as_str).and_then(|text| Rule::read(text).ok()),
+        message: text(one, "/message").trim().to_owned(),
+        message_expression: one
+            .get("messageExpression")
+            .and_then(Value::as_str)
+            .and_then(|text| Some((Rule::read(text).ok()?, text.to_owned()))),
         reason: match text(one, "/reason") {
             "FieldValueForbidden" => Kind::Forbidden,
             "FieldValueRequired" => Kind::Required,
             "FieldValueDuplicate" => Kind::Duplicate,
             _ => Kind::Invalid,
         },
-        field: text(one, "/fieldPath").to_owned(),
+        field: field_path(text(one, "/fieldPath"), schema),
         optional_old_self: is_true(one, "/optionalOldSelf"),
     };
     let all: Vec<_> = all.map(one).collect();
@@ -51,9 +60,43 @@ pub(super) fn read(schema: &Value) -> Option<Validations> {
     (!all.is_empty()).then_some(Validations { all, usage: seen })
 }
 
+/// Converts a `fieldPath` such as `.a['b']` to the notation of errors. Returns `None` unless it names a field of the schema.
+fn field_path(mut rest: &str, mut schema: &Value) -> Option<String> {
+    let mut path = String::new();
+    while !rest.is_empty() {
+        let name;
+        (name, rest) = match rest.strip_prefix("['") {
+            Some(quoted) => quoted.split_once("']")?,
+            None => {
+                rest.strip_prefix('.').map(|plain| plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len())))?
+            }
+        };
+        let name = name.replace(r"\'", "'").replace(r"\\", r"\");
+        if let Some(property) = schema["properties"].get(&name) {
+            path.extend([if path.is_empty() { "" } else { "." }, &name]);
+            schema = property;
+        } else {
+            path.extend(["[", &name, "]"]);
+            schema = schema.get("additionalProperties")?;
+        }
+    }
+    (!path.is_empty()).then_some(path)
+}
+
+/// A value that rules are evaluated for.
+pub(super) struct Subject<'a> {
+    pub(super) value: &'a Value,
+    pub(super) this: Datum,
+    pub(super) old: Option<Datum>,
+    /// The `type` of its schema.
+    pub(super) type_name: &'a str,
+    /// `None` for the whole object.
+    pub(super) path: Option<&'a Path<'a>>,
+}
+
 impl Validation {
     fn texts(&self) -> impl Iterator<Item = &Rule> {
-        [&self.rule].into_iter().chain(&self.message_expression)
+        [&self.rule].into_iter().chain(self.message_expression.iter().map(|(rule, _)| rule))
     }
 
     /// Returns whether this is a transition rule, one that references `oldSelf`.
@@ -71,39 +114,62 @@ impl Validation {
         self.texts().any(|rule| rule.names("oldSelf"))
     }
 
-    /// Evaluates the rule for a value and its old version. `is` names the type of the value in errors.
-    pub(super) fn evaluate(
-        &self,
-        (this, old): (&Datum, Option<&Datum>),
-        steps: &Steps,
-        is: &str,
-        at: Option<&Path<'_>>,
-        errors: &mut Errors,
-    ) {
+    /// Evaluates the rule. Breaks if it reaches a cost limit, after which no other rule runs.
+    pub(super) fn evaluate(&self, subject: &Subject<'_>, steps: &Steps, errors: &mut Errors) -> ControlFlow<()> {
+        let old = subject.old.as_ref();
         let old = if self.is_optional() { Datum::optional(old) } else { old.cloned().unwrap_or(Datum::NULL) };
-        let variables = [("self", this), ("oldSelf", &old)];
-        let result = self.rule.evaluate(&variables, steps);
-        // The caller reports an exhausted budget once.
-        if result == Ok(Datum::bool(true)) || steps.is_exhausted() || errors.is_full() {
-            return;
-        }
-        let detail = match result {
-            Ok(_) => {
-                let composed =
-                    self.message_expression.as_ref().and_then(|message| message.evaluate(&variables, steps).ok());
-                composed.as_ref().and_then(Datum::as_message).map_or_else(|| self.failure_message(), str::to_owned)
+        let variables = [("self", &subject.this), ("oldSelf", &old)];
+        let path = subject.path.copied().unwrap_or(Path::new("<nil>"));
+        let mut fail = |detail: String| errors.invalid(&path, subject.type_name, detail);
+        let (stop, name) = ("no further validation rules will be run due to call cost exceeds limit", self.name());
+        match self.rule.evaluate(&variables, steps) {
+            _ if steps.is_exhausted() => {
+                fail(OVER_BUDGET.to_owned());
+                return ControlFlow::Break(());
             }
-            Err(why) => format!("{why} evaluating rule: {}", self.failure_message()),
-        };
-        let field = format!("{}{}", at.map_or_else(String::new, ToString::to_string), self.field);
-        let field = if field.is_empty() { "<nil>" } else { field.trim_start_matches('.') };
-        errors.push(self.reason, &Path::new(field), Some(is.into()), detail);
+            Ok(result) if result.as_bool() == Some(true) => {}
+            Err(why) if why == COST_EXCEEDED => {
+                fail(format!("'{why}': {stop} for rule: {name}"));
+                return ControlFlow::Break(());
+            }
+            Err(why) if why.starts_with("no such overload") => fail(format!(
+                "'{why}': call arguments did not match a supported operator, function or macro signature for rule: {name}"
+            )),
+            Err(why) => fail(format!("{why} evaluating rule: {name}")),
+            Ok(_) => {
+                match self.message_expression.as_ref().map(|(rule, source)| (rule.evaluate(&variables, steps), source))
+                {
+                    Some((Err(why), source)) if why == COST_EXCEEDED => {
+                        fail(format!("{stop} for messageExpression: {source:?}"));
+                        return ControlFlow::Break(());
+                    }
+                    Some((Ok(message), _)) => self.report(subject, message.as_message(), errors),
+                    _ => self.report(subject, None, errors),
+                }
+            }
+        }
+        ControlFlow::Continue(())
     }
 
-    fn failure_message(&self) -> String {
-        match self.message.as_str() {
-            "" => format!("failed rule: {}", self.text),
-            message => message.to_owned(),
-        }
+    /// What errors call the rule.
+    fn name(&self) -> &str {
+        if self.message.is_empty() { &self.text } else { &self.message }
+    }
+
+    /// Reports that the rule does not hold. `composed` is the result of its message expression.
+    fn report(&self, subject: &Subject<'_>, composed: Option<&str>, errors: &mut Errors) {
+        let detail = match composed {
+            _ if self.reason == Kind::Duplicate => String::new(),
+            Some(composed) => composed.to_owned(),
+            None if self.message.is_empty() => format!("failed rule: {}", self.text),
+            None => self.message.clone(),
+        };
+        let path = match (subject.path, &self.field) {
+            (Some(path), Some(field)) => path.child(field),
+            (Some(path), None) => *path,
+            (None, field) => Path::new(field.as_deref().unwrap_or("<nil>")),
+        };
+        let is_shown = !subject.value.is_object() && !subject.value.is_array() && !errors.is_full();
+        errors.push(self.reason, &path, is_shown.then(|| subject.value.clone()), detail);
     }
 }

@@ -14,6 +14,9 @@ use crate::meta;
 
 mod type_check;
 mod validate;
+mod variables;
+
+pub use type_check::check_types;
 
 /// ValidatingAdmissionPolicy of admissionregistration.k8s.io/v1.
 pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
@@ -161,12 +164,12 @@ fn default_resources(resources: &mut Value) {
 }
 
 fn prepare_create(policy: &mut Value, _: &Ctx) {
-    workload::prepare_create(policy, json!({ "observedGeneration": 1, "typeChecking": type_check::warnings(policy) }));
+    workload::prepare_create(policy, json!({ "observedGeneration": 1, "typeChecking": type_check::built_in(policy) }));
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
-    let (generation, types) = (meta::generation(new), type_check::warnings(new));
+    let (generation, types) = (meta::generation(new), type_check::built_in(new));
     if let Some(status) = child(new, "status") {
         status.insert("observedGeneration".to_owned(), generation.into());
         status.insert("typeChecking".to_owned(), types);

@@ -3,15 +3,13 @@
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use api_cel::types::{Fields, Object};
-use api_cel::{EXPRESSION_COST_MAX, Type};
+use api_cel::{EXPRESSION_COST_MAX, Extension, Type};
 use serde_json::Value;
 
 use super::pod::validate::remote::driver;
 use super::read::{items, text};
-use crate::expression::{self, ExpectedType};
+use crate::expression::{self, variables};
 use crate::field::{Errors, Path};
 use crate::names;
 
@@ -27,35 +25,10 @@ const POOL_MAX: usize = 253;
 /// Maximum length of the part of a qualified name after its domain.
 const ID_MAX: usize = 32;
 
-/// Maximum length of a driver name. `VALUE_MAX` is that of an attribute value.
-const DRIVER_MAX: u64 = 63;
-const VALUE_MAX: u64 = 64;
-
 /// Maximum number of binding conditions, and of binding failure conditions.
 const CONDITIONS_MAX: usize = 4;
 
 const EFFECTS: &[&str] = &["NoExecute", "NoSchedule", "None"];
-
-/// The CEL type of `device` in selectors.
-#[derive(Debug)]
-struct Device;
-
-impl Fields for Device {
-    fn name(&self) -> &'static str {
-        "kubernetes.DRADevice"
-    }
-
-    fn field(&self, name: &str) -> Option<Type<'_>> {
-        let most = LIST_MAX as u64;
-        let by_domain = || Type::Map(Arc::new(Type::Map(Arc::new(Type::Sized(VALUE_MAX)), most)), most);
-        match name {
-            "driver" => Some(Type::Text(DRIVER_MAX)),
-            "attributes" | "capacity" => Some(by_domain()),
-            "allowMultipleAllocations" => Some(Type::Bool),
-            _ => None,
-        }
-    }
-}
 
 /// Returns the list if it is within the limit. Otherwise reports an error and returns an empty list.
 pub(super) fn bounded<'a>(all: &'a [Value], most: usize, path: &Path<'_>, errors: &mut Errors) -> &'a [Value] {
@@ -90,12 +63,13 @@ pub(super) fn selectors(all: &[Value], path: &Path<'_>, errors: &mut Errors) {
             errors.too_long(&path, TEXT_MAX);
             continue;
         }
-        match expression::check(source, &[("device", Type::Object(Object::Other(&Device)))], ExpectedType::Any) {
-            Ok(found) if found.cost > EXPRESSION_COST_MAX => errors.forbidden(&path, expression::TOO_COMPLEX),
-            Ok(found) if matches!(found.ty, Type::Any | Type::Bool) => {}
-            Ok(found) => {
-                errors.invalid(&path, source, format!("must evaluate to bool or the unknown type, not {}", found.ty));
-            }
+        let cost = expression::compile(source, &variables::device(), Extension::Bind, |_, checked| match &checked.ty {
+            Type::Any | Type::Bool => Ok(checked.cost(&variables::device_size)),
+            other => Err(format!("must evaluate to bool or the unknown type, not {}", other.full_name())),
+        });
+        match cost {
+            Ok(cost) if cost > EXPRESSION_COST_MAX => errors.forbidden(&path, "too complex, exceeds cost limit"),
+            Ok(_) => {}
             Err(why) => errors.invalid(&path, source, why),
         }
     }

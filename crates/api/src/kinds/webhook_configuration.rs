@@ -157,7 +157,12 @@ fn check(webhook: &Value, path: &Path<'_>, errors: &mut Errors) {
         }
     }
     let conditions = path.child("matchConditions");
-    expression::conditions(items(webhook, "/matchConditions"), &expression::admission_variables(), &conditions, errors);
+    expression::conditions(
+        items(webhook, "/matchConditions"),
+        &expression::variables::admission(),
+        &conditions,
+        errors,
+    );
     parts::client(&webhook["clientConfig"], &path.child("clientConfig"), errors);
     let rules = path.child("rules");
     for (index, rule) in items(webhook, "/rules").iter().enumerate() {

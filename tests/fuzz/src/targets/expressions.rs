@@ -1,8 +1,6 @@
 //! The expression languages in CRDs and policies.
 
-use std::sync::Arc;
-
-use api_cel::{Datum, Rule, Steps, Type};
+use api_cel::{Datum, Extension, Rule, Steps, Type};
 use serde_json::json;
 
 use super::{text, texts};
@@ -14,15 +12,18 @@ pub(super) const EXPRESSION: Target = Target {
     run: |bytes| {
         let text = text(bytes);
         let Ok(rule) = Rule::read(&text) else { return };
-        let list = Type::List(Arc::new(Type::TEXT), 3);
-        let known = [("name", Type::TEXT), ("size", Type::Int), ("all", list), ("any", Type::Any)];
-        let Ok(found) = rule.check(&text, &known) else { return };
+        let list = Type::list(Type::Text);
+        let known = [("name", Type::Text), ("size", Type::Int), ("all", list), ("any", Type::Any)];
+        let Ok(found) = rule.check(&text, &known, Extension::Bind) else { return };
+        _ = (found.cost(&|_| Some(3)), found.check_constants());
         let (name, size, all) = (Datum::text("web"), Datum::int(3), Datum::list(["a", "b"].map(Datum::text)));
         let any = Datum::json(&json!({ "a": [1, null, { "b": "c" }] }));
         let value = rule.evaluate(&[("name", &name), ("size", &size), ("all", &all), ("any", &any)], &Steps::new(1000));
         match (found.ty, value) {
+            // The checker trusts that a `dyn` value has the type that its context needs.
+            _ if ["any", "dyn", "flatten", "sum", "min", "max"].iter().any(|name| text.contains(name)) => {}
             (Type::Bool, Ok(value)) => assert!(value.as_bool().is_some(), "{text}: {value:?} is not a bool"),
-            (Type::Text(_), Ok(value)) => assert!(value.as_text().is_some(), "{text}: {value:?} is not a string"),
+            (Type::Text, Ok(value)) => assert!(value.as_text().is_some(), "{text}: {value:?} is not a string"),
             _ => {}
         }
     },

@@ -1,11 +1,11 @@
 //! Static checks of a CRD's CEL rules: syntax, types and estimated cost. The estimates and limits are upstream's.
 
-use api_cel::types::{REQUEST_BYTES, min_size};
-use api_cel::{CheckResult, Rule, Type};
+use api_cel::{Extension, SchemaType, Type};
 use serde_json::Value;
 
-use crate::expression::{self, ExpectedType};
-use crate::field::{Errors, Path};
+use super::field_path;
+use crate::expression;
+use crate::field::{Errors, Kind, Path};
 use crate::kinds::read::{is_true, items, text};
 
 /// Maximum estimated cost of one rule. `TOTAL_MAX` is the maximum for all rules of a version.
@@ -20,27 +20,64 @@ struct Nesting<'a> {
     uncorrelatable: Option<&'a Path<'a>>,
 }
 
+/// The estimated costs of the rules of one version.
+#[derive(Default)]
+struct Total {
+    sum: u64,
+    /// The four highest costs that are at least a hundredth of the limit, with their paths.
+    highest: Vec<(u64, String)>,
+}
+
+impl Total {
+    /// Adds the cost of the `rule` or the `messageExpression` of an entry.
+    fn add(&mut self, cost: u64, entry: &Path<'_>, field: &str, errors: &mut Errors) {
+        let path = entry.child(field);
+        if cost > COST_MAX {
+            errors.forbidden(&path, exceeds(&format!("estimated {field} cost"), cost, COST_MAX));
+        }
+        self.sum = self.sum.saturating_add(cost);
+        if cost >= TOTAL_MAX / 100 {
+            self.highest.push((cost, path.to_string()));
+            self.highest.sort_by_key(|(cost, _)| std::cmp::Reverse(*cost));
+            self.highest.truncate(4);
+        }
+    }
+}
+
 /// Checks all rules in the schema of one version.
 pub(in crate::custom) fn check(schema: &Value, at: &Path<'_>, errors: &mut Errors) {
-    let mut total = 0;
+    let mut total = Total::default();
     level(schema, true, at, &Nesting { cardinality: Some(1), uncorrelatable: None }, &mut total, errors);
-    if total > TOTAL_MAX {
+    if total.sum > TOTAL_MAX {
+        for (_, path) in &total.highest {
+            let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
+            errors.forbidden(&Path::new(path), why);
+        }
         errors.forbidden(
             at,
-            exceeds("x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema", total, TOTAL_MAX),
+            exceeds(
+                "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema",
+                total.sum,
+                TOTAL_MAX,
+            ),
         );
     }
 }
 
-fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut u64, errors: &mut Errors) {
+fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut Total, errors: &mut Errors) {
     let all = items(schema, "/x-kubernetes-validations");
     if !all.is_empty() {
         let parent = at.child("x-kubernetes-validations");
-        let this = if is_root { Type::of_resource(schema) } else { Type::of(schema) };
-        let many = nesting.cardinality.unwrap_or_else(|| REQUEST_BYTES / (min_size(schema) + 1));
+        let this = SchemaType::of(schema, is_root);
         for (index, one) in all.iter().enumerate() {
             check_messages(one, schema, &parent.index(index), errors);
-            *total = total.saturating_add(rule(one, &this, &parent.index(index), (nesting, many), errors));
+            if let Some(this) = &this {
+                rule(one, this, &parent.index(index), nesting, total, errors);
+            }
+        }
+        if this.is_none() {
+            let why = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to convert structural schema to CEL declarations";
+            errors.push(Kind::Internal, &parent, None, why);
         }
     }
     for (name, one) in schema.get("properties").and_then(Value::as_object).into_iter().flatten() {
@@ -52,7 +89,7 @@ fn level(schema: &Value, is_root: bool, at: &Path<'_>, nesting: &Nesting<'_>, to
         let is_correlatable = text(schema, "/x-kubernetes-list-type") == "map";
         let nesting = Nesting {
             cardinality: many("maxItems"),
-            uncorrelatable: nesting.uncorrelatable.or((!is_correlatable).then_some(&path)),
+            uncorrelatable: nesting.uncorrelatable.or((!is_correlatable).then_some(at)),
         };
         level(items, false, &path, &nesting, total, errors);
     }
@@ -69,81 +106,66 @@ fn check_messages(one: &Value, schema: &Value, path: &Path<'_>, errors: &mut Err
     let string_field = |field: &str| one.get(field).and_then(Value::as_str);
     match string_field("message") {
         Some(message) if message.trim().is_empty() && !message.is_empty() => {
-            errors.invalid(&path.child("message"), message, "message must be non-empty if specified");
+            errors.invalid(&path.child("message"), message, "must be non-empty if specified");
         }
         Some(message) if message.trim().contains(['\n', '\r']) => {
             errors.invalid(&path.child("message"), message, "must not contain line breaks");
+        }
+        None | Some("") if text(one, "/rule").trim().contains(['\n', '\r']) => {
+            errors.required(&path.child("message"), "message must be specified if rule contains line breaks");
         }
         _ => {}
     }
     if let Some(reason) = string_field("reason").filter(|reason| !REASONS.contains(reason)) {
         errors.not_supported(&path.child("reason"), reason, REASONS);
     }
-    if let Some(field_path) =
-        string_field("fieldPath").filter(|field_path| !field_path.is_empty() && !is_valid_path(field_path, schema))
+    if let Some(written) = string_field("fieldPath").filter(|one| !one.is_empty() && field_path(one, schema).is_none())
     {
-        errors.invalid(&path.child("fieldPath"), field_path, "must be a valid path");
+        errors.invalid(&path.child("fieldPath"), written, "must be a valid path");
     }
 }
 
-/// Returns whether a path such as `.a['b'].c` refers to a field in the schema.
-fn is_valid_path(path: &str, schema: &Value) -> bool {
-    let step = match (path.strip_prefix("['"), path.strip_prefix('.')) {
-        (Some(quoted), _) => quoted.split_once("']"),
-        (None, Some(plain)) => Some(plain.split_at(plain.find(['.', '[']).unwrap_or(plain.len()))),
-        _ => None,
+/// Checks one rule and its message expression, and adds their estimated costs to `total`.
+fn rule(one: &Value, this: &SchemaType, at: &Path<'_>, nesting: &Nesting<'_>, total: &mut Total, errors: &mut Errors) {
+    let old = if is_true(one, "/optionalOldSelf") { Type::optional(this.ty()) } else { this.ty() };
+    let scope = [("self", this.ty()), ("oldSelf", old)];
+    // Returns the cost, and whether the expression reads `oldSelf`.
+    let compile = |source: &str, expected: Type<'static>, wrong_type: &str| {
+        expression::compile(source, &scope, Extension::None, |rule, checked| match checked.ty == expected {
+            true => Ok((checked.cost(&|path| this.max_size(path)), rule.names("oldSelf"))),
+            false => Err(wrong_type.to_owned()),
+        })
     };
-    let Some((name, rest)) = step else { return false };
-    let found = schema.get("properties").and_then(|all| all.get(name)).or_else(|| schema.get("additionalProperties"));
-    found.is_some_and(|below| rest.is_empty() || is_valid_path(rest, below))
-}
-
-/// Checks one rule that applies to at most `many` values. Returns its estimated cost for all of them.
-fn rule(
-    one: &Value,
-    this: &Type<'_>,
-    path: &Path<'_>,
-    (nesting, many): (&Nesting<'_>, u64),
-    errors: &mut Errors,
-) -> u64 {
-    let old = match is_true(one, "/optionalOldSelf") {
-        true => Type::Optional(this.clone().into()),
-        false => this.clone(),
-    };
-    let scope = [("self", this.clone()), ("oldSelf", old)];
-    let mut cost = 0_u64;
-    for (field, missing) in [("rule", "rule is not specified"), ("messageExpression", "must be non-empty if specified")]
-    {
-        let Some(written) = one.get(field).and_then(Value::as_str) else { continue };
-        let path = path.child(field);
-        if written.trim().is_empty() {
-            errors.required(&path, missing);
-            continue;
-        }
-        let mut count = |estimate: u64, errors: &mut Errors| {
-            if estimate > COST_MAX {
-                errors.forbidden(&path, exceeds(&format!("estimated {field} cost"), estimate, COST_MAX));
-            }
-            cost = cost.saturating_add(estimate);
-        };
-        match expression::check(written, &scope, ExpectedType::Any) {
-            Ok(CheckResult { ty: Type::Any | Type::Bool, cost }) if field == "rule" => {
-                count(cost.saturating_mul(many), errors)
-            }
-            // Upstream counts a message once.
-            Ok(CheckResult { ty: Type::Any | Type::Text(_), cost }) if field != "rule" => count(cost, errors),
-            Ok(_) if field == "rule" => errors.invalid(&path, written, "cel expression must evaluate to a bool"),
-            Ok(_) => errors.invalid(&path, written, "messageExpression must evaluate to a string"),
-            Err(why) => errors.invalid(&path, written, why),
-        }
-        if let Some(lost) = nesting.uncorrelatable.filter(|_| written.contains("oldSelf") && !errors.is_full())
-            && Rule::read(written).is_ok_and(|rule| rule.names("oldSelf"))
-        {
-            let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {lost}");
-            errors.invalid(&path, written, why);
-        }
+    let (source, path) = (text(one, "/rule"), at.child("rule"));
+    if source.trim().is_empty() {
+        return errors.required(&path, "rule is not specified");
     }
-    cost
+    let (cost, uses_old) = match compile(source, Type::Bool, "cel expression must evaluate to a bool") {
+        Ok(found) => found,
+        Err(why) => return errors.invalid(&path, source, why),
+    };
+    total.add(cost.saturating_mul(nesting.cardinality.unwrap_or(this.max_per_request())), at, "rule", errors);
+    if let Some(lost) = nesting.uncorrelatable.filter(|_| uses_old) {
+        let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {lost}");
+        errors.invalid(&path, source, why);
+    }
+    if let Some(is_optional) = one["optionalOldSelf"].as_bool().filter(|_| !uses_old) {
+        errors.invalid(&at.child("optionalOldSelf"), is_optional, "may not be set if oldSelf is not used in rule");
+    }
+    let path = at.child("messageExpression");
+    match text(one, "/messageExpression") {
+        "" => {}
+        source if source.trim().is_empty() => {
+            errors.required(&path, "messageExpression must be non-empty if specified")
+        }
+        source => match compile(source, Type::Text, "must evaluate to a string") {
+            // Upstream counts a message once, however many values there are.
+            Ok((cost, _)) => total.add(cost, at, "messageExpression", errors),
+            Err(why) => {
+                errors.invalid(&path, source, format!("messageExpression {}", why.trim_start_matches("program ")))
+            }
+        },
+    }
 }
 
 fn exceeds(what: &str, cost: u64, most: u64) -> String {
@@ -180,10 +202,14 @@ mod tests {
             (
                 "atomic",
                 "self.size >= oldSelf.size",
-                "uncorrelatable portion of the schema within schema.properties[all].items",
+                "uncorrelatable portion of the schema within schema.properties[all]",
             ),
             ("map", "self.length > 1", "compilation failed: ERROR: <input>:1:5: undefined field 'length'"),
             ("map", "self.size", "cel expression must evaluate to a bool"),
+            ("map", "dyn(true)", "cel expression must evaluate to a bool"),
+            ("map", "true &&\ntrue", "message must be specified if rule contains line breaks"),
+            ("map", "int('a') == 1", "program instantiation failed: type conversion error"),
+            ("map", "string(self.size) + 'a' != ''", "estimated rule cost exceeds budget by factor of more than 100x"),
             (
                 "map",
                 "self.name.matches(self.name + self.name)",

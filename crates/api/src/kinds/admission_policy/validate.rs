@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use api_cel::Type;
-use api_cel::types::{Fields, Object};
+use api_cel::{Extension, Type};
 use serde_json::Value;
 
 use super::super::read::{items, text};
 use super::super::webhook_configuration::parts;
-use crate::expression::{self, ExpectedType};
+use super::variables::{Variables, declared_type};
+use crate::expression;
 use crate::field::{Errors, Path};
 use crate::{meta, names, selector};
 
@@ -21,8 +21,7 @@ const REASONS: &[&str] = &["Forbidden", "Invalid", "RequestEntityTooLarge", "Una
 
 /// Validates a ValidatingAdmissionPolicy.
 pub(super) fn validating(policy: &Value, errors: &mut Errors) {
-    common(policy, errors);
-    let scope = Scope::of(policy);
+    let scope = common(policy, errors);
     let (rules, annotations) = (items(policy, "/spec/validations"), items(policy, "/spec/auditAnnotations"));
     if rules.is_empty() && annotations.is_empty() {
         let why = "validations or auditAnnotations must contain at least one item";
@@ -45,20 +44,14 @@ pub(super) fn validating(policy: &Value, errors: &mut Errors) {
         if !seen.insert(key) {
             errors.duplicate(&path.child("key"), key);
         }
-        scope.check(
-            (note, "valueExpression"),
-            ExpectedType::TextOrNull,
-            "valueExpression is not specified",
-            &path,
-            errors,
-        );
+        scope.check((note, "valueExpression"), Role::Annotation, "valueExpression is not specified", &path, errors);
     }
 }
 
 fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
-    scope.check((one, "expression"), ExpectedType::Bool, "expression is not specified", path, errors);
-    if one.get("messageExpression").is_some() {
-        scope.check((one, "messageExpression"), ExpectedType::Text, "must be non-empty if specified", path, errors);
+    scope.check((one, "expression"), Role::Validation, "expression is not specified", path, errors);
+    if !text(one, "/messageExpression").is_empty() {
+        scope.check((one, "messageExpression"), Role::Message, "must be non-empty if specified", path, errors);
     }
     if let Some(message) = one.get("message").and_then(Value::as_str) {
         let at = path.child("message");
@@ -75,9 +68,9 @@ fn validation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) 
 
 /// Validates a MutatingAdmissionPolicy.
 pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
-    common(policy, errors);
+    let scope = common(policy, errors);
     check_mutating_operations(policy, "/spec/matchConstraints/resourceRules", "matchConstraints", errors);
-    let (scope, path, all) = (Scope::of(policy), SPEC.child("mutations"), items(policy, "/spec/mutations"));
+    let (path, all) = (SPEC.child("mutations"), items(policy, "/spec/mutations"));
     if all.is_empty() {
         errors.required(&path, "mutations must contain at least one item");
     }
@@ -99,8 +92,9 @@ fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
             _ => errors.not_supported(&path.child("patchType"), sort, &["ApplyConfiguration", "JSONPatch"]),
         };
     };
+    let role = if sort == "JSONPatch" { Role::JsonPatch } else { Role::ApplyConfiguration };
     match one.get(*own) {
-        Some(how) => scope.check((how, "expression"), ExpectedType::Any, "", &path.child(own), errors),
+        Some(how) => _ = scope.check((how, "expression"), role, "", &path.child(own), errors),
         None => errors.required(&path.child(own), format!("must be specified when patchType is {sort}")),
     }
     for (_, other) in SORTS.iter().filter(|(known, other)| *known != sort && one.get(*other).is_some()) {
@@ -120,8 +114,8 @@ fn check_mutating_operations(of: &Value, pointer: &str, parent: &str, errors: &m
         .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, &allowed));
 }
 
-/// Validates the fields that both policy kinds have.
-fn common(policy: &Value, errors: &mut Errors) {
+/// Validates the fields that both policy kinds have. Returns the names that its other expressions can use.
+fn common(policy: &Value, errors: &mut Errors) -> Scope {
     let (failure, allowed) = (text(policy, "/spec/failurePolicy"), ["Fail", "Ignore"]);
     if !allowed.contains(&failure) {
         errors.not_supported(&SPEC.child("failurePolicy"), failure, &allowed);
@@ -144,7 +138,10 @@ fn common(policy: &Value, errors: &mut Errors) {
             }
         }
     }
-    let mut scope = Scope { variables: Vec::new(), ..Scope::of(policy) };
+    let mut scope = Scope {
+        has_parameters: policy.pointer("/spec/paramKind").is_some_and(Value::is_object),
+        variables: Variables::default(),
+    };
     let known = scope.known();
     expression::conditions(items(policy, "/spec/matchConditions"), &known, &SPEC.child("matchConditions"), errors);
     let path = SPEC.child("variables");
@@ -155,9 +152,10 @@ fn common(policy: &Value, errors: &mut Errors) {
         } else if !is_identifier(name) {
             errors.invalid(&path.child("name"), name, "must be a valid CEL identifier");
         }
-        scope.check((one, "expression"), ExpectedType::Any, "expression is not specified", &path, errors);
-        scope.variables.push(name.to_owned());
+        let ty = scope.check((one, "expression"), Role::Variable, "expression is not specified", &path, errors);
+        scope.variables.declare(name, ty);
     }
+    scope
 }
 
 fn is_identifier(name: &str) -> bool {
@@ -167,54 +165,61 @@ fn is_identifier(name: &str) -> bool {
         && !api_cel::names::is_reserved(name)
 }
 
-/// The names visible to a policy's expressions. A variable is visible to the variables after it.
-#[derive(Debug)]
-struct Scope {
-    has_parameters: bool,
-    variables: Vec<String>,
+/// What an expression is for. That decides its result type and the names that it can use.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Role {
+    Variable,
+    Validation,
+    Message,
+    Annotation,
+    JsonPatch,
+    ApplyConfiguration,
 }
 
-impl Fields for Scope {
-    fn name(&self) -> &str {
-        "variables"
-    }
-
-    fn field(&self, name: &str) -> Option<Type<'_>> {
-        self.variables.iter().any(|known| known == name).then_some(Type::Any)
-    }
+/// The names visible to a policy's expressions. A variable is visible to the variables after it.
+struct Scope {
+    has_parameters: bool,
+    variables: Variables,
 }
 
 impl Scope {
-    fn of(policy: &Value) -> Self {
-        let variables = items(policy, "/spec/variables").iter().map(|one| text(one, "/name").to_owned()).collect();
-        Self { has_parameters: policy.pointer("/spec/paramKind").is_some_and(Value::is_object), variables }
-    }
-
     /// Returns all top-level names except `variables`.
     fn known<'a>(&self) -> Vec<(&'static str, Type<'a>)> {
-        let mut known = expression::admission_variables();
+        let mut known = expression::variables::admission();
         known.extend(self.has_parameters.then_some(("params", Type::Any)));
         known
     }
 
-    /// Checks a required expression.
+    /// Checks a required expression, and returns the type that it has as a variable.
     fn check(
         &self,
         (of, field): (&Value, &str),
-        expected: ExpectedType,
+        role: Role,
         missing: &str,
         path: &Path<'_>,
         errors: &mut Errors,
-    ) {
+    ) -> Type<'static> {
         let source = of.get(field).and_then(Value::as_str).unwrap_or_default();
         if source.trim().is_empty() {
-            return errors.required(&path.child(field), missing);
+            errors.required(&path.child(field), missing);
+            return Type::Any;
         }
         let mut known = self.known();
-        known.push(("variables", Type::Object(Object::Other(self))));
-        if let Err(why) = expression::check(source, &known, expected) {
+        known.retain(|(name, _)| role != Role::Message || *name != "authorizer");
+        known.push(("variables", Type::Object(&self.variables)));
+        let (expected, extension) = match role {
+            Role::Variable => (vec![], Extension::None),
+            Role::Validation => (vec![Type::Bool], Extension::None),
+            Role::Message => (vec![Type::Text], Extension::None),
+            Role::Annotation => (vec![Type::Text, Type::Null], Extension::None),
+            Role::JsonPatch => (vec![Type::list(Type::named("JSONPatch"))], Extension::Mutation),
+            Role::ApplyConfiguration => (vec![Type::named("Object")], Extension::Mutation),
+        };
+        let found = expression::check(source, &known, extension, &expected);
+        declared_type(&found.unwrap_or_else(|why| {
             errors.invalid(&path.child(field), source, why);
-        }
+            Type::Any
+        }))
     }
 }
 
