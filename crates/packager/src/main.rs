@@ -36,6 +36,9 @@ struct Options {
     /// The timestamp of all files, in seconds since the Unix epoch. Usually the time of the last commit
     #[arg(long, env = "SOURCE_DATE_EPOCH")]
     time: u32,
+    /// Build only the Debian package
+    #[arg(long)]
+    deb_only: bool,
     /// The output directory
     #[arg(long)]
     output: PathBuf,
@@ -65,12 +68,14 @@ fn main() -> Result<()> {
         Release { version: options.version.clone(), processor: options.processor.clone(), time: options.time };
     let contents = Contents::gather(&options.root, &options.binary, options.native.as_deref())?;
     let name = format!("mesh-{}", release.version);
-    let made = [
-        (deb::name(&release), deb::package(&release, &contents)?),
-        (rpm::name(&release), rpm::package(&release, &contents)?),
-        (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
-        (format!("{name}.cdx.json"), sbom::of(&options.root, &release)?),
-    ];
+    let mut made = vec![(deb::name(&release), deb::package(&release, &contents)?)];
+    if !options.deb_only {
+        made.extend([
+            (rpm::name(&release), rpm::package(&release, &contents)?),
+            (format!("{name}-{}-linux.tar.gz", release.processor), tarball::package(&release, &contents)?),
+            (format!("{name}.cdx.json"), sbom::of(&options.root, &release)?),
+        ]);
+    }
     fs::create_dir_all(&options.output).with_context(|| format!("cannot create {}", options.output.display()))?;
     let mut sums = String::new();
     for (name, bytes) in &made {

@@ -16,6 +16,7 @@ mod system;
 mod test;
 mod tidy;
 mod verify;
+mod vm;
 mod workspace;
 
 use std::process::ExitCode;
@@ -50,6 +51,9 @@ enum Xtask {
     /// Inject faults into five local nodes for hours while clients write, read and watch, then check what the clients
     /// observed
     Soak(soak::Options),
+    /// Install the Debian package in an emulated Debian 13 machine and test it with systemd, cgroup v2, AppArmor, reboots
+    /// and the host's network managers
+    VmTest(vm::Options),
     /// Fuzz the parsers of untrusted input and report failures
     Fuzz(fuzz::Options),
     /// Send the same requests to Mesh and to a kube-apiserver, and print every difference
@@ -90,6 +94,7 @@ fn run(command: Xtask) -> Result<()> {
         Xtask::Package(options) => package::run(options),
         Xtask::Bench(options) => bench::run(&options),
         Xtask::Soak(options) => soak::run(&options),
+        Xtask::VmTest(options) => vm::run(&options),
         Xtask::Fuzz(options) => fuzz::run(&options),
         Xtask::Compare { arguments } => compare::run(&arguments),
         Xtask::Deny => verify::deny(),

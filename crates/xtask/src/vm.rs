@@ -1,0 +1,140 @@
+//! `cargo xtask vm-test`: tests the Debian package on a stock Debian 13 machine under QEMU's software emulation.
+//!
+//! The machine has what most users have and the other tests' host may lack: systemd, cgroup v2, AppArmor and loadable
+//! modules. All scenarios share one machine with one node. Its files are in `target/vm`.
+
+mod containers;
+mod guest;
+mod host_services;
+mod image;
+mod lifecycle;
+mod node;
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use guest::Guest;
+use node::Node;
+
+use crate::system::{self, RequiredTool};
+use crate::workspace::{Features, Workspace};
+use crate::{kubectl, package};
+
+/// Flags of `cargo xtask vm-test`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Options {
+    /// Run only the scenarios whose name contains one of these strings
+    filters: Vec<String>,
+    /// Install this Debian package instead of building one
+    #[arg(long, value_name = "DEB", conflicts_with = "binary")]
+    package: Option<PathBuf>,
+    /// Package this binary instead of building one
+    #[arg(long)]
+    binary: Option<PathBuf>,
+    /// Create the node with this older package, and run the `upgrade` scenario before all others
+    #[arg(long, value_name = "DEB")]
+    upgrade_from: Option<PathBuf>,
+}
+
+/// A test that starts without pods, and restores the settings of the machine that it changes.
+type Scenario = (&'static str, fn(&mut Node) -> Result<()>);
+
+/// The scenarios in the order in which they run.
+const SCENARIOS: &[Scenario] = &[
+    ("upgrade", lifecycle::upgrade),
+    ("apparmor", containers::apparmor),
+    ("oci-spec", containers::oci_spec),
+    ("umask", containers::umask),
+    ("default-runtime", containers::default_runtime),
+    ("systemd-in-pod", containers::systemd_in_pod),
+    ("resolv-conf", host_services::resolv_conf),
+    ("networkd", host_services::networkd),
+    ("reboot", lifecycle::reboot),
+    ("power-cut", lifecycle::power_cut),
+    ("nfs", host_services::nfs),
+    ("network-manager", host_services::network_manager),
+    ("firewalld", host_services::firewalld),
+    // This one is last, because it can leave the node tainted with memory pressure.
+    ("memory", lifecycle::memory),
+];
+
+const TOOLS: &[RequiredTool] = &[
+    RequiredTool { program: "qemu-system-x86_64", package: "qemu-system-x86", reason: "emulates the machine" },
+    RequiredTool { program: "qemu-img", package: "qemu-utils", reason: "creates its disk" },
+    RequiredTool { program: "debootstrap", package: "debootstrap", reason: "installs Debian" },
+    RequiredTool { program: "mkfs.ext4", package: "e2fsprogs", reason: "creates its filesystem" },
+    RequiredTool { program: "busybox", package: "busybox-static", reason: "is the content of a test image" },
+];
+
+/// Runs the selected scenarios.
+///
+/// # Errors
+/// Fails if the machine cannot be set up or a scenario fails.
+pub(crate) fn run(options: &Options) -> Result<()> {
+    let scenarios = select(&options.filters, options.upgrade_from.is_some())?;
+    ensure!(system::is_root(), "vm-test needs root to build the machine's image");
+    ensure!(std::env::consts::ARCH == "x86_64", "vm-test needs an x86-64 host");
+    system::install(TOOLS)?;
+    let root = Workspace::load(Features::Default)?.root;
+    let dir = root.join("target/vm");
+    let kubectl = kubectl::dir(&root.join("target/tools"))?.unwrap_or_default().join("kubectl");
+    let package = match &options.package {
+        Some(package) => package.clone(),
+        None => build_package(&root, options.binary.as_deref(), &dir.join("package"))?,
+    };
+    image::ensure_built(&dir)?;
+    println!("booting the machine and installing {}", package.display());
+    let mut node = Node::install(Guest::create(&dir)?, kubectl, &package, options.upgrade_from.as_deref())?;
+    let mut failed = Vec::new();
+    for (name, scenario) in &scenarios {
+        let started = Instant::now();
+        match scenario(&mut node) {
+            Ok(()) => println!("ok      {name} ({} s)", started.elapsed().as_secs()),
+            Err(error) => {
+                println!("FAILED  {name}: {error:#}\n{}", node.diagnostics());
+                failed.push(*name);
+            }
+        }
+        node.delete_pods()?;
+    }
+    ensure!(failed.is_empty(), "{} of {} scenarios failed: {}", failed.len(), scenarios.len(), failed.join(", "));
+    println!("{} scenarios passed", scenarios.len());
+    Ok(())
+}
+
+fn select(filters: &[String], must_upgrade: bool) -> Result<Vec<&'static Scenario>> {
+    let names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).collect();
+    for filter in filters {
+        let is_known = names.iter().any(|name| name.contains(filter));
+        ensure!(is_known, "no scenario matches {filter:?}; the scenarios are {}", names.join(", "));
+    }
+    let matches = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
+    Ok(SCENARIOS.iter().filter(|(name, _)| matches(name) || (must_upgrade && *name == "upgrade")).collect())
+}
+
+fn build_package(root: &Path, binary: Option<&Path>, output: &Path) -> Result<PathBuf> {
+    if output.exists() {
+        fs::remove_dir_all(output)?;
+    }
+    system::run(package::packager(root, binary, None)?.args(["--deb-only", "--output"]).arg(output))?;
+    let mut files = fs::read_dir(output)?.flatten().map(|entry| entry.path());
+    files.find(|path| path.extension().is_some_and(|extension| extension == "deb")).context("no package was built")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_select_scenarios_and_typos_fail() {
+        let names = |filter: &str, must_upgrade| {
+            let selected = select(&[filter.to_owned()], must_upgrade);
+            selected.map(|all| all.iter().map(|(name, _)| *name).collect::<Vec<_>>()).ok()
+        };
+        assert_eq!(names("network", false), Some(vec!["networkd", "network-manager"]));
+        assert_eq!(names("nfs", true), Some(vec!["upgrade", "nfs"]));
+        assert_eq!(names("nsf", true), None);
+    }
+}
