@@ -54,6 +54,18 @@ impl Activation {
         if !conditions_hold(&policy.conditions, &self.bindings())? {
             return Ok(false);
         }
+        self.evaluate_variables(policy);
+        Ok(true)
+    }
+
+    /// Replaces `object` with the result of a mutation.
+    fn set_object(&mut self, policy: &Policy, object: &Value) {
+        self.variables.retain(|(name, _)| !matches!(*name, "object" | "variables"));
+        self.variables.push(("object", Datum::json(object)));
+        self.evaluate_variables(policy);
+    }
+
+    fn evaluate_variables(&mut self, policy: &Policy) {
         let (mut own, outer) = (Vec::new(), self.variables.len());
         for (name, rule) in &policy.variables {
             // An error counts only in the expressions that read the variable.
@@ -62,7 +74,6 @@ impl Activation {
             self.variables.truncate(outer);
             self.variables.push(("variables", Datum::map(own.iter().cloned())));
         }
-        Ok(true)
     }
 
     fn bindings(&self) -> Vec<(&str, &Datum)> {
@@ -132,7 +143,11 @@ fn run_mutating_policy(
                     continue;
                 }
             }
-            for (how, rule) in &policy.mutations {
+            for (index, (how, rule)) in policy.mutations.iter().enumerate() {
+                // Each mutation sees the results of the previous ones.
+                if index > 0 || *object != now {
+                    activation.set_object(policy, object);
+                }
                 let patch = activation.evaluate(rule).and_then(|patch| patch.to_json());
                 let done = patch.and_then(|patch| change(version, *how, object, &patch));
                 if let Err(why) = done {
@@ -171,18 +186,15 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
         for binding in &policy.bindings {
             for parameters in parameters(shared, view, input, policy, binding)? {
                 let mut activation = Activation::of(input, view, parameters.as_ref());
-                let failures = match activation.enter(policy) {
+                let (failures, annotation_error): (Vec<_>, _) = match activation.enter(policy) {
                     Ok(true) => {
-                        log_audit_annotations(policy, binding, &activation);
-                        policy
-                            .validations
-                            .iter()
-                            .filter_map(|one| one.failure(&activation, policy.ignore_failure))
-                            .collect()
+                        let failures =
+                            policy.validations.iter().filter_map(|one| one.failure(&activation, policy.ignore_failure));
+                        (failures.collect(), log_audit_annotations(policy, binding, &activation))
                     }
-                    Ok(false) => Vec::new(),
-                    Err(_) if policy.ignore_failure => Vec::new(),
-                    Err(why) => vec![(why, "Invalid")],
+                    Ok(false) => (Vec::new(), None),
+                    Err(_) if policy.ignore_failure => (Vec::new(), None),
+                    Err(why) => (vec![(why, "Invalid")], None),
                 };
                 for (why, reason) in failures {
                     if binding.warns {
@@ -204,15 +216,20 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
                         return Err(denied(input, policy, binding, &why, reason));
                     }
                 }
+                // As upstream, this denies the request whatever the binding's actions are.
+                if let Some(why) = annotation_error.filter(|_| !policy.ignore_failure) {
+                    return Err(denied(input, policy, binding, &why, "Invalid"));
+                }
             }
         }
     }
     Ok(warnings)
 }
 
-/// Writes the policy's audit annotations to the server's log.
-fn log_audit_annotations(policy: &Policy, binding: &Binding, activation: &Activation) {
-    for (key, rule) in &policy.audit_annotations {
+/// Writes the policy's audit annotations to the server's log. Returns the first evaluation error.
+fn log_audit_annotations(policy: &Policy, binding: &Binding, activation: &Activation) -> Option<String> {
+    let mut first_error = None;
+    for (key, rule, source) in &policy.audit_annotations {
         match activation.evaluate(rule) {
             Ok(evaluated) => {
                 if let Some(value) = evaluated.as_text().filter(|text| !text.is_empty()) {
@@ -226,22 +243,28 @@ fn log_audit_annotations(policy: &Policy, binding: &Binding, activation: &Activa
                 }
             }
             Err(why) => {
-                tracing::info!(policy = policy.name, key, why, "cannot evaluate an admission policy's audit annotation")
+                tracing::info!(
+                    policy = policy.name,
+                    key,
+                    why,
+                    "cannot evaluate an admission policy's audit annotation"
+                );
+                first_error.get_or_insert_with(|| format!("expression '{source}' resulted in error: {why}"));
             }
         }
     }
+    first_error
 }
 
 impl policies::Validation {
     /// Returns the message and reason if the validation fails.
     fn failure(&self, activation: &Activation, may_fail: bool) -> Option<(String, &'static str)> {
-        let why = match activation.evaluate(&self.rule) {
-            Ok(evaluated) if evaluated.as_bool() == Some(true) => return None,
-            Ok(_) => self.failure_message(activation),
-            Err(_) if may_fail => return None,
-            Err(why) => format!("expression '{}' resulted in error: {why}", self.text),
-        };
-        Some((why, self.reason))
+        match activation.evaluate(&self.rule) {
+            Ok(evaluated) if evaluated.as_bool() == Some(true) => None,
+            Ok(_) => Some((self.failure_message(activation), self.reason)),
+            Err(_) if may_fail => None,
+            Err(why) => Some((format!("expression '{}' resulted in error: {why}", self.text), "Invalid")),
+        }
     }
 
     fn failure_message(&self, activation: &Activation) -> String {

@@ -32,8 +32,8 @@ pub(crate) struct Policy {
     pub(crate) conditions: Vec<Rule>,
     pub(crate) variables: Vec<(String, Rule)>,
     pub(crate) validations: Vec<Validation>,
-    /// Audit annotations: each key and its value expression.
-    pub(crate) audit_annotations: Vec<(String, Rule)>,
+    /// Audit annotations: each key, its value expression and the source of that.
+    pub(crate) audit_annotations: Vec<(String, Rule, String)>,
     pub(crate) mutations: Vec<(MutationType, Rule)>,
     pub(crate) bindings: Vec<Binding>,
 }
@@ -110,7 +110,7 @@ impl Registry {
 
 /// Returns the expression in `field`, if it is set.
 fn rule(of: &Value, field: &str) -> Option<Rule> {
-    of.get(field)?.as_str().map(Rule::stored)
+    of.get(field)?.as_str().map(Rule::stored_untyped)
 }
 
 impl Policy {
@@ -137,7 +137,10 @@ impl Policy {
             validations: items(policy, "/spec/validations").iter().filter_map(Validation::read).collect(),
             audit_annotations: items(policy, "/spec/auditAnnotations")
                 .iter()
-                .filter_map(|one| Some((text(one, "/key").to_owned(), rule(one, "valueExpression")?)))
+                .filter_map(|one| {
+                    let source = text(one, "/valueExpression").to_owned();
+                    Some((text(one, "/key").to_owned(), rule(one, "valueExpression")?, source))
+                })
                 .collect(),
             mutations: items(policy, "/spec/mutations").iter().filter_map(mutation).collect(),
             bindings,

@@ -87,7 +87,7 @@ impl Webhook {
             client: webhook["clientConfig"].clone(),
             ca_bundle: STANDARD.decode(text(webhook, "/clientConfig/caBundle")).unwrap_or_default(),
             matching: MatchCriteria::read(webhook),
-            conditions: conditions.map(|one| Rule::stored(text(one, "/expression"))).collect(),
+            conditions: conditions.map(|one| Rule::stored_untyped(text(one, "/expression"))).collect(),
         }
     }
 

@@ -166,3 +166,32 @@ async fn failed_variable_denies_only_requests_that_read_it() {
     check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("read", &json!({ "read": "yes" }))), 422, why)
         .await;
 }
+
+#[tokio::test]
+async fn mutation_sees_the_result_of_the_previous_one() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let append = "[JSONPatch{op: 'replace', path: '/data/a', value: variables.longer}]";
+    let mutation = json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": append } });
+    let policy = json!({
+        "matchConstraints": maps(), "reinvocationPolicy": "Never", "mutations": [mutation, mutation],
+        "variables": [{ "name": "a", "expression": "object.data.a" }, { "name": "longer", "expression": "variables.a + '!'" }],
+    });
+    make(&mut admin, "mutatingadmissionpolicies", "twice", policy).await;
+    make(&mut admin, "mutatingadmissionpolicybindings", "twice", json!({ "policyName": "twice" })).await;
+    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("m", &json!({ "a": "x" }))), 201, "x!!").await;
+}
+
+#[tokio::test]
+async fn failed_audit_annotation_denies_the_request() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let annotations = json!([{ "key": "a", "valueExpression": "string(object.data.a)" }]);
+    let policy = json!({ "matchConstraints": maps(), "auditAnnotations": annotations });
+    make(&mut admin, "validatingadmissionpolicies", "noted", policy).await;
+    let binding = json!({ "policyName": "noted", "validationActions": ["Audit"] });
+    make(&mut admin, "validatingadmissionpolicybindings", "noted", binding).await;
+    let create = |data: Value| http_request(&format!("POST {MAPS}")).json(&map("m", &data));
+    check(&mut admin, create(json!({ "b": "" })), 422, "resulted in error: no such key: a").await;
+    check(&mut admin, create(json!({ "a": "" })), 201, "").await;
+}
