@@ -30,7 +30,8 @@ const CONFLICTS_SHOWN: usize = 1_000;
 /// With `force`, takes ownership of conflicting fields from other managers.
 ///
 /// # Errors
-/// 400 if the configuration contains `managedFields` or a duplicate item in a set or keyed list. 409 on conflicts.
+/// 400 if the configuration contains `managedFields`, and 409 on conflicts. As upstream, 500 for a duplicate item in a
+/// set or keyed list.
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
@@ -43,9 +44,8 @@ pub fn apply(
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
     if let Some(at) = merge::find_duplicate(config, node) {
-        return Err(Status::bad_request(format!(
-            "failed to create typed patch object: {at}: duplicate entries for key"
-        )));
+        let message = format!("failed to create typed patch object: {at}: duplicate entries for key");
+        return Err(Status::failure(500, "", message, None));
     }
     let entries = live.and_then(managed::decode).unwrap_or_default();
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));

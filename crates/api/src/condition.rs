@@ -6,6 +6,7 @@
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::field::{Errors, Path};
 use crate::kinds::read::{child, items, text};
 use crate::meta;
 
@@ -70,6 +71,38 @@ pub fn remove(status: &mut Value, kind: &str) {
     list.retain(|one| text(one, "/type") != kind);
     if list.is_empty() {
         status.as_object_mut().map(|status| status.remove("conditions"));
+    }
+}
+
+/// Validates `status.conditions` as standard `metav1.Condition`s.
+pub(crate) fn validate(object: &Value, errors: &mut Errors) {
+    const STATUSES: &[&str] = &["False", "True", "Unknown"];
+    const REASON_RULE: &str = "a condition reason must start with alphabetic character, optionally followed by a string \
+                               of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
+    let status = Path::new("status");
+    let (list, mut seen) = (status.child("conditions"), std::collections::BTreeSet::new());
+    for (index, condition) in object["status"]["conditions"].as_array().into_iter().flatten().enumerate() {
+        let at = list.index(index);
+        let [kind, status, reason] =
+            ["type", "status", "reason"].map(|field| condition[field].as_str().unwrap_or_default());
+        if !seen.insert(kind) {
+            errors.duplicate(&at.child("type"), kind);
+        }
+        crate::names::qualified_name(kind).into_iter().for_each(|why| errors.invalid(&at.child("type"), kind, why));
+        if !STATUSES.contains(&status) {
+            errors.not_supported(&at.child("status"), status, STATUSES);
+        }
+        if condition["lastTransitionTime"].is_null() {
+            errors.required(&at.child("lastTransitionTime"), "");
+        }
+        let is_identifier = reason.starts_with(|c: char| c.is_ascii_alphabetic())
+            && !reason.ends_with([',', ':'])
+            && reason.chars().all(|c| c.is_ascii_alphanumeric() || "_,:".contains(c));
+        if reason.is_empty() {
+            errors.required(&at.child("reason"), "");
+        } else if !is_identifier {
+            errors.invalid(&at.child("reason"), reason, REASON_RULE);
+        }
     }
 }
 

@@ -225,6 +225,9 @@ pub struct Hooks {
     pub stamp: fn(&mut Value, &Value, &Ctx),
     /// Validates an object. Common metadata is validated elsewhere.
     pub validate: fn(&Value, &mut Errors),
+    /// Validates rules that earlier releases did not enforce. An error that the stored object has too is ignored, so
+    /// that the object can still be updated.
+    pub validate_ratcheted: fn(&Value, &mut Errors),
     /// `(new, old)`: validates an update, in addition to `validate`.
     pub validate_update: fn(&Value, &Value, &mut Errors),
     /// `(subresource, new, old)`: replaces `validate_update` for subresource updates, if set.
@@ -261,6 +264,7 @@ impl Hooks {
         prepare_update: |_, _| {},
         stamp: |_, _, _| {},
         validate: |_, _| {},
+        validate_ratcheted: |_, _| {},
         validate_update: |_, _, _| {},
         validate_subresource: None,
         warnings: |_| Vec::new(),
@@ -332,6 +336,9 @@ impl Kind {
             (other.to_storage)(object);
             object["apiVersion"] = other.kind.api_version().into();
             other.kind.prune(object);
+            if other.kind.hooks.custom.is_some() {
+                other.kind.default(object);
+            }
         }
     }
 

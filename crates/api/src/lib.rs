@@ -10,6 +10,7 @@ pub mod custom;
 pub mod default;
 mod expression;
 pub mod field;
+pub mod gates;
 pub mod gotext;
 pub mod key;
 pub mod kinds;

@@ -76,6 +76,16 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     check_managed_fields(new, errors);
 }
 
+/// Removes repeated, identical owner references.
+pub fn deduplicate_owners(object: &mut Value) {
+    if meta::owner_references(object).len() > 1
+        && let Some(Value::Array(owners)) = object.pointer_mut("/metadata/ownerReferences")
+    {
+        let mut seen = BTreeSet::new();
+        owners.retain(|owner| seen.insert(owner.to_string()));
+    }
+}
+
 /// Validates a field manager's name, from a request parameter or a managed fields entry.
 pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) {
     if manager.len() > FIELD_MANAGER_MAX {

@@ -32,14 +32,37 @@ const MAGIC: &[u8] = b"k8s\0";
 /// The type name of a CRD schema.
 const SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
 
-/// Optional strings for which empty differs from absent, as type and field.
-const KEEP_EMPTY: &[(&str, &str)] = &[
-    ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "storageClassName"),
-    ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", "volumeAttributesClassName"),
-    ("io.k8s.api.networking.v1.IngressSpec", "ingressClassName"),
-    ("io.k8s.api.discovery.v1.EndpointPort", "name"),
-    ("io.k8s.api.coordination.v1.LeaseSpec", "holderIdentity"),
-    ("io.k8s.api.core.v1.HostPathVolumeSource", "type"),
+/// Optional strings for which empty differs from absent, by type. For most of them, validation rejects it.
+const KEEP_EMPTY: &[(&str, &[&str])] = &[
+    ("io.k8s.api.admissionregistration.v1.MutatingWebhook", &["failurePolicy", "matchPolicy", "reinvocationPolicy"]),
+    ("io.k8s.api.admissionregistration.v1.ValidatingWebhook", &["failurePolicy", "matchPolicy"]),
+    ("io.k8s.api.admissionregistration.v1.RuleWithOperations", &["scope"]),
+    ("io.k8s.api.autoscaling.v2.HPAScalingRules", &["selectPolicy"]),
+    ("io.k8s.api.batch.v1.JobSpec", &["completionMode", "managedBy", "podReplacementPolicy"]),
+    ("io.k8s.api.coordination.v1.LeaseSpec", &["holderIdentity"]),
+    ("io.k8s.api.core.v1.AppArmorProfile", &["localhostProfile"]),
+    ("io.k8s.api.core.v1.Container", &["restartPolicy"]),
+    ("io.k8s.api.core.v1.HostPathVolumeSource", &["type"]),
+    ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", &["storageClassName", "volumeAttributesClassName", "volumeMode"]),
+    ("io.k8s.api.core.v1.PersistentVolumeSpec", &["volumeAttributesClassName", "volumeMode"]),
+    (
+        "io.k8s.api.core.v1.PodSecurityContext",
+        &["fsGroupChangePolicy", "seLinuxChangePolicy", "supplementalGroupsPolicy"],
+    ),
+    ("io.k8s.api.core.v1.PodSpec", &["hostnameOverride", "runtimeClassName"]),
+    ("io.k8s.api.core.v1.SeccompProfile", &["localhostProfile"]),
+    ("io.k8s.api.core.v1.SecurityContext", &["procMount"]),
+    ("io.k8s.api.core.v1.ServicePort", &["appProtocol"]),
+    ("io.k8s.api.core.v1.ServiceSpec", &["internalTrafficPolicy", "loadBalancerClass", "trafficDistribution"]),
+    ("io.k8s.api.core.v1.TopologySpreadConstraint", &["nodeAffinityPolicy", "nodeTaintsPolicy"]),
+    ("io.k8s.api.discovery.v1.EndpointPort", &["name"]),
+    ("io.k8s.api.networking.v1.IngressSpec", &["ingressClassName"]),
+    ("io.k8s.api.networking.v1.IngressClassParametersReference", &["apiGroup", "namespace", "scope"]),
+    ("io.k8s.api.networking.v1.NetworkPolicyPort", &["protocol"]),
+    ("io.k8s.api.policy.v1.PodDisruptionBudgetSpec", &["unhealthyPodEvictionPolicy"]),
+    ("io.k8s.api.resource.v1.DeviceClassSpec", &["extendedResourceName"]),
+    ("io.k8s.api.storage.v1.CSIDriverSpec", &["fsGroupPolicy"]),
+    ("io.k8s.api.storage.v1.StorageClass", &["volumeBindingMode"]),
 ];
 
 /// Optional numbers and bools that Go always sends in protobuf and omits from JSON if zero, as type and field.
@@ -81,6 +104,13 @@ const ZERO_IS_ABSENT: &[(&str, &str)] = &[
     ("io.k8s.api.apps.v1.ReplicaSetSpec", "minReadySeconds"),
     ("io.k8s.api.apps.v1.DaemonSetSpec", "minReadySeconds"),
     ("io.k8s.api.apps.v1.StatefulSetSpec", "minReadySeconds"),
+    ("io.k8s.api.flowcontrol.v1.FlowSchemaSpec", "matchingPrecedence"),
+    ("io.k8s.api.resource.v1.DeviceSubRequest", "count"),
+    ("io.k8s.api.resource.v1.ExactDeviceRequest", "count"),
+    ("io.k8s.api.scheduling.v1.PriorityClass", "globalDefault"),
+    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceColumnDefinition", "priority"),
+    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionSpec", "preserveUnknownFields"),
+    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionVersion", "deprecated"),
 ];
 
 /// Returns whether Go would omit this value from JSON.
@@ -90,7 +120,8 @@ pub(crate) fn is_absent(ty: &Type, field: &Field, value: &Value) -> bool {
         Value::Null => true,
         Value::String(text) if text.is_empty() => {
             let plain = matches!(field.shape, Shape::String | Shape::Bytes);
-            plain && !field.required && !listed(KEEP_EMPTY)
+            let is_kept = || KEEP_EMPTY.iter().any(|(name, fields)| *name == ty.name && fields.contains(&field.name));
+            plain && !field.required && !is_kept()
         }
         Value::Bool(false) => listed(ZERO_IS_ABSENT),
         Value::Number(number) => number.as_i64() == Some(0) && listed(ZERO_IS_ABSENT),

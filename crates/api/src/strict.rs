@@ -23,6 +23,9 @@ pub use read::{in_order, parse};
 /// Maximum number of field warnings for one object, as upstream.
 pub const FIELD_WARNINGS_MAX: usize = 100;
 
+/// Go's zero time, which means that the time is not set.
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
+
 /// How to handle unknown and duplicate fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
@@ -90,7 +93,20 @@ pub fn decode(bytes: &[u8], ty: Option<&'static Type>, mode: Mode) -> Result<(Va
 /// # Errors
 /// Fails if a value has the wrong type.
 pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<String>, DecodeError> {
-    let mut walk = Walk { path: Vec::new(), owner: String::new(), warnings: Vec::new() };
+    conform_root(value, ty, false)
+}
+
+/// Like [`conform`], for a server-side apply configuration. Zeros and empty values are kept, because applying one
+/// clears the field and takes ownership of it.
+///
+/// # Errors
+/// Fails if a value has the wrong type.
+pub fn conform_config(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<String>, DecodeError> {
+    conform_root(value, ty, true)
+}
+
+fn conform_root(value: &mut Value, ty: Option<&'static Type>, keeps_zeros: bool) -> Result<Vec<String>, DecodeError> {
+    let mut walk = Walk { path: Vec::new(), owner: String::new(), warnings: Vec::new(), keeps_zeros };
     match (ty, &mut *value) {
         (Some(ty), Value::Object(map)) => walk.object(map, ty)?,
         (None, Value::Object(_)) => {}
@@ -113,7 +129,7 @@ pub(crate) fn conform_within(
     path: &[String],
 ) -> Result<Vec<String>, DecodeError> {
     let path = path.iter().map(|step| crate::bounds::abbreviate(step).into_owned()).collect();
-    let mut walk = Walk { path, owner: String::new(), warnings: Vec::new() };
+    let mut walk = Walk { path, owner: String::new(), warnings: Vec::new(), keeps_zeros: false };
     if let (Some(ty), Value::Object(map)) = (ty, value) {
         walk.object(map, ty)?;
     }
@@ -125,6 +141,7 @@ struct Walk {
     path: Vec<String>,
     owner: String,
     warnings: Vec<String>,
+    keeps_zeros: bool,
 }
 
 impl Walk {
@@ -159,6 +176,9 @@ impl Walk {
         }
         let empty = match &value {
             Value::Null => true,
+            Value::String(text) if field.shape == Shape::Time => text == ZERO_TIME,
+            // An empty name, UID or resource version is not a request to clear it.
+            _ if self.keeps_zeros && (value.is_object() || value.is_array() || self.owner != "ObjectMeta") => false,
             Value::Array(items) => items.is_empty() && !field.required,
             Value::Object(map) => map.is_empty() && !field.required && matches!(field.shape, Shape::Map(_)),
             other => protobuf::is_absent(ty, field, other),
@@ -179,7 +199,7 @@ impl Walk {
                 let quantity = Quantity::from_json(value).map_err(|error| DecodeError::Type(error.to_string()))?;
                 *value = Value::String(quantity.to_string());
             }
-            (Shape::Bytes, Value::String(text)) => check_base64(text)?,
+            (Shape::Bytes, Value::String(text)) => normalize_base64(text)?,
             (_, value) if fits(shape, value) => {}
             (_, value) => return Err(self.mismatch(value, shape)),
         }
@@ -275,11 +295,20 @@ fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
     }
 }
 
-fn check_base64(text: &str) -> Result<(), DecodeError> {
-    use base64::engine::general_purpose::STANDARD;
+/// Like Go, accepts line breaks and non-zero trailing bits, and removes them.
+fn normalize_base64(text: &mut String) -> Result<(), DecodeError> {
+    use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
     use base64::{DecodeError as Base64Error, Engine as _};
-    let at = match STANDARD.decode(text) {
-        Ok(_) => return Ok(()),
+    const LENIENT: GeneralPurpose =
+        GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
+    if STANDARD.decode(&*text).is_ok() {
+        return Ok(());
+    }
+    let at = match LENIENT.decode(text.replace(['\r', '\n'], "")) {
+        Ok(bytes) => {
+            *text = STANDARD.encode(bytes);
+            return Ok(());
+        }
         Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol(at, _)) => at,
         Err(Base64Error::InvalidLength(_) | Base64Error::InvalidPadding) => text.len() / 4 * 4,
     };

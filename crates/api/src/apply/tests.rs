@@ -120,7 +120,7 @@ fn lists_merge_item_by_item() {
     items.sort_by_key(|item| ["c", "a", "b"].iter().position(|name| item["name"] == *name));
     assert_eq!(Value::Array(items), expect);
     let twice = apply(None, json!([{"name": "a"}, {"name": "a"}]), "x").unwrap_err();
-    assert_eq!(twice.code, 400);
+    assert_eq!(twice.code, 500);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::kinds::read::{is_true, items, text};
 use crate::kinds::webhook_configuration::parts;
 use crate::{condition, meta, names};
 
+pub(crate) mod ratcheted;
 mod version;
 
 /// The finalizer that blocks deletion of a CRD until its custom resources are deleted.

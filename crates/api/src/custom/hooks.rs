@@ -9,7 +9,15 @@ use crate::meta;
 
 /// Returns the hooks for a custom kind. With a status subresource, writes to the main resource cannot change `status`.
 pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
-    let own = Hooks { custom: Some(custom), unconditional_update: false, ..Hooks::NONE };
+    let own = Hooks {
+        custom: Some(custom),
+        unconditional_update: false,
+        warnings,
+        warns_on_update: |new, old| {
+            unqualified_finalizers(new).any(|name| !meta::finalizers(old).any(|known| known == name))
+        },
+        ..Hooks::NONE
+    };
     match has_status {
         true => Hooks { prepare_create: new_without_status, prepare_update: preserve_status, ..own },
         false => Hooks {
@@ -18,6 +26,16 @@ pub(super) fn of(custom: &'static Custom, has_status: bool) -> Hooks {
             ..own
         },
     }
+}
+
+fn unqualified_finalizers(object: &Value) -> impl Iterator<Item = &str> {
+    meta::finalizers(object).filter(|name| !name.contains('/') && !["orphan", "foregroundDeletion"].contains(name))
+}
+
+fn warnings(object: &Value) -> Vec<String> {
+    const ADVICE: &str = "prefer a domain-qualified finalizer name including a path (/) to avoid accidental conflicts \
+                          with other finalizer writers";
+    unqualified_finalizers(object).map(|name| format!("metadata.finalizers: {name:?}: {ADVICE}")).collect()
 }
 
 fn new_without_status(object: &mut Value, _: &crate::kinds::Ctx) {

@@ -28,7 +28,7 @@ pub(super) fn resource(object: &mut Value, schema: &Schema) -> Result<Vec<String
         ));
     };
     let mut pruning = Pruning { path: Vec::new(), warnings: Vec::new() };
-    pruning.object(fields, schema, true)?;
+    pruning.object(fields, schema, true, schema.preserve)?;
     Ok(pruning.warnings)
 }
 
@@ -38,14 +38,16 @@ struct Pruning {
 }
 
 impl Pruning {
-    fn value(&mut self, value: &mut Value, schema: &Schema) -> Result<(), DecodeError> {
+    /// `inherited` is whether the value is an item of a list that preserves unknown fields.
+    fn value(&mut self, value: &mut Value, schema: &Schema, inherited: bool) -> Result<(), DecodeError> {
+        let preserve = inherited || schema.preserve;
         match value {
-            Value::Object(fields) => self.object(fields, schema, schema.embedded),
+            Value::Object(fields) => self.object(fields, schema, schema.embedded, preserve),
             Value::Array(items) => {
                 let Some(schema) = &schema.items else { return Ok(()) };
                 for (index, item) in items.iter_mut().enumerate() {
                     self.path.push(format!("[{index}]"));
-                    self.value(item, schema)?;
+                    self.value(item, schema, preserve)?;
                     self.path.pop();
                 }
                 Ok(())
@@ -59,10 +61,11 @@ impl Pruning {
         fields: &mut Map<String, Value>,
         schema: &Schema,
         is_resource: bool,
+        preserve: bool,
     ) -> Result<(), DecodeError> {
         let mut outcome = Ok(());
         fields.retain(|name, value| {
-            let keep = if outcome.is_ok() { self.field(name, value, schema, is_resource) } else { Ok(true) };
+            let keep = if outcome.is_ok() { self.field(name, value, schema, is_resource, preserve) } else { Ok(true) };
             keep.unwrap_or_else(|error| {
                 outcome = Err(error);
                 true
@@ -72,10 +75,17 @@ impl Pruning {
     }
 
     /// Prunes inside a field and returns whether to keep the field.
-    fn field(&mut self, name: &str, value: &mut Value, owner: &Schema, is_resource: bool) -> Result<bool, DecodeError> {
+    fn field(
+        &mut self,
+        name: &str,
+        value: &mut Value,
+        owner: &Schema,
+        is_resource: bool,
+        preserve: bool,
+    ) -> Result<bool, DecodeError> {
         let implied = is_resource && IMPLIED.contains(&name);
         let known = owner.of(name);
-        let keep = implied || known.is_some() || owner.preserve;
+        let keep = implied || known.is_some() || preserve;
         if keep && !value.is_object() && !value.is_array() && name != "metadata" {
             return Ok(true);
         }
@@ -85,7 +95,7 @@ impl Pruning {
                 self.warnings.extend(conform_within(value, type_info::ty(OBJECT_META), &self.path)?);
                 self.warnings.truncate(FIELD_WARNINGS_MAX);
             }
-            Some(schema) if !implied => self.value(value, schema)?,
+            Some(schema) if !implied => self.value(value, schema, false)?,
             _ if !keep && self.warnings.len() < FIELD_WARNINGS_MAX => self.warnings.push(unknown(&self.path)),
             _ => {}
         }

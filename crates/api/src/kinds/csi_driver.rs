@@ -9,9 +9,8 @@ use serde_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::read::{is_true, items, text};
 use super::workload::{fill, prepare_update};
-use super::{Column, Ctx, Hooks, Kind, Storage};
+use super::{Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
-use crate::meta;
 
 /// CSIDriver of storage.k8s.io/v1.
 pub static CSI_DRIVER: Kind = Kind {
@@ -25,9 +24,9 @@ pub static CSI_DRIVER: Kind = Kind {
     columns: COLUMNS,
     hooks: Hooks {
         default,
-        prepare_create,
         prepare_update,
         validate,
+        validate_ratcheted,
         validate_update,
         unconditional_update: false,
         ..Hooks::NONE
@@ -86,10 +85,6 @@ fn default(driver: &mut Value) {
     }
 }
 
-fn prepare_create(driver: &mut Value, _: &Ctx) {
-    meta::set_generation(driver, 1);
-}
-
 fn validate(driver: &Value, errors: &mut Errors) {
     let policy = text(driver, "/spec/fsGroupPolicy");
     if !POLICIES.contains(&policy) {
@@ -100,6 +95,22 @@ fn validate(driver: &Value, errors: &mut Errors) {
         if !MODES.contains(&mode) {
             errors.not_supported(&SPEC.child("volumeLifecycleModes"), mode, MODES);
         }
+    }
+}
+
+fn validate_ratcheted(driver: &Value, errors: &mut Errors) {
+    const PERIOD: &str = "nodeAllocatableUpdatePeriodSeconds";
+    const IN_SECRETS: &str = "serviceAccountTokenInSecrets";
+    let spec = &driver["spec"];
+    if let Some(seconds) = spec[PERIOD].as_i64().filter(|seconds| *seconds < 10) {
+        errors.invalid(&SPEC.child(PERIOD), seconds, "must be greater than or equal to 10 seconds");
+    }
+    if let Some(value) = spec.get(IN_SECRETS).filter(|_| items(spec, "/tokenRequests").is_empty()) {
+        errors.invalid(
+            &SPEC.child(IN_SECRETS),
+            value.clone(),
+            format!("{IN_SECRETS} is set but no tokenRequests are specified"),
+        );
     }
 }
 

@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::read::{immutable_fields, text};
+use super::read::{text, unchanged_fields};
 use super::{Hooks, Kind, Storage, columns};
 use crate::field::{Errors, Path};
 use crate::quantity::Quantity;
@@ -24,7 +24,7 @@ pub static CSI_STORAGE_CAPACITY: Kind = Kind {
     hooks: Hooks {
         validate,
         validate_update: |new, old, errors| {
-            immutable_fields(new, old, &["nodeTopology", "storageClassName"], errors);
+            unchanged_fields(new, old, &["nodeTopology", "storageClassName"], errors);
         },
         unconditional_update: false,
         ..Hooks::NONE

@@ -47,6 +47,7 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         prepare_create,
         prepare_update,
         validate: definition::check,
+        validate_ratcheted: definition::ratcheted::check,
         validate_update: definition::check_update,
         warns_on_update: Hooks::spec_changed,
         cleanup: definition::FINALIZER,
@@ -82,6 +83,9 @@ fn default(definition: &mut Value) {
     }
     if let Some(conversion) = child(spec, "conversion") {
         conversion.entry("strategy").or_insert_with(|| "None".into());
+    }
+    if let Some(Value::Object(service)) = spec.pointer_mut("/conversion/webhook/clientConfig/service") {
+        service.entry("port").or_insert_with(|| 443.into());
     }
 }
 

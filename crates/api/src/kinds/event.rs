@@ -54,7 +54,13 @@ pub static EVENT: Kind = Kind {
     fields: EVENTS_FIELDS,
     indexes: INDEXES,
     columns: table::COLUMNS,
-    hooks: Hooks { default: events_default, validate: validate::events, create_on_update: true, ..Hooks::NONE },
+    hooks: Hooks {
+        default: events_default,
+        validate: validate::events,
+        validate_update: validate::events_update,
+        create_on_update: true,
+        ..Hooks::NONE
+    },
 };
 
 /// Upstream always serializes these fields, even if null or empty, and clients such as KubeSpawner rely on that.

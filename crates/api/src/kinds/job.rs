@@ -187,6 +187,13 @@ fn label(job: &mut Value) {
     let labels = job.pointer("/spec/template/metadata/labels").filter(|labels| labels.is_object()).cloned();
     if let Some(labels) = labels.filter(|_| meta::labels(job).next().is_none()) {
         meta::set(job, "labels", Some(labels));
+        // Upstream shares one map between the two, so a new Job also gets the labels that are generated later.
+        let is_new = meta::resource_version(job).is_empty() && !meta::uid(job).is_empty();
+        if is_new && !super::read::is_true(job, "/spec/manualSelector") {
+            let mut generated = job.clone();
+            generate_selector(&mut generated);
+            meta::set(job, "labels", Some(generated["spec"]["template"]["metadata"]["labels"].take()));
+        }
     }
 }
 

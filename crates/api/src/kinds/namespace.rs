@@ -30,7 +30,14 @@ pub static NAMESPACE: Kind = Kind {
     ],
     indexes: OWNER_INDEXES,
     columns: &[NAME, PHASE, AGE],
-    hooks: Hooks { default, prepare_create, prepare_update, validate, ..Hooks::NONE },
+    hooks: Hooks {
+        default,
+        prepare_create,
+        prepare_update,
+        validate,
+        validate_subresource: Some(validate_status),
+        ..Hooks::NONE
+    },
 };
 
 const FINALIZE: Subresource = Subresource {
@@ -46,7 +53,10 @@ const FINALIZE: Subresource = Subresource {
 const STATUS: Subresource = Subresource {
     name: "status",
     verbs: STATUS_VERBS,
-    prepare_update: |new, old| carry_over(new, old, "spec"),
+    prepare_update: |new, old| {
+        carry_over(new, old, "spec");
+        child(new, "status").map(|status| status.entry("phase").or_insert_with(|| "Active".into()));
+    },
     ..FINALIZE
 };
 
@@ -98,5 +108,17 @@ fn validate(object: &Value, errors: &mut Errors) {
         if !finalizer.contains('/') && !STANDARD.contains(&finalizer) {
             errors.invalid(&path, finalizer, "name is neither a standard finalizer name nor is it fully qualified");
         }
+    }
+}
+
+/// The phase must agree with `deletionTimestamp`. The capitalized path matches upstream.
+fn validate_status(subresource: &str, new: &Value, _: &Value, errors: &mut Errors) {
+    let (expected, why) = match meta::is_being_deleted(new) {
+        true => ("Terminating", "may only be 'Terminating' if `deletionTimestamp` is not empty"),
+        false => ("Active", "may only be 'Active' if `deletionTimestamp` is empty"),
+    };
+    let phase = text(new, "/status/phase");
+    if subresource == "status" && phase != expected {
+        errors.invalid(&Path::new("status").child("Phase"), phase, why);
     }
 }

@@ -149,6 +149,9 @@ fn or_unknown(value: &str) -> Value {
 
 /// Fills in `podCIDR` from `podCIDRs`, or the reverse.
 fn default(node: &mut Value) {
+    if let (Some(capacity), None) = (node.pointer("/status/capacity"), node.pointer("/status/allocatable")) {
+        node["status"]["allocatable"] = capacity.clone();
+    }
     let first = items(node, "/spec/podCIDRs").first().cloned();
     let single = text(node, "/spec/podCIDR").to_owned();
     match (first, single.is_empty()) {

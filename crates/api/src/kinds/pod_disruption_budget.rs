@@ -35,6 +35,7 @@ pub static POD_DISRUPTION_BUDGET: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
+        validate_ratcheted: crate::condition::validate,
         validate_subresource: Some(validate_part),
         unconditional_update: false,
         ..Hooks::NONE

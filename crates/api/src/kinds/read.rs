@@ -95,6 +95,13 @@ pub fn base64_length(value: &Value) -> usize {
     (text.len() / 4 * 3).saturating_sub(text.bytes().rev().take_while(|byte| *byte == b'=').count())
 }
 
+/// Rejects changes to these top-level fields.
+pub fn unchanged_fields(new: &Value, old: &Value, fields: &[&str], errors: &mut Errors) {
+    for field in fields.iter().filter(|field| new.get(field) != old.get(field)) {
+        errors.invalid(&Path::new(field), new[field].clone(), "field is immutable");
+    }
+}
+
 /// If the old object is `immutable`, rejects unsetting that flag or changing these top-level fields.
 pub fn immutable_fields(new: &Value, old: &Value, fields: &[&str], errors: &mut Errors) {
     const WHY: &str = "field is immutable when `immutable` is set";

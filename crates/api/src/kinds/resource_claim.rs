@@ -77,6 +77,13 @@ pub static RESOURCE_CLAIM_TEMPLATE: Kind = Kind {
             let outer = Path::new("spec");
             spec(&template["spec"]["spec"], &outer.child("spec"), errors);
         },
+        validate_ratcheted: |template, errors| {
+            let outer = Path::new("spec");
+            let fields = super::read::entries(template, "/spec/metadata").map(|(field, _)| field);
+            for field in fields.filter(|field| !["labels", "annotations"].contains(field)) {
+                errors.forbidden(&outer.child("metadata").child(field), "cannot be set");
+            }
+        },
         validate_update: keep_spec,
         ..Hooks::NONE
     },

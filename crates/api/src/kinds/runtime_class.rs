@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::columns::{AGE, NAME};
 use super::pod::validate::resources::{amounts, container_name};
 use super::pod::validate::scheduling::tolerations;
-use super::read::{entries, immutable_fields, items, text};
+use super::read::{entries, items, text, unchanged_fields};
 use super::{Column, Hooks, Kind, Storage};
 use crate::field::{Errors, Path};
 use crate::{names, object_meta};
@@ -29,7 +29,7 @@ pub static RUNTIME_CLASS: Kind = Kind {
     ],
     hooks: Hooks {
         validate,
-        validate_update: |new, old, errors| immutable_fields(new, old, &["handler"], errors),
+        validate_update: |new, old, errors| unchanged_fields(new, old, &["handler"], errors),
         create_on_update: true,
         unconditional_update: false,
         ..Hooks::NONE

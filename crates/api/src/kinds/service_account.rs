@@ -26,7 +26,11 @@ pub static SERVICE_ACCOUNT: Kind = Kind {
     fields: &[],
     indexes: OWNER_INDEXES,
     columns: &[NAME, SECRETS, AGE],
-    hooks: Hooks::NONE,
+    hooks: Hooks {
+        prepare_create: |account, _| keep_secret_names(account),
+        prepare_update: |account, _| keep_secret_names(account),
+        ..Hooks::NONE
+    },
 };
 
 const TOKEN: Subresource = Subresource {
@@ -41,3 +45,9 @@ const TOKEN: Subresource = Subresource {
 
 const SECRETS: Column =
     Column::text("Secrets", "Number of secrets it lists.", 0, |object, _| Value::from(items(object, "/secrets").len()));
+
+/// Reduces each entry of `secrets` to its name.
+fn keep_secret_names(account: &mut Value) {
+    let secrets = account.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
+    secrets.filter_map(Value::as_object_mut).for_each(|secret| secret.retain(|field, _| field == "name"));
+}

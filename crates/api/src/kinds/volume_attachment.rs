@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::pod::validate::remote::driver;
-use super::read::{carry_over, entries, immutable_fields, is_true, owner_uids, text};
+use super::read::{carry_over, entries, is_true, owner_uids, text, unchanged_fields};
 use super::{Column, Ctx, Hooks, Index, Kind, OWNER_INDEX, STATUS_VERBS, Storage, Subresource};
 use crate::field::{Errors, Path};
 use crate::names;
@@ -50,7 +50,7 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
         prepare_create,
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate,
-        validate_update: |new, old, errors| immutable_fields(new, old, &["spec"], errors),
+        validate_update: |new, old, errors| unchanged_fields(new, old, &["spec"], errors),
         unconditional_update: false,
         ..Hooks::NONE
     },

@@ -55,23 +55,14 @@ const OMITTED: &[(&str, &[&str])] = &[
     ("io.k8s.api.flowcontrol.v1.ResourcePolicyRule", &["clusterScope"]),
     ("io.k8s.api.networking.v1.ServiceBackendPort", &["number"]),
     ("io.k8s.api.policy.v1.PodDisruptionBudgetStatus", &["observedGeneration"]),
-    ("io.k8s.api.resource.v1.DeviceSubRequest", &["count"]),
-    ("io.k8s.api.resource.v1.ExactDeviceRequest", &["count"]),
-    ("io.k8s.api.scheduling.v1.PriorityClass", &["globalDefault"]),
-    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceColumnDefinition", &["priority"]),
     (
         "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionCondition",
         &["observedGeneration"],
     ),
     (
-        "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionSpec",
-        &["preserveUnknownFields"],
-    ),
-    (
         "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionStatus",
         &["observedGeneration"],
     ),
-    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionVersion", &["deprecated"]),
     (
         "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps",
         &[

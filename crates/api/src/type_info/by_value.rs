@@ -35,8 +35,9 @@ const OPTIONAL_BY_VALUE: &[(&str, &str)] = &[
     ("StatefulSetSpec", "updateStrategy"),
 ];
 
-/// Required fields that are pointers.
-const REQUIRED_POINTERS: &[(&str, &str)] = &[
+/// Fields that are pointers, although they are required or in [`ALWAYS_BY_VALUE`].
+const POINTERS: &[(&str, &str)] = &[
+    ("CustomResourceSubresources", "status"),
     ("DaemonSetSpec", "selector"),
     ("DeploymentSpec", "selector"),
     ("IPAddressSpec", "parentRef"),
@@ -52,9 +53,9 @@ const UNWRITTEN: (&str, &str) = ("PersistentVolumeClaimTemplate", "metadata");
 /// Returns whether the type `owner` holds this field by value.
 pub(super) fn is_by_value(owner: &str, field: &Field) -> bool {
     let key = (owner.rsplit('.').next().unwrap_or_default(), field.name);
-    if key == UNWRITTEN {
+    if key == UNWRITTEN || POINTERS.contains(&key) {
         return false;
     }
     let is_sure = ALWAYS_BY_VALUE.contains(&field.name) || OPTIONAL_BY_VALUE.contains(&key);
-    matches!(field.shape, Shape::Ref(_)) && (is_sure || (field.required && !REQUIRED_POINTERS.contains(&key)))
+    matches!(field.shape, Shape::Ref(_)) && (is_sure || field.required)
 }

@@ -27,7 +27,43 @@ pub(super) fn events(event: &Value, errors: &mut Errors) {
     if !matches!(kind, "Normal" | "Warning") {
         errors.invalid(&Path::new("type"), "", format!("has invalid value: {kind}"));
     }
+    if let Some(series) = event.get("series") {
+        let path = Path::new("series");
+        if series["count"].as_i64() < Some(2) {
+            errors.invalid(&path.child("count"), "", "should be at least 2");
+        }
+        if series["lastObservedTime"].is_null() {
+            errors.required(&path.child("lastObservedTime"), "");
+        }
+    }
     common(event, text(event, "/regarding/namespace"), "reportingController", "note", errors);
+}
+
+/// Through events.k8s.io, only the metadata and the series can change. Errors name the fields as core v1 does.
+pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
+    const IMMUTABLE: &[(&str, &str)] = &[
+        ("regarding", "involvedObject"),
+        ("reason", "reason"),
+        ("note", "message"),
+        ("deprecatedSource", "source"),
+        ("deprecatedFirstTimestamp", "firstTimestamp"),
+        ("deprecatedLastTimestamp", "lastTimestamp"),
+        ("deprecatedCount", "count"),
+        ("type", "type"),
+        ("eventTime", "eventTime"),
+        ("action", "action"),
+        ("related", "related"),
+        ("reportingController", "reportingController"),
+        ("reportingInstance", "reportingInstance"),
+    ];
+    let is_unset =
+        |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(|map| map.is_empty());
+    for (field, reported) in IMMUTABLE {
+        let (new, old) = (&new[field], &old[field]);
+        if new != old && !(is_unset(new) && is_unset(old)) {
+            errors.invalid(&Path::new(reported), new.clone(), "field is immutable");
+        }
+    }
 }
 
 fn common(event: &Value, object_namespace: &str, reporter: &str, note: &str, errors: &mut Errors) {

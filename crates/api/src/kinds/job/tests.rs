@@ -74,7 +74,7 @@ fn generates_selector_unless_manual() {
     let labels = json!({ "controller-uid": "u", CONTROLLER_UID: "u", "job-name": "pi", JOB_NAME: "pi" });
     assert_eq!((&job["spec"]["template"]["metadata"]["labels"], &job["metadata"]["labels"]), (&labels, &labels));
     let own = created(&json!({ "template": { "metadata": { "labels": { "a": "b" } } } }));
-    assert_eq!(own["metadata"]["labels"], json!({ "a": "b" }));
+    assert_eq!(own["metadata"]["labels"], own["spec"]["template"]["metadata"]["labels"]);
     check(
         json!({ "manualSelector": true }),
         &[

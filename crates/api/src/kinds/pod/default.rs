@@ -104,8 +104,14 @@ fn pull_policy(image: Option<&Value>) -> &'static str {
     if is_latest(image.and_then(Value::as_str).unwrap_or_default()) { "Always" } else { "IfNotPresent" }
 }
 
-/// Returns whether an image's tag is `latest`, explicitly or implicitly.
+/// Returns whether an image's tag is `latest`, explicitly or implicitly. A malformed reference, such as the
+/// placeholder `${IMAGE}`, has no tag.
 fn is_latest(image: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@[]".contains(c);
+    let repository = image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default();
+    if !image.chars().all(is_allowed) || image.contains("//") || repository.contains(|c: char| c.is_ascii_uppercase()) {
+        return false;
+    }
     if image.is_empty() || image.contains('@') {
         return image.split('@').next().is_some_and(|named| named.ends_with(":latest"));
     }

@@ -39,6 +39,12 @@ pub(super) fn of(service: &Value) -> Vec<String> {
         let message = |(field, _): &(&str, bool)| format!("spec.{field} is ignored for headless services");
         warnings.extend(ignored.iter().filter(|(_, is_set)| *is_set).map(message));
     }
+    if !is_headless(service)
+        && service_type(service) != "ExternalName"
+        && !items(service, "/spec/externalIPs").is_empty()
+    {
+        warnings.push("spec.externalIPs is deprecated and may no longer be implemented in some clusters".into());
+    }
     if service_type(service) != "ExternalName" && !text(service, "/spec/externalName").is_empty() {
         warnings.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".into());
     }

@@ -107,11 +107,13 @@ fn validate_service_name(object: &Value, errors: &mut Errors) {
     }
 }
 
-/// Returns the object with a template volume for each claim template, as its pods will have, so that mounts of them are
-/// valid.
+/// Returns the object with the template that its pods will have: a volume for each claim template, so that mounts of
+/// them are valid, and without the hostname and subdomain, which the controller replaces.
 fn with_claims(object: &Value) -> Cow<'_, Value> {
+    const REPLACED: [&str; 2] = ["hostname", "subdomain"];
     let claims = items(object, "/spec/volumeClaimTemplates");
-    if claims.is_empty() {
+    let is_set = |field: &str| object["spec"]["template"]["spec"].get(field).is_some();
+    if claims.is_empty() && !REPLACED.into_iter().any(is_set) {
         return Cow::Borrowed(object);
     }
     let names: BTreeSet<&str> = claims.iter().map(meta::name).collect();
@@ -123,8 +125,9 @@ fn with_claims(object: &Value) -> Cow<'_, Value> {
     });
     let volumes: Vec<Value> = own.chain(claimed).collect();
     let mut whole = object.clone();
-    if let Some(spec) = whole.pointer_mut("/spec/template/spec") {
-        spec["volumes"] = volumes.into();
+    if let Some(Value::Object(spec)) = whole.pointer_mut("/spec/template/spec") {
+        spec.retain(|field, _| !REPLACED.contains(&field.as_str()));
+        spec.insert("volumes".to_owned(), volumes.into());
     }
     Cow::Owned(whole)
 }

@@ -1,0 +1,64 @@
+//! Checks of a CRD that stored CRDs may fail. See [`crate::kinds::Hooks::validate_ratcheted`].
+
+use serde_json::Value;
+
+use super::SPEC;
+use crate::field::{Errors, Path};
+use crate::kinds::read::{entries, is_true, items, text};
+
+/// Validates the versions. As in `version`, a field that is identical in all of them is reported once.
+pub(crate) fn check(definition: &Value, errors: &mut Errors) {
+    let (versions, parent) = (items(definition, "/spec/versions"), SPEC.child("versions"));
+    let is_shared = |field: &str| versions.windows(2).all(|two| two[0].get(field) == two[1].get(field));
+    let (shared_columns, shared_schema) = (is_shared("additionalPrinterColumns"), is_shared("schema"));
+    for (index, version) in versions.iter().enumerate() {
+        let own = parent.index(index);
+        if let Some(warning) = version.get("deprecationWarning").filter(|_| !is_true(version, "/deprecated")) {
+            errors.invalid(
+                &own.child("deprecationWarning"),
+                warning.clone(),
+                "can only be set for deprecated versions",
+            );
+        }
+        if !shared_columns || index == 0 {
+            columns(version, if shared_columns { &SPEC } else { &own }, errors);
+        }
+        if !shared_schema || index == 0 {
+            let at = if shared_schema { SPEC.child("validation") } else { own.child("schema") };
+            let (root, at) = (&version["schema"]["openAPIV3Schema"], at.child("openAPIV3Schema"));
+            if root["nullable"] == true {
+                errors.forbidden(&at.child("nullable"), "nullable cannot be true at the root");
+            }
+            schema(root, &at, errors);
+        }
+    }
+}
+
+fn columns(version: &Value, at: &Path<'_>, errors: &mut Errors) {
+    let at = at.child("additionalPrinterColumns");
+    for (index, column) in items(version, "/additionalPrinterColumns").iter().enumerate() {
+        let path = text(column, "/jsonPath");
+        if !path.is_empty() && !path.starts_with('.') {
+            errors.invalid(&at.index(index).child("JSONPath"), path, "must be a simple json path starting with .");
+        }
+    }
+}
+
+fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
+    const PRESERVE: &str = "x-kubernetes-preserve-unknown-fields";
+    const MAP_TYPE: &str = "x-kubernetes-map-type";
+    const MAP_TYPES: &[&str] = &["atomic", "granular"];
+    if value[PRESERVE] == false {
+        errors.invalid(&at.child(PRESERVE), false, "must be true or undefined");
+    }
+    if let Some(map_type) = value[MAP_TYPE].as_str().filter(|map_type| !MAP_TYPES.contains(map_type)) {
+        errors.not_supported(&at.child(MAP_TYPE), map_type, MAP_TYPES);
+    }
+    let properties = at.child("properties");
+    for (name, property) in entries(value, "/properties") {
+        schema(property, &properties.key(name), errors);
+    }
+    for field in ["items", "additionalProperties"].into_iter().filter(|field| value[field].is_object()) {
+        schema(&value[field], &at.child(field), errors);
+    }
+}
