@@ -68,19 +68,34 @@ pub(crate) fn is_stream(target: &Target) -> bool {
     of_pod || target.is_proxy()
 }
 
+fn push(list: &mut Value, item: Value) {
+    match list.as_array_mut() {
+        Some(items) => items.push(item),
+        None => *list = json!([item]),
+    }
+}
+
 /// Runs admission webhooks and policies for a CONNECT operation. Logs are exempt because they are read-only.
 async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<(), ApiError> {
     let Some(sub) = req.target.sub.filter(|sub| sub.name != "log") else { return Ok(()) };
     let mut options = json!({ "apiVersion": "v1", "kind": sub.kind });
     for (name, value) in req.head.query.pairs() {
         match (name, value) {
-            ("command" | "ports", value) => match options.get_mut(name).and_then(Value::as_array_mut) {
-                Some(all) => all.push(value.into()),
-                None => options[name] = json!([value]),
-            },
+            ("command", value) => push(&mut options[name], value.into()),
+            ("ports", list) => {
+                let ports = list.split(',').filter_map(|port| port.parse::<u16>().ok());
+                ports.for_each(|port| push(&mut options[name], port.into()));
+            }
             ("stdin" | "stdout" | "stderr" | "tty", _) => options[name] = req.head.query.flag(name).into(),
             ("container" | "path", value) => options[name] = value.into(),
             _ => {}
+        }
+    }
+    if req.target.is_proxy() {
+        // The path is /api/v1/[namespaces/NAMESPACE/]RESOURCE/NAME/proxy/REST.
+        let before = if req.target.kind.namespaced { 8 } else { 6 };
+        if let Some(rest) = req.head.path.splitn(before + 1, '/').nth(before) {
+            options["path"] = format!("/{rest}").into();
         }
     }
     let request = Request {

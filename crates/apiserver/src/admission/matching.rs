@@ -18,6 +18,7 @@ use store::View;
 
 use crate::object;
 use crate::request::Request;
+use crate::request::options::DeleteOptions;
 use crate::state::ServerState;
 use crate::state::match_rules::MatchCriteria;
 use crate::status::ApiError;
@@ -62,16 +63,6 @@ impl Operation {
             Self::Delete => "DELETE",
             Self::Connect => "CONNECT",
         }
-    }
-
-    fn options(self) -> Value {
-        let kind = match self {
-            Self::Create => "CreateOptions",
-            Self::Update => "UpdateOptions",
-            Self::Delete => "DeleteOptions",
-            Self::Connect => return Value::Null,
-        };
-        json!({ "apiVersion": "meta.k8s.io/v1", "kind": kind })
     }
 }
 
@@ -147,6 +138,30 @@ impl AdmissionRequest<'_> {
         Some(meta::name(self.change.subject())).filter(|name| !name.is_empty()).unwrap_or(&self.request.target.name)
     }
 
+    /// Returns the options of the operation. A patch has those of the create or update that it causes.
+    fn options(&self) -> Value {
+        let (kind, parameters): (_, &[&str]) = match self.operation {
+            Operation::Create => ("CreateOptions", &["fieldManager", "fieldValidation"]),
+            Operation::Update => ("UpdateOptions", &["fieldManager", "fieldValidation"]),
+            Operation::Delete => ("DeleteOptions", &[]),
+            Operation::Connect => return Value::Null,
+        };
+        let mut options = match self.operation {
+            Operation::Delete => DeleteOptions::of(self.request).map_or(Value::Null, |options| options.to_json()),
+            _ => Value::Null,
+        };
+        (options["apiVersion"], options["kind"]) = ("meta.k8s.io/v1".into(), kind.into());
+        for name in parameters {
+            if let Some(value) = self.request.query.get(name) {
+                options[name] = value.into();
+            }
+        }
+        if self.dry_run {
+            options["dryRun"] = json!(["All"]);
+        }
+        options
+    }
+
     /// Returns the request without its objects, as used in an AdmissionReview and in the CEL `request` variable.
     pub(crate) fn info(&self) -> Value {
         let (target, user) = (&self.request.target, &self.request.user);
@@ -165,7 +180,7 @@ impl AdmissionRequest<'_> {
             "kind": kind, "resource": resource, "requestKind": request_kind, "requestResource": request_resource,
             "name": self.name(), "operation": self.operation.as_str(),
             "userInfo": { "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra },
-            "dryRun": self.dry_run, "options": self.operation.options(),
+            "dryRun": self.dry_run, "options": self.options(),
         });
         if !target.namespace.is_empty() {
             info["namespace"] = target.namespace.as_str().into();

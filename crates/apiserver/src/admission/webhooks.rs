@@ -1,9 +1,8 @@
-//! Runs admission policies and webhooks on a write, after it is decided and before it is proposed: first the mutating
-//! ones, then the validating ones. See
+//! Runs admission policies and webhooks on a write. See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/extensible-admission-controllers/>.
 //!
-//! Webhooks see the object as it would be stored. A mutated object is decided again with all checks, as if the client
-//! had sent it.
+//! The mutating ones see the object as the client sent it, with defaults, and before it is validated. The validating
+//! ones see it as it would be stored.
 
 use api::kinds::Kind;
 use api::kinds::webhook_configuration::GROUP;
@@ -19,6 +18,7 @@ use super::matching::{AdmissionRequest, Change, Operation, conditions_hold};
 use super::policies;
 use crate::object;
 use crate::request::Request;
+use crate::request::route::Verb;
 use crate::state::ServerState;
 use crate::state::webhooks::Webhook;
 use crate::status::ApiError;
@@ -32,19 +32,22 @@ pub struct DynamicAdmission<'a> {
     connects: bool,
     deletes: bool,
     dry_run: bool,
-    /// Whether the mutating phase has run.
-    mutated: bool,
-    /// The last object that passed validation.
-    allowed: Option<Value>,
-    /// Warnings for the client.
-    pub warnings: Vec<String>,
+    /// The last new and old objects that passed validation.
+    allowed: Option<(Value, Value)>,
+    warnings: Vec<String>,
 }
 
 impl<'a> DynamicAdmission<'a> {
     /// Creates the admission state for a request.
     #[must_use]
     pub fn new(request: &'a Request, deletes: bool, dry_run: bool) -> Self {
-        Self { request, connects: false, deletes, dry_run, mutated: false, allowed: None, warnings: Vec::new() }
+        Self { request, connects: false, deletes, dry_run, allowed: None, warnings: Vec::new() }
+    }
+
+    /// Returns the warnings for the client. A retried write may have collected the same ones again.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut seen = std::collections::BTreeSet::new();
+        self.warnings.iter().filter(|warning| seen.insert(*warning)).cloned().collect()
     }
 
     /// Returns whether the decision needs a conversion that is still pending.
@@ -73,10 +76,11 @@ impl<'a> DynamicAdmission<'a> {
     ///
     /// # Errors
     /// Fails if a conversion is still pending.
-    pub(crate) fn change(&self, view: &View, ops: &[Op]) -> Result<(Value, Value), ApiError> {
-        let Some(first @ (Op::Put { key, .. } | Op::Delete(key))) = ops.first() else { return Ok(Default::default()) };
-        let old = view.get(key).map_or(Ok(Value::Null), |record| self.request.served(record))?;
-        let put = (!self.deletes).then(|| object::record(first.clone(), None, Revision(0))).flatten();
+    pub(crate) fn change(&self, view: &View, op: &Op) -> Result<(Value, Value), ApiError> {
+        let (Op::Put { key, .. } | Op::Delete(key)) = op else { return Ok(Default::default()) };
+        let stored = view.get(key).filter(|_| self.request.verb != Verb::Create);
+        let old = stored.map_or(Ok(Value::Null), |record| self.request.served(record))?;
+        let put = (!self.deletes).then(|| object::record(op.clone(), None, Revision(0))).flatten();
         let new = put.map_or(Ok(Value::Null), |record| {
             let mut object = self.request.served(&record)?;
             let version = (!old.is_null()).then(|| meta::resource_version(&old).into());
@@ -100,50 +104,68 @@ impl<'a> DynamicAdmission<'a> {
         AdmissionRequest { request: self.request, operation, change, dry_run: self.dry_run, version, shared }
     }
 
-    /// Runs admission. If the object was mutated, returns it so that the write can be decided again.
+    /// Runs the mutating policies and webhooks, and returns the resulting object.
     ///
     /// # Errors
     /// A denial, or the reason that a webhook could not be called.
-    pub async fn admit(
+    pub async fn mutate(
         &mut self,
         shared: &ServerState,
         view: &View,
-        mut change: Change<'_>,
-    ) -> Result<Option<Value>, ApiError> {
+        whole: &Value,
+        old: &Value,
+    ) -> Result<Value, ApiError> {
         let all = shared.webhooks.of(view);
-        let (new, old) = (self.visible_object(change.new), self.visible_object(change.old));
-        let whole = std::mem::replace(&mut change.new, &new);
-        change.old = &old;
-        if !self.mutated {
-            let mut object = policies::mutate(shared, view, &self.admission_request(shared, change))?;
-            let mutating: Vec<&Webhook> = all.iter().filter(|webhook| webhook.mutates).collect();
-            let mut changed_after = vec![false; mutating.len()];
-            for (index, webhook) in mutating.iter().enumerate() {
-                if self.mutate(shared, view, webhook, &mut object, change.old).await? {
-                    changed_after[..index].fill(true);
-                }
-            }
-            // Webhooks with `reinvocationPolicy: IfNeeded` run once more if a later one changed the object.
-            let again = mutating.iter().zip(&changed_after).filter(|(webhook, changed)| webhook.reinvoked && **changed);
-            for (webhook, _) in again {
-                self.mutate(shared, view, webhook, &mut object, change.old).await?;
-            }
-            self.mutated = true;
-            if object != *change.new {
-                return Ok(Some(self.merge_back(whole, object)));
+        let (new, old) = (self.visible_object(whole), self.visible_object(old));
+        let mut object =
+            policies::mutate(shared, view, &self.admission_request(shared, Change { new: &new, old: &old }))?;
+        if object != new {
+            self.normalize(&mut object)?;
+        }
+        let mutating: Vec<&Webhook> = all.iter().filter(|webhook| webhook.mutates).collect();
+        let mut changed_after = vec![false; mutating.len()];
+        for (index, webhook) in mutating.iter().enumerate() {
+            if self.call_mutating(shared, view, webhook, &mut object, &old).await? {
+                changed_after[..index].fill(true);
             }
         }
-        if self.allowed.as_ref() == Some(change.new) {
-            return Ok(None);
+        // Webhooks with `reinvocationPolicy: IfNeeded` run once more if a later one changed the object.
+        let again = mutating.iter().zip(&changed_after).filter(|(webhook, changed)| webhook.reinvoked && **changed);
+        for (webhook, _) in again {
+            self.call_mutating(shared, view, webhook, &mut object, &old).await?;
         }
+        if !self.is_scale() {
+            return Ok(object);
+        }
+        let mut scaled = whole.clone();
+        if object != new {
+            scale::apply(self.request.target.kind, &mut scaled, &object);
+        }
+        Ok(scaled)
+    }
+
+    /// Runs the validating policies and webhooks. For a deletion, which has nothing to mutate, the mutating webhooks are
+    /// called first.
+    ///
+    /// # Errors
+    /// See [`Self::mutate`].
+    pub async fn validate(&mut self, shared: &ServerState, view: &View, change: Change<'_>) -> Result<(), ApiError> {
+        let objects = (self.visible_object(change.new), self.visible_object(change.old));
+        if self.allowed.as_ref() == Some(&objects) {
+            return Ok(());
+        }
+        if self.deletes {
+            self.mutate(shared, view, change.new, change.old).await?;
+        }
+        let (all, change) = (shared.webhooks.of(view), Change { new: &objects.0, old: &objects.1 });
         let policy_warnings = policies::check(shared, view, &self.admission_request(shared, change))?;
         self.warnings.extend(policy_warnings);
         let validating: Vec<&Webhook> = all.iter().filter(|webhook| !webhook.mutates).collect();
         let calls = validating.iter().map(|webhook| self.call_webhook(shared, view, webhook, change));
         let responses = try_join_all(calls).await?;
         self.warnings.extend(responses.into_iter().flatten().flat_map(|(response, _)| response.warnings));
-        self.allowed = Some(change.new.clone());
-        Ok(None)
+        self.allowed = Some(objects);
+        Ok(())
     }
 
     fn is_scale(&self) -> bool {
@@ -158,20 +180,22 @@ impl<'a> DynamicAdmission<'a> {
         }
     }
 
-    /// Merges a mutated Scale back into the full object, or prunes unknown fields from a mutated custom resource.
-    fn merge_back(&self, whole: &Value, mut seen: Value) -> Value {
+    /// Drops unknown fields from a mutated object and applies defaults, so that the next webhook sees a well-formed one.
+    fn normalize(&self, object: &mut Value) -> Result<(), ApiError> {
         let kind = self.request.target.kind;
-        if !self.is_scale() {
-            _ = kind.hooks.custom.map(|_| kind.conform(&mut seen));
-            return seen;
+        let body_kind = self.request.target.sub.map_or(kind.kind, |sub| sub.kind);
+        if !object.is_object() {
+            return Err(ApiError::internal("the result of mutating admission is not an object"));
         }
-        let mut changed = whole.clone();
-        scale::apply(kind, &mut changed, &seen);
-        changed
+        if body_kind == kind.kind {
+            kind.conform(object).map_err(ApiError::internal)?;
+            kind.default(object);
+        }
+        Ok(())
     }
 
     /// Calls a mutating webhook. Returns whether it changed the object.
-    async fn mutate(
+    async fn call_mutating(
         &mut self,
         shared: &ServerState,
         view: &View,
@@ -192,7 +216,8 @@ impl<'a> DynamicAdmission<'a> {
         let input = self.admission_request(shared, Change { new: object, old });
         let mut seen = input.in_version(version, object)?;
         api::patch::json(&mut seen, &patch).map_err(|status| webhook.failed(&status.message))?;
-        let changed = input.convert_back(version, seen)?;
+        let mut changed = input.convert_back(version, seen)?;
+        self.normalize(&mut changed)?;
         let is_changed = changed != *object;
         *object = changed;
         Ok(is_changed)
@@ -234,11 +259,11 @@ impl<'a> DynamicAdmission<'a> {
     }
 }
 
-/// Runs admission on an object that is not stored: an eviction, a binding or connect options. Returns the resulting
+/// Runs admission on an object that is not stored: an eviction, a binding, a token request or connect options. Returns the resulting
 /// object and warnings.
 ///
 /// # Errors
-/// See [`DynamicAdmission::admit`].
+/// See [`DynamicAdmission::mutate`].
 pub(crate) async fn admit_unstored(
     shared: &ServerState,
     request: &Request,
@@ -248,9 +273,8 @@ pub(crate) async fn admit_unstored(
     let view = shared.storage.read(Freshness::Any).await?;
     let mut admission = DynamicAdmission { connects, ..DynamicAdmission::new(request, false, dry_run) };
     if admission.may_apply(shared, &view) {
-        while let Some(other) = admission.admit(shared, &view, Change { new: &object, old: &Value::Null }).await? {
-            object = other;
-        }
+        object = admission.mutate(shared, &view, &object, &Value::Null).await?;
+        admission.validate(shared, &view, Change { new: &object, old: &Value::Null }).await?;
     }
     Ok((object, admission.warnings))
 }

@@ -76,10 +76,17 @@ pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), Api
         check_type(&mut object, group, version, name)?;
     }
     let conformed = match is_full_object(kind, sub) {
+        true if request.body_type == BodyType::Apply && kind.hooks.custom.is_none() => {
+            strict::conform_config(&mut object, ty)
+        }
         true => kind.conform(&mut object),
         false => strict::conform(&mut object, ty),
     };
-    let unknown = conformed.map_err(|e| e.status(version, name))?;
+    let unknown = conformed.map_err(|error| match request.body_type {
+        // Upstream returns 500 for any apply configuration that does not fit the schema.
+        BodyType::Apply => Status::failure(500, "", format!("failed to create typed patch object: {error}"), None),
+        _ => error.status(version, name),
+    })?;
     let field_errors = match request.body_type {
         BodyType::Apply => check_apply_fields(&object, (group, version, name), duplicate, &unknown, mode)?,
         BodyType::Yaml if mode == Mode::Strict => match duplicate_keys_error(&duplicate) {

@@ -148,6 +148,23 @@ impl DeleteOptions {
             responds_accepted: orphan == Some(false),
         })
     }
+
+    /// Returns the fields that are set, except `dryRun`, in their API form.
+    pub(crate) fn to_json(&self) -> Value {
+        let mut options = Value::Null;
+        for (name, value) in [("uid", &self.uid), ("resourceVersion", &self.version)] {
+            if let Some(value) = value {
+                options["preconditions"][name] = value.as_str().into();
+            }
+        }
+        if let Some(seconds) = self.grace_seconds {
+            options["gracePeriodSeconds"] = seconds.into();
+        }
+        if let Some(propagation) = self.propagation {
+            options["propagationPolicy"] = format!("{propagation:?}").into();
+        }
+        options
+    }
 }
 
 /// Parses the grace period. A non-numeric value is rejected, because the client did not want the default.

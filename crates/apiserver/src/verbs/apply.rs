@@ -35,9 +35,7 @@ pub(super) async fn handle(
         own_update: |_, _, _, _| Ok(()),
         own_create: |_, _, _| Ok(()),
     };
-    let reply = upsert::handle(shared, request, options, steps).await?;
-    let kind_warnings = if reply.code == 201 { (request.target.kind.hooks.warnings)(&config) } else { Vec::new() };
-    Ok(reply.warn(warnings).warn(kind_warnings))
+    Ok(upsert::handle(shared, request, options, steps).await?.warn(warnings))
 }
 
 /// Builds a new object from an apply configuration.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use api::meta;
 use serde_json::Value;
 use store::{Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Revision, View};
 
@@ -30,12 +31,47 @@ pub struct Write {
 
 /// The result of a decision.
 pub enum Step {
-    /// Reply without writing.
-    Done(Reply),
+    /// Run mutating admission on these new and old objects, then decide again.
+    Mutate(Value, Value),
+    /// Reply without writing, because the operation would change nothing or cannot be applied. Admission still sees it.
+    Skip(Op, Result<Reply, ApiError>),
     /// Write, then reply.
     Write(Write),
     /// An update that removes the last finalizer. The write deletes the object, but admission sees an update to this one.
     Finalize(Write, Value),
+}
+
+impl Step {
+    /// Returns the operation that validating admission sees, and the object that it sees instead of a deletion.
+    fn reviewed(&self) -> (Option<&Op>, Option<&Value>) {
+        match self {
+            Self::Write(write) => (write.ops.first(), None),
+            Self::Finalize(write, object) => (write.ops.first(), Some(object)),
+            Self::Skip(op, _) => (Some(op), None),
+            Self::Mutate(..) => (None, None),
+        }
+    }
+}
+
+/// The progress of mutating admission, which a create or update goes through before it is validated.
+#[derive(Clone, Copy, Debug)]
+pub enum Mutation<'a> {
+    /// No webhook or policy applies.
+    NotNeeded,
+    /// The decision must return [`Step::Mutate`].
+    Pending,
+    /// The mutated object, and the resource version of the old object that it is based on.
+    Done(&'a Value, &'a str),
+}
+
+impl Mutation<'_> {
+    /// Discards a result if the old object has changed since. `version` is empty if there is no old object.
+    pub fn based_on(self, version: &str) -> Self {
+        match self {
+            Self::Done(_, base) if base != version => Self::Pending,
+            current => current,
+        }
+    }
 }
 
 /// Runs the write loop without webhooks.
@@ -51,8 +87,8 @@ pub async fn run(
     run_with_admission(shared, options, contended, None, |view, _| decide(view)).await
 }
 
-/// Runs the write loop, calling admission webhooks on the object to be written. If a webhook mutates the object, the
-/// decision is made again with the result.
+/// Runs the write loop with admission webhooks and policies: the mutating ones when the decision requests them, and the
+/// validating ones on its result.
 ///
 /// # Errors
 /// An error from the decision, a webhook or the store. `contended` after too many conflicts.
@@ -61,47 +97,52 @@ pub async fn run_with_admission(
     options: CommitOptions,
     contended: impl Fn() -> ApiError + Send,
     mut admission: Option<DynamicAdmission<'_>>,
-    mut decide: impl FnMut(&View, Option<&Value>) -> Result<Step, ApiError> + Send,
+    mut decide: impl FnMut(&View, Mutation<'_>) -> Result<Step, ApiError> + Send,
 ) -> Result<Reply, ApiError> {
-    let (mut freshness, mut changed) = (Freshness::Any, None);
+    let (mut freshness, mut mutated) = (Freshness::Any, None::<(Value, String)>);
     for _ in 0..MAX_TRIES {
         let view = shared.storage.read(freshness).await?;
-        let decided = decide(&view, changed.as_ref());
-        if let Some(admission) = admission.as_ref().filter(|admission| admission.needs_conversion()) {
-            Box::pin(admission.convert(shared)).await?;
+        let applies = admission.as_ref().is_some_and(|admission| admission.may_apply(shared, &view));
+        let unmutated = if applies { Mutation::Pending } else { Mutation::NotNeeded };
+        let mut decided = decide(&view, mutated.as_ref().map_or(unmutated, |(new, base)| Mutation::Done(new, base)));
+        let objects = match &mut decided {
+            Ok(Step::Mutate(new, old)) => Some((new.take(), old.take())),
+            _ => None,
+        };
+        if let (Some((new, old)), Some(admission)) = (objects, &mut admission)
+            && !admission.needs_conversion()
+        {
+            let base = meta::resource_version(&old).to_owned();
+            let result = Box::pin(admission.mutate(shared, &view, &new, &old)).await;
+            if !admission.needs_conversion() {
+                let (new, base) = mutated.insert((result?, base));
+                decided = decide(&view, Mutation::Done(new, base));
+            }
+        }
+        if convert_pending(shared, admission.as_ref()).await? {
             continue;
         }
-        let (write, finalized) = match decided {
-            Ok(Step::Write(write)) => (write, None),
-            Ok(Step::Finalize(write, object)) => (write, Some(object)),
-            settled if freshness == Freshness::Linearizable => return done(settled),
-            settled => {
-                freshness = Freshness::Linearizable;
-                if shared.storage.read(freshness).await?.revision() == view.revision() {
-                    return done(settled);
-                }
-                continue;
-            }
-        };
-        if let Some(admission) = admission.as_mut().filter(|admission| admission.may_apply(shared, &view)) {
-            let seen = admission.change(&view, &write.ops);
-            if admission.needs_conversion() {
-                Box::pin(admission.convert(shared)).await?;
-                continue;
-            }
-            let (new, old) = seen?;
-            let new = finalized.unwrap_or(new);
-            let admitted = Box::pin(admission.admit(shared, &view, Change { new: &new, old: &old })).await;
-            if admission.needs_conversion() {
-                Box::pin(admission.convert(shared)).await?;
-                continue;
-            }
-            if let Some(other) = admitted? {
-                changed = Some(other);
+        if !matches!(decided, Ok(Step::Write(_) | Step::Finalize(..))) && freshness != Freshness::Linearizable {
+            freshness = Freshness::Linearizable;
+            if shared.storage.read(freshness).await?.revision() != view.revision() {
                 continue;
             }
         }
-        let warnings = admission.as_mut().map(|admission| std::mem::take(&mut admission.warnings)).unwrap_or_default();
+        let step = decided?;
+        if let Some(active) = admission.as_mut().filter(|_| applies) {
+            let reviewed = step.reviewed();
+            let verdict = Box::pin(review(shared, &view, active, reviewed)).await;
+            if convert_pending(shared, admission.as_ref()).await? {
+                continue;
+            }
+            verdict?;
+        }
+        let warnings = admission.as_ref().map(DynamicAdmission::warnings).unwrap_or_default();
+        let write = match step {
+            Step::Write(write) | Step::Finalize(write, _) => write,
+            Step::Skip(_, outcome) => return outcome.map(|reply| reply.warn(warnings)),
+            Step::Mutate(..) => return Err(ApiError::internal("the decision ignored the mutated object")),
+        };
         if options.dry_run {
             let revision = current_revision(&write).unwrap_or_else(|| view.revision());
             return Ok((write.reply)(revision, write.ops).warn(warnings));
@@ -113,6 +154,29 @@ pub async fn run_with_admission(
     Err(contended())
 }
 
+/// Runs the conversions that the last step needed. Returns whether there were any, so that it must be repeated.
+async fn convert_pending(shared: &ServerState, admission: Option<&DynamicAdmission<'_>>) -> Result<bool, ApiError> {
+    match admission.filter(|admission| admission.needs_conversion()) {
+        Some(admission) => Box::pin(admission.convert(shared)).await.map(|()| true),
+        None => Ok(false),
+    }
+}
+
+/// Runs validating admission on a decision.
+async fn review(
+    shared: &ServerState,
+    view: &View,
+    admission: &mut DynamicAdmission<'_>,
+    (op, finalized): (Option<&Op>, Option<&Value>),
+) -> Result<(), ApiError> {
+    let Some(op) = op else { return Ok(()) };
+    let (new, old) = admission.change(view, op)?;
+    if admission.needs_conversion() {
+        return Ok(());
+    }
+    admission.validate(shared, view, Change { new: finalized.unwrap_or(&new), old: &old }).await
+}
+
 /// Returns the current revision of the written object, which a dry run reports unchanged.
 fn current_revision(write: &Write) -> Option<Revision> {
     let (Op::Put { key, .. } | Op::Delete(key)) = write.ops.first()? else { return None };
@@ -120,15 +184,6 @@ fn current_revision(write: &Write) -> Option<Revision> {
         Guard::Unchanged(other, revision) if other == key => Some(*revision),
         _ => None,
     })
-}
-
-fn done(step: Result<Step, ApiError>) -> Result<Reply, ApiError> {
-    match step? {
-        Step::Done(reply) => Ok(reply),
-        Step::Write(_) | Step::Finalize(..) => {
-            Err(ApiError::internal("expected a reply, but the decision was a write"))
-        }
-    }
 }
 
 /// Proposes the write. Returns `None` if a precondition failed.

@@ -8,7 +8,7 @@ use api::{meta, names};
 use serde_json::Value;
 use store::{Guard, View};
 
-use super::commit::{self, Step, Write};
+use super::commit::{self, Mutation, Step, Write};
 use super::managed_fields;
 use crate::admission::plugins::namespace_lifecycle;
 use crate::admission::webhooks::DynamicAdmission;
@@ -25,8 +25,7 @@ const MAX_NAMES: usize = 8;
 /// Handles a create request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (object, mut warnings) = decode::object(&request, options.validation)?;
-    warnings.extend((request.target.kind.hooks.warnings)(&object));
+    let (object, warnings) = decode::object(&request, options.validation)?;
     create(shared, &request, &options, object).await.map(|reply| reply.warn(warnings))
 }
 
@@ -45,12 +44,12 @@ pub(crate) async fn create(
     let mut object = prepare(request, object, &object::uid())?;
     admission::plugins::certificates::set_requester(request, &mut object);
     if !generated {
-        return create_named(shared, request, options, object).await;
+        return create_named(shared, request, options, object, false).await;
     }
     for _ in 0..MAX_NAMES {
         let mut named = object.clone();
         meta::set_name(&mut named, names::generate(meta::generate_name(&object), rand::random()));
-        match create_named(shared, request, options, named).await {
+        match create_named(shared, request, options, named, true).await {
             Err(error) if error.status.reason == "AlreadyExists" => {}
             settled => return settled,
         }
@@ -64,18 +63,23 @@ async fn create_named(
     request: &Request,
     options: &WriteOptions,
     object: Value,
+    is_name_generated: bool,
 ) -> Result<Reply, ApiError> {
     let kind = request.target.kind;
     // If the result does not depend on other objects, compute it once instead of on every attempt.
     let early = !admission::mutates(kind) && kind.hooks.custom.is_none_or(|custom| !custom.converts);
-    let early = early.then(|| finish(request, options, object.clone(), managed_fields::record_create)).transpose()?;
+    let early = early.then(|| finish(request, options, object.clone(), managed_fields::record_create));
     let contended = || ApiError::contended(kind, meta::name(&object));
-    let settle = |view: &View, changed: Option<&Value>| match (&early, changed) {
-        (Some(object), None) => decide(shared, view, request, object, Vec::new()),
-        (_, changed) => {
-            let object = changed.unwrap_or(&object).clone();
-            complete_and_decide(shared, view, request, options, object, managed_fields::record_create)
+    let settle = |view: &View, mutation: Mutation<'_>| {
+        if let (Some(finished), Mutation::NotNeeded) = (&early, mutation) {
+            return decide(shared, view, request, finished.as_ref().map_err(ApiError::clone)?, Vec::new());
         }
+        let own = managed_fields::record_create;
+        let mut step = complete_and_decide(shared, view, (request, options), object.clone(), mutation, own)?;
+        if let (Step::Mutate(new, _), true) = (&mut step, is_name_generated) {
+            meta::set(new, "name", None);
+        }
+        Ok(step)
     };
     admission::plugins::service_account::default_account::await_default(shared, kind, &object).await;
     let _quota_lock =
@@ -88,31 +92,47 @@ async fn create_named(
 /// Records field ownership for a new object.
 pub(super) type RecordOwnership = fn(&Request, &WriteOptions, &mut Value) -> Result<(), ApiError>;
 
-/// Runs mutating admission on a new object, finishes it and decides the write.
+/// Takes a prepared object through mutating admission, finishes it and decides the write.
 pub(super) fn complete_and_decide(
     shared: &Arc<ServerState>,
     view: &View,
-    request: &Request,
-    options: &WriteOptions,
+    (request, options): (&Request, &WriteOptions),
     mut object: Value,
+    mutation: Mutation<'_>,
     record_ownership: RecordOwnership,
 ) -> Result<Step, ApiError> {
-    let kind = request.target.kind;
-    // A webhook may have changed the object since `prepare`.
-    decode::check_lists(kind, &object, None)?;
-    if admission::mutates(kind) {
-        // Report a missing namespace before any other error.
-        namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
+    let (kind, mutation) = (request.target.kind, mutation.based_on(""));
+    if matches!(mutation, Mutation::NotNeeded) && !admission::mutates(kind) {
+        return decide(shared, view, request, &finish(request, options, object, record_ownership)?, Vec::new());
+    }
+    // Report a missing namespace before any other error.
+    namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
+    if let Mutation::Done(mutated, _) = mutation {
+        let original = std::mem::take(&mut object);
+        object = prepare(request, mutated.clone(), meta::uid(&original))?;
+        managed_fields::copy(mutated, &mut object);
+        admission::plugins::certificates::set_requester(request, &mut object);
+        if meta::name(&object).is_empty() && !meta::generate_name(&object).is_empty() {
+            let name = match meta::generate_name(&object) {
+                prefix if prefix == meta::generate_name(&original) => meta::name(&original).to_owned(),
+                prefix => names::generate(prefix, rand::random()),
+            };
+            meta::set_name(&mut object, name);
+        }
+        kind.default(&mut object);
+    } else {
         kind.default(&mut object);
         // Record ownership first. Fields added by admission have no manager, so a later apply that omits them does not
         // remove them.
         record_ownership(request, options, &mut object)?;
-        let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
-        let object = finish(request, options, object, |_, _, _| Ok(()))?;
-        return decide(shared, view, request, &object, guards);
     }
-    let object = finish(request, options, object, record_ownership)?;
-    decide(shared, view, request, &object, Vec::new())
+    // The plugins run both before and after the webhooks, so they also see a container that a webhook injects.
+    let guards = admission::mutate(&shared.config, view, kind, &mut object)?;
+    if matches!(mutation, Mutation::Pending) {
+        ["uid", "creationTimestamp"].into_iter().for_each(|field| meta::set(&mut object, field, None));
+        return Ok(Step::Mutate(object, Value::Null));
+    }
+    decide(shared, view, request, &finish(request, options, object, |_, _, _| Ok(()))?, guards)
 }
 
 /// Removes the resource version from the result of a dry-run create.
@@ -149,6 +169,8 @@ fn finish(
     record_ownership: RecordOwnership,
 ) -> Result<Value, ApiError> {
     let kind = request.target.kind;
+    api::object_meta::deduplicate_owners(&mut object);
+    api::gates::drop_disabled(kind, &mut object, None);
     kind.default(&mut object);
     // Fields that the kind adds, such as a Job's selector, have no manager.
     record_ownership(request, options, &mut object)?;
@@ -177,11 +199,9 @@ fn decide(
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
     if let Some(record) = view.get(&key) {
         let is_terminating = meta::is_being_deleted(&object::decode(record));
-        return Err(if is_terminating {
-            ApiError::still_exists(kind, name)
-        } else {
-            ApiError::already_exists(kind, name)
-        });
+        let error =
+            if is_terminating { ApiError::still_exists(kind, name) } else { ApiError::already_exists(kind, name) };
+        return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }
     guards.extend(admission::create(shared, view, request, object)?);
     guards.push(Guard::Absent(Arc::clone(&key)));
@@ -191,9 +211,10 @@ fn decide(
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;
     guards.extend(allocation_guards);
-    let reply = Box::new(|revision, ops: Vec<store::Op>| {
+    let warnings = (kind.stored().hooks.warnings)(&object);
+    let reply = Box::new(move |revision, ops: Vec<store::Op>| {
         let record = ops.into_iter().find_map(|op| object::record(op, None, revision));
-        Reply::created(Object::Stored(record.expect("a create puts one record")))
+        Reply::created(Object::Stored(record.expect("a create puts one record"))).warn(warnings)
     });
     let mut ops = vec![object::put(kind, key, &object)];
     ops.extend(allocation_ops);

@@ -11,7 +11,7 @@ use api::status::Status;
 use serde_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
-use super::commit::{self, Step, Write};
+use super::commit::{self, Mutation, Step, Write};
 use super::lifecycle;
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
@@ -49,7 +49,7 @@ pub(super) async fn delete(
     let key = object::key(target.kind, &target.namespace, &target.name);
     let commit_options = CommitOptions { dry_run: options.dry_run, term: request.term, now: request.now };
     let contended = || ApiError::contended(target.kind, &target.name);
-    let decide = |view: &View, _: Option<&Value>| {
+    let decide = |view: &View, _: Mutation<'_>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
         step(shared, view, request, options, record, |_| {})
     };
@@ -72,7 +72,10 @@ pub(super) fn step(
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
     let mut new = old.clone();
-    finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
+    // Events have no dependents, and ignore the propagation policy.
+    if kind.plural != "events" || kind.hooks.custom.is_some() {
+        finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
+    }
     if !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old) {
         let others = meta::finalizers(&new).filter(|one| *one != kind.hooks.cleanup);
         let all: Value = others.chain([kind.hooks.cleanup]).collect();
@@ -88,7 +91,7 @@ pub(super) fn step(
     let code = if options.responds_accepted { 202 } else { 200 };
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
-        return Ok(Step::Done(Reply { code, ..Reply::ok(Object::Stored(Arc::clone(record))) }));
+        return Ok(Step::Skip(put, Ok(Reply { code, ..Reply::ok(Object::Stored(Arc::clone(record))) })));
     }
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {
@@ -134,13 +137,17 @@ fn finalizers(object: &mut Value, propagation: Option<Propagation>) {
 }
 
 /// Kinds whose deletion returns the object instead of a Status. Upstream is inconsistent here.
-const RETURNED: [(&str, &str); 11] = [
+const RETURNED: [(&str, &str); 15] = [
     ("", "persistentvolumeclaims"),
     ("", "persistentvolumes"),
     ("", "podtemplates"),
     ("", "resourcequotas"),
     ("", "serviceaccounts"),
     ("", "services"),
+    ("resource.k8s.io", "deviceclasses"),
+    ("resource.k8s.io", "resourceclaims"),
+    ("resource.k8s.io", "resourceclaimtemplates"),
+    ("resource.k8s.io", "resourceslices"),
     ("storage.k8s.io", "csidrivers"),
     ("storage.k8s.io", "csinodes"),
     ("storage.k8s.io", "storageclasses"),

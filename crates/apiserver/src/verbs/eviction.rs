@@ -36,11 +36,12 @@ const CONDITION: Condition<'static> = Condition {
 /// Handles an eviction request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let write = WriteOptions::of(&request, "CreateOptions")?;
-    let (eviction, mut warnings) = decode::object(&request, write.validation)?;
+    let (mut eviction, mut warnings) = decode::object(&request, write.validation)?;
     let target = &request.target;
     if meta::name(&eviction) != target.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
+    decode::check_name_and_namespace(target, &mut eviction)?;
     let (eviction, admission_warnings) =
         webhooks::admit_unstored(shared, &request, (false, write.dry_run), eviction).await?;
     warnings.extend(admission_warnings);

@@ -27,6 +27,11 @@ pub(crate) fn record_update(
     record(request, options, |ty, writer| managed::update(Some(old), new, ty, writer))
 }
 
+/// Replaces the managed fields of `to` with those of `from`.
+pub(crate) fn copy(from: &Value, to: &mut Value) {
+    meta::set(to, "managedFields", from["metadata"].get("managedFields").cloned());
+}
+
 /// Applies a configuration to the live object and returns the result.
 ///
 /// # Errors
@@ -38,9 +43,30 @@ pub(crate) fn applied(
     config: &Value,
 ) -> Result<Value, ApiError> {
     decode::check_lists(request.target.kind, config, live)?;
-    record(request, options, |ty, writer| {
+    let mut object = record(request, options, |ty, writer| {
         api::apply::apply(live, config, ty, writer, options.force).map_err(ApiError::from)
-    })?
+    })??;
+    let kind = request.target.kind;
+    if kind.hooks.custom.is_none() {
+        // The configuration kept its zeros and empty values, which stored objects omit.
+        kind.conform(&mut object).map_err(|error| error.status(kind.version, kind.kind))?;
+    }
+    Ok(object)
+}
+
+/// Restores the old managed fields if their times are all that an apply changed, so that it writes nothing. Apply
+/// cannot tell this itself, because it runs before defaults and admission.
+pub(crate) fn discard_time_only_change(old: &Value, new: &mut Value) {
+    let without_times = |object: &Value| {
+        let mut entries = managed::decode(object).unwrap_or_default();
+        entries.iter_mut().for_each(|entry| entry.time.clear());
+        let mut object = object.clone();
+        meta::set(&mut object, "managedFields", managed::encode(entries));
+        object
+    };
+    if new != old && without_times(new) == without_times(old) {
+        copy(old, new);
+    }
 }
 
 fn record<T>(

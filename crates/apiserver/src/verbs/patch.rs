@@ -67,6 +67,16 @@ fn patched(
     if options.validation == Mode::Strict && !field_errors.is_empty() {
         return Err(invalid_patch(shown(&new), &DecodeError::Strict(field_errors)));
     }
+    for field in ["apiVersion", "kind"] {
+        if new.get(field).is_none() && new.is_object() {
+            new[field] = old[field].clone();
+        }
+    }
+    if meta::name(&new).is_empty() {
+        let why =
+            format!("the name of the object ({} based on URL) was undeterminable: name must be provided", target.name);
+        return Err(ApiError::bad_request(why));
+    }
     if meta::api_version(&new) != meta::api_version(old) || meta::kind(&new) != meta::kind(old) {
         return Err(ApiError::bad_request("a patch may not change apiVersion or kind"));
     }

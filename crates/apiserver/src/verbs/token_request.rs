@@ -14,16 +14,27 @@ use serde_json::{Value, json};
 use store::{Freshness, View};
 
 use crate::admission::plugins::node_restriction;
+use crate::admission::webhooks;
 use crate::object;
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
 
+/// The default lifetime of a token.
+const DEFAULT_SECONDS: i64 = 3600;
+
 /// Handles a TokenRequest.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut token_request, warnings) = decode::object(&request, options.validation)?;
+    let (mut token_request, mut warnings) = decode::object(&request, options.validation)?;
+    meta::set_namespace(&mut token_request, request.target.namespace.as_str());
+    if token_request["spec"]["expirationSeconds"].is_null() {
+        token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
+    }
+    let (mut token_request, admission_warnings) =
+        webhooks::admit_unstored(shared, &request, (false, options.dry_run), token_request).await?;
+    warnings.extend(admission_warnings);
     let mut errors = Errors::new();
     validate_request(&token_request, &mut errors);
     if !errors.is_empty() {

@@ -11,13 +11,13 @@ use api::meta;
 use serde_json::Value;
 use store::{Guard, Op, Record, View};
 
-use super::commit::{self, Step, Write};
+use super::commit::{self, Mutation, Step, Write};
 use super::upsert::{self, UpsertSteps};
 use super::{create, lifecycle, managed_fields};
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
-use crate::request::{Object, Reply, Request, decode};
+use crate::request::{BodyType, Object, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::{object, service_allocation};
@@ -39,9 +39,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         own_update: managed_fields::record_update,
         own_create: managed_fields::record_create,
     };
-    let reply = upsert::handle(shared, &request, &options, steps).await?;
-    let kind_warnings = if reply.code == 201 { (request.target.kind.hooks.warnings)(&object) } else { Vec::new() };
-    Ok(reply.warn(warnings).warn(kind_warnings))
+    Ok(upsert::handle(shared, &request, &options, steps).await?.warn(warnings))
 }
 
 /// Prepares the object for a PUT that creates it. Its resource version is ignored.
@@ -97,46 +95,72 @@ pub(crate) async fn change(
     } else {
         None
     };
-    let decide = |view: &View, changed: Option<&Value>| {
+    let decide = |view: &View, mutation: Mutation<'_>| {
         let record = view.get(&key).ok_or_else(|| ApiError::not_found(target.kind, &target.name))?;
-        let old = request.served(record)?;
-        let new = finish(
-            request,
-            options,
-            &old,
-            changed.map_or_else(|| make(&old), |changed| Ok(changed.clone()))?,
-            record_ownership,
-        )?;
-        step(shared, view, request, record, &old, new)
+        decide(shared, view, (request, options), record, mutation, &make, record_ownership)
     };
     let admission_chain = Some(DynamicAdmission::new(request, false, options.dry_run));
     commit::run_with_admission(shared, options.commit_options(), contended, admission_chain, decide).await
 }
 
-/// Carries over metadata, then defaults and validates the object in its served form.
-pub(super) fn finish(
-    request: &Request,
-    options: &WriteOptions,
-    old: &Value,
-    mut new: Value,
+/// Decides the update of a stored object. `make` computes the new served form from the old one.
+pub(super) fn decide(
+    shared: &Arc<ServerState>,
+    view: &View,
+    (request, options): (&Request, &WriteOptions),
+    record: &Arc<Record>,
+    mutation: Mutation<'_>,
+    make: impl Fn(&Value) -> Result<Value, ApiError>,
     record_ownership: RecordOwnership,
-) -> Result<Value, ApiError> {
+) -> Result<Step, ApiError> {
+    let (kind, old) = (request.target.kind, request.served(record)?);
+    let mut new = match mutation.based_on(meta::resource_version(&old)) {
+        Mutation::NotNeeded => {
+            let mut new = prepare(request, &old, make(&old)?)?;
+            record_ownership(request, options, &old, &mut new)?;
+            new
+        }
+        Mutation::Pending => {
+            // Ownership is recorded first, so fields that admission sets have no manager.
+            let mut new = make(&old)?;
+            let mut prepared = prepare(request, &old, new.clone())?;
+            record_ownership(request, options, &old, &mut prepared)?;
+            kind.default(&mut new);
+            managed_fields::copy(&prepared, &mut new);
+            return Ok(Step::Mutate(new, old));
+        }
+        Mutation::Done(mutated, _) => {
+            let mut new = mutated.clone();
+            decode::check_name_and_namespace(&request.target, &mut new)?;
+            let mut new = prepare(request, &old, new)?;
+            managed_fields::copy(mutated, &mut new);
+            new
+        }
+    };
+    if request.body_type == BodyType::Apply {
+        managed_fields::discard_time_only_change(&old, &mut new);
+    }
+    let mut errors = Errors::new();
+    decode::check_update(kind, request.target.sub.map_or("", |sub| sub.name), &new, &old, &mut errors);
+    decode::reject_if_invalid(kind, &request.target.name, &errors)?;
+    step(shared, view, request, record, &old, new)
+}
+
+/// Checks the preconditions, applies defaults, and resets the fields that the request may not change.
+fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiError> {
     let (kind, name) = (request.target.kind, request.target.name.as_str());
     check_uid(request, &new, meta::uid(old))?;
     check_version(kind, name, &new, meta::resource_version(old))?;
     decode::check_lists(kind, &new, Some(old))?;
     carry_over(&mut new, old);
+    api::object_meta::deduplicate_owners(&mut new);
+    api::gates::drop_disabled(kind, &mut new, Some(old));
     kind.default(&mut new);
     match request.target.sub {
         Some(sub) => (sub.prepare_update)(&mut new, old),
         None => (kind.hooks.prepare_update)(&mut new, old),
     }
     (kind.hooks.stamp)(&mut new, old, &Ctx { now: request.now });
-    record_ownership(request, options, old, &mut new)?;
-    let mut errors = Errors::new();
-    let part = request.target.sub.map_or("", |sub| sub.name);
-    decode::check_update(kind, part, &new, old, &mut errors);
-    decode::reject_if_invalid(kind, name, &errors)?;
     Ok(new)
 }
 
@@ -156,7 +180,7 @@ fn carry_over(new: &mut Value, old: &Value) {
 }
 
 /// Decides the write: nothing if the object is unchanged, or a deletion if its last finalizer was removed.
-pub(super) fn step(
+fn step(
     shared: &Arc<ServerState>,
     view: &View,
     request: &Request,
@@ -183,7 +207,7 @@ pub(super) fn step(
     decode::check_depth(kind, &new, Some(old))?;
     let put = object::put(kind, Arc::clone(&record.key), &new);
     if matches!(&put, Op::Put { body, .. } if *body == record.body) {
-        return Ok(Step::Done(Reply::ok(Object::Stored(Arc::clone(record))).warn(kind_warnings)));
+        return Ok(Step::Skip(put, Ok(Reply::ok(Object::Stored(Arc::clone(record))).warn(kind_warnings))));
     }
     let created = record.created;
     let reply = Box::new(move |revision, ops: Vec<Op>| {

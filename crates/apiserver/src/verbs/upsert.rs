@@ -5,7 +5,8 @@ use std::sync::Arc;
 use serde_json::Value;
 use store::{Freshness, View};
 
-use super::{commit, create, update};
+use super::commit::{self, Mutation};
+use super::{create, update};
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
@@ -52,17 +53,14 @@ where
         // Authorize before deciding, because a newly granted permission may require waiting for the index.
         authorizer::check_with_retry(shared, &request.user, may_create).await?;
     }
-    let decide = |view: &View, mutated: Option<&Value>| match view.get(&key) {
+    let decide = |view: &View, mutation: Mutation<'_>| match view.get(&key) {
         Some(record) => {
-            let old = request.served(record)?;
-            let new = mutated.map_or_else(|| (steps.change)(&old), |mutated| Ok(mutated.clone()))?;
-            let new = update::finish(request, options, &old, new, steps.own_update)?;
-            update::step(shared, view, request, record, &old, new)
+            update::decide(shared, view, (request, options), record, mutation, &steps.change, steps.own_update)
         }
         None => {
             may_create(&shared.authorizers)?;
-            let new = mutated.map_or_else(|| (steps.make)(&uid), |mutated| Ok(mutated.clone()))?;
-            create::complete_and_decide(shared, view, request, options, new, steps.own_create)
+            let new = (steps.make)(&uid)?;
+            create::complete_and_decide(shared, view, (request, options), new, mutation, steps.own_create)
         }
     };
     let _quota_lock =

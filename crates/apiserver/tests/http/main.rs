@@ -20,6 +20,7 @@ mod responses;
 mod routes;
 mod shutdown;
 mod streams;
+mod upstream;
 mod watches;
 mod webhooks;
 mod wire;

@@ -50,8 +50,8 @@ async fn serve_as(certificate: &rcgen::Certificate, key: &rcgen::KeyPair) -> u16
     port
 }
 
-/// `/label` adds a label, `/add` adds two fields, `/judge` denies objects named `bad`, and `/convert` converts between
-/// versions.
+/// `/label` adds a label, `/add` adds two fields, `/image` sets a required field, `/judge` denies objects named `bad`,
+/// and `/convert` converts between versions.
 async fn handle_review(request: Request<Incoming>) -> Result<Response<Full<bytes::Bytes>>, Infallible> {
     let path = request.uri().path().to_owned();
     let body = request.into_body().collect().await.unwrap().to_bytes();
@@ -73,6 +73,14 @@ async fn handle_review(request: Request<Incoming>) -> Result<Response<Full<bytes
     } else if path == "/add" {
         let patch =
             json!([{ "op": "add", "path": "/a", "value": "new" }, { "op": "add", "path": "/b", "value": "new" }]);
+        response["patchType"] = "JSONPatch".into();
+        response["patch"] = STANDARD.encode(patch.to_string()).into();
+    } else if path == "/image" {
+        let object = &review_request["object"];
+        let seen =
+            json!([review_request["name"], object["metadata"]["uid"], review_request["options"]["fieldManager"]]);
+        response["warnings"] = json!([seen.to_string().replace('"', "")]);
+        let patch = json!([{ "op": "add", "path": "/template/spec/containers/0/image", "value": "set" }]);
         response["patchType"] = "JSONPatch".into();
         response["patch"] = STANDARD.encode(patch.to_string()).into();
     } else if path == "/deepen" {
@@ -149,6 +157,48 @@ async fn mutating_webhooks_run_before_validating() {
     check(&mut admin, http_request(&format!("PUT {MAPS}/good")).json(&changed), 200, "UPDATE-admin").await;
     check(&mut admin, http_request(&format!("DELETE {MAPS}/good")), 200, "Success").await;
     check(&mut admin, http_request("POST /api/v1/namespaces/default/secrets").json(&map("other")), 201, "other").await;
+}
+
+#[tokio::test]
+async fn mutating_webhook_runs_before_validation() {
+    const TEMPLATES: &str = "/api/v1/namespaces/default/podtemplates";
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let rule = json!({ "operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["podtemplates"] });
+    configure(&mut admin, "mutating", "image", webhook(&cluster, port, "/image", &json!({ "rules": [rule] }))).await;
+    let template = |metadata: Value| {
+        let spec = json!({ "containers": [{ "name": "c" }] });
+        json!({ "apiVersion": "v1", "kind": "PodTemplate", "metadata": metadata, "template": { "spec": spec } })
+    };
+    let create =
+        http_request(&format!("POST {TEMPLATES}?fieldManager=me")).json(&template(json!({ "generateName": "a-" })));
+    let created = check(&mut admin, create, 201, r#""name":"a-"#).await;
+    assert!(created.header("warning").contains("[,null,me]"), "no name or UID yet: {}", created.header("warning"));
+    let named = template(json!({ "name": "b" }));
+    let apply = || {
+        let request = http_request(&format!("PATCH {TEMPLATES}/b?fieldManager=me"));
+        request.with("content-type", "application/apply-patch+yaml").bytes(named.to_string())
+    };
+    let update = http_request(&format!("PUT {TEMPLATES}/b")).json(&named);
+    for (request, code) in [(apply(), 201), (update, 200), (apply(), 200)] {
+        let response = check(&mut admin, request, code, r#""image":"set""#).await;
+        assert!(!response.text().contains("f:image\""), "the client does not own what the webhook set");
+    }
+}
+
+#[tokio::test]
+async fn webhooks_see_unchanged_updates_and_token_requests() {
+    const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
+    let cluster = Cluster::new().await;
+    let port = serve(&cluster.authority).await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    check(&mut admin, http_request(&format!("POST {ACCOUNTS}")).json(&map("bad")), 201, "bad").await;
+    let rule =
+        json!({ "operations": ["*"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["serviceaccounts/*"] });
+    configure(&mut admin, "validating", "all", webhook(&cluster, port, "/judge", &json!({ "rules": [rule] }))).await;
+    check(&mut admin, http_request(&format!("PUT {ACCOUNTS}/bad")).json(&map("bad")), 403, "bad by name").await;
+    check(&mut admin, http_request(&format!("POST {ACCOUNTS}/bad/token")).json(&json!({})), 403, "bad by name").await;
 }
 
 #[tokio::test]
