@@ -30,7 +30,7 @@ pub(super) fn check(object: &Value, old: Option<&Value>, schema: &Schema, errors
         return;
     }
     if errors.0.iter().any(|error| BLOCKING.contains(&error.kind)) {
-        let (kind, field, value) = (Kind::Invalid, "<nil>".to_owned(), Some("null".into()));
+        let (kind, field, value) = (Kind::Invalid, "<nil>".to_owned(), Some(Value::Null));
         errors.0.push(Error { kind, field, value, detail: NOT_CHECKED.to_owned() });
         return;
     }

@@ -4,7 +4,11 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/> and
 //! <https://kubernetes.io/docs/reference/access-authn-authz/mutating-admission-policy/>.
 
+use std::borrow::Cow;
+
 use api::kinds::Kind;
+use api::kinds::admission_policy::{VALIDATING_ADMISSION_POLICY, check_types};
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::read::text;
 use api::selector::Labels;
@@ -16,6 +20,7 @@ use store::View;
 
 use super::matching::{AdmissionRequest, Change, conditions_hold};
 use crate::object;
+use crate::request::Request;
 use crate::state::ServerState;
 use crate::state::policies::{self, Binding, MutationType, Policy};
 use crate::status::{ApiError, resource};
@@ -88,6 +93,17 @@ impl Activation {
 /// Returns whether any bound policy exists.
 pub(crate) fn any_bound(shared: &ServerState, view: &View) -> bool {
     !shared.policies.of(view).is_empty()
+}
+
+/// If the request writes a ValidatingAdmissionPolicy, type-checks it against custom kinds too, which its own hooks do not know.
+pub(crate) fn type_check(shared: &ServerState, view: &View, request: &Request, object: &mut Cow<'_, Value>) {
+    if std::ptr::eq(request.target.kind, &VALIDATING_ADMISSION_POLICY) && request.target.sub.is_none() {
+        let kinds: Vec<&Kind> = shared.catalogs.current().catalog.kinds().collect();
+        check_types(object.to_mut(), &kinds, &|kind| {
+            let name = format!("{}.{}", kind.plural, kind.group);
+            view.get(&object::key(&CUSTOM_RESOURCE_DEFINITION, "", &name)).map(|record| object::decode(record))
+        });
+    }
 }
 
 /// Runs the mutating policies and returns the resulting object.

@@ -208,6 +208,7 @@ fn decide(
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, None, object)?;
     guards.extend(quota_guards);
     let mut object = Cow::Borrowed(object);
+    admission::policies::type_check(shared, view, request, &mut object);
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, None, &mut object)?;
     guards.extend(allocation_guards);

@@ -200,6 +200,7 @@ fn step(
     let (quota_guards, quota_ops) = admission::plugins::resource_quota::charge(view, request, kind, Some(old), &new)?;
     guards.extend(quota_guards);
     let mut new = Cow::Owned(new);
+    admission::policies::type_check(shared, view, request, &mut new);
     let (allocation_guards, allocation_ops) =
         service_allocation::on_write(&shared.pools, view, request.now, kind, Some(old), &mut new)?;
     guards.extend(allocation_guards);

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use crate::authorization::grant;
 use crate::cluster::{ClientIdentity, Cluster};
-use crate::proxy;
 use crate::wire::{Connection, Protocol, check, http_request};
+use crate::{custom, proxy};
 
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
@@ -194,4 +194,23 @@ async fn failed_audit_annotation_denies_the_request() {
     let create = |data: Value| http_request(&format!("POST {MAPS}")).json(&map("m", &data));
     check(&mut admin, create(json!({ "b": "" })), 422, "resulted in error: no such key: a").await;
     check(&mut admin, create(json!({ "a": "" })), 201, "").await;
+}
+
+#[tokio::test]
+async fn policy_is_type_checked_against_a_custom_kind() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    custom::define(&mut admin, json!([custom::version("v1", true, json!({ "pages": { "type": "integer" } }))])).await;
+    let rule = json!({ "apiGroups": ["example.com"], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["notes"] });
+    let policy = |expression: &str| {
+        let spec =
+            json!({ "matchConstraints": { "resourceRules": [rule] }, "validations": [{ "expression": expression }] });
+        json!({ "metadata": { "name": "notes" }, "spec": spec })
+    };
+    let create = http_request(&format!("POST {GROUP}/validatingadmissionpolicies"));
+    check(&mut admin, create.json(&policy("object.pages == 'a'")), 201, "applied to '(int, string)'").await;
+    let patch = http_request(&format!("PATCH {GROUP}/validatingadmissionpolicies/notes"))
+        .json(&policy("has(object.metadata.labels) && object.title == 'a'"))
+        .with("content-type", "application/merge-patch+json");
+    check(&mut admin, patch, 200, ":1:38: undefined field 'title'").await;
 }
