@@ -148,9 +148,6 @@ pub(super) fn unversioned(kind: &'static Kind, options: &WriteOptions, reply: Re
 
 /// Sets the server-controlled metadata. The name may still be unset.
 pub(super) fn prepare(request: &Request, mut object: Value, uid: &str) -> Result<Value, ApiError> {
-    if !meta::resource_version(&object).is_empty() {
-        return Err(ApiError::bad_request("resourceVersion should not be set on objects to be created"));
-    }
     decode::check_name_and_namespace(&request.target, &mut object)?;
     decode::check_lists(request.target.kind, &object, None)?;
     for field in ["deletionTimestamp", "deletionGracePeriodSeconds", "generation", "selfLink", "managedFields"] {
@@ -197,6 +194,11 @@ fn decide(
     let (namespace, name) = (meta::namespace(object), meta::name(object));
     let key = object::key(kind, namespace, name);
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
+    // As upstream, a denial by validating admission is reported first.
+    if !meta::resource_version(object).is_empty() {
+        let error = ApiError::bad_request("resourceVersion should not be set on objects to be created");
+        return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
+    }
     if let Some(record) = view.get(&key) {
         let is_terminating = meta::is_being_deleted(&object::decode(record));
         let error =

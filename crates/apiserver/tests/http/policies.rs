@@ -214,3 +214,18 @@ async fn policy_is_type_checked_against_a_custom_kind() {
         .with("content-type", "application/merge-patch+json");
     check(&mut admin, patch, 200, ":1:38: undefined field 'title'").await;
 }
+
+#[tokio::test]
+async fn denial_is_reported_before_a_resource_version_on_create() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let validations = json!([{ "expression": "object.metadata.name != 'denied'", "message": "not this name" }]);
+    let policy = json!({ "matchConstraints": maps(), "validations": validations });
+    make(&mut admin, "validatingadmissionpolicies", "names", policy).await;
+    let binding = json!({ "policyName": "names", "validationActions": ["Deny"] });
+    make(&mut admin, "validatingadmissionpolicybindings", "names", binding).await;
+    for (name, code, why) in [("denied", 422, "not this name"), ("allowed", 400, "resourceVersion should not be set")] {
+        let map = json!({ "metadata": { "name": name, "resourceVersion": "7" } });
+        check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map), code, why).await;
+    }
+}
