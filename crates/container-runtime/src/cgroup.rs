@@ -8,6 +8,7 @@ pub(crate) mod huge_pages;
 
 use std::borrow::Cow;
 use std::io::{self, Read};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -128,14 +129,11 @@ impl Cgroups {
                 if !hierarchy.exists() {
                     return Ok(());
                 }
-                let dir = hierarchy.join(cgroup);
-                fs::create_dir_all(&dir)?;
-                set_all(&dir, &of_controller(controller, resources))
+                set_all(&create_nested(&hierarchy, cgroup, &[])?, &of_controller(controller, resources))
             }),
         }?;
         let Some((bounds, (root, is_v2))) = resources.huge_pages.as_ref().zip(self.huge_pages()) else { return Ok(()) };
-        let dir = if is_v2 { create_nested(&root, cgroup, &["hugetlb"])? } else { root.join(cgroup) };
-        fs::create_dir_all(&dir)?;
+        let dir = create_nested(&root, cgroup, if is_v2 { &["hugetlb"] } else { &[] })?;
         set_all(&dir, &huge_pages::settings(bounds, is_v2))
     }
 
@@ -228,7 +226,7 @@ fn weight(shares: u64) -> u64 {
     1 + (shares.clamp(2, 262_144) - 2) * 9_999 / 262_142
 }
 
-/// Creates a v2 cgroup and its ancestors, enabling `controllers` in each ancestor.
+/// Creates a cgroup and its ancestors, enabling the v2 `controllers` in each ancestor.
 fn create_nested(root: &Path, cgroup: &Path, controllers: &[&str]) -> io::Result<PathBuf> {
     let mut above = root.to_owned();
     for part in cgroup.components() {
@@ -242,10 +240,12 @@ fn create_nested(root: &Path, cgroup: &Path, controllers: &[&str]) -> io::Result
     Ok(above)
 }
 
+/// Creates a cgroup that every user can traverse, which a container with a user namespace needs to mount its own. An
+/// existing cgroup is opened too, because earlier releases created them with a umask of 077.
 fn make(cgroup: &Path) -> io::Result<()> {
     match fs::create_dir(cgroup) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        _ => Ok(()),
+        _ => fs::set_permissions(cgroup, fs::Permissions::from_mode(0o755)),
     }
 }
 
@@ -375,6 +375,17 @@ mod tests {
         Cgroups::at(root.path()).set_limits(Path::new("/pods/b"), &open).expect("bound");
         assert_eq!((read("pods/b/cpu.weight"), read("pods/b/cpu.max")), ("39".into(), "50000 100000".into()));
         assert_eq!(read("pods/b/memory.max"), "max");
+    }
+
+    #[test]
+    fn private_parent_cgroups_are_opened() {
+        let root = tempfile::tempdir().expect("a directory");
+        let parent = root.path().join("pods");
+        fs::write(root.path().join("cgroup.controllers"), "cpu").expect("writes");
+        fs::create_dir(&parent).expect("creates the directory");
+        fs::set_permissions(&parent, fs::Permissions::from_mode(0o700)).expect("sets the mode");
+        Cgroups::at(root.path()).set_limits(Path::new("/pods/a"), &Resources::default()).expect("bound");
+        assert_eq!(fs::metadata(parent).expect("exists").permissions().mode() & 0o777, 0o755);
     }
 
     #[test]
