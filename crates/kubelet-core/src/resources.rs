@@ -26,6 +26,9 @@ const CPU_SHARES: (i64, i64) = (2, 262_144);
 const OOM_GUARANTEED: i64 = -997;
 const OOM_BEST_EFFORT: i64 = 1_000;
 
+/// The priority of `system-node-critical`. Its pods get the OOM score of Guaranteed pods.
+const NODE_CRITICAL: i64 = crate::eviction::CRITICAL + 1_000;
+
 /// `qosClass`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Qos {
@@ -182,6 +185,7 @@ fn shares(milli: i64) -> u64 {
 /// later.
 fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i32 {
     let score = match qos(pod) {
+        _ if pod.spec.priority.is_some_and(|priority| priority >= NODE_CRITICAL) => OOM_GUARANTEED,
         Qos::Guaranteed => OOM_GUARANTEED,
         Qos::BestEffort => OOM_BEST_EFFORT,
         Qos::Burstable => {
@@ -313,5 +317,14 @@ mod tests {
         assert_eq!(of(0), Some([(2 << 20, 4 << 20)].into()));
         assert_eq!(of(3), Some(BTreeMap::new()));
         assert_eq!(pod_resources(&pod).huge_pages, Some([(2 << 20, 10 << 20), (1 << 30, 1 << 30)].into()));
+    }
+
+    #[test]
+    fn node_critical_pods_are_oom_killed_last() {
+        for (priority, expect) in [(2_000_001_000, -997), (2_000_000_000, 1000)] {
+            let mut pod = pod(&[json!({})]);
+            pod.spec.priority = Some(priority);
+            assert_eq!(oom_score_adj(&pod, &pod.spec.containers[0], 1 << 30), expect);
+        }
     }
 }
