@@ -204,6 +204,7 @@ async fn assemble(
         cluster_key: watch::Sender::new(cluster_key),
         liveness: Default::default(),
         counts: Default::default(),
+        started_at: clock::now(),
         leaving: AtomicBool::new(false),
         api: watch::Sender::new(None),
         feed: watch::Sender::new(feed),

@@ -63,6 +63,8 @@ pub struct Context {
     pub liveness: Liveness,
     /// Counters for metrics.
     pub counts: Counts,
+    /// When this node started.
+    pub(crate) started_at: jiff::Timestamp,
     /// Set if this node was told to leave, so that its removal is expected.
     pub leaving: AtomicBool,
     /// The API server, while this node runs one.

@@ -25,6 +25,7 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
         root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
         members: context.members(view).iter().map(|member| to_member(member, context)).collect(),
         dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
+        leader_started_at: Some(context.started_at),
     }
 }
 
@@ -91,7 +92,7 @@ fn diff(before: &Cluster, now: &Cluster) -> Cluster {
     let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
     let removed = former.iter().filter(|(id, _)| !present.contains_key(*id));
     let members = new.chain(removed).map(|(_, member)| Member::clone(member)).collect();
-    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), dns: now.dns.clone() }
+    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), dns: now.dns.clone(), ..*now }
 }
 
 fn by_id(cluster: &Cluster) -> BTreeMap<&str, &Member> {

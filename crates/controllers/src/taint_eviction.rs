@@ -34,6 +34,9 @@ pub const CONTROLLER: Controller = Controller {
 /// The taint of an unreachable node.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 
+/// The taint of a node that reports that it is not ready, as it does when it shuts down.
+const NOT_READY: &str = "node.kubernetes.io/not-ready";
+
 /// A node's key handles all its pods, so enqueue it only when a pod is bound to it or changes its tolerations.
 fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after() else { return };
@@ -82,11 +85,14 @@ fn evicts(view: &dyn View, key: &Key, taint: &Value) -> bool {
 }
 
 /// Returns the earliest eviction time by this leader's own record of the outage. `timeAdded` comes from another clock,
-/// which may be wrong.
+/// which may be wrong. A not-ready taint counts from the leader's start at the earliest, so that the pods of a cluster
+/// that was switched off are not evicted while it boots.
 fn local_deadline(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Timestamp {
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
-    match (outage, Tolerance::wait(pod, taints)) {
-        (Some(outage), Some(wait)) => outage.since.checked_add(wait).unwrap_or(Timestamp::MAX),
+    let is_not_ready = taints.iter().all(|taint| text(taint, "/key") == NOT_READY);
+    let since = outage.map(|outage| outage.since).or(view.cluster().leader_started_at.filter(|_| is_not_ready));
+    match (since, Tolerance::wait(pod, taints)) {
+        (Some(since), Some(wait)) => since.checked_add(wait).unwrap_or(Timestamp::MAX),
         _ => Timestamp::MIN,
     }
 }
@@ -189,5 +195,15 @@ mod tests {
         check(&world(unreachable(), ten.clone(), Some(-5)), true, None);
         check(&world(unreachable(), ten.clone(), Some(-1)), false, Some(4));
         check(&world(unreachable(), ten, None), false, None);
+    }
+
+    #[test]
+    fn time_while_the_cluster_was_off_does_not_count() {
+        let tolerations = json!([{ "operator": "Exists", "tolerationSeconds": 5 }]);
+        let with =
+            |key: &str, started| world(taint(key, "NoExecute"), tolerations.clone(), None).leader_started_at(started);
+        check(&with(NOT_READY, -1), false, Some(4));
+        check(&with(NOT_READY, -5), true, None);
+        check(&with("k", -1), true, None);
     }
 }

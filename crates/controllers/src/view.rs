@@ -21,6 +21,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The DNS addresses that every node serves: one for each IP family that the cluster was created with.
     pub dns: Vec<IpAddr>,
+    /// When the process that runs the controllers started. The whole cluster may have been off before that.
+    pub leader_started_at: Option<Timestamp>,
 }
 
 /// A member of the cluster.

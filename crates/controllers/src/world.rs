@@ -70,6 +70,11 @@ impl World {
         self
     }
 
+    pub(crate) fn leader_started_at(mut self, second: i64) -> Self {
+        self.cluster.leader_started_at = Timestamp::from_second(second).ok();
+        self
+    }
+
     pub(crate) fn dns(mut self, addresses: &[&str]) -> Self {
         self.cluster.dns = addresses.iter().map(|address| address.parse().expect("an address")).collect();
         self
