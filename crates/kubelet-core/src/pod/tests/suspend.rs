@@ -13,9 +13,9 @@ fn bare_pod_stops_for_shutdown_and_runs_after_reboot() {
     world.run_to(10);
     world.evicted =
         Some(Eviction { uid: "u".into(), reason: shutdown::REASON, message: String::new(), grace_seconds: 5 });
-    world.run_to(13);
-    assert_eq!(world.running().len(), 2, "the sidecar outlives the main container");
     world.run_to(60);
+    let first_stop = world.steps.iter().find(|step| step.ends_with("StopContainer"));
+    assert_eq!(first_stop.unwrap(), "15 StopContainer", "the sidecar outlives the main container");
     assert!(world.running().is_empty());
     assert_eq!(world.status()["phase"], "Running");
     assert!(!world.steps.iter().any(|step| step.ends_with("RemoveVolumes")));
