@@ -11,6 +11,11 @@ use ring::digest;
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use x509_parser::parse_x509_certificate;
 use x509_parser::prelude::X509Certificate;
+use yasna::Tag;
+use yasna::models::ObjectIdentifier;
+
+/// The object identifier of the curve P-256 (RFC 5480 §2.1.1.1).
+const P256: [u64; 7] = [1, 2, 840, 10045, 3, 1, 7];
 
 /// Returns the fingerprint of a DER SubjectPublicKeyInfo.
 pub fn of_spki(spki: &[u8]) -> KeyFingerprint {
@@ -92,6 +97,25 @@ impl KeyPairP256 {
         self.0.serialize_pem()
     }
 
+    /// Encodes the private key as SEC 1 DER with its curve (RFC 5915), the content of an `EC PRIVATE KEY` PEM block.
+    ///
+    /// # Errors
+    /// [`KeyError`] if the key was parsed from PKCS#8 with optional fields, which generated keys do not have.
+    pub fn to_sec1(&self) -> Result<Vec<u8>, KeyError> {
+        let scalar = private_scalar(&self.to_pkcs8()).map_err(|error| KeyError(Box::new(error)))?;
+        let point = self.0.public_key_raw();
+        Ok(yasna::construct_der(|writer| {
+            writer.write_sequence(|fields| {
+                fields.next().write_u8(1);
+                fields.next().write_bytes(&scalar);
+                fields
+                    .next()
+                    .write_tagged(Tag::context(0), |curve| curve.write_oid(&ObjectIdentifier::from_slice(&P256)));
+                fields.next().write_tagged(Tag::context(1), |public| public.write_bitvec_bytes(point, point.len() * 8));
+            });
+        }))
+    }
+
     /// Returns the hash of the public key.
     pub fn fingerprint(&self) -> KeyFingerprint {
         of_spki(&self.0.subject_public_key_info())
@@ -105,6 +129,23 @@ impl KeyPairP256 {
     pub(crate) fn into_inner(self) -> KeyPair {
         self.0
     }
+}
+
+/// Returns the private scalar of an elliptic curve key in PKCS#8 (RFC 5208).
+fn private_scalar(pkcs8: &[u8]) -> yasna::ASN1Result<Vec<u8>> {
+    let key = yasna::parse_der(pkcs8, |reader| {
+        reader.read_sequence(|fields| {
+            let (_version, _algorithm) = (fields.next().read_u8()?, fields.next().read_der()?);
+            fields.next().read_bytes()
+        })
+    })?;
+    yasna::parse_der(&key, |reader| {
+        reader.read_sequence(|fields| {
+            let (_version, scalar) = (fields.next().read_u8()?, fields.next().read_bytes()?);
+            let _public_key = fields.next().read_der()?;
+            Ok(scalar)
+        })
+    })
 }
 
 /// A key could not be generated or parsed.
@@ -129,5 +170,15 @@ mod tests {
         assert_eq!(KeyPairP256::from_pem(&key.to_pem()).unwrap().fingerprint(), key.fingerprint());
         assert_eq!(format!("{key:?}"), format!("KeyPairP256({})", key.fingerprint()));
         assert!(KeyPairP256::from_pkcs8(b"junk").is_err());
+    }
+
+    #[test]
+    fn sec1_has_the_same_key_and_names_its_curve() {
+        let key = KeyPairP256::generate().unwrap();
+        let sec1 = key.to_sec1().unwrap();
+        let loaded =
+            rustls::crypto::ring::sign::any_ecdsa_type(&rustls_pki_types::PrivateKeyDer::Sec1(sec1.clone().into()));
+        assert_eq!(of_spki(&loaded.unwrap().public_key().unwrap()), key.fingerprint());
+        assert_eq!(sec1[39..51], [0xa0, 10, 0x06, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use net_cluster::ca::Profile;
+use net_cluster::ca::{CaError, Profile};
 
 use super::{CERTIFICATE_VALIDITY, Secrets, SecretsError, pem};
 
@@ -57,7 +57,8 @@ impl Secrets {
         let issued = signer.issue(&profile, now, holder.validity)?;
         let authority = base64(&self.api_authority_pem());
         let certificate = base64(&pem("CERTIFICATE", &issued.certificate));
-        let key = base64(&issued.key.to_pem());
+        // The fabric8 Java client takes the algorithm from the PEM label, and assumes RSA for PKCS#8.
+        let key = base64(&pem("EC PRIVATE KEY", &issued.key.to_sec1().map_err(CaError::from)?));
         let label = holder.label();
         let first = ("mesh".to_owned(), server);
         let others = others.iter().map(|(node, server)| (format!("mesh-{node}"), server.as_str()));
@@ -95,7 +96,7 @@ mod tests {
         let text = kubeconfig(&KubeconfigUser::administrator());
         for part in [
             "server: https://127.0.0.1:6443",
-            "client-key-data: LS0tLS1CRUdJTiB",
+            &format!("client-key-data: {}", base64("-----BEGIN EC PRIVATE KEY--")),
             "    user: admin@mesh\n",
             "current-context: mesh\n",
             "- name: mesh-n2\n  cluster:\n    server: https://127.0.0.2:6443\n",
