@@ -1,76 +1,104 @@
-//! Serves `healthCheckNodePort`, which tells load balancers whether this node has endpoints of a Service.
+//! Serves the health checks that external load balancers use: kube-proxy's `/healthz`, which tells whether this node
+//! routes Services, and each `healthCheckNodePort`, which tells whether it has endpoints of one Service.
 //!
-//! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/service-v1/>.
+//! See <https://kubernetes.io/docs/reference/networking/virtual-ips/#external-traffic-policy>.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use ingress_proxy::bind_shared;
+use jiff::{SignedDuration, Timestamp};
 use net_pod::services::ObjectKey;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-/// Maximum concurrent connections per Service.
+/// kube-proxy's health port.
+const HEALTH_PORT: u16 = 10256;
+
+/// kube-proxy's status port, on loopback only.
+const STATUS_PORT: u16 = 10249;
+
+/// The proxy is unhealthy if its rules have not been in sync for this long. They are verified every 10 s.
+const SYNC_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
+
+/// Maximum concurrent connections per port.
 const CONNECTIONS_MAX: usize = 64;
 
 /// Timeout for reading a request's headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The health check servers by port. They stop when this is dropped.
-#[derive(Default)]
-pub(crate) struct HealthChecks(Mutex<BTreeMap<u16, Check>>);
+/// Pause after a failed `accept`, such as when the process has no file descriptors left.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-struct Check {
-    service: ObjectKey,
-    endpoints: Arc<AtomicUsize>,
-    _task: JoinSet<()>,
+/// The health check servers. They stop when this is dropped.
+#[derive(Default)]
+pub(crate) struct HealthChecks {
+    state: Arc<Mutex<ProxyState>>,
+    servers: Mutex<BTreeMap<u16, JoinSet<()>>>,
+    /// Ports whose failure to bind has been logged.
+    unavailable: Mutex<BTreeSet<u16>>,
+}
+
+/// The result of the last successful sync.
+#[derive(Default)]
+struct ProxyState {
+    synced_at: Timestamp,
+    /// The Service of each health check node port, and its number of local endpoints.
+    node_ports: BTreeMap<u16, (ObjectKey, usize)>,
 }
 
 impl HealthChecks {
-    /// Serves exactly the given ports, each with its Service and number of local endpoints.
-    pub(crate) async fn serve(&self, desired: BTreeMap<u16, (ObjectKey, usize)>) {
-        self.0.lock().retain(|port, check| desired.get(port).is_some_and(|(service, _)| *service == check.service));
-        for (port, (service, endpoints)) in desired {
-            if let Some(check) = self.0.lock().get(&port) {
-                check.endpoints.store(endpoints, Ordering::Relaxed);
-                continue;
-            }
-            match TcpListener::bind((Ipv6Addr::UNSPECIFIED, port)).await {
-                Ok(listener) => drop(self.0.lock().insert(port, Check::start(listener, service, endpoints))),
-                Err(error) => warn!(%error, port, %service, "failed to bind a Service's health check node port"),
+    /// Records that the kernel's rules are in sync, and serves exactly the given node ports and the proxy's own.
+    pub(crate) fn synced(&self, node_ports: BTreeMap<u16, (ObjectKey, usize)>) {
+        let ports: BTreeSet<u16> = node_ports.keys().copied().chain([HEALTH_PORT, STATUS_PORT]).collect();
+        *self.state.lock() = ProxyState { synced_at: clock::now(), node_ports };
+        let (mut servers, mut unavailable) = (self.servers.lock(), self.unavailable.lock());
+        servers.retain(|port, _| ports.contains(port));
+        let logged = std::mem::take(&mut *unavailable);
+        let missing: Vec<u16> = ports.into_iter().filter(|port| !servers.contains_key(port)).collect();
+        for port in missing {
+            match bind_shared(listen_address(port), None) {
+                Ok(listener) => _ = servers.entry(port).or_default().spawn(accept(listener, port, self.state.clone())),
+                Err(error) => {
+                    if !logged.contains(&port) {
+                        warn!(%error, port, "cannot bind a health check port; load balancers that use it skip this node");
+                    }
+                    unavailable.insert(port);
+                }
             }
         }
     }
 }
 
-impl Check {
-    fn start(listener: TcpListener, service: ObjectKey, endpoints: usize) -> Self {
-        let endpoints = Arc::new(AtomicUsize::new(endpoints));
-        let mut task = JoinSet::new();
-        task.spawn(accept(listener, service.clone(), endpoints.clone()));
-        Self { service, endpoints, _task: task }
+fn listen_address(port: u16) -> SocketAddr {
+    match port {
+        STATUS_PORT => (Ipv4Addr::LOCALHOST, port).into(),
+        _ => (Ipv6Addr::UNSPECIFIED, port).into(),
     }
 }
 
-async fn accept(listener: TcpListener, service: ObjectKey, endpoints: Arc<AtomicUsize>) {
+async fn accept(listener: TcpListener, port: u16, state: Arc<Mutex<ProxyState>>) {
     let (mut connections, permits) = (JoinSet::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
     while let Ok(permit) = permits.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else { continue };
-        let (service, endpoints) = (service.clone(), endpoints.clone());
+        let Ok((stream, _)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        let state = state.clone();
         connections.spawn(async move {
-            let handler = service_fn(|_| {
-                let response = health_response(&service, endpoints.load(Ordering::Relaxed));
+            let handler = service_fn(|request| {
+                let response = state.lock().respond(port, request.uri().path(), clock::now());
                 async move { Ok::<_, Infallible>(response) }
             });
             let mut http = http1::Builder::new();
@@ -83,17 +111,39 @@ async fn accept(listener: TcpListener, service: ObjectKey, endpoints: Arc<Atomic
     }
 }
 
-fn health_response(service: &ObjectKey, endpoints: usize) -> Response<String> {
-    let body = json!({
-        "service": { "namespace": service.namespace, "name": service.name },
-        "localEndpoints": endpoints, "serviceProxyHealthy": true,
-    });
-    let mut response = Response::new(body.to_string());
-    *response.status_mut() = if endpoints > 0 { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    let headers = response.headers_mut();
-    headers.insert("content-type", http::HeaderValue::from_static("application/json"));
-    headers.insert("x-content-type-options", http::HeaderValue::from_static("nosniff"));
-    headers.insert("x-load-balancing-endpoint-weight", endpoints.into());
+impl ProxyState {
+    fn respond(&self, port: u16, path: &str, now: Timestamp) -> Response<String> {
+        let healthy = now.duration_since(self.synced_at) < SYNC_TIMEOUT;
+        match (self.node_ports.get(&port), port, path) {
+            (Some((service, endpoints)), ..) => {
+                let body = json!({
+                    "service": { "namespace": service.namespace, "name": service.name },
+                    "localEndpoints": endpoints, "serviceProxyHealthy": healthy,
+                });
+                let mut response = health_response(healthy && *endpoints > 0, &body);
+                response.headers_mut().insert("x-load-balancing-endpoint-weight", (*endpoints).into());
+                response
+            }
+            (None, HEALTH_PORT, "/healthz" | "/livez") => {
+                let (last, now) = (self.synced_at.to_string(), now.to_string());
+                health_response(healthy, &json!({ "lastUpdated": last, "currentTime": now, "healthy": healthy }))
+            }
+            (None, STATUS_PORT, "/proxyMode") => response(StatusCode::OK, "text/plain", "nftables".into()),
+            _ => response(StatusCode::NOT_FOUND, "text/plain", "404 page not found\n".into()),
+        }
+    }
+}
+
+fn health_response(healthy: bool, body: &Value) -> Response<String> {
+    let status = if healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    response(status, "application/json", body.to_string())
+}
+
+fn response(status: StatusCode, media_type: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    response.headers_mut().insert("content-type", HeaderValue::from_static(media_type));
+    response.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
     response
 }
 
@@ -104,6 +154,28 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn health_depends_on_the_last_sync_and_local_endpoints() {
+        let service = |endpoints| (ObjectKey::new("n", "web"), endpoints);
+        let node_ports = BTreeMap::from([(31000, service(2)), (31001, service(0))]);
+        let state = ProxyState { synced_at: Timestamp::UNIX_EPOCH, node_ports };
+        let rows = [
+            (HEALTH_PORT, "/healthz", 10, 200, r#""lastUpdated":"1970-01-01T00:00:00Z""#),
+            (HEALTH_PORT, "/livez", 10, 200, r#""healthy":true"#),
+            (HEALTH_PORT, "/healthz", 60, 503, r#""healthy":false"#),
+            (HEALTH_PORT, "/proxyMode", 10, 404, "not found"),
+            (STATUS_PORT, "/proxyMode", 10, 200, "nftables"),
+            (31000, "/", 10, 200, r#""localEndpoints":2"#),
+            (31000, "/any", 60, 503, r#""serviceProxyHealthy":false"#),
+            (31001, "/", 10, 503, r#""localEndpoints":0"#),
+        ];
+        for (port, path, seconds, status, text) in rows {
+            let response = state.respond(port, path, Timestamp::from_second(seconds).unwrap());
+            assert_eq!(response.status(), status, "{port}{path} after {seconds} s");
+            assert!(response.body().contains(text), "{port}{path}: {}", response.body());
+        }
+    }
+
     async fn get(port: u16) -> std::io::Result<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         stream.write_all(b"GET / HTTP/1.0\r\n\r\n").await?;
@@ -113,21 +185,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn reports_whether_node_has_endpoints() {
+    async fn serves_a_node_port_while_its_service_exists() {
         let free = TcpListener::bind("[::]:0").await.unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
         let checks = HealthChecks::default();
-        let response = |count| BTreeMap::from([(port, (ObjectKey::new("n", "web"), count))]);
-        checks.serve(response(0)).await;
+        let node_ports = |count| BTreeMap::from([(port, (ObjectKey::new("n", "web"), count))]);
+        checks.synced(node_ports(0));
         assert!(get(port).await.unwrap().starts_with("HTTP/1.0 503"));
-        checks.serve(response(2)).await;
-        let health_response = get(port).await.unwrap();
-        assert!(
-            health_response.starts_with("HTTP/1.0 200") && health_response.contains(r#""localEndpoints":2"#),
-            "{health_response}"
-        );
-        checks.serve(BTreeMap::new()).await;
+        checks.synced(node_ports(2));
+        assert!(get(port).await.unwrap().starts_with("HTTP/1.0 200"));
+        checks.synced(BTreeMap::new());
         tokio::task::yield_now().await;
         assert!(get(port).await.is_err());
     }

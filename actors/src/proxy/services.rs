@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
@@ -11,7 +11,7 @@ use net_cluster::NodeId;
 use net_pod::announce::ServiceAddress;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::pod::enable_route_localnet;
-use net_pod::services::conntrack::Conntrack;
+use net_pod::services::conntrack::{self, Conntrack};
 use net_pod::services::{
     HostPorts, Nft, NftError, NodeNetwork, ObjectKey, Pools, Proxy, Service, Slice, Table, Topology,
 };
@@ -43,6 +43,7 @@ pub(crate) struct Services {
     reset: parking_lot::Mutex<BTreeSet<NodeId>>,
     health: HealthChecks,
     announcer: Announcer,
+    conntrack_configured: Once,
     /// Whether the kernel supports `nft_socket`. Probed once.
     knows_listeners: OnceCell<bool>,
 }
@@ -61,6 +62,7 @@ impl Services {
             last_check: Default::default(),
             reset: Default::default(),
             health: HealthChecks::default(),
+            conntrack_configured: Once::new(),
             knows_listeners: OnceCell::new(),
         }
     }
@@ -97,7 +99,13 @@ impl Services {
                 _ => {}
             }
         }
-        self.health.serve(proxy.table.health_checks()).await;
+        self.health.synced(proxy.table.health_checks());
+        // The settings exist only once the table has made the kernel load conntrack.
+        self.conntrack_configured.call_once(|| {
+            if let Err(error) = conntrack::configure() {
+                warn!(%error, "failed to set the conntrack timeouts and table size; the kernel's defaults apply");
+            }
+        });
         self.reset_flows().await;
         Ok(Next::Done)
     }

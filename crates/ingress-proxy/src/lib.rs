@@ -24,6 +24,7 @@ use arc_swap::ArcSwap;
 pub use certificates::{CertificateError, Certificates};
 use ingress_routes::Table;
 use ipnet::IpNet;
+pub use listen::bind_shared;
 use serve::Mode;
 use tokio::sync::Semaphore;
 pub use upstreams::{UpstreamEndpoint, Upstreams};

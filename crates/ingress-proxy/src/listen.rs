@@ -65,7 +65,7 @@ impl Listeners {
     }
 
     fn listen(&self, port: u16, mode: Mode) -> io::Result<Listening> {
-        let listener = bind(port, self.mark)?;
+        let listener = bind_shared((Ipv6Addr::UNSPECIFIED, port).into(), self.mark)?;
         let tls = certificates::Tls::new(self.state.clone()).map_err(io::Error::other)?;
         info!(port, ?mode, "listening for ingress traffic");
         let graceful = Arc::new(Mutex::new(Some(GracefulShutdown::new())));
@@ -100,11 +100,15 @@ impl Listening {
     }
 }
 
-/// Binds a port on all addresses. `SO_REUSEPORT` lets another data plane process listen too during a takeover.
-fn bind(port: u16, mark: Option<u32>) -> io::Result<TcpListener> {
-    let open = |domain, address: SocketAddr| {
-        let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
-        if domain == Domain::IPV6 {
+/// Binds an address. `SO_REUSEPORT` lets another data plane process listen too during a takeover. An unspecified IPv6
+/// address includes IPv4, if the kernel has IPv6, and otherwise stands for IPv4 alone.
+///
+/// # Errors
+/// Fails if the address is in use or the socket cannot be configured.
+pub fn bind_shared(address: SocketAddr, mark: Option<u32>) -> io::Result<TcpListener> {
+    let open = |address: SocketAddr| {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
+        if address.is_ipv6() {
             socket.set_only_v6(false)?;
         }
         socket.set_reuse_address(true)?;
@@ -115,10 +119,10 @@ fn bind(port: u16, mark: Option<u32>) -> io::Result<TcpListener> {
         socket.listen(BACKLOG)?;
         TcpListener::from_std(socket.into())
     };
-    match open(Domain::IPV6, (Ipv6Addr::UNSPECIFIED, port).into()) {
+    match open(address) {
         // Any error other than "address in use" may mean that the kernel has no IPv6.
-        Err(error) if error.kind() != io::ErrorKind::AddrInUse => {
-            open(Domain::IPV4, (Ipv4Addr::UNSPECIFIED, port).into())
+        Err(error) if error.kind() != io::ErrorKind::AddrInUse && address.ip() == Ipv6Addr::UNSPECIFIED => {
+            open((Ipv4Addr::UNSPECIFIED, address.port()).into())
         }
         other => other,
     }

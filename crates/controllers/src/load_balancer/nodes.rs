@@ -22,6 +22,7 @@ const RESERVED: &[(&str, i64, &str)] = &[
     ("UDP", 7443, "node-to-node traffic"),
     ("UDP", 7444, "the pod network"),
     ("TCP", 7445, "Gateway addresses"),
+    ("TCP", 10256, "the proxy's health check"),
 ];
 
 /// The nodes' addresses and reserved ports.

@@ -5,6 +5,7 @@
 //! reaches another endpoint, which resets the connection. Calls block, because the kernel responds within the call.
 
 mod message;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -15,6 +16,7 @@ use message::{Flow, Reply};
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr as NetlinkAddr};
 
+pub use self::settings::configure;
 use super::batch::Withdrawn;
 use super::frontend::Frontend;
 use super::objects::Protocol;
