@@ -188,6 +188,7 @@ const PROGRAMS: &[(&str, &str)] = &[
     ("runc", "runc"),
     ("nsenter", "util-linux"),
     ("setsid", "util-linux"),
+    ("unshare", "util-linux"),
 ];
 
 fn is_installed(program: &str) -> bool {

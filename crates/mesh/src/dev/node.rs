@@ -258,11 +258,13 @@ impl Node<'_> {
         self.spawn(&mut command, "mesh")
     }
 
-    /// Builds a command that runs in the node's network namespace. It shares the host's other namespaces, and so its
-    /// `/sys/fs/cgroup`.
+    /// Builds a command that runs in the node's network namespace and with its hostname. It shares the host's other
+    /// namespaces, and so its `/sys/fs/cgroup`.
     fn inside(&self, program: &Path) -> Command {
         let mut command = Command::new("setsid");
-        command.arg("nsenter").arg(format!("--net={}", namespace_path(&self.namespace()).display())).arg(program);
+        command.arg("nsenter").arg(format!("--net={}", namespace_path(&self.namespace()).display()));
+        command.args(["unshare", "--uts", "sh", "-c", r#"echo "$0" > /proc/sys/kernel/hostname && exec "$@""#]);
+        command.arg(self.name()).arg(program);
         for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("MESH_") && name != "MESH_LOG") {
             command.env_remove(variable);
         }
