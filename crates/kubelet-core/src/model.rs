@@ -92,6 +92,8 @@ pub enum RestartPolicy {
 pub struct PodSpec {
     /// The node that the pod is bound to.
     pub node_name: String,
+    /// The operating system that the containers need, as stored.
+    pub os: Value,
     /// Containers that run to completion, in order, before the others start.
     pub init_containers: Vec<Container>,
     /// The main containers.

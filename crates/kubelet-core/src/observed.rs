@@ -25,13 +25,28 @@ pub struct Observed {
     pub volumes: Volumes,
     /// Whether DRA drivers have devices prepared for the pod.
     pub has_devices: bool,
-    /// The health (`Healthy`, `Unhealthy`, `Unknown`) of allocated device plugin devices, by container, resource and
-    /// device ID.
-    pub devices: BTreeMap<String, BTreeMap<String, BTreeMap<String, &'static str>>>,
+    /// The health of allocated devices, by container, resource and device ID.
+    pub devices: BTreeMap<String, BTreeMap<String, BTreeMap<String, DeviceHealth>>>,
     /// The images that are present, keyed by the reference exactly as written in the spec.
     pub images: BTreeMap<String, Image>,
     /// Service account tokens in the pod's volumes, by [`crate::volume::TokenRequest::key`].
     pub tokens: BTreeMap<String, Token>,
+}
+
+/// The health of a device, as its device plugin or DRA driver reports it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeviceHealth {
+    /// `Healthy`, `Unhealthy` or `Unknown`.
+    pub status: &'static str,
+    /// The driver's explanation, or empty.
+    pub message: String,
+}
+
+impl DeviceHealth {
+    /// Creates a health without a message.
+    pub fn new(status: &'static str) -> Self {
+        Self { status, message: String::new() }
+    }
 }
 
 /// A pod's network.

@@ -19,7 +19,7 @@ use api::meta;
 use container_runtime::ContainerSpec;
 use kubelet_core::Observed;
 use kubelet_core::model::{Container, Pod};
-use kubelet_core::observed::{self, ContainerState};
+use kubelet_core::observed::{self, ContainerState, DeviceHealth};
 use kubelet_core::resources::quantity;
 use parking_lot::RwLock;
 use plugin::Plugin;
@@ -108,7 +108,7 @@ impl DeviceManager {
         let offered = self.offered.read();
         let health = |resource: &str, id: &str| {
             let plugin = offered.get(resource).and_then(|offer| offer.plugin.as_ref());
-            plugin.map_or("Unknown", |plugin| plugin.health(id))
+            DeviceHealth::new(plugin.map_or("Unknown", |plugin| plugin.health(id)))
         };
         let known = held.into_iter().map(|(one, held)| {
             let of = |(resource, ids): (String, BTreeSet<String>)| {

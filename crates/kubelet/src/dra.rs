@@ -17,6 +17,8 @@ use api::meta;
 use container_runtime::ContainerSpec;
 use driver::Driver;
 use futures::future::BoxFuture;
+use health::HealthCache;
+use kubelet_core::Observed;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -32,6 +34,7 @@ use super::plugin_watcher::wire::PluginInfo;
 use super::{Uid, checkpoint};
 
 mod driver;
+pub(crate) mod health;
 pub mod resource_slices;
 mod wire;
 
@@ -46,7 +49,9 @@ const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct DraManager {
     /// The checkpoint file.
     file: PathBuf,
-    drivers: watch::Sender<BTreeMap<String, Driver>>,
+    /// The instances of each driver, oldest first. There are two during a rolling update, and the newest is used.
+    drivers: watch::Sender<BTreeMap<String, Vec<Driver>>>,
+    health: HealthCache,
     /// Set once the initial plugin discovery is complete.
     discovered: watch::Sender<bool>,
     /// The claims that drivers were asked to prepare, by UID.
@@ -99,6 +104,7 @@ impl DraManager {
         Self {
             file,
             drivers: watch::Sender::new(BTreeMap::new()),
+            health: HealthCache::default(),
             discovered: watch::Sender::new(false),
             records,
             claim_locks: Mutex::default(),
@@ -129,6 +135,26 @@ impl DraManager {
             Some(own)
         };
         container_requests(pod, container).iter().filter_map(named).collect()
+    }
+
+    /// Adds the health of each container's claimed devices to `observed`.
+    pub(crate) fn observe(&self, pod: &Value, observed: &mut Observed) {
+        let records = self.records.lock();
+        for container in items(pod, "/spec/containers") {
+            for reference in items(container, "/resources/claims") {
+                let claim = claim_name(pod, reference);
+                let is_it =
+                    |record: &&Record| Some(record.name.as_str()) == claim && record.pods.contains(meta::uid(pod));
+                let (name, request) = (text(reference, "/name"), text(reference, "/request"));
+                let resource =
+                    if request.is_empty() { format!("claim:{name}") } else { format!("claim:{name}/{request}") };
+                let devices = records.values().find(is_it).into_iter().flat_map(|record| &record.devices);
+                for device in devices.filter(|device| device.is_for(request)) {
+                    let resources = observed.devices.entry(text(container, "/name").to_owned()).or_default();
+                    resources.entry(resource.clone()).or_default().insert(device.id(), self.health.get(device));
+                }
+            }
+        }
     }
 
     /// Applies the CDI edits for a container's claimed devices to its spec.
@@ -249,12 +275,17 @@ impl DraManager {
         // At startup, running drivers may not have been discovered yet.
         let mut discovered = self.discovered.subscribe();
         let _ = timeout(DISCOVERY_TIMEOUT, discovered.wait_for(|discovered| *discovered)).await.map(drop);
-        let found = self.drivers.borrow().get(name).cloned();
+        let found = self.drivers.borrow().get(name).and_then(|instances| instances.last()).cloned();
         found.ok_or_else(|| format!("DRA driver {name} is not registered"))
     }
 }
 
 impl Device {
+    /// Returns the ID in a container's status: the first CDI name, if there is one.
+    fn id(&self) -> String {
+        self.cdi.first().cloned().unwrap_or_else(|| format!("{}/{}/{}", self.driver, self.pool, self.device))
+    }
+
     /// Returns whether the device satisfies `request`, ignoring subrequest names. An empty request matches all.
     fn is_for(&self, request: &str) -> bool {
         let short = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
@@ -287,15 +318,19 @@ fn extended(pod: &Value) -> Option<&str> {
     pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").and_then(Value::as_str)
 }
 
+/// Returns the name of the ResourceClaim that an entry of a container's `resources.claims` refers to.
+fn claim_name<'a>(pod: &'a Value, reference: &Value) -> Option<&'a str> {
+    let entry = items(pod, "/spec/resourceClaims").iter().find(|entry| entry["name"] == reference["name"])?;
+    claim_of_pod(pod, entry)
+}
+
 /// Returns a container's (claim, request) pairs. An empty request means all.
 fn container_requests(pod: &Value, container: &str) -> Vec<(String, String)> {
     let lists = ["/spec/initContainers", "/spec/containers", "/spec/ephemeralContainers"];
     let spec = lists.iter().flat_map(|list| items(pod, list)).find(|one| text(one, "/name") == container);
     let mut all = Vec::new();
     for one in spec.map(|spec| items(spec, "/resources/claims")).unwrap_or_default() {
-        let claim = items(pod, "/spec/resourceClaims").iter().find(|claim| claim["name"] == one["name"]);
-        let claim = claim.and_then(|claim| claim_of_pod(pod, claim));
-        all.extend(claim.map(|claim| (claim.to_owned(), text(one, "/request").to_owned())));
+        all.extend(claim_name(pod, one).map(|claim| (claim.to_owned(), text(one, "/request").to_owned())));
     }
     let mapped = items(pod, "/status/extendedResourceClaimStatus/requestMappings").iter();
     let mapped = mapped.filter(|one| text(one, "/containerName") == container);
@@ -307,18 +342,24 @@ fn container_requests(pod: &Value, container: &str) -> Vec<(String, String)> {
 fn register(kubelet: &KubeletContext, info: PluginInfo) -> BoxFuture<'_, Result<(), String>> {
     let socket = PluginClient::at(kubelet.node_info().root.host_path(info.endpoint.as_ref()));
     let registered = Driver::of(socket, &info).map(|driver| {
-        kubelet.claims.drivers.send_modify(|drivers| _ = drivers.insert(info.name, driver));
+        kubelet.claims.drivers.send_modify(|drivers| {
+            let instances = drivers.entry(info.name).or_default();
+            instances.retain(|other| other.endpoint != driver.endpoint);
+            instances.push(driver);
+        });
         // Pods may be waiting for this driver.
         kubelet.claims.pods().iter().for_each(|uid| kubelet.wake(uid));
     });
     Box::pin(std::future::ready(registered))
 }
 
-/// Deregisters a driver. During a rolling update two instances share a name, and the newer one is kept.
+/// Deregisters one instance of a driver. If an older one is still registered, it takes over.
 fn deregister(kubelet: &KubeletContext, info: &PluginInfo) {
-    kubelet.claims.drivers.send_if_modified(|drivers| {
-        let is_it = drivers.get(&info.name).is_some_and(|driver| driver.endpoint == info.endpoint);
-        is_it && drivers.remove(&info.name).is_some()
+    kubelet.claims.drivers.send_modify(|drivers| {
+        if let Some(instances) = drivers.get_mut(&info.name) {
+            instances.retain(|driver| driver.endpoint != info.endpoint);
+        }
+        drivers.retain(|_, instances| !instances.is_empty());
     });
 }
 
@@ -376,6 +417,13 @@ mod tests {
         check("a", "13");
         check("b", "1234");
         check("c", "");
+        let mut observed = Observed::default();
+        claims.observe(&pod(), &mut observed);
+        let reported = |container: &str| -> Vec<(&str, usize)> {
+            observed.devices[container].iter().map(|(name, devices)| (name.as_str(), devices.len())).collect()
+        };
+        assert_eq!(reported("a"), [("claim:gpu/big", 2)]);
+        assert_eq!(reported("b"), [("claim:gpu", 3), ("claim:nic", 1)]);
         assert_eq!(names(&pod()), Ok(vec!["p-gpu".to_owned(), "shared".to_owned()]));
         assert!(claims.has("u") && claims.is_ready("n", "shared", "u") && !claims.is_ready("n", "shared", "other"));
     }

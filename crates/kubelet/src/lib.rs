@@ -124,7 +124,8 @@ impl Kubelet {
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
         let mut pod = worker.read(object)?;
         let references = self.kubelet.references.of(&pod);
-        let observed = self.observe(worker, Some((&pod, &references))).await;
+        let mut observed = self.observe(worker, Some((&pod, &references))).await;
+        self.kubelet.claims.observe(object, &mut observed);
         if !observed.sandboxes.iter().any(|sandbox| sandbox.ready) {
             host_files::refresh(&self.kubelet.node_info);
         }

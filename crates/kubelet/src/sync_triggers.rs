@@ -44,6 +44,7 @@ pub async fn run(kubelet: Arc<KubeletContext>) {
         follow_listing(&kubelet),
         super::qos_cgroups::run(&kubelet),
         follow_devices(&kubelet),
+        super::dra::health::follow(&kubelet),
         follow_imports(&kubelet),
         resync(&kubelet),
         super::log_archive::follow_labels(&kubelet),

@@ -21,7 +21,7 @@ use crate::resources::{Qos, qos, total};
 pub const REJECTED: &str = "Pod was rejected: ";
 
 /// The reasons that admission Events can have: one for each standard resource and one for each check.
-const REASONS: [&str; 13] = [
+const REASONS: [&str; 14] = [
     "Evicted",
     "OutOfcpu",
     "OutOfmemory",
@@ -29,6 +29,7 @@ const REASONS: [&str; 13] = [
     "OutOfpods",
     "NodeAffinity",
     "NodeName",
+    "PodOSNotSupported",
     "NodePorts",
     "TaintToleration",
     "AppArmor",
@@ -50,6 +51,10 @@ pub fn reason(reason: &str) -> &'static str {
 pub fn admit(pod: &Pod, others: &[Arc<Pod>], node: &Value) -> Result<(), PodFailure> {
     if let Some(failure) = pressure(pod, node) {
         return Err(failure);
+    }
+    if !matches!(read::text(&pod.spec.os, "/name"), "" | "linux") {
+        let why = "Failed to admit pod as the OS field doesn't match node OS";
+        return Err(rejection("PodOSNotSupported", why.to_owned()));
     }
     if let Some(lack) = insufficient_resource(pod, others, node) {
         return Err(rejection(&format!("OutOf{}", lack.name), lack.to_string()));

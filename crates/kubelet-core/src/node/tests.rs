@@ -57,6 +57,9 @@ fn rejects_pods_that_exceed_allocatable() {
 fn checks_affinity_host_ports_and_taints() {
     let affinity = "Predicate NodeAffinity failed: node(s) didn't match Pod's node affinity/selector";
     check(json!({"nodeSelector": {"zone": "a"}}), &[], Ok(()));
+    check(json!({"os": {"name": "linux"}}), &[], Ok(()));
+    let other_os = "Failed to admit pod as the OS field doesn't match node OS";
+    check(json!({"os": {"name": "windows"}}), &[], Err(("PodOSNotSupported", other_os)));
     check(json!({"nodeSelector": {"zone": "b"}}), &[], Err(("NodeAffinity", affinity)));
     let required = |term: Value| json!({"affinity": {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]}}}});
     check(required(json!({"matchExpressions": [{"key": "size", "operator": "Gt", "values": ["5"]}]})), &[], Ok(()));

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::image;
 use crate::model::Kind;
-use crate::observed::{Container, Exit, start_error};
+use crate::observed::{Container, DeviceHealth, Exit, start_error};
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, EXIT_LOST, EXIT_UNOBSERVED, View};
 use crate::pod_history::ContainerHistory;
@@ -51,14 +51,22 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
     }
     mounts(view, &mut status);
     if let Some(devices) = run.input.observed.devices.get(view.name()) {
-        let of = |(name, ids): (&String, &BTreeMap<String, &str>)| {
-            let all: Vec<Value> = ids.iter().map(|(id, health)| json!({"resourceID": id, "health": health})).collect();
+        let of = |(name, ids): (&String, &BTreeMap<String, DeviceHealth>)| {
+            let all: Vec<Value> = ids.iter().map(|(id, health)| device_status(id, health)).collect();
             json!({"name": name, "resources": all})
         };
         status.insert("allocatedResourcesStatus".into(), devices.iter().map(of).collect());
     }
     status.insert("state".into(), state);
     Value::Object(status)
+}
+
+fn device_status(id: &str, health: &DeviceHealth) -> Value {
+    let mut status = json!({"resourceID": id, "health": health.status});
+    if !health.message.is_empty() {
+        status["message"] = health.message.as_str().into();
+    }
+    status
 }
 
 /// Keeps the final status of a container that has been removed, for example during pod teardown.

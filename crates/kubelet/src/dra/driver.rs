@@ -4,8 +4,9 @@
 
 use api::meta;
 use serde_json::Value;
+use tonic::{Status, Streaming};
 
-use super::wire::{Claim, ClaimsRequest, PrepareResponse, UnprepareResponse};
+use super::wire::{Claim, ClaimsRequest, HealthRequest, HealthResponse, PrepareResponse, UnprepareResponse};
 use super::{Device, Record};
 use crate::grpc::client::{PluginClient, format_status};
 use crate::plugin_watcher::wire::PluginInfo;
@@ -71,6 +72,11 @@ impl Driver {
             cdi: one.cdi,
         };
         Ok(ready.devices.into_iter().map(device).collect())
+    }
+
+    /// Calls `NodeWatchResources`, which is optional and streams the health of the driver's devices.
+    pub(super) async fn watch_health(&self) -> Result<Streaming<HealthResponse>, Status> {
+        self.socket.stream("/v1alpha1.DRAResourceHealth/NodeWatchResources", HealthRequest {}).await
     }
 
     /// Calls `NodeUnprepareResources` for a claim.

@@ -62,3 +62,35 @@ pub(super) struct UnprepareResult {
     #[prost(string, tag = "1")]
     pub(super) error: String,
 }
+
+/// The request of `NodeWatchResources`.
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct HealthRequest {}
+
+/// One message of the `NodeWatchResources` stream.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct HealthResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) devices: Vec<HealthReport>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct HealthReport {
+    #[prost(message, optional, tag = "1")]
+    pub(super) device: Option<DeviceId>,
+    /// 1 is healthy and 2 is unhealthy.
+    #[prost(int32, tag = "2")]
+    pub(super) health: i32,
+    #[prost(int64, tag = "4")]
+    pub(super) timeout_seconds: i64,
+    #[prost(string, tag = "5")]
+    pub(super) message: String,
+}
+
+#[derive(Clone, PartialEq, Eq, Message)]
+pub(super) struct DeviceId {
+    #[prost(string, tag = "1")]
+    pub(super) pool: String,
+    #[prost(string, tag = "2")]
+    pub(super) device: String,
+}

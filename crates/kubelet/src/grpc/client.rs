@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Request, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 /// The timeout of a call, as upstream.
@@ -46,6 +46,21 @@ impl PluginClient {
             Ok(client.unary(Request::new(request), PathAndQuery::from_static(method), codec).await?.into_inner())
         };
         timeout(TIMEOUT, exchange).await.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))?
+    }
+
+    /// Calls a method that responds with a stream. It has no timeout.
+    ///
+    /// # Errors
+    /// Returns the plugin's error, or fails if it is unreachable.
+    pub async fn stream<Q, A>(&self, method: &'static str, request: Q) -> Result<Streaming<A>, Status>
+    where
+        Q: Message + Send + Sync + 'static,
+        A: Message + Default + Send + Sync + 'static,
+    {
+        let mut client = Grpc::new(self.0.clone());
+        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let codec: ProstCodec<Q, A> = ProstCodec::default();
+        Ok(client.server_streaming(Request::new(request), PathAndQuery::from_static(method), codec).await?.into_inner())
     }
 }
 
