@@ -69,6 +69,10 @@ pub fn place(pod: &Pod, snapshot: &ClusterSnapshot) -> Result<Placement, Box<Uns
         return Ok(cycle.placement(&nominated, 0, 1));
     }
     let feasible: Vec<Candidate<'_>> = cycle.candidates().filter(|one| cycle.fits(one)).collect();
+    // Using another node would hide a broken selector.
+    if let Some(why) = cycle.devices.error() {
+        return Err(Unschedulable::everywhere(snapshot.len(), pod, "DynamicResources", why.clone()).into());
+    }
     match feasible.as_slice() {
         [] => Err(cycle.explain().into()),
         [only] => Ok(cycle.placement(only, 0, 1)),

@@ -1,7 +1,7 @@
 //! A pod's ResourceClaims, resolved once per scheduling attempt.
 //! Spec: DynamicResources in <https://kubernetes.io/docs/reference/scheduling/config/#scheduling-plugins>.
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 
 use api::meta;
 
@@ -9,7 +9,7 @@ use super::claim::Claim;
 use super::extended::{self, ExtendedRequest, GeneratedClaim};
 use super::result::allocation;
 use super::search::{self, search};
-use super::selector::SelectorEvaluator;
+use super::selector::{OVER_BUDGET, SelectorEvaluator};
 use super::{Devices, Grant};
 use crate::node::Node;
 use crate::pod::Pod;
@@ -33,6 +33,8 @@ pub(crate) struct PodClaims<'a> {
     rules: SelectorEvaluator,
     steps: Cell<u32>,
     is_verified: bool,
+    /// The first search error that is not a lack of devices or budget, such as a selector that cannot be evaluated.
+    error: OnceCell<String>,
 }
 
 impl<'a> PodClaims<'a> {
@@ -50,6 +52,7 @@ impl<'a> PodClaims<'a> {
             extended: Vec::new(),
             rules: SelectorEvaluator::new(),
             is_verified: false,
+            error: OnceCell::new(),
             steps: Cell::new(STEPS_MAX),
         };
         for one in &pod.extended {
@@ -116,7 +119,11 @@ impl<'a> PodClaims<'a> {
             return Err(search::TOO_LONG.to_owned());
         }
         let claims: Vec<&Claim> = unallocated.iter().map(|(_, claim)| *claim).collect();
-        let found = search(self.devices, &self.rules, &claims, node, &self.steps)?;
+        let found = search(self.devices, &self.rules, &claims, node, &self.steps).inspect_err(|why| {
+            if ![search::NONE, search::TOO_LONG, OVER_BUDGET].contains(&why.as_str()) {
+                self.error.get_or_init(|| why.clone());
+            }
+        })?;
         grants.extend(unallocated.iter().enumerate().map(|(at, (key, claim))| {
             let own: Vec<_> = found.iter().filter(|one| one.claim == at).collect();
             let allocation = Some(allocation(claim, &own, &self.devices.classes, node));
@@ -126,6 +133,11 @@ impl<'a> PodClaims<'a> {
             Grant { claim: (*key).clone(), allocation, made }
         }));
         Ok(grants)
+    }
+
+    /// Returns an error on any node searched so far that makes the pod unschedulable on all nodes.
+    pub(crate) fn error(&self) -> Option<&String> {
+        self.error.get()
     }
 
     /// Returns whether DRA provides the resource on a node that has no device plugin for it.

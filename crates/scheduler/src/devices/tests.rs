@@ -127,6 +127,14 @@ fn allocates_devices_matching_selectors() {
 }
 
 #[test]
+fn selector_error_on_one_node_keeps_the_pod_pending() {
+    let bare = json!([{ "name": "0", "attributes": { "kind": { "string": "gpu" } } }]);
+    let on_b = json!({ "spec": { "nodeName": "b", "pool": { "name": "q" } } });
+    let request = json!({ "selectors": [rule("device.attributes['d'].model == 'x'")] });
+    gets(&[slice(gpus(&["x"]), &json!({})), slice(bare, &on_b)], &request, "on device d/q/0: CEL runtime error");
+}
+
+#[test]
 fn costly_selectors_fail_the_attempt() {
     let slices = [slice(gpus(&["x"; 100]), &json!({}))];
     let huge = format!("[['x']]{}[0].size() > 0", ".map(a, a+a+a+a+a+a+a+a+a+a)".repeat(12));
