@@ -85,7 +85,7 @@ pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value
         let part = Endpoint { body: sub.body, ..endpoint(true, &capitalised(sub.name)) };
         paths.push((format!("{collection}/{{name}}/{}", sub.name), part.operations(ON_SUBRESOURCE, sub.verbs)));
     }
-    paths.retain(|(_, operations)| operations.as_object().is_some_and(|methods| methods.len() > 1));
+    paths.retain(|(_, item)| item.as_object().is_some_and(|item| item.keys().any(|key| key != "parameters")));
     paths
 }
 
@@ -93,7 +93,10 @@ impl Endpoint<'_> {
     fn operations(&self, known: &[Verb], served: &[&str]) -> Value {
         let served = known.iter().filter(|verb| served.contains(&verb.verb));
         let mut item: Map<String, Value> = served.map(|verb| (verb.method.to_owned(), self.operation(verb))).collect();
-        item.insert("parameters".to_owned(), parameters::path(self.namespaced, self.named, self.dialect).into());
+        let parameters = parameters::path(self.namespaced, self.named, self.dialect);
+        if !parameters.is_empty() {
+            item.insert("parameters".to_owned(), parameters.into());
+        }
         item.into()
     }
 
@@ -121,7 +124,9 @@ impl Endpoint<'_> {
                 }
             }
         }
-        operation["parameters"] = parameters.into();
+        if !parameters.is_empty() {
+            operation["parameters"] = parameters.into();
+        }
         operation["responses"] = self.responses(verb.action);
         operation
     }

@@ -48,6 +48,13 @@ fn metadata_is_not_a_required_field() {
 }
 
 #[test]
+fn empty_parameter_lists_are_omitted_as_in_go() {
+    let document = v3(&group("", "v1"), "v1.36.0");
+    assert!(document["paths"]["/api/v1/configmaps"]["get"].is_object());
+    assert!(!document.to_string().contains(r#""parameters":[]"#));
+}
+
+#[test]
 fn writes_list_their_query_parameters() {
     let document = v3(&group("", "v1"), "v1.36.0");
     for (path, method, expected) in [
