@@ -12,6 +12,7 @@ pub(crate) mod certificates;
 mod default_ingress_class;
 mod default_toleration_seconds;
 mod dra_admin_access;
+mod dra_status;
 mod limit_ranger;
 pub mod namespace_lifecycle;
 mod node_declared_features;
@@ -37,6 +38,7 @@ use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
 use api::kinds::priority_class::PRIORITY_CLASS;
+use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use serde_json::Value;
 use store::{Guard, View};
@@ -135,8 +137,17 @@ pub(super) static PLUGINS: &[Plugin] = &[
     // Named after the feature gate. Upstream does this in the storage of ResourceClaims.
     Plugin {
         name: "DRAAdminAccess",
-        hooks: &[Create(All, |cx, new| {
-            unguarded(dra_admin_access::admin_access(cx.view, cx.request.target.kind, new))
+        hooks: &[
+            Create(All, |cx, new| unguarded(dra_admin_access::admin_access(cx.view, cx.request.target.kind, new))),
+            Update(Subresource(&RESOURCE_CLAIM, "status"), |cx, old, new| {
+                unguarded(dra_admin_access::allocation(cx.view, old, new))
+            }),
+        ],
+    },
+    Plugin {
+        name: "DRAResourceClaimGranularStatusAuthorization",
+        hooks: &[Update(Subresource(&RESOURCE_CLAIM, "status"), |cx, old, new| {
+            unguarded(dra_status::authorize(cx, old, new))
         })],
     },
     Plugin {

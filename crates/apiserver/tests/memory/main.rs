@@ -4,6 +4,7 @@
 
 mod bounds;
 mod cluster;
+mod device_claims;
 mod evictions;
 mod pipeline;
 mod pods;

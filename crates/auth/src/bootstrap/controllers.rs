@@ -251,7 +251,7 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
             on(READ, "", "pods"),
             on("update", "", "pods/finalizers"),
             on("create,delete,get,list,watch", "resource.k8s.io", "resourceclaims"),
-            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/status"),
+            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/binding,resourceclaims/status"),
             on(READ, "resource.k8s.io", "resourceclaimtemplates"),
             on("patch,update", "", "pods/status"),
             EVENTS,

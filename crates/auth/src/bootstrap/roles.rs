@@ -152,7 +152,7 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
             on(READ, "", "namespaces"),
             on(READ, "storage.k8s.io", "csinodes,csidrivers,csistoragecapacities,storageclasses,volumeattachments"),
             on(READ, "resource.k8s.io", "deviceclasses,resourceclaims,resourceslices"),
-            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/status"),
+            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/binding,resourceclaims/status"),
         ],
     ),
     // Creates claims for pods that request devices as extended resources.
