@@ -66,6 +66,22 @@ async fn service_update_is_charged_for_new_node_ports() {
 }
 
 #[tokio::test]
+async fn pod_that_gains_a_deadline_is_charged_to_terminating_quotas() {
+    let (_server, admin) = cluster().await;
+    let quota = json!({ "metadata": { "name": "q" }, "spec": { "hard": { "pods": "1" }, "scopes": ["Terminating"] } });
+    let mut quota = admin.create(&RESOURCE_QUOTA, "default", &quota).await.unwrap();
+    quota["status"] = json!({ "hard": { "pods": "1" }, "used": { "pods": "0" } });
+    admin.update(&RESOURCE_QUOTA, "status", &quota).await.unwrap();
+    for (name, code) in [("a", None), ("b", Some(403))] {
+        let pod = json!({ "metadata": { "name": name }, "spec": { "containers": [{ "name": "c", "image": "a:1" }] } });
+        let mut pod = admin.create(&POD, "default", &pod).await.unwrap();
+        pod["spec"]["activeDeadlineSeconds"] = 60.into();
+        assert_eq!(admin.update(&POD, "", &pod).await.err().map(|error| error.code()), code, "{name}");
+        assert_eq!(used(&admin).await, json!({ "pods": "1" }));
+    }
+}
+
+#[tokio::test]
 async fn limit_range_sets_defaults_and_rejects() {
     let (_server, admin) = cluster().await;
     let item = json!({ "type": "Container", "max": { "cpu": "1" }, "defaultRequest": { "cpu": "100m" } });

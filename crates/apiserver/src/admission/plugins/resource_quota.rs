@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use api::kinds::Kind;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::POD;
 use api::kinds::read::entries;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
@@ -62,6 +63,12 @@ pub(crate) fn can_increase_usage(kind: &Kind, part: &str) -> bool {
     }
 }
 
+/// Returns whether an update moves a pod from the `NotTerminating` scope to `Terminating`.
+fn enters_scope(kind: &Kind, old: &Value, new: &Value) -> bool {
+    let has_deadline = |pod: &Value| pod.pointer("/spec/activeDeadlineSeconds").is_some();
+    std::ptr::eq(kind, &POD) && !has_deadline(old) && has_deadline(new)
+}
+
 fn flag(namespace: &str) -> Key {
     format!("quota/{namespace}").into()
 }
@@ -80,7 +87,7 @@ pub fn charge(
 ) -> Result<(Vec<Guard>, Vec<Op>), ApiError> {
     let namespace = meta::namespace(new);
     let part = request.target.sub.map_or("", |sub| sub.name);
-    if !kind.namespaced || (old.is_some() && !can_increase_usage(kind, part)) {
+    if !kind.namespaced || old.is_some_and(|old| !can_increase_usage(kind, part) && !enters_scope(kind, old, new)) {
         return Ok((Vec::new(), Vec::new()));
     }
     let seen = view.flag(&flag(namespace));
