@@ -19,7 +19,7 @@ pub mod groups;
 pub mod openapi;
 
 /// The paths listed at `/`.
-const PATHS: [&str; 13] = [
+const PATHS: [&str; 14] = [
     "/.well-known/openid-configuration",
     "/api",
     "/api/v1",
@@ -28,6 +28,7 @@ const PATHS: [&str; 13] = [
     "/livez",
     "/livez/ping",
     "/metrics",
+    "/metrics/slis",
     "/openapi/v2",
     "/openapi/v3",
     "/openid/v1/jwks",
@@ -50,7 +51,8 @@ pub(crate) async fn handle(
         [] => value(head, &json!({ "paths": PATHS })).map(indent::always),
         ["version"] => value(head, &version()).map(indent::always),
         ["healthz" | "livez" | "readyz", ..] => health(shared, head, &segments).await,
-        ["metrics"] => Ok(metrics(shared)),
+        ["metrics"] => Ok(metrics(shared.metrics.text(&shared.flow))),
+        ["metrics", "slis"] => Ok(metrics(shared.health.slis())),
         ["api"] | ["apis"] if groups::aggregated_version(head).is_some() => {
             Ok(groups::aggregated(&served, head, segments[0]))
         }
@@ -93,9 +95,7 @@ fn version() -> Value {
     })
 }
 
-fn metrics(shared: &ServerState) -> Response<ReplyBody> {
-    let (reads, writes) = shared.flow.running();
-    let text = shared.metrics.text(reads, writes);
+fn metrics(text: String) -> Response<ReplyBody> {
     plain(200, "text/plain; version=0.0.4; charset=utf-8", text.into_bytes().into())
 }
 

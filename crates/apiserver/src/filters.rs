@@ -1,13 +1,15 @@
 //! The filter chain. Every HTTP request passes it once before it is handled, except for the dashboard's static files.
 //!
-//! The order is authentication, impersonation, authorization and flow control. No filter reads the request body.
+//! The order is authentication, impersonation, authorization, timeout and flow control. No filter reads the request body.
 
 mod authentication;
 mod authorization;
 mod flow_control;
 mod impersonation;
+mod timeout;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use auth::Attributes;
 use auth::user::ANONYMOUS;
@@ -15,7 +17,7 @@ use auth::user::ANONYMOUS;
 use self::flow_control::Seats;
 use crate::request::User;
 use crate::request::head::{Head, Session};
-use crate::router::Route;
+use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
 
@@ -25,11 +27,13 @@ pub(crate) struct Accepted {
     pub(crate) user: Arc<User>,
     /// Must be held until the handler returns.
     pub(crate) seats: Seats,
+    /// The time limit of a request that is not long-running.
+    pub(crate) timeout: Duration,
 }
 
 /// Why the chain rejected a request.
 pub(crate) enum Rejection {
-    /// Authentication, impersonation or authorization failed.
+    /// Authentication, impersonation or authorization failed, or the timeout is invalid.
     Denied(ApiError),
     /// Flow control found no seat in time.
     Throttled(ApiError),
@@ -49,8 +53,13 @@ pub(crate) async fn run(
     let destination = &route.destination;
     let user = impersonation::apply(shared, caller, head, destination).await.map_err(Rejection::Denied)?;
     authorization::check(shared, &user, head, destination).await.map_err(Rejection::Denied)?;
-    let seats = flow_control::acquire(shared, &user, head, destination).await.map_err(Rejection::Throttled)?;
-    Ok(Accepted { user, seats })
+    // Monitoring queries have a `timeout` parameter in Prometheus's syntax.
+    let timeout = match destination.is_long_running() || matches!(destination, Destination::Monitoring(_)) {
+        true => shared.config.request_timeout(),
+        false => timeout::parse(&head.query, shared.config.request_timeout()).map_err(Rejection::Denied)?,
+    };
+    let seats = flow_control::acquire(shared, &user, head, route, timeout).await.map_err(Rejection::Throttled)?;
+    Ok(Accepted { user, seats, timeout })
 }
 
 /// Resolves the request's target. For an unknown kind and an authenticated user, retries with the latest CRDs.

@@ -6,6 +6,7 @@
 //! unused seats. Watches and streams take no seat, because they are limited separately. There is no work estimation:
 //! every request takes one seat.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +15,14 @@ use arc_swap::ArcSwap;
 use auth::Attributes;
 use tokio::time::timeout;
 
-use self::schema::FlowSchema;
 use self::seats::{SeatPool, SeatRequest};
 use crate::status::ApiError;
 
 mod schema;
 mod seats;
 
-pub(crate) use seats::Seat;
+pub(crate) use schema::FlowSchema;
+pub(crate) use seats::{LevelUsage, Seat};
 
 /// A request may wait in a queue for its timeout divided by this number.
 const QUEUE_WAIT_DIVISOR: u32 = 4;
@@ -29,7 +30,7 @@ const QUEUE_WAIT_DIVISOR: u32 = 4;
 /// The FlowSchemas and the seats for reads and writes.
 #[derive(Debug)]
 pub struct FlowControl {
-    schemas: ArcSwap<Vec<FlowSchema>>,
+    schemas: ArcSwap<Vec<Arc<FlowSchema>>>,
     reads: Arc<SeatPool>,
     writes: Arc<SeatPool>,
 }
@@ -43,7 +44,7 @@ impl FlowControl {
     }
 
     pub(crate) fn set(&self, schemas: impl Iterator<Item = serde_json::Value>, levels: &[serde_json::Value]) {
-        let mut schemas: Vec<FlowSchema> = schemas.map(|schema| FlowSchema::read(&schema)).collect();
+        let mut schemas: Vec<_> = schemas.map(|schema| Arc::new(FlowSchema::read(&schema, levels))).collect();
         schemas.sort_by(|one, other| (one.precedence, &one.name).cmp(&(other.precedence, &other.name)));
         self.schemas.store(Arc::new(schemas));
         [&self.reads, &self.writes].iter().for_each(|seats| seats.set(levels));
@@ -54,23 +55,33 @@ impl FlowControl {
         (self.reads.running(), self.writes.running())
     }
 
-    /// Waits for a seat.
+    /// Returns the usage of each priority level, for reads and writes together.
+    pub(crate) fn usage(&self) -> BTreeMap<Arc<str>, LevelUsage> {
+        let mut usage = BTreeMap::new();
+        [&self.reads, &self.writes].iter().for_each(|seats| seats.add_usage(&mut usage));
+        usage
+    }
+
+    /// Returns the first FlowSchema that matches a request.
+    pub(crate) fn classify(&self, attrs: &Attributes<'_>) -> Option<Arc<FlowSchema>> {
+        self.schemas.load().iter().find(|schema| schema.matches(attrs)).cloned()
+    }
+
+    /// Waits for a seat at the schema's priority level.
     ///
     /// # Errors
     /// 429 if the queue is full or the wait times out.
     pub(crate) async fn acquire_seat(
         &self,
+        schema: Option<&FlowSchema>,
         attrs: &Attributes<'_>,
         reads: bool,
         request_timeout: Duration,
     ) -> Result<Seat, ApiError> {
-        let schemas = self.schemas.load();
-        let found = schemas.iter().find(|schema| schema.matches(attrs));
         let (level, flow) =
-            found.map_or((flow_control::defaults::CATCH_ALL, 0), |schema| (schema.level.as_str(), schema.flow(attrs)));
+            schema.map_or((flow_control::defaults::CATCH_ALL, 0), |schema| (schema.level.as_str(), schema.flow(attrs)));
         let seats = if reads { &self.reads } else { &self.writes };
         let turn = seats.request(level, flow).ok_or_else(ApiError::too_many_requests)?;
-        drop(schemas);
         let turn = match turn {
             SeatRequest::Granted(seat) => return Ok(seat),
             SeatRequest::Queued(turn) => turn,

@@ -84,6 +84,9 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
     let id = audit.unwrap_or_else(|| header_value(&crate::object::uid()));
     response.headers_mut().insert("audit-id", id);
+    if let Some(schema) = &route.flow_schema {
+        response.headers_mut().extend(schema.response_headers.iter().cloned());
+    }
     let (target, verb) = match &route.destination {
         Destination::Resource { target, verb, .. } => (Some(target), *verb),
         _ => (None, None),
@@ -103,7 +106,7 @@ async fn dispatch(
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Taken before authentication, so that a revocation in between still ends the request.
     let lifetime = shared.request_lifetime(session.certificate());
-    let Accepted { user, seats } = match filters::run(shared, session, head, route).await {
+    let Accepted { user, seats, timeout } = match filters::run(shared, session, head, route).await {
         Ok(accepted) => accepted,
         Err(Rejection::Throttled(error)) => return Err(error),
         Err(Rejection::Denied(error)) => {
@@ -123,7 +126,7 @@ async fn dispatch(
             Box::pin(resource_metrics::handle(shared, head, info, *format)).await
         }
         Destination::Monitoring(_) => {
-            let deadline = seats.queued_at + shared.config.request_timeout();
+            let deadline = seats.queued_at + timeout;
             let serving = Box::pin(monitoring::handle(shared, user, head, (body, upgrade), lifetime));
             tokio::time::timeout_at(deadline, serving).await.map_err(|_| ApiError::timeout())?
         }
@@ -140,7 +143,8 @@ async fn dispatch(
                 }
                 false => {
                     let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
-                    let response = object(shared, (user, lifetime), head, (target, verb, *format), body).await?;
+                    let response =
+                        object(shared, (user, lifetime), head, (target, verb, *format), body, timeout).await?;
                     if is_websocket_watch {
                         streams::events::handle(shared, head, upgrade, response)
                     } else {
@@ -164,6 +168,7 @@ async fn object(
     head: &Head,
     (target, verb, format): (Target, Verb, Option<Format>),
     body: Incoming,
+    timeout: Duration,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let format = format.ok_or_else(ApiError::not_acceptable)?;
     if verb == Verb::Watch && format.encoding.stream_media_type().is_none() {
@@ -193,7 +198,7 @@ async fn object(
         lifetime,
         conversions,
     };
-    let reply = tokio::time::timeout(shared.config.request_timeout(), large_writes::handle(shared, request));
+    let reply = tokio::time::timeout(timeout, large_writes::handle(shared, request));
     let reply = reply.await.map_err(|_| ApiError::timeout())??;
     Ok(compress::maybe(head, indent::maybe(head, render_reply(shared, renderer, reply))))
 }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use auth::attributes::RequestInfo;
 use http::header;
 
+use crate::flow_control::FlowSchema;
 use crate::http::accept::{self, Format};
 use crate::monitoring::routes::{self, Endpoint};
 use crate::request::head::Head;
 use crate::request::route::{self, Target, Verb};
-use crate::resource_metrics;
 use crate::state::api_services::ExtensionServer;
 use crate::state::{ServerState, catalog};
+use crate::{resource_metrics, streams};
 
 /// The handler of a request, with what the filters need to know about it.
 pub(crate) enum Destination {
@@ -33,9 +34,22 @@ pub(crate) enum Destination {
     NonResource,
 }
 
+impl Destination {
+    /// Returns whether the request may last as long as the client wants. An extension server applies its own limits.
+    pub(crate) fn is_long_running(&self) -> bool {
+        match self {
+            Self::Resource { target, verb, .. } => *verb == Some(Verb::Watch) || streams::is_stream(target),
+            Self::Aggregated { .. } => true,
+            Self::ResourceMetrics { .. } | Self::Monitoring(_) | Self::NonResource => false,
+        }
+    }
+}
+
 /// A routed request.
 pub(crate) struct Route {
     pub(crate) destination: Destination,
+    /// The FlowSchema that matched, once the request has reached flow control.
+    pub(crate) flow_schema: Option<Arc<FlowSchema>>,
     /// Whether the path had the deprecated `watch` segment.
     legacy_watch: bool,
 }
@@ -44,7 +58,8 @@ impl Route {
     /// Routes by this node's catalog. Rewrites the deprecated form of a watch path in `head` to the current form.
     pub(crate) fn of(shared: &ServerState, head: &mut Head) -> Self {
         if let Some(remote) = shared.aggregation.server_for(&head.segments) {
-            return Self { destination: Destination::Aggregated { remote, info: info(head) }, legacy_watch: false };
+            let destination = Destination::Aggregated { remote, info: info(head) };
+            return Self { destination, flow_schema: None, legacy_watch: false };
         }
         let legacy_watch = route::strip_watch_segment(&mut head.segments);
         let destination = if resource_metrics::is_metrics_path(&head.segments) {
@@ -57,7 +72,7 @@ impl Route {
         } else {
             Destination::NonResource
         };
-        Self { destination, legacy_watch }
+        Self { destination, flow_schema: None, legacy_watch }
     }
 
     /// Whether the path could belong to a CustomResourceDefinition that this node has not loaded yet.

@@ -22,6 +22,14 @@ const FRACTION: usize = 18;
 /// # Errors
 /// Fails with Go's message if the duration is invalid.
 pub fn parse(text: &str) -> Result<i64, String> {
+    Ok(parse_nanos(text)? / 1_000_000_000)
+}
+
+/// Parses a duration into nanoseconds.
+///
+/// # Errors
+/// Fails with Go's message if the duration is invalid.
+pub fn parse_nanos(text: &str) -> Result<i64, String> {
     let quoted = crate::gotext::quote(text);
     let invalid = || format!("time: invalid duration {quoted}");
     let (sign, mut rest) = match text.as_bytes().first() {
@@ -57,7 +65,7 @@ pub fn parse(text: &str) -> Result<i64, String> {
         total = total.checked_add(amount).filter(|total| *total <= i128::from(i64::MAX)).ok_or_else(invalid)?;
         rest = after;
     }
-    i64::try_from(sign * total / SECOND).map_err(|_| invalid())
+    i64::try_from(sign * total).map_err(|_| invalid())
 }
 
 fn digits(text: &str) -> (&str, &str) {

@@ -1,17 +1,17 @@
 //! API Priority and Fairness: waits until the request may run.
 
+use std::time::Duration;
+
 use auth::Attributes;
 use tokio::time::{Instant, timeout_at};
 
 use crate::flow_control::Seat;
 use crate::request::head::Head;
-use crate::request::route::Verb;
 use crate::request::{User, attributes};
-use crate::router::Destination;
+use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::state::query_limits::Permit;
 use crate::status::ApiError;
-use crate::streams;
 
 /// The capacity that a running request occupies. Dropping this value releases it.
 pub(crate) struct Seats {
@@ -21,40 +21,35 @@ pub(crate) struct Seats {
     pub(crate) queued_at: Instant,
 }
 
-/// Waits for a seat. Watches, streams and requests for aggregated APIs need none, because they are long-running.
+/// Waits for a seat, and records the matching FlowSchema in `route`. Long-running requests need no seat.
 pub(super) async fn acquire(
     shared: &ServerState,
     user: &User,
     head: &Head,
-    destination: &Destination,
+    route: &mut Route,
+    timeout: Duration,
 ) -> Result<Seats, ApiError> {
-    let (queued_at, timeout) = (Instant::now(), shared.config.request_timeout());
-    let path = Attributes::path(user, "get", &head.path);
-    let (tenant, seat) = match destination {
-        // The handler answers these with 405 or 406 and does no work.
-        Destination::Resource { verb: None, .. }
-        | Destination::Resource { format: None, .. }
-        | Destination::ResourceMetrics { format: None, .. } => (None, None),
-        Destination::Resource { target, .. } if streams::is_stream(target) => (None, None),
-        Destination::Resource { verb: Some(Verb::Watch), .. } | Destination::Aggregated { .. } => (None, None),
-        Destination::Resource { target, verb: Some(verb), .. } => {
-            let request_attributes = attributes::attributes(user, Some(*verb), target, &head.query);
-            (None, Some(shared.flow.acquire_seat(&request_attributes, verb.reads(), timeout).await?))
+    let mut seats = Seats { _priority_level: None, _tenant: None, queued_at: Instant::now() };
+    let (attributes, reads) = match &route.destination {
+        destination if destination.is_long_running() => return Ok(seats),
+        Destination::Resource { target, verb: Some(verb), format: Some(_) } => {
+            (attributes::attributes(user, Some(*verb), target, &head.query), verb.reads())
         }
-        Destination::ResourceMetrics { info, .. } => {
-            (None, Some(shared.flow.acquire_seat(&info.attributes(user), true, timeout).await?))
-        }
-        Destination::NonResource => (None, Some(shared.flow.acquire_seat(&path, true, timeout).await?)),
-        Destination::Monitoring(_) => {
-            let tenant = shared.monitoring.limits.tenant(&user.name);
-            let both = async {
-                // Acquire the tenant's permit first, so that a request that waits for it holds no seat of a priority
-                // level.
-                let admitted = tenant.admit().await?;
-                Ok::<_, ApiError>((Some(admitted), Some(shared.flow.acquire_seat(&path, true, timeout).await?)))
-            };
-            Box::pin(timeout_at(queued_at + timeout, both)).await.map_err(|_| ApiError::timeout())??
-        }
+        Destination::ResourceMetrics { info, format: Some(_) } => (info.attributes(user), true),
+        Destination::NonResource | Destination::Monitoring(_) => (Attributes::path(user, "get", &head.path), true),
+        // The handler responds with 405 or 406 and does no work.
+        _ => return Ok(seats),
     };
-    Ok(Seats { _priority_level: seat, _tenant: tenant, queued_at })
+    route.flow_schema = shared.flow.classify(&attributes);
+    let seat = shared.flow.acquire_seat(route.flow_schema.as_deref(), &attributes, reads, timeout);
+    if !matches!(route.destination, Destination::Monitoring(_)) {
+        seats._priority_level = Some(seat.await?);
+        return Ok(seats);
+    }
+    let tenant = shared.monitoring.limits.tenant(&user.name);
+    // Acquire the tenant's permit first, so that a request that waits for it holds no seat of a priority level.
+    let both = async { Ok::<_, ApiError>((Some(tenant.admit().await?), Some(seat.await?))) };
+    let both = Box::pin(timeout_at(seats.queued_at + timeout, both));
+    (seats._tenant, seats._priority_level) = both.await.map_err(|_| ApiError::timeout())??;
+    Ok(seats)
 }

@@ -7,6 +7,7 @@ use api::kinds::read::{is_true, items, text};
 use api::kinds::workload::count;
 use api::meta;
 use auth::Attributes;
+use http::{HeaderName, HeaderValue};
 use serde_json::Value;
 
 /// How requests are divided into flows.
@@ -19,10 +20,12 @@ enum Distinguisher {
 
 /// A parsed FlowSchema.
 #[derive(Debug)]
-pub(super) struct FlowSchema {
+pub(crate) struct FlowSchema {
     pub(super) name: String,
     pub(super) precedence: i64,
     pub(super) level: String,
+    /// The headers that tell a client the UIDs of this FlowSchema and its priority level.
+    pub(crate) response_headers: Vec<(HeaderName, HeaderValue)>,
     distinguisher: Distinguisher,
     rules: Vec<Rule>,
 }
@@ -66,8 +69,14 @@ fn has(all: &[String], value: &str) -> bool {
 }
 
 impl FlowSchema {
-    pub(super) fn read(schema: &Value) -> Self {
+    pub(super) fn read(schema: &Value, levels: &[Value]) -> Self {
+        let level = levels.iter().find(|level| meta::name(level) == flow_control::level(schema));
+        let owners = [("x-kubernetes-pf-flowschema-uid", Some(schema)), ("x-kubernetes-pf-prioritylevel-uid", level)];
+        let headers = owners.into_iter().filter_map(|(name, object)| {
+            Some((HeaderName::from_static(name), HeaderValue::from_str(meta::uid(object?)).ok()?))
+        });
         Self {
+            response_headers: headers.collect(),
             name: meta::name(schema).to_owned(),
             precedence: count(schema, "/spec/matchingPrecedence"),
             level: flow_control::level(schema).to_owned(),
@@ -190,7 +199,7 @@ mod tests {
 
     /// Returns the first default schema that matches the request.
     fn schema(attrs: &Attributes<'_>) -> String {
-        let mut all: Vec<FlowSchema> = defaults::schemas().map(|one| FlowSchema::read(&one)).collect();
+        let mut all: Vec<FlowSchema> = defaults::schemas().map(|one| FlowSchema::read(&one, &[])).collect();
         all.sort_by_key(|one| one.precedence);
         all.iter().find(|one| one.matches(attrs)).expect("the last schema matches every request").name.clone()
     }

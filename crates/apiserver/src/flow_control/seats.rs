@@ -1,6 +1,6 @@
 //! A server's seats, shared between priority levels.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 use api::kinds::flow_control::defaults::CATCH_ALL;
@@ -32,6 +32,14 @@ pub(super) enum SeatRequest {
     Granted(Seat),
     /// The request is queued.
     Queued(oneshot::Receiver<Seat>),
+}
+
+/// The seats and requests of one priority level.
+#[derive(Debug, Default)]
+pub(crate) struct LevelUsage {
+    pub(crate) nominal: usize,
+    pub(crate) running: usize,
+    pub(crate) waiting: usize,
 }
 
 #[derive(Debug, Default)]
@@ -109,6 +117,16 @@ impl SeatPool {
     /// Returns the number of occupied seats.
     pub(super) fn running(&self) -> usize {
         self.levels.lock().values().map(|level| level.running).sum()
+    }
+
+    /// Adds this pool's numbers to `usage`.
+    pub(super) fn add_usage(&self, usage: &mut BTreeMap<Arc<str>, LevelUsage>) {
+        for (name, level) in self.levels.lock().iter() {
+            let sum = usage.entry(name.clone()).or_default();
+            sum.nominal += level.nominal;
+            sum.running += level.running;
+            sum.waiting += level.waiting;
+        }
     }
 
     /// Requests a seat at `level`. Returns `None` if the request would have to wait and its queue is full.

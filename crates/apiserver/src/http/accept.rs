@@ -48,10 +48,30 @@ pub enum Shape {
     /// The object itself.
     #[default]
     Whole,
-    /// `meta.k8s.io/v1 Table`.
-    Table,
-    /// `meta.k8s.io/v1 PartialObjectMetadata` (or its List).
-    Partial,
+    /// A Table.
+    Table(MetaVersion),
+    /// PartialObjectMetadata, or a list of it.
+    Partial(MetaVersion),
+}
+
+/// A version of `meta.k8s.io`. Both have the same fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum MetaVersion {
+    /// `v1`.
+    V1,
+    /// `v1beta1`.
+    V1Beta1,
+}
+
+impl MetaVersion {
+    /// Returns the `apiVersion`.
+    #[must_use]
+    pub fn api_version(self) -> &'static str {
+        match self {
+            Self::V1 => "meta.k8s.io/v1",
+            Self::V1Beta1 => "meta.k8s.io/v1beta1",
+        }
+    }
 }
 
 /// The negotiated response format.
@@ -103,11 +123,15 @@ impl Range<'_> {
             Some("watch") if encoding.stream_media_type().is_some() => {}
             Some(_) => return None,
         }
-        let meta_v1 = self.parameter("g") == Some("meta.k8s.io") && self.parameter("v") == Some("v1");
+        let version = match (self.parameter("g"), self.parameter("v")) {
+            (Some("meta.k8s.io"), Some("v1")) => Some(MetaVersion::V1),
+            (Some("meta.k8s.io"), Some("v1beta1")) => Some(MetaVersion::V1Beta1),
+            _ => None,
+        };
         let shape = match self.parameter("as") {
             None | Some("") => Shape::Whole,
-            Some("Table") if tables && meta_v1 && encoding != Encoding::Protobuf => Shape::Table,
-            Some("PartialObjectMetadata" | "PartialObjectMetadataList") if meta_v1 => Shape::Partial,
+            Some("Table") if tables && encoding != Encoding::Protobuf => Shape::Table(version?),
+            Some("PartialObjectMetadata" | "PartialObjectMetadataList") => Shape::Partial(version?),
             Some(_) => return None,
         };
         Some(Format { encoding, shape })
@@ -176,6 +200,7 @@ mod tests {
     #[test]
     fn picks_best_supported_format() {
         use Encoding::*;
+        use MetaVersion::*;
         use Shape::*;
         check("", Some((Json, Whole)));
         check("*/*", Some((Json, Whole)));
@@ -189,18 +214,19 @@ mod tests {
         check("application/vnd.kubernetes.protobuf;stream=other,application/yaml", Some((Yaml, Whole)));
         check(
             "application/vnd.kubernetes.protobuf;as=PartialObjectMetadata;g=meta.k8s.io;v=v1",
-            Some((Protobuf, Partial)),
+            Some((Protobuf, Partial(V1))),
         );
         check(
             "application/vnd.kubernetes.protobuf;as=Table;g=meta.k8s.io;v=v1,application/json;as=Table;g=meta.k8s.io;v=v1",
-            Some((Json, Table)),
+            Some((Json, Table(V1))),
         );
         check("*/*,application/yaml", Some((Yaml, Whole)));
         check("application/*,application/vnd.kubernetes.protobuf", Some((Protobuf, Whole)));
-        check("application/json;as=Table;v=v1;g=meta.k8s.io,application/json", Some((Json, Table)));
+        check("application/json;as=Table;v=v1;g=meta.k8s.io,application/json", Some((Json, Table(V1))));
         check("application/json;as=Table;v=v9;g=meta.k8s.io,application/json", Some((Json, Whole)));
-        check("application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", Some((Json, Partial)));
+        check("application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io", Some((Json, Partial(V1))));
         check("text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8", Some((Json, Whole)));
+        check("application/json;as=Table;v=v1beta1;g=meta.k8s.io", Some((Json, Table(V1Beta1))));
         check("text/html", None);
         check("application/json;q=0", None);
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io";

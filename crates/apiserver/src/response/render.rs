@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use super::cache::{Cache, CacheKey, Form};
-use crate::http::accept::{Encoding, Format, Shape};
+use crate::http::accept::{Encoding, Format, MetaVersion, Shape};
 use crate::http::query::Query;
 use crate::object;
 use crate::request::{Items, Object};
@@ -76,8 +76,12 @@ impl Renderer {
 
     fn value(&self, object: &Value) -> Bytes {
         match self.format.shape {
-            Shape::Table if is_kind(self.kind, object) => encode(self.format.encoding, &table::of_one(self, object)),
-            Shape::Partial if is_kind(self.kind, object) => encode(self.format.encoding, &partial(object)),
+            Shape::Table(version) if is_kind(self.kind, object) => {
+                encode(self.format.encoding, &table::of_one(self, version, object))
+            }
+            Shape::Partial(version) if is_kind(self.kind, object) => {
+                encode(self.format.encoding, &partial(version, object))
+            }
             _ => encode(self.format.encoding, object),
         }
     }
@@ -87,13 +91,18 @@ impl Renderer {
         if self.verbatim() {
             return record.body.render_into(revision, out);
         }
-        let make = || {
-            let mut value = object::decode_at(record, revision);
-            self.kind.from_storage(&mut value);
-            let value = if self.format.shape == Shape::Partial { partial(&value) } else { value };
-            encode(Encoding::Json, &value)
-        };
+        let make = || self.encode_item(record, revision);
         out.extend_from_slice(&self.cache.get(self.key(record, revision, Form::Object), make));
+    }
+
+    /// Encodes a record at `revision` as JSON, without the cache.
+    fn encode_item(&self, record: &Record, revision: Revision) -> Bytes {
+        let mut value = object::decode_at(record, revision);
+        self.kind.from_storage(&mut value);
+        match self.format.shape {
+            Shape::Partial(version) => encode(Encoding::Json, &partial(version, &value)),
+            Shape::Whole | Shape::Table(_) => encode(Encoding::Json, &value),
+        }
     }
 
     fn key(&self, record: &Record, revision: Revision, form: Form) -> CacheKey {
@@ -109,8 +118,8 @@ fn is_kind(kind: &Kind, object: &Value) -> bool {
 
 /// Returns the `PartialObjectMetadata` of an object.
 #[must_use]
-pub fn partial(object: &Value) -> Value {
-    json!({ "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": object["metadata"] })
+pub fn partial(version: MetaVersion, object: &Value) -> Value {
+    json!({ "kind": "PartialObjectMetadata", "apiVersion": version.api_version(), "metadata": object["metadata"] })
 }
 
 /// Encodes a value.

@@ -7,6 +7,11 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
+use prometheus_client::registry::Registry;
 
 /// A health check. Returns `Err(reason)` while unhealthy.
 pub type Check = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
@@ -21,9 +26,21 @@ pub enum Probe {
 }
 
 /// A server's health checks.
-#[derive(Default)]
 pub struct Health {
     checks: RwLock<Vec<(&'static str, Probe, Check)>>,
+    /// The last result of each check, by name and endpoint.
+    last: Family<[(&'static str, String); 2], Gauge>,
+    /// The number of results, by name, status and endpoint.
+    totals: Family<[(&'static str, String); 3], Counter>,
+    /// When the counters started, in Unix seconds.
+    started: i64,
+}
+
+impl Default for Health {
+    fn default() -> Self {
+        let started = clock::now().as_second();
+        Self { checks: RwLock::default(), last: Family::default(), totals: Family::default(), started }
+    }
 }
 
 impl std::fmt::Debug for Health {
@@ -49,6 +66,9 @@ impl Health {
 
     /// Runs the checks of an endpoint, or only the named one. Returns `None` if there is no check with that name.
     pub async fn report(&self, document: &str, only: Option<&str>, excluded: &[&str]) -> Option<Report> {
+        if only.is_none_or(|name| name == "ping") {
+            self.observe("ping", document, true);
+        }
         if only == Some("ping") {
             return Some(Report { ok: true, text: "ok".into() });
         }
@@ -59,7 +79,11 @@ impl Health {
         let (mut ok, mut found) = (true, only.is_none());
         for (name, _, check) in checks.iter().filter(|(name, ..)| only.is_none_or(|o| o == *name)) {
             found = true;
-            let result = if excluded.contains(name) { Ok(()) } else { check().await };
+            let mut result = Ok(());
+            if !excluded.contains(name) {
+                result = check().await;
+                self.observe(name, document, result.is_ok());
+            }
             ok &= result.is_ok();
             _ = match result {
                 Ok(()) => writeln!(text, "[+]{name} ok"),
@@ -68,6 +92,24 @@ impl Health {
         }
         _ = write!(text, "{document} check {}", if ok { "passed" } else { "failed" });
         found.then_some(Report { ok, text })
+    }
+
+    fn observe(&self, name: &str, document: &str, ok: bool) {
+        let (name, endpoint) = (("name", name.to_owned()), ("type", document.to_owned()));
+        let status = ("status", if ok { "success" } else { "error" }.to_owned());
+        self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(i64::from(ok));
+        self.totals.get_or_create(&[name, status, endpoint]).inc();
+    }
+
+    /// Returns `/metrics/slis`: the results of the checks that clients have run.
+    pub(crate) fn slis(&self) -> String {
+        let mut registry = Registry::default();
+        registry.register("kubernetes_healthcheck", "The last result of a health check", self.last.clone());
+        registry.register("kubernetes_healthchecks", "The results of a health check", self.totals.clone());
+        registry.register("process_start_time_seconds", "When the API server started", ConstGauge::new(self.started));
+        let mut text = String::new();
+        encode(&mut text, &registry).expect("writing into memory does not fail");
+        text
     }
 }
 

@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 
+use crate::flow_control::{FlowControl, LevelUsage};
 use crate::request::route::{Target, Verb};
 use crate::version::GIT_VERSION;
 
@@ -119,7 +120,34 @@ pub struct Metrics {
     watches: Gauge,
     in_flight: Family<InFlightLabels, Gauge>,
     evaluations: Family<EvaluationLabels, Counter>,
+    /// One gauge for each entry of [`LEVEL_GAUGES`].
+    levels: [Family<[(&'static str, String); 1], Gauge>; 3],
 }
+
+/// A gauge with one sample for each priority level.
+struct LevelGauge {
+    name: &'static str,
+    help: &'static str,
+    value: fn(&LevelUsage) -> usize,
+}
+
+const LEVEL_GAUGES: [LevelGauge; 3] = [
+    LevelGauge {
+        name: "apiserver_flowcontrol_nominal_limit_seats",
+        help: "Nominal seats",
+        value: |level| level.nominal,
+    },
+    LevelGauge {
+        name: "apiserver_flowcontrol_current_executing_seats",
+        help: "Occupied seats",
+        value: |level| level.running,
+    },
+    LevelGauge {
+        name: "apiserver_flowcontrol_current_inqueue_requests",
+        help: "Queued requests",
+        value: |level| level.waiting,
+    },
+];
 
 /// Labels of the in-flight gauge: `readOnly` or `mutating`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -156,7 +184,21 @@ impl Default for Metrics {
         let build = Family::<[(&'static str, &'static str); 1], Gauge>::default();
         build.get_or_create(&[("git_version", GIT_VERSION)]).set(1);
         registry.register("kubernetes_build_info", "The running version", build);
-        Self { registry: Mutex::new(registry), requests, durations, objectives, watches, in_flight, evaluations }
+        let levels = LEVEL_GAUGES.map(|gauge| {
+            let family = Family::default();
+            registry.register(gauge.name, gauge.help, family.clone());
+            family
+        });
+        Self {
+            registry: Mutex::new(registry),
+            requests,
+            durations,
+            objectives,
+            watches,
+            in_flight,
+            evaluations,
+            levels,
+        }
     }
 }
 
@@ -207,15 +249,24 @@ impl Metrics {
         WatchGuard(Arc::new(self.watches.clone()))
     }
 
-    /// Encodes all metrics as text. `reads` and `writes` are the requests currently in flight.
-    #[must_use]
-    pub fn text(&self, reads: usize, writes: usize) -> String {
+    /// Encodes all metrics as text.
+    pub(crate) fn text(&self, flow: &FlowControl) -> String {
+        // Lock first, so that concurrent scrapes do not clear each other's gauges.
+        let registry = self.registry.lock();
+        let sample = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        let (reads, writes) = flow.running();
         for (request_kind, count) in [("readOnly", reads), ("mutating", writes)] {
-            let count = i64::try_from(count).unwrap_or(i64::MAX);
-            self.in_flight.get_or_create(&InFlightLabels { request_kind }).set(count);
+            self.in_flight.get_or_create(&InFlightLabels { request_kind }).set(sample(count));
+        }
+        let usage = flow.usage();
+        for (family, gauge) in self.levels.iter().zip(LEVEL_GAUGES) {
+            family.clear();
+            for (name, level) in &usage {
+                family.get_or_create(&[("priority_level", name.to_string())]).set(sample((gauge.value)(level)));
+            }
         }
         let mut text = String::new();
-        encode(&mut text, &self.registry.lock()).expect("writing into memory does not fail");
+        encode(&mut text, &registry).expect("writing into memory does not fail");
         text
     }
 }

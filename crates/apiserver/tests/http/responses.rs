@@ -42,6 +42,7 @@ async fn returns_expected_response_for_each_request() {
             (get(&format!("{MAPS}?pretty=1")), 200, "\n  \"items\": [\n    {"),
             (get("/api/v1/nothings?pretty=1"), 404, "\n  \"code\": 404"),
             (at("GET").with("accept", "application/json;as=Table;v=v1;g=meta.k8s.io"), 200, "\"kind\":\"Table\""),
+            (get(MAPS).with("accept", "application/json;as=Table;v=v1beta1;g=meta.k8s.io"), 200, "meta.k8s.io/v1beta1"),
             (at("GET").with("accept", "text/html"), 406, "only the following media types are accepted"),
             (patch().bytes(r#"{"data":{"k":"w"}}"#), 200, "\"k\":\"w\""),
             (patch().bytes("{"), 400, "\"reason\":\"BadRequest\""),
@@ -68,6 +69,11 @@ async fn returns_expected_response_for_each_request() {
             (get("/api").with("user-agent", "curl/8"), 200, "\"kind\": \"APIVersions\""),
             (get("/api/v1"), 200, "\"name\":\"configmaps\""),
             (get("/metrics"), 200, "apiserver_request"),
+            (get("/metrics"), 200, "apiserver_flowcontrol_nominal_limit_seats{priority_level=\"workload-low\"}"),
+            (get("/readyz/storage"), 200, "ok"),
+            (get("/metrics/slis"), 200, "kubernetes_healthcheck{name=\"storage\",type=\"readyz\"} 1"),
+            (get("/version?timeout=soon"), 400, "invalid timeout specified in the request URL"),
+            (get(&format!("{MAPS}?timeout=32s")), 200, "\"items\":["),
             (get("/openid/v1/jwks"), 200, "\"keys\""),
             (at("DELETE"), 200, "\"status\":\"Success\""),
             (at("GET"), 404, "configmaps \\\"a"),
@@ -280,4 +286,26 @@ async fn edge_cases_match_upstream() {
     let untyped =
         http_request(&format!("PATCH {MAPS}/a?fieldManager=m")).with("content-type", "application/apply-patch+yaml");
     check(&mut admin, untyped.bytes("data: {}".to_owned()), 400, "invalid object type: /, Kind=").await;
+}
+
+#[tokio::test]
+async fn responses_name_their_flow_schema_and_priority_level() {
+    const GROUP: &str = "/apis/flowcontrol.apiserver.k8s.io/v1";
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H2).await;
+    for (plural, header) in [
+        ("flowschemas", "x-kubernetes-pf-flowschema-uid"),
+        ("prioritylevelconfigurations", "x-kubernetes-pf-prioritylevel-uid"),
+    ] {
+        // Flow control follows the stored objects asynchronously, and uses defaults without UIDs until then.
+        let named = async {
+            loop {
+                let reply = check(&mut admin, http_request(&format!("GET {GROUP}/{plural}/exempt")), 200, "").await;
+                if reply.json()["metadata"]["uid"] == reply.header(header) {
+                    break;
+                }
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(30), named).await.expect(header);
+    }
 }

@@ -138,3 +138,17 @@ async fn failed_watch_ends_with_error_event() {
     assert_eq!((&last["object"]["kind"], &last["object"]["code"]), (&json!("Status"), &json!(503)));
     assert_eq!(lines.next().await, None);
 }
+
+#[tokio::test]
+async fn table_bookmark_marks_the_end_of_initial_events_in_its_row() {
+    let cluster = Cluster::new().await;
+    let mut watcher = cluster.admin(Protocol::H2).await;
+    let parameters =
+        "labelSelector=none&sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
+    let mut lines = Lines::open_as(&mut watcher, parameters, "application/json;as=Table;v=v1;g=meta.k8s.io").await;
+    let event: Value = serde_json::from_slice(&lines.next().await.unwrap()).unwrap();
+    assert_eq!((&event["type"], &event["object"]["kind"]), (&json!("BOOKMARK"), &json!("Table")));
+    let metadata = &event["object"]["rows"][0]["object"]["metadata"];
+    assert_eq!(metadata["annotations"]["k8s.io/initial-events-end"], "true");
+    assert_eq!(metadata["resourceVersion"], event["object"]["metadata"]["resourceVersion"]);
+}

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use store::{Record, Revision};
 
-use super::{Renderer, encode, table};
-use crate::http::accept::{Encoding, Shape};
+use super::{Renderer, encode, partial, table};
+use crate::http::accept::{Encoding, MetaVersion, Shape};
 use crate::object;
 use crate::request::Change;
 use crate::response::cache::Form;
@@ -42,7 +42,8 @@ impl EventWriter {
             Change::Modified(record) => self.event("MODIFIED", record, record.modified),
             Change::Deleted(record, revision) => self.event("DELETED", record, *revision),
             Change::Bookmark { revision, initial } => {
-                self.synthetic_event("BOOKMARK", &self.bookmark(*revision, *initial))
+                let bookmark = self.bookmark(*revision, *initial);
+                self.synthetic_event("BOOKMARK", &bookmark)
             }
             Change::Failed(error) => self.synthetic_event("ERROR", &error.to_json()),
         }
@@ -57,16 +58,10 @@ impl EventWriter {
     }
 
     fn event(&mut self, kind: &'static str, record: &std::sync::Arc<Record>, revision: Revision) -> Bytes {
-        if self.renderer.format.shape == Shape::Table {
-            self.renderer.now = clock::now();
-            let renderer = &self.renderer;
+        if let Shape::Table(version) = self.renderer.format.shape {
             let mut value = object::decode_at(record, revision);
-            renderer.kind.from_storage(&mut value);
-            let mut table = table::of_one(renderer, &value);
-            if std::mem::replace(&mut self.sent_columns, true) {
-                table["columnDefinitions"] = Value::Null;
-            }
-            return line(kind, &table);
+            self.renderer.kind.from_storage(&mut value);
+            return line(kind, &self.table(version, &value));
         }
         let renderer = &self.renderer;
         renderer.cache.get(renderer.key(record, revision, Form::Event(kind)), || {
@@ -83,33 +78,37 @@ impl EventWriter {
         })
     }
 
-    fn bookmark(&self, revision: Revision, initial: bool) -> Value {
-        let mut metadata = json!({ "resourceVersion": revision.0.to_string() });
-        if self.renderer.format.shape == Shape::Table {
-            return json!({ "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata,
-                "columnDefinitions": null, "rows": [] });
+    fn table(&mut self, version: MetaVersion, object: &Value) -> Value {
+        self.renderer.now = clock::now();
+        let mut table = table::of_one(&self.renderer, version, object);
+        if std::mem::replace(&mut self.sent_columns, true) {
+            table["columnDefinitions"] = Value::Null;
         }
-        metadata["creationTimestamp"] = Value::Null;
+        table
+    }
+
+    /// Returns an otherwise empty object with the revision. In a Table it is the only row.
+    fn bookmark(&mut self, revision: Revision, initial: bool) -> Value {
+        let mut metadata = json!({ "resourceVersion": revision.0.to_string(), "creationTimestamp": null });
         if initial {
             metadata["annotations"] = json!({ INITIAL_END: "true" });
         }
-        let (version, kind) = match self.renderer.format.shape {
-            Shape::Partial => ("meta.k8s.io/v1".to_owned(), "PartialObjectMetadata"),
-            _ => (self.renderer.kind.api_version(), self.renderer.kind.kind),
-        };
-        json!({ "kind": kind, "apiVersion": version, "metadata": metadata })
+        let kind = self.renderer.kind;
+        let object = json!({ "kind": kind.kind, "apiVersion": kind.api_version(), "metadata": metadata });
+        match self.renderer.format.shape {
+            Shape::Whole => object,
+            Shape::Partial(version) => partial(version, &object),
+            Shape::Table(version) => self.table(version, &object),
+        }
     }
 }
 
 impl Renderer {
     fn item_uncached(&self, record: &Record, revision: Revision, out: &mut Vec<u8>) {
-        if self.verbatim() {
-            return record.body.render_into(revision, out);
+        match self.verbatim() {
+            true => record.body.render_into(revision, out),
+            false => out.extend_from_slice(&self.encode_item(record, revision)),
         }
-        let mut value = object::decode_at(record, revision);
-        self.kind.from_storage(&mut value);
-        let value = if self.format.shape == Shape::Partial { super::partial(&value) } else { value };
-        out.extend_from_slice(&encode(Encoding::Json, &value));
     }
 }
 

@@ -17,7 +17,9 @@ impl Renderer {
     #[must_use]
     pub fn list(self, items: Items) -> ReplyBody {
         match (self.format.shape, self.format.encoding) {
-            (Shape::Table, encoding) => ReplyBody::Full(encode(encoding, &table::of_list(&self, &items))),
+            (Shape::Table(version), encoding) => {
+                ReplyBody::Full(encode(encoding, &table::of_list(&self, version, &items)))
+            }
             (_, Encoding::Yaml) => ReplyBody::Full(self.yaml(items)),
             (_, Encoding::Json) => self.joined(items),
             (_, Encoding::Protobuf) => super::protobuf::list(self, items),
@@ -49,7 +51,7 @@ impl Renderer {
     /// Returns the list's kind and `apiVersion`.
     pub(super) fn list_kind(&self) -> (&'static str, String) {
         match self.format.shape {
-            Shape::Partial => ("PartialObjectMetadataList", "meta.k8s.io/v1".to_owned()),
+            Shape::Partial(version) => ("PartialObjectMetadataList", version.api_version().to_owned()),
             _ => (self.kind.list_kind, self.kind.api_version()),
         }
     }

@@ -34,7 +34,7 @@ impl Renderer {
 
     fn envelope_head(&self, length: usize) -> Vec<u8> {
         match self.format.shape {
-            Shape::Partial => protobuf::envelope("meta.k8s.io/v1", "PartialObjectMetadata", length),
+            Shape::Partial(version) => protobuf::envelope(version.api_version(), "PartialObjectMetadata", length),
             _ => protobuf::envelope(&self.kind.api_version(), self.kind.kind, length),
         }
     }
@@ -49,7 +49,7 @@ impl Renderer {
         let mut value = object::decode_at(record, revision);
         self.kind.from_storage(&mut value);
         match (self.format.shape, self.kind.ty()) {
-            (Shape::Partial, _) => protobuf::partial(&value),
+            (Shape::Partial(_), _) => protobuf::partial(&value),
             (_, Some(ty)) => protobuf::message(ty, &value),
             // Unreachable: a test checks that every kind has a schema.
             (_, None) => Vec::new(),

@@ -1,10 +1,11 @@
-//! Renders `meta.k8s.io/v1 Table`, which `kubectl get` prints.
+//! Renders Tables, which `kubectl get` prints.
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
 
 use serde_json::{Value, json};
 
 use super::{Renderer, list_metadata, partial};
+use crate::http::accept::MetaVersion;
 use crate::object;
 use crate::request::Items;
 use crate::status::ApiError;
@@ -38,29 +39,29 @@ impl Include {
 
 /// Returns the Table for one served object.
 #[must_use]
-pub fn of_one(renderer: &Renderer, object: &Value) -> Value {
+pub fn of_one(renderer: &Renderer, version: MetaVersion, object: &Value) -> Value {
     let metadata = json!({ "resourceVersion": object["metadata"]["resourceVersion"] });
-    table(renderer, metadata, vec![row(renderer, object)])
+    table(renderer, version, metadata, vec![row(renderer, version, object)])
 }
 
 /// Returns the Table for a list.
 #[must_use]
-pub fn of_list(renderer: &Renderer, items: &Items) -> Value {
-    let rows = items.records.iter().map(|record| row(renderer, &object::served(renderer.kind, record)));
-    table(renderer, list_metadata(items), rows.collect())
+pub fn of_list(renderer: &Renderer, version: MetaVersion, items: &Items) -> Value {
+    let rows = items.records.iter().map(|record| row(renderer, version, &object::served(renderer.kind, record)));
+    table(renderer, version, list_metadata(items), rows.collect())
 }
 
-fn table(renderer: &Renderer, metadata: Value, rows: Vec<Value>) -> Value {
+fn table(renderer: &Renderer, version: MetaVersion, metadata: Value, rows: Vec<Value>) -> Value {
     let column = |c: &api::kinds::Column| json!({ "name": c.name, "type": c.r#type, "format": c.format, "description": c.description, "priority": c.priority });
     let columns: Vec<_> = renderer.kind.columns.iter().map(column).collect();
-    json!({ "kind": "Table", "apiVersion": "meta.k8s.io/v1", "metadata": metadata, "columnDefinitions": columns, "rows": rows })
+    json!({ "kind": "Table", "apiVersion": version.api_version(), "metadata": metadata, "columnDefinitions": columns, "rows": rows })
 }
 
-fn row(renderer: &Renderer, object: &Value) -> Value {
+fn row(renderer: &Renderer, version: MetaVersion, object: &Value) -> Value {
     let cells = renderer.kind.cells(object, renderer.now);
     let carried = match renderer.include {
         Include::None => Value::Null,
-        Include::Metadata => partial(object),
+        Include::Metadata => partial(version, object),
         Include::Object => object.clone(),
     };
     json!({ "cells": cells, "object": carried })
