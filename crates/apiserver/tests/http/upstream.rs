@@ -117,11 +117,18 @@ async fn creates() {
         assert_field(&created, &expected);
         assert_eq!(warning, "", "{created}");
     }
+}
+
+#[tokio::test]
+async fn service_warnings() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let path = format!("{CORE}/services?dryRun=All");
     for (mut spec, expected) in
         [(json!({ "clusterIP": "None" }), false), (json!({ "externalIPs": ["192.0.2.1"] }), true)]
     {
         spec["ports"] = json!([{ "port": 80 }]);
-        let (service, warning) = create(&mut admin, &core("services?dryRun=All"), json!({ "spec": spec }), 201).await;
+        let (service, warning) = create(&mut admin, &path, json!({ "spec": spec }), 201).await;
         assert_eq!(!warning.is_empty(), expected, "{service}: {warning}");
     }
 }

@@ -37,7 +37,14 @@ async fn driver_may_only_report_on_its_devices_on_its_node() {
     };
     let requests = json!([{ "name": "r", "exactly": { "deviceClassName": "gpu" } }]);
     let claim = json!({ "metadata": { "name": "c" }, "spec": { "devices": { "requests": requests } } });
-    let mut claim = admin.create(&RESOURCE_CLAIM, "default", &claim).await.unwrap();
+    let claim = admin.create(&RESOURCE_CLAIM, "default", &claim).await.unwrap();
+    let role_applies = async {
+        while driver_on("n1").update(&RESOURCE_CLAIM, "status", &claim).await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(10), role_applies).await.unwrap();
+    let mut claim = admin.get(&RESOURCE_CLAIM, "default", "c").await.unwrap();
 
     claim["status"] = json!({ "allocation": allocation(true) });
     let error = admin.update(&RESOURCE_CLAIM, "status", &claim).await.unwrap_err();
