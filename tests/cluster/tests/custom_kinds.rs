@@ -105,10 +105,7 @@ fn refused(kubectl: &Kubectl) -> Result<()> {
     for (spec, why) in [
         (json!({ "cronSpec": "* * *" }), "spec.cronSpec in body should match"),
         (json!({ "replicas": 2 }), "spec.cronSpec: Required value"),
-        (
-            json!({ "cronSpec": "* * * * *", "replicas": 3, "most": 2 }),
-            r#"spec: Invalid value: "object": more than most"#,
-        ),
+        (json!({ "cronSpec": "* * * * *", "replicas": 3, "most": 2 }), "spec: Invalid value: more than most"),
         (json!({ "cronSpec": "* * * * *", "other": 1 }), r#"unknown field "spec.other""#),
     ] {
         kubectl.fails_with("create --validate=strict -f -", &crontab("two", &spec), &[why])?;
