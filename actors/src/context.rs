@@ -6,6 +6,7 @@ pub mod events;
 pub mod feed;
 pub mod liveness;
 pub mod pod_streams;
+pub(crate) mod scheduler_metrics;
 pub(crate) mod threads;
 
 use std::collections::BTreeMap;

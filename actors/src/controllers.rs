@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::{CONTROLLERS, Controller, Key};
-use supervisor::{ActorSystem, Handle, Rules};
+use supervisor::{ActorSystem, Handle, QueueMetrics, Rules};
 
 use crate::context::Context;
 
@@ -61,6 +61,12 @@ impl Queues {
         if let Some((_, handle)) = self.controllers.iter().find(|(entry, _)| entry.name == controller) {
             handle.refresh(key);
         }
+    }
+
+    /// Returns each controller's name and the metrics of its queue.
+    pub(crate) async fn metrics(&self) -> Vec<(&'static str, QueueMetrics)> {
+        let all = futures::future::join_all(self.hosts().map(Handle::metrics)).await;
+        self.controllers.iter().zip(all).filter_map(|((controller, _), one)| Some((controller.name, one?))).collect()
     }
 
     /// Returns the handles of the controllers' actors.

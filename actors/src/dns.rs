@@ -1,6 +1,8 @@
 //! Serves cluster DNS on the DNS addresses that every node has on `lo`. `dns::Zone` computes the responses. Other names
 //! are forwarded to the host's name servers (resolv.conf(5)).
 
+mod metrics;
+
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,6 +16,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{info, warn};
 
+use self::metrics::MetricsPort;
 use crate::proxy::state::{DataPlaneState, Follower};
 
 /// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
@@ -43,6 +46,7 @@ struct Serving {
     addresses: Vec<IpAddr>,
     domain: String,
     server: Server,
+    metrics_port: MetricsPort,
 }
 
 impl Dns {
@@ -68,7 +72,8 @@ impl Dns {
         let upstream = upstream(&node.dns).await;
         let mut serving = self.serving.lock().await;
         let fits = |serving: &Serving| serving.addresses == node.dns && serving.domain == node.domain;
-        if let Some(serving) = serving.as_ref().filter(|serving| fits(serving)) {
+        if let Some(serving) = serving.as_mut().filter(|serving| fits(serving)) {
+            serving.metrics_port.sync(&self.state, &serving.server);
             serving.server.set_upstream(&upstream);
             self.update_zone(&serving.server.zone());
             return Ok(());
@@ -96,7 +101,9 @@ impl Dns {
                 started?
             }
         };
-        *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server });
+        let mut metrics_port = MetricsPort::default();
+        metrics_port.sync(&self.state, &server);
+        *serving = Some(Serving { addresses: node.dns.clone(), domain: node.domain.clone(), server, metrics_port });
         Ok(())
     }
 

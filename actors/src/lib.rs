@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod boot;
+mod component_metrics;
 pub mod config;
 pub mod context;
 pub mod controllers;
@@ -20,6 +21,7 @@ pub mod node;
 pub mod pki;
 pub mod proxy;
 pub mod scheduler;
+mod secure_serving;
 pub mod store;
 
 pub use config::Config;

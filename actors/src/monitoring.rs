@@ -2,3 +2,4 @@
 
 pub(crate) mod history;
 pub mod metrics;
+pub(crate) mod process;

@@ -6,6 +6,7 @@ pub(crate) mod announcer;
 pub(crate) mod health_check;
 pub(crate) mod ingress;
 pub(crate) mod overlay;
+pub(crate) mod plain_http;
 pub(crate) mod policies;
 pub mod routes;
 pub(crate) mod services;

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::AtomicU64;
 
+use super::scheduler_metrics::SchedulerMetrics;
+
 /// Counters since this process started.
 #[derive(Debug, Default)]
 pub struct Counts {
@@ -10,4 +12,5 @@ pub struct Counts {
     pub(crate) paths_lost: AtomicU64,
     /// Voters whose state differs from the majority's.
     pub(crate) differing: AtomicU64,
+    pub(crate) scheduler: SchedulerMetrics,
 }

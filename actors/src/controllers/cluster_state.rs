@@ -7,7 +7,7 @@ use std::time::Duration;
 use controllers::view::{Cluster, Member, Outage};
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
-use membership::member;
+use membership::{Role, member};
 use store::{Event, Freshness, Revision, Scope, Storage, View};
 use supervisor::Error;
 
@@ -21,9 +21,11 @@ use crate::pki::secrets::Secrets;
 pub(super) fn of(view: &View, context: &Context) -> Cluster {
     let key = context.cluster_key.borrow().clone();
     let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
+    let members = context.members(view);
     Cluster {
         root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
-        members: context.members(view).iter().map(|member| to_member(member, context)).collect(),
+        members: members.iter().map(|member| to_member(member, context)).collect(),
+        voters: members.iter().filter(|one| one.role == Role::Voter).map(|voter| voter.id.to_string()).collect(),
         dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
         leader_started_at: Some(context.started_at),
     }
@@ -92,7 +94,7 @@ fn diff(before: &Cluster, now: &Cluster) -> Cluster {
     let new = present.iter().filter(|(id, member)| former.get(*id) != Some(member));
     let removed = former.iter().filter(|(id, _)| !present.contains_key(*id));
     let members = new.chain(removed).map(|(_, member)| Member::clone(member)).collect();
-    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), dns: now.dns.clone(), ..*now }
+    Cluster { members, root_ca_pem: now.root_ca_pem.clone(), voters: now.voters.clone(), dns: now.dns.clone(), ..*now }
 }
 
 fn by_id(cluster: &Cluster) -> BTreeMap<&str, &Member> {

@@ -6,7 +6,6 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
 
-mod auth;
 mod files;
 mod handlers;
 mod journal;
@@ -18,11 +17,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::http::body::ReplyBody;
-use apiserver::http::connection::{Handler, Peer, Timeouts};
-use apiserver::http::listener::Acceptor;
-use apiserver::http::tls;
+use apiserver::http::connection::{Handler, Peer};
+use apiserver::state::health::Health;
 use apiserver::streams::Duplex;
-use auth::KubeletAuthorizer;
 use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -31,17 +28,16 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kubelet::stats_collector::StatsCollector;
 use kubelet::{KubeletContext, Running};
-use supervisor::Error;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tracing::{debug, info, warn};
+use tracing::warn;
 
 use crate::context::Context;
 use crate::context::pod_streams::NodeEndpoint;
-use crate::pki::certificate;
-use crate::pki::secrets::CERTIFICATE_VALIDITY;
+use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
+use crate::secure_serving::{self, TIMEOUTS};
 
 /// Maximum concurrent connections.
 const CONNECTIONS: usize = 256;
@@ -55,27 +51,19 @@ const BUFFER: usize = 64 << 10;
 /// Timeout for connecting to a port of this machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Delay before requesting a certificate from a voter again.
-const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(5);
-
-const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(10), header: Duration::from_secs(30) };
-
 /// The kubelet API server.
 pub(crate) struct KubeletServer {
     context: Arc<Context>,
     kubelet: Arc<KubeletContext>,
     stats: StatsCollector,
-    authorizer: KubeletAuthorizer,
+    authorizer: DelegatingAuthorizer,
+    health: Health,
     stream_permits: Arc<Semaphore>,
 }
 
 /// Binds the port before it is advertised. If it is in use, for example by another kubelet, the node runs without it.
 pub(crate) fn bind(address: SocketAddr) -> Option<TcpListener> {
-    let bound = std::net::TcpListener::bind(address).and_then(|listener| {
-        listener.set_nonblocking(true)?;
-        TcpListener::from_std(listener)
-    });
-    bound.inspect_err(|error| warn!(%error, %address, "cannot bind the kubelet API port; set kubeletListen to use another address")).ok()
+    secure_serving::bind(address).inspect_err(|error| warn!(%error, %address, "cannot bind the kubelet API port; set kubeletListen to use another address")).ok()
 }
 
 /// Serves direct clients and the API server until `tasks` is dropped.
@@ -83,14 +71,17 @@ pub(crate) fn start(context: &Arc<Context>, kubelet: &Running, listener: Option<
     let port = Arc::new(KubeletServer {
         context: context.clone(),
         stats: StatsCollector::new(kubelet.context.clone()),
-        authorizer: KubeletAuthorizer::new(kubelet.context.api.clone(), context.clone()),
+        authorizer: DelegatingAuthorizer::new(kubelet.context.api.clone(), context.clone()),
         kubelet: kubelet.context.clone(),
+        health: Health::default(),
         stream_permits: Arc::new(Semaphore::new(STREAMS)),
     });
     context.streams.set_kubelet_server(&(port.clone() as Arc<dyn NodeEndpoint>));
     tasks.spawn(async move {
         match listener {
-            Some(listener) => port.listen(listener).await,
+            Some(listener) => {
+                secure_serving::serve("kubelet API", port.context.clone(), port, listener, CONNECTIONS).await
+            }
             // Keep the server alive for requests that come through the API server.
             None => std::future::pending().await,
         }
@@ -104,33 +95,6 @@ impl NodeEndpoint for KubeletServer {
 }
 
 impl KubeletServer {
-    async fn listen(self: Arc<Self>, listener: TcpListener) {
-        let context = self.context.clone();
-        // The certificate is signed by the current CA and names the addresses in the member's record.
-        let inputs = |feed: &Option<Arc<crate::context::feed::Feed>>| {
-            let feed = feed.as_ref()?;
-            Some((feed.authorities, feed.member(context.id())?.addresses.clone()))
-        };
-        let mut feed = context.feed.subscribe();
-        let mut signed_for = inputs(&feed.borrow());
-        let first = wait_for_tls_config(&context).await;
-        info!(listen = %context.config.kubelet_listen, "the kubelet API is listening");
-        let acceptor = Acceptor::new(self, first, TIMEOUTS, CONNECTIONS);
-        let renewing = async {
-            loop {
-                let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
-                // Renew after either a change or the timeout.
-                let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
-                signed_for = inputs(&feed.borrow());
-                acceptor.set_tls(wait_for_tls_config(&context).await);
-            }
-        };
-        tokio::select! {
-            () = acceptor.accept(listener) => {}
-            () = renewing => {}
-        }
-    }
-
     /// Connects to a port of this machine. Port 0 means the kubelet API itself, for a client that is already
     /// authorized.
     pub(crate) async fn open(self: Arc<Self>, port: u16) -> io::Result<Box<dyn Duplex>> {
@@ -154,24 +118,6 @@ impl KubeletServer {
     }
 }
 
-/// Retries until a voter signs a certificate. Without a quorum no client could be authorized anyway.
-async fn wait_for_tls_config(context: &Context) -> rustls::ServerConfig {
-    loop {
-        match tls_config(context).await {
-            Ok(config) => return config,
-            Err(error) => debug!(%error, "no serving certificate for the kubelet API yet"),
-        }
-        tokio::time::sleep(CERTIFICATE_RETRY_DELAY).await;
-    }
-}
-
-async fn tls_config(context: &Context) -> Result<rustls::ServerConfig, Error> {
-    let (chain, key) = certificate::kubelet(context).await?;
-    let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into();
-    // Accept any client certificate here. It is verified later, by a voter.
-    Ok(tls::config(chain.into_iter().map(Into::into).collect(), key, tls::accept_any_client())?)
-}
-
 impl Handler for KubeletServer {
     /// The client's certificate, if it presented one.
     type Session = Option<Vec<u8>>;
@@ -186,7 +132,8 @@ impl Handler for KubeletServer {
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<ReplyBody>> {
         Box::pin(async move {
-            match self.authorizer.authorize(&request, certificate.as_deref()).await {
+            let required = Attributes::of_kubelet_path(request.uri().path());
+            match self.authorizer.authorize(&request, &required, certificate.as_deref()).await {
                 Ok(()) => handlers::handle(&self, request).await,
                 Err(rejection) => rejection,
             }
@@ -194,6 +141,6 @@ impl Handler for KubeletServer {
     }
 
     fn on_panic(&self) -> Response<ReplyBody> {
-        handlers::text(StatusCode::INTERNAL_SERVER_ERROR, "this request caused a panic".to_owned())
+        secure_serving::text(StatusCode::INTERNAL_SERVER_ERROR, "this request caused a panic".to_owned())
     }
 }

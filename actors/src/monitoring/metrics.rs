@@ -110,29 +110,10 @@ impl Sample {
             paths_lost: count(&context.counts.paths_lost),
             differing: count(&context.counts.differing),
             usage: context.raft.usage(),
-            process: process().unwrap_or_default(),
+            process: super::process::usage().unwrap_or_default(),
             timings: context.raft.timings().clone(),
         }
     }
-}
-
-/// Returns this process's resident memory and CPU time. See proc(5).
-fn process() -> Option<(u64, u64)> {
-    let [status, stat] = ["status", "stat"].map(|file| std::fs::read_to_string(format!("/proc/self/{file}")));
-    Some((resident(&status.ok()?)?, cpu_ticks(&stat.ok()?)?))
-}
-
-fn resident(status: &str) -> Option<u64> {
-    let row = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    Some(row.trim().strip_suffix(" kB")?.parse::<u64>().ok()? << 10)
-}
-
-/// Returns the CPU time in ticks, which are hundredths of a second on Linux. The process name can contain any
-/// character, so parsing starts after the last parenthesis.
-fn cpu_ticks(stat: &str) -> Option<u64> {
-    let mut rest = stat.rsplit_once(") ")?.1.split(' ').skip(11);
-    let mut ticks = || rest.next()?.parse::<u64>().ok();
-    Some(ticks()? + ticks()?)
 }
 
 /// A metric without labels.
@@ -406,14 +387,6 @@ mod tests {
             r#"mesh_consensus_lag_entries{member="node-3"} 0"#,
         ];
         assert_eq!(found, expect);
-    }
-
-    #[test]
-    fn parses_process_usage() {
-        assert_eq!(resident("Name:\tmesh\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
-        let stat = "7 (a) b) S 1 7 7 0 -1 4194304 5 0 0 0 120 30 0 0 20 0 9 0 8 1 2";
-        assert_eq!(cpu_ticks(stat), Some(150));
-        assert!(process().is_some_and(|(bytes, _)| bytes > 0));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::membership::{peers, voters};
 use crate::pki::token_secrets;
 use crate::proxy::routes;
 use crate::store::consistency_check;
-use crate::{api, dataplane, kubelet, scheduler};
+use crate::{api, component_metrics, dataplane, kubelet, scheduler};
 
 /// How to start one actor, and what wakes it.
 pub(super) struct Actor {
@@ -60,6 +60,10 @@ pub(super) const ACTORS: &[Actor] = &[
     Actor {
         start: |node| node.host(acme::rules(), acme::Acme::new),
         wakes_on: &[Trigger::Store(acme::scope), Trigger::AcmeRequests],
+    },
+    Actor {
+        start: |node| node.host_with_queues(component_metrics::rules(), component_metrics::MetricsPorts::new),
+        wakes_on: &[Trigger::Store(component_metrics::scope)],
     },
 ];
 

@@ -4,24 +4,20 @@
 //! See <https://kubernetes.io/docs/reference/networking/virtual-ips/#external-traffic-policy>.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
 use http::{HeaderValue, Response, StatusCode};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use ingress_proxy::bind_shared;
 use jiff::{SignedDuration, Timestamp};
 use net_pod::services::ObjectKey;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::warn;
+
+use super::plain_http;
 
 /// kube-proxy's health port.
 const HEALTH_PORT: u16 = 10256;
@@ -31,15 +27,6 @@ const STATUS_PORT: u16 = 10249;
 
 /// The proxy is unhealthy if its rules have not been in sync for this long. They are verified every 10 s.
 const SYNC_TIMEOUT: SignedDuration = SignedDuration::from_secs(60);
-
-/// Maximum concurrent connections per port.
-const CONNECTIONS_MAX: usize = 64;
-
-/// Timeout for reading a request's headers.
-const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Pause after a failed `accept`, such as when the process has no file descriptors left.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The health check servers. They stop when this is dropped.
 #[derive(Default)]
@@ -89,26 +76,7 @@ fn listen_address(port: u16) -> SocketAddr {
 }
 
 async fn accept(listener: TcpListener, port: u16, state: Arc<Mutex<ProxyState>>) {
-    let (mut connections, permits) = (JoinSet::new(), Arc::new(Semaphore::new(CONNECTIONS_MAX)));
-    while let Ok(permit) = permits.clone().acquire_owned().await {
-        let Ok((stream, _)) = listener.accept().await else {
-            tokio::time::sleep(ACCEPT_BACKOFF).await;
-            continue;
-        };
-        let state = state.clone();
-        connections.spawn(async move {
-            let handler = service_fn(|request| {
-                let response = state.lock().respond(port, request.uri().path(), clock::now());
-                async move { Ok::<_, Infallible>(response) }
-            });
-            let mut http = http1::Builder::new();
-            http.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-            // Ignore errors such as a client disconnecting.
-            drop(http.serve_connection(TokioIo::new(stream), handler).await);
-            drop(permit);
-        });
-        while connections.try_join_next().is_some() {}
-    }
+    plain_http::serve(listener, move |path| state.lock().respond(port, path, clock::now())).await;
 }
 
 impl ProxyState {

@@ -149,6 +149,11 @@ impl DataPlaneState {
         });
     }
 
+    /// Returns whether an object exists.
+    pub(crate) fn contains(&self, object: &ObjectRef) -> bool {
+        self.persisted.lock().objects.contains_key(object)
+    }
+
     /// Returns the current objects of one kind in a namespace.
     pub(crate) fn objects(&self, kind: ObjectKind, namespace: &str) -> Vec<(ObjectRef, Vec<u8>)> {
         let first = ObjectRef { kind, namespace: namespace.to_owned(), name: String::new() };

@@ -50,6 +50,19 @@ struct Entry {
     stage: Stage,
     attempts: u32,
     failed_at: Duration,
+    /// When the first and the latest attempt began.
+    attempted_at: Option<(Duration, Duration)>,
+}
+
+/// The progress of a pod that is being scheduled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Attempt {
+    /// The number of this attempt, starting at 1.
+    pub(super) number: u32,
+    /// When this attempt began.
+    pub(super) began: Duration,
+    /// When the pod's first attempt began.
+    pub(super) first_began: Duration,
 }
 
 /// The queue of unscheduled pods.
@@ -68,7 +81,8 @@ impl SchedulingQueue {
     pub(super) fn set(&mut self, key: &str, waiting: QueuedPod) {
         let Some(entry) = self.pods.get_mut(key).filter(|entry| entry.waiting.pod.uid == waiting.pod.uid) else {
             self.remove(key);
-            let entry = Entry { waiting, stage: Stage::InFlight, attempts: 0, failed_at: Duration::ZERO };
+            let entry =
+                Entry { waiting, stage: Stage::InFlight, attempts: 0, failed_at: Duration::ZERO, attempted_at: None };
             self.pods.insert(key.to_owned(), entry);
             return self.make_ready(key);
         };
@@ -98,7 +112,19 @@ impl SchedulingQueue {
         let (_, _, key) = self.ready.pop_first()?;
         let entry = self.pods.get_mut(&key)?;
         entry.stage = Stage::InFlight;
+        entry.attempted_at = Some((entry.attempted_at.map_or(now, |(first, _)| first), now));
         Some((key, entry.waiting.clone()))
+    }
+
+    /// Returns a pod's latest attempt, until it has failed.
+    pub(super) fn attempt(&self, key: &str) -> Option<Attempt> {
+        let entry = self.pods.get(key).filter(|entry| matches!(entry.stage, Stage::InFlight))?;
+        entry.attempted_at.map(|(first_began, began)| Attempt { number: entry.attempts + 1, began, first_began })
+    }
+
+    /// Returns the numbers of ready, backing-off and parked pods.
+    pub(super) fn lengths(&self) -> [usize; 3] {
+        [self.ready.len(), self.timed.len().saturating_sub(self.parked.len()), self.parked.len()]
     }
 
     /// Parks a pod that no node fits.
@@ -220,6 +246,18 @@ mod tests {
 
     fn taken(pending: &mut SchedulingQueue, now: Duration) -> Vec<String> {
         std::iter::from_fn(|| pending.take(now).map(|(_, waiting)| waiting.pod.name.clone())).collect()
+    }
+
+    #[test]
+    fn reports_attempts_and_lengths() {
+        let mut pending = queue(&[("a", 0), ("b", 0)]);
+        assert_eq!((pending.lengths(), pending.attempt("n/a")), ([2, 0, 0], None));
+        assert_eq!(taken(&mut pending, s(1)), ["a", "b"]);
+        pending.failed("n/a", s(1));
+        pending.park("n/b", s(1), BTreeSet::new());
+        assert_eq!((pending.lengths(), pending.attempt("n/a")), ([0, 1, 1], None));
+        assert_eq!(taken(&mut pending, s(5)), ["a"]);
+        assert_eq!(pending.attempt("n/a"), Some(Attempt { number: 2, began: s(5), first_began: s(1) }));
     }
 
     #[test]

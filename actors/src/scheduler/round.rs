@@ -15,8 +15,9 @@ use tracing::{debug, warn};
 
 use super::client::{NAME, SchedulerClient};
 use super::follow::{Change, ChangeStream, KINDS, list};
-use super::pending::{QueuedPod, SchedulingQueue};
+use super::pending::{Attempt, QueuedPod, SchedulingQueue};
 use super::reserved::Reservations;
+use crate::context::scheduler_metrics::SchedulerMetrics;
 
 /// Concurrent bindings. They share commits but leave capacity for other writers.
 const MAX_BINDS: usize = 64;
@@ -104,7 +105,14 @@ pub(super) struct BindResult {
     key: String,
     object: Arc<Value>,
     node: String,
+    attempt: Option<Attempt>,
     result: Result<(), Error>,
+}
+
+impl Drop for Round {
+    fn drop(&mut self) {
+        self.metrics().set_pending([0; 3]);
+    }
 }
 
 impl Round {
@@ -153,7 +161,18 @@ impl Round {
         self.expire();
         self.wake();
         self.schedule_batch();
+        self.metrics().set_pending(self.pending.lengths());
         Ok(())
+    }
+
+    fn metrics(&self) -> &SchedulerMetrics {
+        &self.client.context.counts.scheduler
+    }
+
+    fn observe_attempt(&self, attempt: Option<Attempt>, result: &'static str) {
+        if let Some(attempt) = attempt {
+            self.metrics().observe_attempt(NAME, result, self.now().saturating_sub(attempt.began));
+        }
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -259,7 +278,10 @@ impl Round {
                 return;
             }
             let Some((key, waiting)) = self.pending.take(self.now()) else { return };
-            match place(&waiting.pod, &self.snapshot) {
+            let began = Instant::now();
+            let placed = place(&waiting.pod, &self.snapshot);
+            self.metrics().algorithm_duration.observe(began.elapsed().as_secs_f64());
+            match placed {
                 Ok(placement) => self.bind(key, waiting, placement),
                 Err(why) => self.park(&key, &waiting, *why),
             }
@@ -283,10 +305,11 @@ impl Round {
     }
 
     pub(super) fn bind_to(&mut self, key: String, object: Arc<Value>, node: String) {
-        let client = self.client.clone();
+        // The pod can leave the queue before the binding returns.
+        let (client, attempt) = (self.client.clone(), self.pending.attempt(&key));
         self.binds.spawn(async move {
             let result = client.bind(&object, &node).await;
-            WriteResult::BindResult(BindResult { key, object, node, result })
+            WriteResult::BindResult(BindResult { key, object, node, attempt, result })
         });
     }
 
@@ -321,6 +344,7 @@ impl Round {
     /// Unreserves the node of a pod that waited for volumes or devices, and requeues the pod.
     pub(super) fn unreserve(&mut self, key: &str, plugin: &str, why: &str) {
         let Some(reservation) = self.release(key) else { return };
+        self.observe_attempt(self.pending.attempt(key), "error");
         self.snapshot.forget(key);
         self.pending.failed(key, self.now());
         self.on_resources_freed();
@@ -332,9 +356,15 @@ impl Round {
     }
 
     fn bound(&mut self, bound: BindResult) {
-        let BindResult { key, object, node, result } = bound;
+        let BindResult { key, object, node, attempt, result } = bound;
+        self.observe_attempt(attempt, if result.is_ok() { "scheduled" } else { "error" });
         match result {
-            Ok(()) => self.client.report_bound(&object, &node),
+            Ok(()) => {
+                if let Some(attempt) = attempt {
+                    self.metrics().observe_pod(attempt.number, self.now().saturating_sub(attempt.first_began));
+                }
+                self.client.report_bound(&object, &node);
+            }
             Err(error) => {
                 debug!(%error, pod = key, node, "failed to bind a pod");
                 self.snapshot.forget(&key);
@@ -350,6 +380,7 @@ impl Round {
         let message = why.to_string();
         debug!(pod = key, message, "pod is unschedulable");
         self.free(&waiting.pod.uid, why.to_free.as_slice());
+        self.observe_attempt(self.pending.attempt(key), "unschedulable");
         self.pending.park(key, self.now(), why.rejected_by);
         let (client, object) = (self.client.clone(), waiting.object.clone());
         self.spawn_status_write(async move {
@@ -361,6 +392,7 @@ impl Round {
     fn start_preemption(&mut self, pod: &Arc<Pod>, preemption: Preemption) -> String {
         let Preemption { node, victims, displaced: outdone, .. } = preemption;
         debug!(pod = pod.key(), node, victims = victims.len(), "preempting pods");
+        self.metrics().preemption_victims.observe(victims.len() as f64);
         self.snapshot.nominate(pod, &node);
         for other in outdone {
             self.snapshot.withdraw(&other.key());

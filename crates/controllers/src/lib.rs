@@ -36,6 +36,7 @@ pub mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;
 pub mod load_balancer;
+pub mod metrics_services;
 pub mod namespace;
 mod node_addresses;
 pub mod node_lifecycle;
@@ -120,6 +121,7 @@ pub const CONTROLLERS: &[Controller] = &[
     ingress::CONTROLLER,
     job::CONTROLLER,
     load_balancer::CONTROLLER,
+    metrics_services::CONTROLLER,
     namespace::CONTROLLER,
     node_lifecycle::CONTROLLER,
     persistent_volume::CONTROLLER,

@@ -19,6 +19,8 @@ pub struct Cluster {
     pub root_ca_pem: String,
     /// The cluster's members.
     pub members: Vec<Member>,
+    /// The IDs of the members that are voters.
+    pub voters: Vec<String>,
     /// The DNS addresses that every node serves: one for each IP family that the cluster was created with.
     pub dns: Vec<IpAddr>,
     /// When the process that runs the controllers started. The whole cluster may have been off before that.

@@ -70,6 +70,11 @@ impl World {
         self
     }
 
+    pub(crate) fn voters(mut self, ids: &[&str]) -> Self {
+        self.cluster.voters = ids.iter().map(|id| (*id).to_owned()).collect();
+        self
+    }
+
     pub(crate) fn leader_started_at(mut self, second: i64) -> Self {
         self.cluster.leader_started_at = Timestamp::from_second(second).ok();
         self

@@ -14,7 +14,7 @@ use kubelet_core::eviction::Eviction;
 use kubelet_core::model::Pod;
 use kubelet_core::node::HostInfo;
 use kubelet_core::observed::{Network as PodAddresses, NodeInfo, Observed};
-use kubelet_core::stats::LifecycleCounters;
+use kubelet_core::stats::{LifecycleCounters, ProbeCounters};
 use parking_lot::{Mutex, RwLock};
 use serde_json::Value;
 use supervisor::Handle;
@@ -138,6 +138,8 @@ pub struct KubeletContext {
     pub evictions: Mutex<BTreeMap<Uid, Eviction>>,
     /// Pod and container starts and terminations.
     pub counters: Mutex<LifecycleCounters>,
+    /// Probe results.
+    pub probes: Mutex<ProbeCounters>,
     /// Whether the node is shutting down.
     pub shutting_down: watch::Sender<bool>,
     /// Notified after every pod sync, which follows every change to a pod.

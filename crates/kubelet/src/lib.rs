@@ -290,6 +290,7 @@ impl Kubelet {
             if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(&worker.uid)) {
                 warn!(pod = %worker.uid, %error, "cannot remove the pod directory");
             }
+            self.kubelet.probes.lock().remove(&worker.uid);
             self.workers.lock().remove(&worker.uid);
         }
     }

@@ -187,6 +187,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
         images_dir: OnceCell::new(),
         evictions: Mutex::default(),
         counters: Mutex::default(),
+        probes: Mutex::default(),
         shutting_down: watch::Sender::new(false),
         planned: Notify::new(),
         handle: OnceLock::new(),

@@ -80,8 +80,11 @@ impl<'a> StepExecutor<'a> {
     pub async fn run(&mut self, step: &Step) -> Outcome {
         let done = match step {
             Step::PullImage { reference, secrets, any, .. } => return self.pull(reference, secrets, *any).await,
-            Step::Probe { target, check, timeout, .. } => {
-                return Outcome::Probed(self.prober(target).probe(check, *timeout).await);
+            Step::Probe { target, probe_kind, check, timeout } => {
+                let result = self.prober(target).probe(check, *timeout).await;
+                let pod = self.worker.inner.lock().pod.clone();
+                self.kubelet.probes.lock().count(pod, &target.name, *probe_kind, &result);
+                return Outcome::Probed(result);
             }
             Step::ReadTerminationMessage { file, bytes_max, log, .. } => {
                 return read_termination_message(file.clone(), *bytes_max, log.clone()).await;

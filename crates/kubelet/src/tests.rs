@@ -97,6 +97,7 @@ async fn node() -> Node {
         providers: CredentialProviders::new("/none/such".into()),
         evictions: Mutex::default(),
         counters: Mutex::default(),
+        probes: Mutex::default(),
         shutting_down: watch::Sender::new(false),
         planned: tokio::sync::Notify::new(),
         handle: OnceLock::new(),

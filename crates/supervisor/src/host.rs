@@ -18,6 +18,7 @@ use tokio::runtime;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
+use crate::metrics::QueueMetrics;
 use crate::queue::{CAPACITY, Queue};
 
 /// The mailbox size. One wake-up is enough, because it drains the whole inbox.
@@ -108,6 +109,11 @@ pub struct Observation {
 #[rtype(result = "Observation")]
 pub struct Observe;
 
+/// Requests a [`Host`]'s [`QueueMetrics`].
+#[derive(Debug, Message)]
+#[rtype(result = "QueueMetrics")]
+struct Measure;
+
 /// Tells a host to check its inbox.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -136,6 +142,7 @@ pub struct Handle<K: Ord + Clone + Send + 'static> {
     inbox: Inbox<K>,
     wake: Recipient<Wake>,
     observe: Recipient<Observe>,
+    measure: Recipient<Measure>,
     stop: Recipient<Stop>,
 }
 
@@ -167,6 +174,11 @@ impl<K: Ord + Clone + Send + 'static> Handle<K> {
         self.observe.send(Observe).await.ok()
     }
 
+    /// Returns the metrics of the host's queue, or `None` if it has stopped.
+    pub async fn metrics(&self) -> Option<QueueMetrics> {
+        self.measure.send(Measure).await.ok()
+    }
+
     /// Stops the host and drops its work.
     pub async fn stop(&self) {
         let _ = self.stop.send(Stop).await;
@@ -184,6 +196,9 @@ pub struct Host<W: Work> {
     running: BTreeMap<W::Key, bool>,
     timer: Option<SpawnHandle>,
     status: Observation,
+    metrics: QueueMetrics,
+    /// The number of keys taken from the queue.
+    taken: u64,
     started: Instant,
 }
 
@@ -205,9 +220,17 @@ impl<W: Work> Host<W> {
             queue: Queue::default(),
             running: BTreeMap::new(),
             timer: None,
+            metrics: QueueMetrics::default(),
+            taken: 0,
             started: Instant::now(),
         });
-        Handle { inbox, wake: addr.clone().recipient(), observe: addr.clone().recipient(), stop: addr.recipient() }
+        Handle {
+            inbox,
+            wake: addr.clone().recipient(),
+            observe: addr.clone().recipient(),
+            measure: addr.clone().recipient(),
+            stop: addr.recipient(),
+        }
     }
 
     fn now(&self) -> Duration {
@@ -226,7 +249,11 @@ impl<W: Work> Host<W> {
         }
         // Rebuilt work starts only after all runs of the previous instance have ended.
         while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
-            let Some(key) = self.queue.take(now) else { return self.arm(now, ctx) };
+            let Some((key, due)) = self.queue.take_with_due_time(now) else { return self.arm(now, ctx) };
+            self.taken += 1;
+            if let Some(due) = due {
+                self.metrics.queue_duration.observe(now.saturating_sub(due).as_secs_f64());
+            }
             match self.running.get_mut(&key) {
                 Some(again) => *again = true,
                 None => self.run(key, ctx),
@@ -249,12 +276,14 @@ impl<W: Work> Host<W> {
         let (deadline, running_key) = (self.rules.deadline, key.clone());
         let runtime = work.runtime().unwrap_or_else(runtime::Handle::current);
         let mut task = runtime.spawn(async move { work.run(running_key).await });
+        let began = Instant::now();
         let guarded = async move {
             let ended = tokio::time::timeout(deadline, &mut task).await;
             task.abort();
             ended
         };
         let ended = guarded.into_actor(self).map(move |ended, host, ctx| {
+            host.metrics.work_duration.observe(began.elapsed().as_secs_f64());
             if host.running.remove(&key) == Some(true) {
                 host.queue.add(key.clone(), host.now());
             }
@@ -331,6 +360,18 @@ impl<W: Work> Handler<Observe> for Host<W> {
         let quarantined = self.queue.quarantined().map(|key| format!("{key:?}")).collect();
         let waiting = self.queue.len() + self.inbox.lock().len();
         MessageResult(Observation { waiting, quarantined, ..self.status.clone() })
+    }
+}
+
+impl<W: Work> Handler<Measure> for Host<W> {
+    type Result = MessageResult<Measure>;
+
+    fn handle(&mut self, _: Measure, _: &mut Self::Context) -> Self::Result {
+        self.metrics.depth = self.queue.depth(self.now());
+        // A quarantine can remove a ready key, and a counter must not decrease.
+        self.metrics.adds = self.metrics.adds.max(self.taken + self.metrics.depth as u64);
+        self.metrics.retries = self.status.errors + self.status.rebuilt;
+        MessageResult(self.metrics.clone())
     }
 }
 

@@ -4,8 +4,10 @@
 //! An [`ActorSystem`] runs hosts. A [`Host`] supervises a [`Work`], and its [`Handle`] queues keys for it.
 
 pub mod host;
+pub mod metrics;
 pub mod queue;
 pub mod system;
 
 pub use host::{Error, Handle, Host, Next, Observation, Rules, Urgency, Work};
+pub use metrics::QueueMetrics;
 pub use system::ActorSystem;

@@ -75,14 +75,20 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Takes the earliest due key, or one from the backlog.
     pub fn take(&mut self, now: Duration) -> Option<K> {
+        self.take_with_due_time(now).map(|(key, _)| key)
+    }
+
+    /// Like [`Queue::take`], and also returns when the key became due, unless it was only in the backlog.
+    pub fn take_with_due_time(&mut self, now: Duration) -> Option<(K, Option<Duration>)> {
         let key = match self.is_backlogs_turn {
             true => self.take_backlog(now).or_else(|| self.take_due(now)),
             false => self.take_due(now).or_else(|| self.take_backlog(now)),
         }?;
         self.is_backlogs_turn = !self.is_backlogs_turn;
         self.backlog.remove(&key);
+        let due = self.due.get(&key).copied().filter(|due| *due <= now);
         self.forget_due(&key);
-        Some(key)
+        Some((key, due))
     }
 
     fn take_due(&mut self, now: Duration) -> Option<K> {
@@ -143,6 +149,12 @@ impl<K: Ord + Clone> Queue<K> {
         self.due.len() + self.backlog.len()
     }
 
+    /// Returns the number of keys that are due or in the backlog.
+    pub fn depth(&self, now: Duration) -> usize {
+        let due = self.order.iter().take_while(|(due, _)| *due <= now);
+        due.filter(|(_, key)| !self.backlog.contains(key)).count() + self.backlog.len()
+    }
+
     /// Returns whether no key is queued.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -160,6 +172,17 @@ mod tests {
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    #[test]
+    fn depth_counts_each_ready_key_once() {
+        let mut queue = Queue::default();
+        assert!(queue.add("due", ms(1)) && queue.add("both", ms(2)) && queue.add("later", ms(9)));
+        assert!(queue.add_to_backlog("both") && queue.add_to_backlog("backlog"));
+        assert_eq!(queue.depth(ms(5)), 3);
+        let taken: Vec<_> = std::iter::from_fn(|| queue.take_with_due_time(ms(5))).collect();
+        assert_eq!(taken, [("due", Some(ms(1))), ("backlog", None), ("both", Some(ms(2)))]);
+        assert_eq!((queue.depth(ms(5)), queue.depth(ms(9))), (0, 1));
     }
 
     #[test]

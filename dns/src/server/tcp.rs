@@ -80,6 +80,10 @@ async fn read(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
 
 async fn answer(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
     shared.metrics.requests.inc();
+    build_response(shared, packet).await.inspect(|response| shared.metrics.count_response(response))
+}
+
+async fn build_response(shared: &Shared, packet: &[u8]) -> Option<Vec<u8>> {
     let question = match Question::read(packet) {
         Ok(question) => question,
         Err(InvalidQuery::Respond(bytes)) => return Some(bytes),

@@ -224,6 +224,9 @@ async fn caches_responses_and_merges_identical_queries() {
         send_query(&cluster, &sent_query).await;
     }
     assert_eq!((cluster.metrics().forwarded.get(), cluster.metrics().cached.get()), (1, 2));
+    let page = cluster.metrics().render();
+    assert!(page.contains("coredns_cache_hits_total 2\n"), "{page}");
+    assert!(page.contains("coredns_dns_responses_total{rcode=\"NOERROR\"} 3\n"), "{page}");
     let fresh = question("none.shop.svc.example.com", RecordType::A);
     futures::future::join_all((0..20).map(|_| send_query(&cluster, &fresh))).await;
     assert_eq!(internet.metrics().requests.get(), 2);

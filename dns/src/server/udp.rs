@@ -69,6 +69,7 @@ fn handle(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, packet: &[u8], client: 
 
 /// Drops the response if the send buffer is full, like any lost packet.
 fn send(shared: &Shared, socket: &UdpSocket, bytes: &[u8], client: SocketAddr) {
+    shared.metrics.count_response(bytes);
     if socket.try_send_to(bytes, client).is_err() {
         shared.metrics.dropped.inc();
     }

@@ -194,6 +194,7 @@ fn pods_match_their_manifests_through_every_node() {
     steps.step("pods use host ports, devices and CPU", || run(machine::TAKEN, &one, "b"));
     steps.step("logs are collected", || machine::collected(&sandbox));
     steps.step("the kubelet API serves authenticated clients", || kubelet_api::kubelet_api(&sandbox, &one));
+    steps.step("metrics ports open on demand", || kubelet_api::metrics_ports(&sandbox, &one));
     steps.step("a node runs static pods", || kubelet_api::static_pods(&sandbox, &one));
     steps.step("failures are reported as Kubernetes reports them", || run(FAILURES, &two, "b"));
     steps.step("mesh is killed: no container is affected", || survives(&sandbox, &one));

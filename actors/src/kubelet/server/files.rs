@@ -17,7 +17,7 @@ use tokio::fs::{self, File};
 use tokio::io::AsyncReadExt;
 use tokio_util::io::ReaderStream;
 
-use super::handlers::{response_with, text};
+use crate::secure_serving::{response_with, text};
 
 /// Read buffer size.
 const READ_BYTES: usize = 64 << 10;

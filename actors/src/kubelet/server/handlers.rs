@@ -10,7 +10,7 @@ use apiserver::http::body::ReplyBody;
 use apiserver::http::query::{Query, decode};
 use apiserver::streams::direct::{self, StreamKind};
 use apiserver::streams::{Command, Exit, Kubelets, Process};
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kubelet_core::stats;
 use serde_json::{Value, json};
@@ -19,11 +19,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{KubeletServer, files, journal};
 use crate::kubelet::streams::NodeStreams;
+use crate::monitoring::process;
+use crate::secure_serving::{metrics_page, response_with, text};
 
 /// Maximum buffered output of a command, in bytes. The same as in upstream's runtimes.
 const MAX_OUTPUT_BYTES: u64 = 16 << 20;
-
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Routes an authorized request.
 pub(super) async fn handle(port: &KubeletServer, request: Request<Incoming>) -> Response<ReplyBody> {
@@ -46,8 +46,9 @@ pub(super) async fn handle(port: &KubeletServer, request: Request<Incoming>) -> 
         ["pods"] => json_of(&pods(port.kubelet.pods.list().iter().map(|pod| (**pod).clone()).collect())),
         ["runningpods"] => running(port).await.unwrap_or_else(|error| internal_error(&error)),
         ["configz"] => json_of(&configuration(port)),
-        ["metrics", "probes"] => page(String::new()),
-        ["metrics"] => metrics(port, stats::kubelet_metrics).await,
+        ["metrics", "probes"] => metrics_page(port.kubelet.probes.lock().render()),
+        ["metrics", "slis"] => metrics_page(port.health.slis()),
+        ["metrics"] => metrics(port, |now| stats::kubelet_metrics(now) + &process::render(|_| {})).await,
         ["metrics", "resource"] => metrics(port, stats::resource).await,
         ["metrics", "cadvisor"] => metrics(port, stats::cadvisor).await,
         ["stats", "summary"] => measured(port, |now, before| stats::summary(now, Some(before))).await,
@@ -78,24 +79,8 @@ async fn logs(port: &KubeletServer, dirs: &[PathBuf], below: &str, query: &Query
     files::serve(dirs, below).await
 }
 
-/// Builds a plain text response.
-pub(super) fn text(status: StatusCode, body: String) -> Response<ReplyBody> {
-    response_with(status, "text/plain; charset=utf-8", body)
-}
-
-pub(super) fn response_with(status: StatusCode, media: &'static str, body: String) -> Response<ReplyBody> {
-    let mut response = Response::new(ReplyBody::from(body.into_bytes()));
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
-    response
-}
-
 fn json_of(value: &Value) -> Response<ReplyBody> {
     response_with(StatusCode::OK, "application/json", value.to_string())
-}
-
-fn page(page: String) -> Response<ReplyBody> {
-    response_with(StatusCode::OK, METRICS, page)
 }
 
 fn internal_error(error: &Error) -> Response<ReplyBody> {
@@ -107,7 +92,9 @@ fn error_response(error: &ApiError) -> Response<ReplyBody> {
 }
 
 fn health(port: &KubeletServer) -> Response<ReplyBody> {
-    match port.kubelet.cache.outage() {
+    let outage = port.kubelet.cache.outage();
+    port.health.observe("containerd", "healthz", outage.is_none());
+    match outage {
         None => text(StatusCode::OK, "ok".to_owned()),
         Some(outage) => {
             let why = format!("[-]containerd failed: {}\nhealthz check failed\n", outage.why);
@@ -118,7 +105,7 @@ fn health(port: &KubeletServer) -> Response<ReplyBody> {
 
 async fn metrics(port: &KubeletServer, view: fn(&stats::NodeStats) -> String) -> Response<ReplyBody> {
     match port.stats.collect().await {
-        Ok(now) => page(view(&now)),
+        Ok(now) => metrics_page(view(&now)),
         Err(error) => internal_error(&error),
     }
 }

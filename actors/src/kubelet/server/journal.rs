@@ -22,8 +22,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tokio_util::io::ReaderStream;
 
-use super::handlers::text;
 use super::{KubeletServer, files};
+use crate::secure_serving::text;
 
 /// A response is cut off after this time, as upstream does.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -94,7 +94,8 @@ impl Health {
         found.then_some(Report { ok, text })
     }
 
-    fn observe(&self, name: &str, document: &str, ok: bool) {
+    /// Records the result of a check for [`Health::slis`]. `document` is the endpoint, such as `healthz`.
+    pub fn observe(&self, name: &str, document: &str, ok: bool) {
         let (name, endpoint) = (("name", name.to_owned()), ("type", document.to_owned()));
         let status = ("status", if ok { "success" } else { "error" }.to_owned());
         self.last.get_or_create(&[name.clone(), endpoint.clone()]).set(i64::from(ok));
@@ -102,11 +103,11 @@ impl Health {
     }
 
     /// Returns `/metrics/slis`: the results of the checks that clients have run.
-    pub(crate) fn slis(&self) -> String {
+    pub fn slis(&self) -> String {
         let mut registry = Registry::default();
         registry.register("kubernetes_healthcheck", "The last result of a health check", self.last.clone());
         registry.register("kubernetes_healthchecks", "The results of a health check", self.totals.clone());
-        registry.register("process_start_time_seconds", "When the API server started", ConstGauge::new(self.started));
+        registry.register("process_start_time_seconds", "When the server started", ConstGauge::new(self.started));
         let mut text = String::new();
         encode(&mut text, &registry).expect("writing into memory does not fail");
         text

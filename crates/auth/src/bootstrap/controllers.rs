@@ -43,11 +43,11 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
     ),
     ("clusterrole-aggregation-controller", &[on("escalate,get,list,patch,update,watch", RBAC, "clusterroles")]),
     (
-        // Mesh-specific: maintains default/kubernetes and kube-system/kube-dns.
+        // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns and the metrics Services.
         "cluster-services-controller",
         &[
-            on("create,get,list,patch,watch", "", "services"),
-            on("create,get,list,update,watch", "", "endpoints"),
+            on("create,delete,get,list,patch,watch", "", "services"),
+            on("create,delete,get,list,update,watch", "", "endpoints"),
             on("create", "", "endpoints/restricted"),
             on("create,delete,get,list,update,watch", "discovery.k8s.io", "endpointslices"),
             on("create", "discovery.k8s.io", "endpointslices/restricted"),

@@ -23,6 +23,8 @@ const RESERVED: &[(&str, i64, &str)] = &[
     ("UDP", 7444, "the pod network"),
     ("TCP", 7445, "Gateway addresses"),
     ("TCP", 10256, "the proxy's health check"),
+    ("TCP", 10257, "the controllers' metrics"),
+    ("TCP", 10259, "the scheduler's metrics"),
 ];
 
 /// The nodes' addresses and reserved ports.

@@ -171,6 +171,7 @@ fn rejects_reserved_node_ports() {
         ("22", "NodePortReserved"),
         ("6443", "NodePortReserved"),
         ("10250", "NodePortReserved"),
+        ("10259", "NodePortReserved"),
         ("22/UDP", "10.0.0.1,10.0.0.2"),
     ] {
         check(service(nodes(), "a", port), &[&format!("a {expect}")]);

@@ -55,6 +55,8 @@ fn observe(keys: &[&'static str], expected_runs: usize) -> (Vec<&'static str>, u
             }
             tokio::task::yield_now().await;
         };
+        let metrics = handle.metrics().await.unwrap();
+        assert!(metrics.adds >= expected_runs as u64 && metrics.retries >= observation.errors, "{metrics:?}");
         (runs, builds.load(SeqCst), observation)
     });
     runtime.block_on(handle.stop());

@@ -1,9 +1,13 @@
-//! Tests the kubelet API and static pods.
+//! Tests the kubelet API, the metrics ports and static pods.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use cluster::{Kubectl, KubectlCase, Sandbox, becomes, row};
+use cluster::{Kubectl, KubectlCase, Sandbox, becomes, eventually, row};
+
+/// How long a metrics port may take to open or close on a busy machine.
+const METRICS_LIMIT: Duration = Duration::from_secs(30);
 
 /// A ServiceAccount that may read node metrics, like metrics-server.
 const SCRAPER: &[KubectlCase] = &[
@@ -36,12 +40,61 @@ pub(crate) fn kubelet_api(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
         "",
         &["container_cpu_usage_seconds_total{cpu=\"total\","],
     )?;
+    kubectl.prints(&format!("get --raw /metrics/slis {own}"), "", &["kubernetes_healthcheck{name=\"containerd\""])?;
+    kubectl.prints(&format!("get --raw /metrics/probes {own}"), "", &["prober_probe_total"])?;
     kubectl.fails_with(&format!("get --raw /pods {own}"), "", &["Forbidden"])?;
     // An administrator authenticates with a certificate.
     kubectl.prints(&format!("get --raw /pods {port}"), "", &["\"name\":\"whole\""])?;
     kubectl.prints(&format!("get --raw /logs/containers/ {port}"), "", &["whole_a_main-"])?;
     let unauthenticated = format!("get --raw /metrics {port} --user=nobody --token=none");
     kubectl.fails_with(&unauthenticated, "", &["provide credentials"]).map(drop)
+}
+
+/// The Prometheus Operator's CRD, without its schema.
+const SERVICE_MONITORS: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: { name: servicemonitors.monitoring.coreos.com }
+spec:
+  group: monitoring.coreos.com
+  scope: Namespaced
+  names: { plural: servicemonitors, kind: ServiceMonitor }
+  versions: [{ name: v1, served: true, storage: true, schema: { openAPIV3Schema: { type: object } } }]
+";
+
+/// Checks that the metrics ports are open and published only while they are needed. Uses the account and credentials of
+/// [`kubelet_api`].
+pub(crate) fn metrics_ports(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    let address = sandbox.address("node-1")?;
+    let token = kubectl.prints("create token scraper -n a", "", &["eyJ"])?;
+    let scrape = |port: u16| {
+        format!("get --raw /metrics --server=https://{address}:{port} --user=nobody --token={}", token.trim())
+    };
+    let dns = format!("get --raw /metrics --server=http://{address}:9153");
+    let prints = |command: &str, part: &str| eventually(part, METRICS_LIMIT, || kubectl.prints(command, "", &[part]));
+    let fails =
+        |command: &str, part: &str| eventually(part, METRICS_LIMIT, || kubectl.fails_with(command, "", &[part]));
+    kubectl.fails_with(&scrape(10259), "", &["refused"])?;
+    kubectl.prints("apply -f -", SERVICE_MONITORS, &["created"])?;
+    for service in ["kube-scheduler", "kube-controller-manager", "kube-dns-metrics"] {
+        prints(
+            &format!("get -n kube-system endpointslices -l kubernetes.io/service-name={service}"),
+            &address.to_string(),
+        )?;
+    }
+    fails(&scrape(10259), "Forbidden")?;
+    kubectl.prints(
+        "create clusterrolebinding metrics --clusterrole=system:monitoring --serviceaccount=a:scraper",
+        "",
+        &["created"],
+    )?;
+    prints(&scrape(10259), "scheduler_pending_pods{queue=\"active\"}")?;
+    prints(&scrape(10257), "workqueue_adds_total{name=\"deployment\"}")?;
+    prints(&dns, "coredns_dns_requests_total")?;
+    kubectl.prints("delete -f -", SERVICE_MONITORS, &["deleted"])?;
+    fails(&scrape(10259), "refused")?;
+    fails(&dns, "refused")?;
+    becomes("get -n kube-system services,endpointslices", &["kube-dns", "!kube-scheduler"]).run(kubectl, "a")
 }
 
 const FILE: &str = "

@@ -1,4 +1,4 @@
-//! Authenticates and authorizes requests to the kubelet API by delegating to the API server.
+//! Authenticates and authorizes requests to the kubelet API and the metrics ports by delegating to the API server.
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/kubelet-authn-authz/>.
 
@@ -19,7 +19,6 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::handlers;
 use crate::context::Context;
 use crate::pki::certificate;
 
@@ -29,32 +28,50 @@ const CACHE_TTL: Duration = Duration::from_secs(60);
 /// Maximum cached authorizations. The cache is cleared when it is full.
 const CACHE_MAX: usize = 1024;
 
-/// A credential's digest, a verb and a node subresource.
-type CacheKey = ([u8; 32], &'static str, &'static str);
+/// A credential's digest, a verb and what it applies to.
+type CacheKey = ([u8; 32], &'static str, Attributes);
 
-/// The kubelet API's delegating authenticator and authorizer.
-pub(super) struct KubeletAuthorizer {
+/// What a request needs permission for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Attributes {
+    /// A subresource of this node.
+    Node(&'static str),
+    /// A non-resource URL.
+    Path(&'static str),
+}
+
+impl Attributes {
+    /// Returns the permissions for a path of the kubelet API.
+    pub(crate) fn of_kubelet_path(path: &str) -> Vec<Self> {
+        subresources(path).iter().copied().map(Self::Node).collect()
+    }
+}
+
+/// A delegating authenticator and authorizer.
+pub(crate) struct DelegatingAuthorizer {
     api: Api,
     context: Arc<Context>,
     cache: Mutex<HashMap<CacheKey, Instant>>,
 }
 
-impl KubeletAuthorizer {
+impl DelegatingAuthorizer {
     /// Creates an authorizer that sends its reviews with the node's identity.
-    pub(super) fn new(api: Api, context: Arc<Context>) -> Self {
+    pub(crate) fn new(api: Api, context: Arc<Context>) -> Self {
         Self { api, context, cache: Mutex::default() }
     }
 
-    /// Authorizes a request by client certificate or bearer token. The error is the response to send.
-    pub(super) async fn authorize<B>(
+    /// Authorizes a request by client certificate or bearer token. Any of the `required` permissions is sufficient.
+    /// The error is the response to send.
+    pub(crate) async fn authorize<B>(
         &self,
         request: &Request<B>,
+        required: &[Attributes],
         certificate: Option<&[u8]>,
     ) -> Result<(), Response<ReplyBody>> {
         // As upstream does, fall back to the token if the certificate is invalid.
-        let mut rejection = handlers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        let mut rejection = super::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
         for credential in credentials(request, certificate) {
-            match self.authorize_credential(request, credential).await {
+            match self.authorize_credential(request, required, credential).await {
                 Err(response) if response.status() == StatusCode::UNAUTHORIZED => rejection = response,
                 result => return result,
             }
@@ -65,34 +82,36 @@ impl KubeletAuthorizer {
     async fn authorize_credential<B>(
         &self,
         request: &Request<B>,
+        required: &[Attributes],
         credential: Credential<'_>,
     ) -> Result<(), Response<ReplyBody>> {
-        let (verb, subresources) = (verb(request.method()), subresources(request.uri().path()));
+        let verb = verb(request.method());
         let mut key = [0; 32];
         key.copy_from_slice(digest(&SHA256, credential.bytes()).as_ref());
         let now = Instant::now();
-        if subresources
-            .iter()
-            .any(|subresource| self.cache.lock().get(&(key, verb, *subresource)).is_some_and(|until| now < *until))
-        {
+        if required.iter().any(|one| self.cache.lock().get(&(key, verb, *one)).is_some_and(|until| now < *until)) {
             return Ok(());
         }
-        let internal_error = |error: ApiError| handlers::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
-        let unauthorized = || handlers::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
+        let internal_error = |error: ApiError| super::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string());
+        let unauthorized = || super::text(StatusCode::UNAUTHORIZED, "Unauthorized".to_owned());
         let user = self.authenticate(credential).await.map_err(internal_error)?.ok_or_else(unauthorized)?;
-        for subresource in subresources {
-            if self.allows(&user, verb, subresource).await.map_err(internal_error)? {
+        for attributes in required {
+            if self.allows(&user, verb, *attributes).await.map_err(internal_error)? {
                 let mut cache = self.cache.lock();
                 if cache.len() >= CACHE_MAX {
                     cache.clear();
                 }
-                cache.insert((key, verb, subresource), now + CACHE_TTL);
+                cache.insert((key, verb, *attributes), now + CACHE_TTL);
                 return Ok(());
             }
         }
         let name = text(&user, "/username");
-        let why = format!("Forbidden (user={name}, verb={verb}, resource=nodes, subresource(s)={subresources:?})\n");
-        Err(handlers::text(StatusCode::FORBIDDEN, why))
+        let denied = match required {
+            [Attributes::Path(path)] => format!("path={path}"),
+            _ => format!("resource=nodes, subresource(s)={:?}", subresources(request.uri().path())),
+        };
+        let why = format!("Forbidden (user={name}, verb={verb}, {denied})\n");
+        Err(super::text(StatusCode::FORBIDDEN, why))
     }
 
     async fn authenticate(&self, credential: Credential<'_>) -> Result<Option<Value>, ApiError> {
@@ -109,10 +128,16 @@ impl KubeletAuthorizer {
         Ok(is_true(&review, "/status/authenticated").then(|| review["status"]["user"].take()))
     }
 
-    async fn allows(&self, user: &Value, verb: &str, subresource: &str) -> Result<bool, ApiError> {
-        let attributes = json!({ "verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.context.name });
+    async fn allows(&self, user: &Value, verb: &str, attributes: Attributes) -> Result<bool, ApiError> {
+        let (field, attributes) = match attributes {
+            Attributes::Node(subresource) => (
+                "resourceAttributes",
+                json!({ "verb": verb, "version": "v1", "resource": "nodes", "subresource": subresource, "name": self.context.name }),
+            ),
+            Attributes::Path(path) => ("nonResourceAttributes", json!({ "verb": verb, "path": path })),
+        };
         let spec = json!({
-            "resourceAttributes": attributes, "user": user["username"], "uid": user["uid"], "groups": user["groups"],
+            field: attributes, "user": user["username"], "uid": user["uid"], "groups": user["groups"],
             "extra": user["extra"],
         });
         let review = self.api.create(&SUBJECT_ACCESS_REVIEW, "", &json!({ "spec": spec })).await?;

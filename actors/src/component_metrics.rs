@@ -1,0 +1,207 @@
+//! The metrics ports of the scheduler and the controllers. A voter opens each while its Service exists. See ADR 103.
+//!
+//! As upstream, a client needs `get` on the non-resource URL, and the health checks are public.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::kinds::service::SERVICE;
+use apiserver::http::body::ReplyBody;
+use apiserver::http::connection::{Handler, Peer};
+use apiserver::object;
+use apiserver::state::health::Health;
+use controllers::metrics_services::{self, CONTROLLER_MANAGER, Component, NAMESPACE, SCHEDULER};
+use futures::future::BoxFuture;
+use http::{Request, Response, StatusCode};
+use hyper::body::Incoming;
+use membership::{Role, member};
+use parking_lot::Mutex;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::gauge::ConstGauge;
+use store::Scope;
+use supervisor::{Error, Next, QueueMetrics, Rules, Work};
+use tokio::task::JoinSet;
+
+use crate::context::Context;
+use crate::controllers::Queues;
+use crate::monitoring::process;
+use crate::secure_serving::auth::{Attributes, DelegatingAuthorizer};
+use crate::secure_serving::{self, metrics_page, text};
+
+/// Maximum concurrent connections per port.
+const CONNECTIONS: usize = 64;
+
+/// Returns the supervision settings for [`MetricsPorts`].
+pub(crate) fn rules() -> Rules<()> {
+    Rules { name: "metrics-ports", deadline: Duration::from_secs(10), resync: None }
+}
+
+/// Returns the part of the store that holds the Services.
+pub(crate) fn scope() -> Scope {
+    Scope { prefix: object::prefix(&SERVICE, NAMESPACE), index: None }
+}
+
+/// The actor that opens and closes the ports.
+pub(crate) struct MetricsPorts {
+    context: Arc<Context>,
+    queues: Queues,
+    /// The server of each open port.
+    servers: Mutex<BTreeMap<u16, JoinSet<()>>>,
+}
+
+impl MetricsPorts {
+    pub(crate) fn new(context: Arc<Context>, queues: Queues) -> Self {
+        Self { context, queues, servers: Mutex::default() }
+    }
+
+    async fn reconcile(&self) -> Result<Next, Error> {
+        let view = self.context.view().await?;
+        let is_voter = member::member(&view, self.context.id()).is_some_and(|member| member.role == Role::Voter);
+        let mut result = Ok(Next::Done);
+        for component in [&SCHEDULER, &CONTROLLER_MANAGER] {
+            let service = view.get(&object::key(&SERVICE, NAMESPACE, component.service));
+            if !is_voter || !service.is_some_and(|record| metrics_services::is_for_component(&object::decode(record))) {
+                self.servers.lock().remove(&component.port);
+            } else if let Err(error) = self.open(component) {
+                result =
+                    Err(format!("cannot bind port {} for {} metrics: {error}", component.port, component.service)
+                        .into());
+            }
+        }
+        result
+    }
+
+    fn open(&self, component: &'static Component) -> std::io::Result<()> {
+        let (context, mut servers) = (&self.context, self.servers.lock());
+        if servers.contains_key(&component.port) {
+            return Ok(());
+        }
+        let listener = secure_serving::bind(SocketAddr::new(context.config.api_listen.ip(), component.port))?;
+        let server = Arc::new(MetricsServer {
+            component,
+            context: context.clone(),
+            queues: self.queues.clone(),
+            authorizer: DelegatingAuthorizer::new(crate::kubelet::api(context), context.clone()),
+            health: Health::default(),
+        });
+        let serve = secure_serving::serve("metrics port", context.clone(), server, listener, CONNECTIONS);
+        servers.entry(component.port).or_default().spawn(serve);
+        Ok(())
+    }
+}
+
+impl Work for MetricsPorts {
+    type Key = ();
+
+    fn run(&self, (): ()) -> BoxFuture<'_, Result<Next, Error>> {
+        Box::pin(self.reconcile())
+    }
+}
+
+/// Serves one component's port.
+struct MetricsServer {
+    component: &'static Component,
+    context: Arc<Context>,
+    queues: Queues,
+    authorizer: DelegatingAuthorizer,
+    health: Health,
+}
+
+impl MetricsServer {
+    async fn route(
+        &self,
+        request: Request<()>,
+        certificate: Option<&[u8]>,
+    ) -> Result<Response<ReplyBody>, Response<ReplyBody>> {
+        match request.uri().path() {
+            "/metrics" => {
+                self.authorizer.authorize(&request, &[Attributes::Path("/metrics")], certificate).await?;
+                Ok(metrics_page(self.metrics().await))
+            }
+            "/metrics/slis" => {
+                self.authorizer.authorize(&request, &[Attributes::Path("/metrics/slis")], certificate).await?;
+                Ok(metrics_page(self.health.slis()))
+            }
+            path @ ("/healthz" | "/livez" | "/readyz") => {
+                self.health.observe("ping", &path[1..], true);
+                Ok(text(StatusCode::OK, "ok".to_owned()))
+            }
+            _ => Err(text(StatusCode::NOT_FOUND, "404 page not found\n".to_owned())),
+        }
+    }
+
+    async fn metrics(&self) -> String {
+        let queues = match self.component.port == CONTROLLER_MANAGER.port {
+            true => Some(self.queues.metrics().await),
+            false => None,
+        };
+        process::render(|registry| {
+            let election = registry.sub_registry_with_label(("name".into(), self.component.service.into()));
+            let is_leader = ConstGauge::new(i64::from(self.context.leading().is_some()));
+            election.register("leader_election_master_status", "Whether this instance is the active one", is_leader);
+            match queues {
+                Some(queues) => registry.register_collector(Box::new(WorkQueues(queues))),
+                None => self.context.counts.scheduler.register(registry),
+            }
+        })
+    }
+}
+
+impl Handler for MetricsServer {
+    /// The client's certificate, if it presented one.
+    type Session = Option<Vec<u8>>;
+
+    fn connected(&self, peer: Peer) -> Option<Vec<u8>> {
+        peer.certificates.first().map(|certificate| certificate.to_vec())
+    }
+
+    fn handle(
+        self: Arc<Self>,
+        certificate: Arc<Option<Vec<u8>>>,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<ReplyBody>> {
+        Box::pin(async move {
+            self.route(request.map(drop), certificate.as_deref()).await.unwrap_or_else(|rejection| rejection)
+        })
+    }
+
+    fn on_panic(&self) -> Response<ReplyBody> {
+        text(StatusCode::INTERNAL_SERVER_ERROR, "this request caused a panic".to_owned())
+    }
+}
+
+/// The metrics of each controller's queue, under client-go's names.
+#[derive(Debug)]
+struct WorkQueues(Vec<(&'static str, QueueMetrics)>);
+
+impl WorkQueues {
+    fn encode_family<M: EncodeMetric>(
+        &self,
+        encoder: &mut DescriptorEncoder<'_>,
+        (name, help, kind): (&str, &str, MetricType),
+        metric: fn(&QueueMetrics) -> M,
+    ) -> std::fmt::Result {
+        let mut family = encoder.encode_descriptor(name, help, None, kind)?;
+        self.0.iter().try_for_each(|(queue, one)| metric(one).encode(family.encode_family(&[("name", *queue)])?))
+    }
+}
+
+impl Collector for WorkQueues {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
+        let depth = ("workqueue_depth", "Keys that are ready to run", MetricType::Gauge);
+        self.encode_family(&mut encoder, depth, |one| ConstGauge::new(i64::try_from(one.depth).unwrap_or(i64::MAX)))?;
+        let adds = ("workqueue_adds", "Keys that became ready to run", MetricType::Counter);
+        self.encode_family(&mut encoder, adds, |one| ConstCounter::new(one.adds))?;
+        let retries = ("workqueue_retries", "Keys that were queued again after a failure", MetricType::Counter);
+        self.encode_family(&mut encoder, retries, |one| ConstCounter::new(one.retries))?;
+        let waits = ("workqueue_queue_duration_seconds", "Time that a key waited to run", MetricType::Histogram);
+        self.encode_family(&mut encoder, waits, |one| one.queue_duration.clone())?;
+        let runs = ("workqueue_work_duration_seconds", "Time to reconcile a key", MetricType::Histogram);
+        self.encode_family(&mut encoder, runs, |one| one.work_duration.clone())
+    }
+}

@@ -1,0 +1,105 @@
+//! What the kubelet API and the metrics ports share: TLS with a certificate that a voter signs, and authorization
+//! through the API server.
+
+pub(crate) mod auth;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use apiserver::http::body::ReplyBody;
+use apiserver::http::connection::{Handler, Timeouts};
+use apiserver::http::listener::Acceptor;
+use apiserver::http::tls;
+use http::{HeaderValue, Response, StatusCode, header};
+use supervisor::Error;
+use tokio::net::TcpListener;
+use tokio::time::timeout;
+use tracing::{debug, info};
+
+use crate::context::Context;
+use crate::context::feed::Feed;
+use crate::pki::certificate;
+use crate::pki::secrets::CERTIFICATE_VALIDITY;
+
+/// Delay before requesting a certificate from a voter again.
+const CERTIFICATE_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+pub(crate) const TIMEOUTS: Timeouts = Timeouts { handshake: Duration::from_secs(10), header: Duration::from_secs(30) };
+
+/// Binds a port.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = std::net::TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
+}
+
+/// Serves at most `connections` at a time and renews the certificate, until the future is dropped.
+pub(crate) async fn serve<H: Handler>(
+    name: &str,
+    context: Arc<Context>,
+    handler: Arc<H>,
+    listener: TcpListener,
+    connections: usize,
+) {
+    // The certificate is signed by the current CA and names the addresses in the member's record.
+    let inputs = |feed: &Option<Arc<Feed>>| {
+        let feed = feed.as_ref()?;
+        Some((feed.authorities, feed.member(context.id())?.addresses.clone()))
+    };
+    let mut feed = context.feed.subscribe();
+    let mut signed_for = inputs(&feed.borrow());
+    let first = wait_for_tls_config(&context).await;
+    info!(listen = listener.local_addr().ok().map(tracing::field::display), "the {name} is listening");
+    let acceptor = Acceptor::new(handler, first, TIMEOUTS, connections);
+    let renewing = async {
+        loop {
+            let changed = feed.wait_for(|feed| inputs(feed) != signed_for);
+            // Renew after either a change or the timeout.
+            let _ = timeout(CERTIFICATE_VALIDITY / 2, changed).await;
+            signed_for = inputs(&feed.borrow());
+            acceptor.set_tls(wait_for_tls_config(&context).await);
+        }
+    };
+    tokio::select! {
+        () = acceptor.accept(listener) => {}
+        () = renewing => {}
+    }
+}
+
+/// Retries until a voter signs a certificate. Without a quorum no client could be authorized anyway.
+async fn wait_for_tls_config(context: &Context) -> rustls::ServerConfig {
+    loop {
+        match tls_config(context).await {
+            Ok(config) => return config,
+            Err(error) => debug!(%error, "no serving certificate yet"),
+        }
+        tokio::time::sleep(CERTIFICATE_RETRY_DELAY).await;
+    }
+}
+
+async fn tls_config(context: &Context) -> Result<rustls::ServerConfig, Error> {
+    let (chain, key) = certificate::kubelet(context).await?;
+    let key = rustls_pki_types::PrivatePkcs8KeyDer::from(key.to_pkcs8()).into();
+    // Accept any client certificate here. It is verified later, by a voter.
+    Ok(tls::config(chain.into_iter().map(Into::into).collect(), key, tls::accept_any_client())?)
+}
+
+/// Builds a plain text response.
+pub(crate) fn text(status: StatusCode, body: String) -> Response<ReplyBody> {
+    response_with(status, "text/plain; charset=utf-8", body)
+}
+
+/// Builds a response with the given media type.
+pub(crate) fn response_with(status: StatusCode, media: &'static str, body: String) -> Response<ReplyBody> {
+    let mut response = Response::new(ReplyBody::from(body.into_bytes()));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
+    response
+}
+
+/// Builds a response in the Prometheus text format.
+pub(crate) fn metrics_page(page: String) -> Response<ReplyBody> {
+    response_with(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
+}

@@ -1,0 +1,257 @@
+//! Maintains the headless Services through which Prometheus finds the scheduler, the controllers and DNS, which do not
+//! run in pods. See ADR 103.
+//!
+//! The Services are created while the Prometheus Operator's ServiceMonitor CRD exists, and users can create them
+//! without it. Nodes open a component's metrics port only while its Service exists.
+
+use std::net::IpAddr;
+
+use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
+use api::kinds::endpoints::ENDPOINTS;
+use api::kinds::node::NODE;
+use api::kinds::read::{items, text};
+use api::kinds::service::{SERVICE, fields};
+use api::{address, meta};
+use jiff::Timestamp;
+use serde_json::{Value, json};
+
+use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch};
+
+/// The controller for the metrics Services.
+pub const CONTROLLER: Controller = Controller {
+    name: "metrics-services",
+    account: "cluster-services-controller",
+    watches: &[
+        Watch { kinds: Kinds::One(&SERVICE), keys: of_object },
+        Watch { kinds: Kinds::One(&ENDPOINTS), keys: of_object },
+        Watch { kinds: Kinds::One(&CUSTOM_RESOURCE_DEFINITION), keys: of_definition },
+        Watch { kinds: Kinds::One(&NODE), keys: of_node },
+    ],
+    on_cluster_change: |_, keys| keys.extend(COMPONENTS.map(Component::key)),
+    reconcile,
+};
+
+/// The namespace of the Services.
+pub const NAMESPACE: &str = "kube-system";
+
+/// The CRD whose presence shows that the cluster is scraped.
+const SERVICE_MONITORS: &str = "servicemonitors.monitoring.coreos.com";
+
+/// The label of the objects that this controller may change and delete.
+const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "mesh");
+
+/// A component with a metrics port.
+#[derive(Debug)]
+pub struct Component {
+    /// The name of its Service.
+    pub service: &'static str,
+    /// Its upstream metrics port.
+    pub port: u16,
+    port_name: &'static str,
+    /// Its upstream name. ServiceMonitors select it, and use it as the job name.
+    app: &'static str,
+    /// Returns the endpoint address of each instance.
+    instances: fn(&dyn View) -> Vec<Value>,
+}
+
+/// The scheduler.
+pub const SCHEDULER: Component = Component {
+    service: "kube-scheduler",
+    port: 10259,
+    port_name: "https-metrics",
+    app: "kube-scheduler",
+    instances: voters,
+};
+
+/// The controllers.
+pub const CONTROLLER_MANAGER: Component = Component {
+    service: "kube-controller-manager",
+    port: 10257,
+    port_name: "https-metrics",
+    app: "kube-controller-manager",
+    instances: voters,
+};
+
+/// Cluster DNS. The `kube-dns` Service itself must have no endpoints, because each node serves its address locally.
+pub const DNS: Component =
+    Component { service: "kube-dns-metrics", port: 9153, port_name: "metrics", app: "kube-dns", instances: nodes };
+
+const COMPONENTS: [&Component; 3] = [&SCHEDULER, &CONTROLLER_MANAGER, &DNS];
+
+/// Returns whether a Service with a component's name stands for that component. One with a selector stands for pods.
+#[must_use]
+pub fn is_for_component(service: &Value) -> bool {
+    !fields::has_selector(service) && !meta::is_being_deleted(service)
+}
+
+fn of_object(change: &dyn Change, keys: &mut Vec<Key>) {
+    let named = COMPONENTS.into_iter().filter(|one| (change.namespace(), change.name()) == (NAMESPACE, one.service));
+    keys.extend(named.map(Component::key));
+}
+
+fn of_definition(change: &dyn Change, keys: &mut Vec<Key>) {
+    if change.name() == SERVICE_MONITORS {
+        keys.extend(COMPONENTS.map(Component::key));
+    }
+}
+
+fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
+    let [before, after] = [change.before(), change.after()].map(|node| node_address(&*node?));
+    if before != after {
+        keys.push(DNS.key());
+    }
+}
+
+fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
+    let Some(component) = COMPONENTS.into_iter().find(|one| one.key() == *key) else { return Plan::default() };
+    let definition = view.get(&CUSTOM_RESOURCE_DEFINITION, "", SERVICE_MONITORS);
+    let service = view.get(&SERVICE, NAMESPACE, component.service);
+    let action = match (service.as_deref(), definition.is_some()) {
+        (None, true) => {
+            Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: component.service() })
+        }
+        (Some(service), false) if is_managed(service) => Some(delete(&SERVICE, service)),
+        (service, _) => component.sync_endpoints(view, service.filter(|service| is_for_component(service))),
+    };
+    Plan { actions: action.into_iter().collect(), wake_at: None }
+}
+
+impl Component {
+    fn key(&self) -> Key {
+        Key::new(NAMESPACE, self.service)
+    }
+
+    fn metadata(&self) -> Value {
+        let labels = json!({ "app.kubernetes.io/name": self.app, "k8s-app": self.app, MANAGED_BY.0: MANAGED_BY.1 });
+        json!({ "name": self.service, "labels": labels })
+    }
+
+    fn ports(&self) -> Value {
+        json!([{ "name": self.port_name, "port": self.port, "protocol": "TCP" }])
+    }
+
+    fn service(&self) -> Value {
+        json!({ "metadata": self.metadata(), "spec": { "clusterIP": "None", "ports": self.ports() } })
+    }
+
+    /// Writes Endpoints, which older Prometheus setups read. They are mirrored to EndpointSlices for newer ones.
+    fn sync_endpoints(&self, view: &dyn View, service: Option<&Value>) -> Option<Action> {
+        let existing = view.get(&ENDPOINTS, NAMESPACE, self.service);
+        if existing.as_deref().is_some_and(|existing| !is_managed(existing)) {
+            return None;
+        }
+        let addresses = service.map(|_| (self.instances)(view)).unwrap_or_default();
+        if addresses.is_empty() {
+            return existing.map(|existing| delete(&ENDPOINTS, &existing));
+        }
+        let subsets = json!([{ "addresses": addresses, "ports": self.ports() }]);
+        let Some(existing) = existing else {
+            let object = json!({ "metadata": self.metadata(), "subsets": subsets });
+            return Some(Action::Create { kind: &ENDPOINTS, namespace: NAMESPACE.into(), object });
+        };
+        let mut object = Value::clone(&existing);
+        object["subsets"] = subsets;
+        (object != *existing).then_some(Action::Update { kind: &ENDPOINTS, part: "", object })
+    }
+}
+
+fn is_managed(object: &Value) -> bool {
+    meta::label(object, MANAGED_BY.0) == Some(MANAGED_BY.1)
+}
+
+fn delete(kind: &'static api::kinds::Kind, object: &Value) -> Action {
+    Action::Delete { target: Target::of(kind, object), only: Preconditions::unchanged(object), propagation: None }
+}
+
+/// Includes unreachable voters, so that their targets are reported as down.
+fn voters(view: &dyn View) -> Vec<Value> {
+    let cluster = view.cluster();
+    let voters = cluster.members.iter().filter(|member| cluster.voters.contains(&member.id));
+    let addresses = voters.filter_map(|voter| first_routable(voter.api_addresses.iter().map(|address| address.ip())));
+    addresses.map(|ip| json!({ "ip": ip })).collect()
+}
+
+/// Omits Nodes that are not members, such as virtual kubelets, because they run no DNS server.
+fn nodes(view: &dyn View) -> Vec<Value> {
+    let endpoint = |name: &str| {
+        let ip = node_address(&*view.get(&NODE, "", name)?)?;
+        Some(json!({ "ip": ip, "nodeName": name, "targetRef": { "kind": "Node", "name": name } }))
+    };
+    view.cluster().members.iter().filter_map(|member| endpoint(&member.name)).collect()
+}
+
+fn node_address(node: &Value) -> Option<IpAddr> {
+    let internal = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
+    first_routable(internal.filter_map(|one| text(one, "/address").parse().ok()))
+}
+
+/// Selects one address, so that a dual-stack node is scraped once.
+fn first_routable(mut addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+    addresses.find(|ip| address::special(*ip).is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::view::Member;
+    use crate::world::World;
+
+    /// Voters a and b, of which b runs no pods, and the worker c.
+    fn world() -> World {
+        let mut world = World::default().voters(&["a", "b"]);
+        for (name, ip) in [("a", "10.0.0.1"), ("b", "10.0.0.2"), ("c", "10.0.0.3")] {
+            let api_addresses = vec![format!("{ip}:6443").parse().unwrap(), "[fd00::1]:6443".parse().unwrap()];
+            world = world.member(Member { id: name.into(), name: name.into(), api_addresses, outage: None });
+            let node = json!({ "status": { "addresses": [{ "type": "InternalIP", "address": ip }] } });
+            world = world.with(&NODE, "", name, node);
+        }
+        world.without(&NODE, "", "b")
+    }
+
+    fn scraped() -> World {
+        world().with(&CUSTOM_RESOURCE_DEFINITION, "", SERVICE_MONITORS, json!({}))
+    }
+
+    /// Applies the next planned create.
+    fn create(world: World, component: &Component) -> World {
+        match &world.plan(&CONTROLLER, &component.key()).actions[..] {
+            [Action::Create { kind, object, .. }] => world.with(kind, NAMESPACE, component.service, object.clone()),
+            other => panic!("not one create: {other:?}"),
+        }
+    }
+
+    fn planned(world: &World) -> Vec<String> {
+        world.planned(&CONTROLLER, &SCHEDULER.key())
+    }
+
+    #[test]
+    fn publishes_each_instance_once() {
+        for (component, expect) in [(&SCHEDULER, ["10.0.0.1", "10.0.0.2"]), (&DNS, ["10.0.0.1", "10.0.0.3"])] {
+            let world = create(create(scraped(), component), component);
+            let endpoints = world.object(&ENDPOINTS, NAMESPACE, component.service);
+            let addresses = items(&endpoints["subsets"][0], "/addresses").iter().map(|one| text(one, "/ip"));
+            assert_eq!(addresses.collect::<Vec<_>>(), expect);
+            assert_eq!(world.planned(&CONTROLLER, &component.key()), [""; 0]);
+        }
+    }
+
+    #[test]
+    fn follows_voters_and_definition() {
+        assert_eq!(planned(&world()), [""; 0]);
+        let world = create(create(scraped(), &SCHEDULER), &SCHEDULER).voters(&["a", "c"]);
+        assert_eq!(planned(&world), ["update endpoints kube-system/kube-scheduler"]);
+        let world = world.without(&CUSTOM_RESOURCE_DEFINITION, "", SERVICE_MONITORS);
+        assert!(planned(&world)[0].starts_with("delete services kube-system/kube-scheduler"));
+        let world = world.without(&SERVICE, NAMESPACE, SCHEDULER.service);
+        assert!(planned(&world)[0].starts_with("delete endpoints kube-system/kube-scheduler"));
+    }
+
+    #[test]
+    fn preserves_user_objects() {
+        let with_service = |spec| world().with(&SERVICE, NAMESPACE, SCHEDULER.service, json!({ "spec": spec }));
+        assert_eq!(planned(&with_service(json!({ "selector": { "component": "kube-scheduler" } }))), [""; 0]);
+        let world = with_service(json!({}));
+        assert_eq!(planned(&world), ["create endpoints kube-system/kube-scheduler"]);
+        assert_eq!(planned(&world.with(&ENDPOINTS, NAMESPACE, SCHEDULER.service, json!({}))), [""; 0]);
+    }
+}
