@@ -89,7 +89,7 @@ pub(crate) fn metrics_ports(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> 
         &["created"],
     )?;
     prints(&scrape(10259), "scheduler_pending_pods{queue=\"active\"}")?;
-    prints(&scrape(10257), "workqueue_adds_total{name=\"deployment\"}")?;
+    prints(&scrape(10257), "workqueue_adds_total{name=\"deployment-controller\"}")?;
     prints(&dns, "coredns_dns_requests_total")?;
     kubectl.prints("delete -f -", SERVICE_MONITORS, &["deleted"])?;
     fails(&scrape(10259), "refused")?;
