@@ -1,6 +1,7 @@
 //! `cargo xtask verify`, the read-only checks that CI runs, and `cargo xtask fix`, which applies automatic fixes.
 
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Result, bail};
@@ -21,6 +22,7 @@ const CHECKS: &[Step] = &[
     Step { name: "tidy", run: || tidy::run(&Workspace::load(Features::Default)?) },
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
+    Step { name: "shell", run: shellcheck },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
     Step { name: "docs", run: docs },
     Step { name: "licences and advisories", run: deny },
@@ -34,6 +36,9 @@ const FIXES: &[Step] = &[
 
 /// Uses the default profile. Its build directory is not the tests', so both can run at the same time.
 const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", "--quiet"];
+
+/// The shell scripts that are linted.
+const SCRIPTS: &[&str] = &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh"];
 
 /// Runs all checks, even after a failure, and prints a summary.
 ///
@@ -70,6 +75,13 @@ fn all(steps: &[Step]) -> Result<()> {
         true => Ok(()),
         false => bail!("failed: {} (`cargo xtask fix` fixes format and codegen)", failed.join(", ")),
     }
+}
+
+fn shellcheck() -> Result<()> {
+    if find("shellcheck").is_none() {
+        return prerequisites::skip("the shell check needs shellcheck");
+    }
+    run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
 }
 
 fn docs() -> Result<()> {

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Configures ./root for the tests, and turns it into base.raw, vmlinuz and initrd.
 rm -f root/usr/sbin/policy-rc.d
 # Scenarios start these services when they need them.

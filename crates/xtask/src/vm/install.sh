@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Installs Debian 13 and every package that a scenario needs into ./root. The machine itself cannot download anything.
 rm -rf --one-file-system root
 debootstrap --variant=minbase --include=systemd,systemd-sysv,udev,dbus,kmod,ca-certificates,iproute2,procps trixie root
