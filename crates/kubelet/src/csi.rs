@@ -17,7 +17,7 @@ use prost::Message;
 use record::{Record, State};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Code, Status};
 use tracing::warn;
 use wire::{Capabilities, Empty, NodeGetInfoResponse};
 
@@ -34,7 +34,7 @@ pub mod limits;
 mod mount;
 mod record;
 pub mod republish;
-mod unmount;
+pub mod unmount;
 pub mod volume_stats;
 mod wire;
 
@@ -117,12 +117,13 @@ impl Csi {
 
     /// Returns the pods that have CSI volumes.
     pub fn pods(&self) -> Vec<Uid> {
-        self.volumes.lock().keys().map(|(uid, _)| uid.clone()).collect()
+        let volumes = self.volumes.lock();
+        volumes.iter().filter(|(_, one)| !one.is_unpublished).map(|((uid, _), _)| uid.clone()).collect()
     }
 
     /// Returns whether a pod has CSI volumes.
     pub fn has(&self, uid: &str) -> bool {
-        self.volumes.lock().keys().any(|(of, _)| of == uid)
+        self.volumes.lock().iter().any(|((of, _), one)| of == uid && !one.is_unpublished)
     }
 
     /// Returns a registered driver. The error matches upstream, so that users can search for it.
@@ -162,6 +163,14 @@ impl Csi {
     }
 }
 
+/// Returns whether a failed call is certainly not running any more. After a timeout or a broken connection, the driver
+/// may still complete it.
+fn is_final(status: &Status) -> bool {
+    use Code::{Aborted, Cancelled, DeadlineExceeded, ResourceExhausted, Unavailable};
+    let is_from_driver = std::error::Error::source(status).is_none();
+    is_from_driver && ![Cancelled, DeadlineExceeded, Unavailable, ResourceExhausted, Aborted].contains(&status.code())
+}
+
 /// Registers a driver.
 fn register(kubelet: &KubeletContext, info: PluginInfo) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
@@ -192,7 +201,7 @@ async fn set_state(kubelet: &KubeletContext, key: &Key, state: State) -> Result<
     let record = {
         let mut volumes = kubelet.csi.volumes.lock();
         let record = volumes.get_mut(key).ok_or("the pod no longer needs the volume")?;
-        record.state = state;
+        (record.state, record.is_unpublished) = (state, false);
         record.clone()
     };
     kubelet.csi.changed.send_replace(());

@@ -141,6 +141,7 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     tasks.spawn(plugin_watcher::run(kubelet.clone()));
     tasks.spawn(csi::csi_node::run(kubelet.clone()));
     tasks.spawn(csi::republish::run(kubelet.clone()));
+    tasks.spawn(csi::unmount::retry_unstage(kubelet.clone()));
     tasks.spawn(csi::limits::run(kubelet.clone()));
     tasks.spawn(csi::volume_stats::run(kubelet.clone()));
     tasks.spawn(dra::resource_slices::run(kubelet.clone()));

@@ -50,7 +50,6 @@ const WRITES: &[KubectlCase] = &[
 ];
 
 const GONE: &[KubectlCase] = &[
-    row("delete pod reader --timeout=60s", &["deleted"]),
     row("delete pvc data --timeout=60s", &["deleted"]),
     becomes("get pv,volumeattachment -o name", &["!pvc-", "!csi-"]),
     row("delete ds -n kube-system csi-driver --timeout=60s", &["deleted"]),
@@ -196,6 +195,32 @@ fn killed_in_between(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     Ok(())
 }
 
+/// Replaces the reader while the driver rejects unstage calls, and then while it rejects stage calls.
+fn driver_rejects_calls(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    let count = |call: &str| journal(sandbox, "node-2").lines().filter(|line| line.starts_with(call)).count();
+    let (create, delete) = (with("apply -f -", READER, &["created"]), row("delete pod reader --timeout=60s", &[]));
+    let (reject_stage, reject_unstage) = (Path::new(DATA).join("reject-stage"), Path::new(DATA).join("reject-unstage"));
+    let staged = count("stage ");
+    fs::write(&reject_unstage, "")?;
+    delete.run(kubectl, "")?;
+    row("get node node-2 -o jsonpath={.status.volumesInUse}", &["csi.mesh.test^pvc-"]).run(kubectl, "")?;
+    create.run(kubectl, "")?;
+    row("wait --for=condition=Ready pod/reader --timeout=60s", &["met"]).run(kubectl, "")?;
+    ensure!(count("stage ") > staged, "a volume that failed to unstage was not staged again");
+    delete.run(kubectl, "")?;
+    fs::remove_file(&reject_unstage)?;
+    becomes("get node node-2 -o jsonpath={.status.volumesInUse}", &["!pvc-"]).run(kubectl, "")?;
+
+    let unstaged = count("unstage ");
+    ensure!(unstaged == 1, "expected one successful unstage call, got {unstaged}");
+    fs::write(&reject_stage, "")?;
+    create.run(kubectl, "")?;
+    wait_for_calls(sandbox, "node-2", &["rejected stage"])?;
+    delete.run(kubectl, "")?;
+    ensure!(count("unstage ") == unstaged, "a volume that was never staged was unstaged");
+    Ok(fs::remove_file(&reject_stage)?)
+}
+
 #[test]
 fn csi_volumes_follow_their_pods() {
     let program = volume_driver().unwrap();
@@ -214,6 +239,7 @@ fn csi_volumes_follow_their_pods() {
     steps.step("another node gets the data, although its process was killed during the mount", || {
         killed_in_between(&sandbox, &kubectl)
     });
+    steps.step("pods can be deleted while the driver rejects calls", || driver_rejects_calls(&sandbox, &kubectl));
     steps.step("everything is cleaned up", || {
         all(GONE, &kubectl)?;
         let left = [mounted(&sandbox, "node-1"), mounted(&sandbox, "node-2")].concat();

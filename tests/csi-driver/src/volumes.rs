@@ -16,13 +16,24 @@ const KUBELET: &str = "/var/lib/kubelet";
 /// Publishing blocks while this file exists.
 const HOLD: &str = "/data/hold";
 
+/// Fails while the file `/data/reject-CALL` exists.
+fn check_rejected(call: &str) -> Result<(), Status> {
+    if Path::new(&format!("/data/reject-{call}")).exists() {
+        note(&format!("rejected {call}"));
+        return Err(Status::invalid_argument("rejected by the test"));
+    }
+    Ok(())
+}
+
 pub(crate) fn stage(request: Stage) -> Result<Empty, Status> {
+    check_rejected("stage")?;
     let fs_type = request.usage.and_then(|usage| usage.mount).map(|mount| mount.fs_type).unwrap_or_default();
     note(&format!("stage {} {fs_type} {:?} {:?}", request.volume, texts(&request.attached), texts(&request.secrets)));
     mounted(&data(&request.volume)?, &request.path, false)
 }
 
 pub(crate) fn unstage(request: VolumePath) -> Result<Empty, Status> {
+    check_rejected("unstage")?;
     note(&format!("unstage {}", request.volume));
     unmounted(&request.path)
 }

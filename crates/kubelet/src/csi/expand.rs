@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tracing::warn;
 
-use super::Driver;
 use super::wire::{CapacityRange, ExpandRequest, ExpandResponse};
+use super::{Driver, is_final};
 use crate::context::KubeletContext;
 use crate::grpc::client::format_status;
 
@@ -53,7 +53,7 @@ pub(super) async fn expand(
         return Ok(());
     };
     let why = format!("Expander.NodeExpand failed to expand the volume : {}", format_status(&status));
-    if let Some(patch) = failed(expansion, status.code(), &why)
+    if let Some(patch) = failed(expansion, &status, &why)
         && let Err(error) = patch_status(kubelet, expansion, patch).await
     {
         warn!(%error, volume = name, "cannot report the failed expansion on the claim");
@@ -80,12 +80,9 @@ fn finished(bytes: i64) -> Value {
 
 /// Returns the status patch for a failed expansion. Returns `None` if the operation may still be running or the
 /// controller is an older one.
-fn failed(expansion: &Expansion, code: Code, why: &str) -> Option<Value> {
-    use Code::{
-        Aborted, Cancelled, DeadlineExceeded, InvalidArgument, NotFound, OutOfRange, ResourceExhausted, Unavailable,
-    };
-    let is_uncertain = [Cancelled, DeadlineExceeded, Unavailable, ResourceExhausted, Aborted].contains(&code);
-    if is_uncertain || !expansion.tracks_status {
+fn failed(expansion: &Expansion, status: &Status, why: &str) -> Option<Value> {
+    use Code::{InvalidArgument, NotFound, OutOfRange};
+    if !is_final(status) || !expansion.tracks_status {
         return None;
     }
     let condition = json!({
@@ -93,7 +90,7 @@ fn failed(expansion: &Expansion, code: Code, why: &str) -> Option<Value> {
         "message": format!("failed to expand pvc with {why}"),
     });
     let mut patch = json!({ "conditions": [condition] });
-    if expansion.is_outdated || [InvalidArgument, NotFound, OutOfRange].contains(&code) {
+    if expansion.is_outdated || [InvalidArgument, NotFound, OutOfRange].contains(&status.code()) {
         patch["allocatedResourceStatuses"] = json!({ "storage": "NodeResizeInfeasible" });
     }
     Some(patch)
@@ -116,7 +113,7 @@ mod tests {
                 is_outdated,
                 is_reported: false,
             };
-            let patch = failed(&expansion, code, "x");
+            let patch = failed(&expansion, &Status::new(code, "x"), "x");
             let resize_status =
                 patch.as_ref().map(|patch| patch["allocatedResourceStatuses"]["storage"].as_str().unwrap_or_default());
             assert_eq!(resize_status, expect, "{code:?} {expansion:?}");

@@ -22,7 +22,7 @@ use super::wire::{
     Access, EXPAND_VOLUME, Empty, ExpandRequest, MountVolume, PublishRequest, SINGLE_NODE_MULTI_WRITER,
     STAGE_UNSTAGE_VOLUME, StageRequest, VOLUME_MOUNT_GROUP, VolumeCapability,
 };
-use super::{Csi, Driver, Key, attachment, set_state};
+use super::{Csi, Driver, Key, attachment, is_final, set_state};
 use crate::context::KubeletContext;
 use crate::grpc::client::format_status;
 use crate::volumes::mounts::blocking;
@@ -115,15 +115,14 @@ impl Mounting {
         let failed = |what: &str, why: String| format!("MountVolume.{what} failed for volume {name:?} : {why}");
         let set_up = |why| failed("SetUp", why);
         // The pod may have been deleted while this task waited for the lock.
-        if !self.kubelet.csi.volumes.lock().contains_key(&self.key) {
-            return Err(set_up("the pod no longer needs the volume".to_owned()));
-        }
+        let state = self.kubelet.csi.volumes.lock().get(&self.key).map(|record| record.state);
+        let state = state.ok_or_else(|| set_up("the pod no longer needs the volume".to_owned()))?;
         let capabilities = driver.capabilities().await.map_err(|status| set_up(format_status(&status)))?;
         let stages = !self.csi_volume.is_ephemeral() && capabilities.contains(&STAGE_UNSTAGE_VOLUME);
         if !mounted {
             self.save_state(State::Mounting).await.map_err(set_up)?;
             if stages {
-                self.stage(&driver, &capabilities).await.map_err(|why| failed("MountDevice", why))?;
+                self.stage(&driver, &capabilities, state).await.map_err(|why| failed("MountDevice", why))?;
             }
         }
         if !mounted || republish {
@@ -184,7 +183,8 @@ impl Mounting {
         if stages { self.driver_path(&self.kubelet.csi.staging(&self.record)) } else { String::new() }
     }
 
-    async fn stage(&self, driver: &Driver, capabilities: &[i32]) -> Result<(), String> {
+    /// Stages the volume. `before` is its state before this attempt.
+    async fn stage(&self, driver: &Driver, capabilities: &[i32], before: State) -> Result<(), String> {
         let path = self.kubelet.csi.staging(&self.record);
         if self.kubelet.csi.is_mounted_by_other(&self.key, &self.record) && is_mounted(&path).await? {
             return Ok(());
@@ -199,7 +199,13 @@ impl Mounting {
             attributes: self.csi_volume.attributes.clone().into_iter().collect(),
         };
         let staged: Result<Empty, _> = driver.call("/csi.v1.Node/NodeStageVolume", request).await;
-        staged.map(drop).map_err(|status| format_status(&status))
+        let Err(status) = staged else { return Ok(()) };
+        if before == State::Pending && is_final(&status) {
+            // Nothing was staged. Deleting the pod must not depend on a driver that rejects the volume.
+            set_state(&self.kubelet, &self.key, State::Pending).await?;
+            self.kubelet.csi.remove_unused_dirs(&self.key, &self.record).await?;
+        }
+        Err(format_status(&status))
     }
 
     async fn publish(&self, driver: &Driver, capabilities: &[i32], staged: bool) -> Result<(), String> {

@@ -65,6 +65,9 @@ pub(super) struct Record {
     /// Whether attaching failed because of the node's volume limit.
     #[serde(skip)]
     pub(super) is_crowded: bool,
+    /// Whether the pod no longer has the volume, but unstaging it has failed so far.
+    #[serde(skip)]
+    pub(super) is_unpublished: bool,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes the field by reference")]
@@ -91,6 +94,7 @@ impl Record {
             requires_republish: false,
             bytes: 0,
             is_crowded: false,
+            is_unpublished: false,
         }
     }
 
