@@ -93,6 +93,12 @@ pub struct Shortage {
 }
 
 impl Shortage {
+    /// Returns upstream's name of the signal.
+    #[must_use]
+    pub fn signal_name(&self) -> &'static str {
+        SIGNALS.iter().find(|(_, signal, ..)| *signal == self.signal).map_or("", |(name, ..)| name)
+    }
+
     /// Returns the resource name used in messages.
     #[must_use]
     pub fn resource(&self) -> &'static str {

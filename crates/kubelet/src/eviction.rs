@@ -124,7 +124,10 @@ impl EvictionManager {
         }
         if self.kubelet.evictions.lock().is_empty() {
             let loads = self.loads(&shortage).await;
-            pressure::next(&shortage, &loads).into_iter().for_each(|eviction| self.evict(eviction));
+            if let Some(eviction) = pressure::next(&shortage, &loads) {
+                self.kubelet.counters.lock().count_eviction(shortage.signal_name());
+                self.evict(eviction);
+            }
         }
         Ok(())
     }

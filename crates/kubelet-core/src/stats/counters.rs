@@ -29,6 +29,8 @@ pub struct LifecycleCounters {
     container_errors: BTreeMap<(&'static str, &'static str), u64>,
     /// By container type, exit code and reason.
     terminations: BTreeMap<(&'static str, i64, String), u64>,
+    /// Node-pressure evictions by signal.
+    evictions: BTreeMap<&'static str, u64>,
 }
 
 impl LifecycleCounters {
@@ -76,6 +78,11 @@ impl LifecycleCounters {
         }
     }
 
+    /// Counts a node-pressure eviction.
+    pub fn count_eviction(&mut self, signal: &'static str) {
+        *self.evictions.entry(signal).or_default() += 1;
+    }
+
     pub(super) fn render(&self, page: &mut Page) {
         for (name, help, count) in [
             ("kubelet_started_pods_total", "Attempts to start a pod sandbox", self.pods),
@@ -101,6 +108,10 @@ impl LifecycleCounters {
             page.family("kubelet_started_containers_errors_total", "counter", "Failed attempts to start a container");
         for ((container_type, code), count) in &self.container_errors {
             family.add(&[("code", code), ("container_type", container_type)], count);
+        }
+        let mut family = page.family("kubelet_evictions", "counter", "Pods evicted because of node pressure");
+        for (signal, count) in &self.evictions {
+            family.add(&[("eviction_signal", signal)], count);
         }
         let mut family = page.family("kubelet_terminated_containers_total", "counter", "Container terminations");
         for ((container_type, code, reason), count) in &self.terminations {
@@ -155,6 +166,13 @@ mod tests {
             r#"kubelet_started_containers_errors_total{code="RunContainerError",container_type="init_container"} 1"#,
         ];
         assert_eq!(samples(&counters), expect);
+    }
+
+    #[test]
+    fn counts_evictions_by_signal() {
+        let mut counters = LifecycleCounters::default();
+        counters.count_eviction("memory.available");
+        assert_eq!(samples(&counters), [r#"kubelet_evictions{eviction_signal="memory.available"} 1"#]);
     }
 
     #[test]
