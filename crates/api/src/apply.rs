@@ -67,8 +67,9 @@ fn prune(merged: &Value, last: &Set, stated: &Set, others: &[Entry], node: Node)
     let mut owned = stated.clone();
     others.iter().for_each(|entry| owned.extend(&entry.fields));
     owned.insert(&["f:metadata"]);
-    let removed = with_parents(last, node).difference(&with_parents(&owned, node));
-    walk::remove(merged, &removed, node).unwrap_or_else(|| json!({}))
+    let last = last.union(&walk::untyped_contents(merged, last, stated, node));
+    let removed = with_parents(&last, node).difference(&with_parents(&owned, node));
+    walk::remove(merged, &removed, node)
 }
 
 /// Adds the declared parent fields of each member to the set, so that objects left empty can be removed.

@@ -20,6 +20,7 @@ use crate::{condition, default, meta, strict, type_info};
 
 pub mod definition;
 mod deprecation;
+mod formats;
 #[doc(hidden)]
 pub mod fuzz;
 mod hooks;
@@ -213,12 +214,15 @@ fn root_type(name: &'static str, schema: &Schema) -> &'static Type {
     fields.push(Field::custom("apiVersion", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::custom("kind", Shape::String, ListKind::Unmarked, false));
     fields.push(Field::custom("metadata", Shape::custom(meta), ListKind::Unmarked, false));
-    Type::custom(name, fields)
+    Type::custom(name, fields, false)
 }
 
 fn field_of(owner: &str, name: &'static str, schema: &Schema) -> Field {
     let path = format!("{owner}.{name}");
-    Field::custom(name, shape(&path, schema), schema.list.clone(), schema.atomic)
+    // A default identifies a list item that omits one of its keys. Only a scalar can be a key.
+    let default = schema.default.as_deref().filter(|default| !default.is_object() && !default.is_array());
+    let default = default.map(|default| leak_str(&default.to_string()));
+    Field { default, ..Field::custom(name, shape(&path, schema), schema.list.clone(), schema.atomic) }
 }
 
 fn shape(path: &str, schema: &Schema) -> Shape {
@@ -236,7 +240,7 @@ fn shape(path: &str, schema: &Schema) -> Shape {
             None if schema.properties.is_empty() => Shape::Map(leak(Shape::Json)),
             None => {
                 let fields = schema.properties.iter().map(|(name, schema)| field_of(path, name, schema));
-                Shape::custom(Type::custom(leak_str(path), fields.collect()))
+                Shape::custom(Type::custom(leak_str(path), fields.collect(), schema.atomic))
             }
         },
     }

@@ -22,6 +22,7 @@ const DISABLED: &[(&str, &str)] = &[
     ("io.k8s.api.resource.v1.DeviceAttribute", "ints"),
     ("io.k8s.api.resource.v1.DeviceAttribute", "strings"),
     ("io.k8s.api.resource.v1.DeviceAttribute", "versions"),
+    ("io.k8s.api.storage.v1.CSIDriverSpec", "preventPodSchedulingIfMissing"),
 ];
 
 /// Removes the disabled fields from an object. A field that `old` already uses is kept, so that objects stored by

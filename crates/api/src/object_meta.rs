@@ -76,14 +76,20 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     check_managed_fields(new, errors);
 }
 
-/// Removes repeated, identical owner references.
-pub fn deduplicate_owners(object: &mut Value) {
+/// Removes repeated, identical owner references. Returns a warning if there were any.
+pub fn deduplicate_owners(object: &mut Value) -> Option<String> {
+    const WARNING: &str = ".metadata.ownerReferences contains duplicate entries; API server dedups owner references in \
+                           1.20+, and may reject such requests as early as 1.24; please fix your requests; duplicate \
+                           UID(s) observed";
+    let mut repeated = Vec::new();
     if meta::owner_references(object).len() > 1
         && let Some(Value::Array(owners)) = object.pointer_mut("/metadata/ownerReferences")
     {
         let mut seen = BTreeSet::new();
-        owners.retain(|owner| seen.insert(owner.to_string()));
+        repeated.extend(owners.extract_if(.., |owner| !seen.insert(owner.to_string())));
     }
+    let uids = repeated.iter().filter_map(|owner| owner["uid"].as_str()).collect::<Vec<_>>().join(", ");
+    (!repeated.is_empty()).then(|| format!("{WARNING}: {}", crate::bounds::abbreviate(&uids)))
 }
 
 /// Validates a field manager's name, from a request parameter or a managed fields entry.

@@ -21,11 +21,11 @@ pub struct Node {
 /// The structure of a value, for merging.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// Owned and replaced as a whole: scalars, atomic lists and objects, and arbitrary JSON.
+    /// Owned and replaced as a whole: scalars, and atomic lists and objects.
     Leaf(Option<Shape>),
     /// An object with declared fields.
     Object(&'static Type),
-    /// A map with arbitrary keys.
+    /// A map with arbitrary keys. Untyped JSON is a map of untyped JSON, and a leaf where the value is not an object.
     Map(Shape),
     /// A set of unique scalars.
     Set(Shape),
@@ -47,7 +47,7 @@ impl Node {
     #[must_use]
     pub fn child(self, name: &str) -> Self {
         match self.kind {
-            Kind::Object(ty) => ty.field(name).map_or(Self::UNKNOWN, Self::of_field),
+            Kind::Object(ty) => ty.field(name).map_or_else(|| Self::element(Shape::Json), Self::of_field),
             Kind::Map(element) => Self::element(element),
             Kind::Leaf(Some(shape)) => Self::inside(shape, name),
             _ => Self::UNKNOWN,
@@ -121,6 +121,7 @@ impl Node {
         match shape {
             Shape::Ref(id) => Kind::Object(id.get()),
             Shape::Map(element) => Kind::Map(*element),
+            Shape::Json => Kind::Map(Shape::Json),
             other => Kind::Leaf(Some(other)),
         }
     }

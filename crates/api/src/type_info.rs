@@ -190,9 +190,9 @@ pub fn types() -> &'static [Type] {
 
 impl Type {
     /// Creates a type for a CRD. It is never freed.
-    pub(crate) fn custom(name: &'static str, mut fields: Vec<Field>) -> &'static Self {
+    pub(crate) fn custom(name: &'static str, mut fields: Vec<Field>, atomic: bool) -> &'static Self {
         fields.sort_unstable_by_key(|field| field.name);
-        Box::leak(Box::new(Self { name, kind: None, atomic: false, fields: fields.into(), numbered: Box::default() }))
+        Box::leak(Box::new(Self { name, kind: None, atomic, fields: fields.into(), numbered: Box::default() }))
     }
 
     /// Looks up a field by its JSON name.
@@ -228,7 +228,7 @@ impl Field {
     /// Returns the declared default value.
     #[must_use]
     pub fn default_value(&self) -> Option<Value> {
-        self.default.map(|text| serde_json::from_str(text).expect("codegen writes only JSON as default"))
+        self.default.map(|text| serde_json::from_str(text).expect("a default is JSON text"))
     }
 
     /// Returns the value to fill in when the field is absent: its default, or `{}` for a struct held by value.

@@ -14,6 +14,7 @@ use crate::http::query::{Query, decode};
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::route::{self, Target, Verb};
+use crate::request::warnings::Warnings;
 use crate::request::{BodyType, ChangeStream, Items, Object, Payload, Request, User};
 use crate::state::ServerState;
 use crate::status::ApiError;
@@ -237,6 +238,7 @@ impl Client {
             user_agent: self.agent.clone(),
             term: self.term,
             now: clock::now(),
+            warnings: Warnings::default(),
             admission_warnings: AdmissionWarnings::default(),
             lifetime: self.shared.request_lifetime(None),
             conversions,

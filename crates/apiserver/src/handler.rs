@@ -23,6 +23,7 @@ use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::head::{self, Head, Session};
 use crate::request::route::{Target, Verb};
+use crate::request::warnings::Warnings;
 use crate::request::{self, Payload, Reply, User, content_type};
 use crate::response::render::Renderer;
 use crate::response::render::event::EventWriter;
@@ -80,8 +81,12 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     }
     let audit = head.headers.get("audit-id").filter(|id| id.len() <= 64).cloned();
     let mut route = Route::of(shared, &mut head);
-    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade)).await;
+    let warnings = Warnings::default();
+    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), &warnings).await;
     let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
+    for warning in warnings.take() {
+        response.headers_mut().append(header::WARNING, warning_value(&warning));
+    }
     let id = audit.unwrap_or_else(|| header_value(&crate::object::uid()));
     response.headers_mut().insert("audit-id", id);
     if let Some(schema) = &route.flow_schema {
@@ -103,6 +108,7 @@ async fn dispatch(
     head: &mut Head,
     route: &mut Route,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
+    warnings: &Warnings,
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Taken before authentication, so that a revocation in between still ends the request.
     let lifetime = shared.request_lifetime(session.certificate());
@@ -137,14 +143,15 @@ async fn dispatch(
                 true => {
                     Box::pin(streams::handle(
                         shared,
-                        StreamRequest { user, verb, target, head, body, upgrade, lifetime },
+                        StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings },
                     ))
                     .await
                 }
                 false => {
                     let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
                     let response =
-                        object(shared, (user, lifetime), head, (target, verb, *format), body, timeout).await?;
+                        object(shared, (user, lifetime), head, (target, verb, *format), body, timeout, warnings)
+                            .await?;
                     if is_websocket_watch {
                         streams::events::handle(shared, head, upgrade, response)
                     } else {
@@ -169,6 +176,7 @@ async fn object(
     (target, verb, format): (Target, Verb, Option<Format>),
     body: Incoming,
     timeout: Duration,
+    warnings: &Warnings,
 ) -> Result<Response<ReplyBody>, ApiError> {
     let format = format.ok_or_else(ApiError::not_acceptable)?;
     if verb == Verb::Watch && format.encoding.stream_media_type().is_none() {
@@ -194,12 +202,14 @@ async fn object(
         user_agent,
         term,
         now,
+        warnings: warnings.clone(),
         admission_warnings,
         lifetime,
         conversions,
     };
     let reply = tokio::time::timeout(timeout, large_writes::handle(shared, request));
-    let reply = reply.await.map_err(|_| ApiError::timeout())??;
+    let mut reply = reply.await.map_err(|_| ApiError::timeout())??;
+    warnings.add(std::mem::take(&mut reply.warnings));
     Ok(compress::maybe(head, indent::maybe(head, render_reply(shared, renderer, reply))))
 }
 
@@ -218,11 +228,7 @@ fn render_reply(shared: &Arc<ServerState>, renderer: Renderer, reply: Reply) -> 
             (media, ReplyBody::Stream(stream.boxed()))
         }
     };
-    let mut response = plain(reply.code, media, body);
-    for warning in reply.warnings {
-        response.headers_mut().append(header::WARNING, warning_value(&warning));
-    }
-    response
+    plain(reply.code, media, body)
 }
 
 /// Formats a `Warning` header value: `299 - "text"`.

@@ -11,6 +11,8 @@ use store::Record;
 use self::admission_warnings::AdmissionWarnings;
 use self::conversions::Conversions;
 use self::route::{Target, Verb};
+pub use self::warnings::WARNINGS_MAX;
+use self::warnings::Warnings;
 use crate::credentials::client_certificates::RequestLifetime;
 use crate::http::query::Query;
 
@@ -24,9 +26,7 @@ pub mod head;
 pub mod options;
 pub mod route;
 pub mod selectors;
-
-/// Maximum number of warnings in a response. Each is an HTTP header, and clients limit the size of headers.
-pub const WARNINGS_MAX: usize = 256;
+pub mod warnings;
 
 /// An authenticated user.
 pub type User = auth::User;
@@ -52,7 +52,9 @@ pub struct Request {
     pub term: Option<u64>,
     /// When the request arrived.
     pub now: Timestamp,
-    /// Warnings from admission.
+    /// Warnings that are sent even if the request fails.
+    pub warnings: Warnings,
+    /// Warnings from PodSecurity admission, which are sent if the request succeeds.
     pub admission_warnings: AdmissionWarnings,
     /// Ends a watch when the request may no longer continue.
     pub lifetime: RequestLifetime,

@@ -40,6 +40,7 @@ use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::head::Head;
 use crate::request::route::{PROXY, Target, Verb};
+use crate::request::warnings::Warnings;
 use crate::request::{BodyType, Request, User};
 use crate::state::ServerState;
 use crate::status::ApiError;
@@ -59,6 +60,7 @@ pub(crate) struct StreamRequest<'a> {
     pub(crate) upgrade: Option<OnUpgrade>,
     /// Ends the stream when the request may no longer continue.
     pub(crate) lifetime: RequestLifetime,
+    pub(crate) warnings: &'a Warnings,
 }
 
 /// Returns whether [`handle`] serves this target.
@@ -108,6 +110,7 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
         user_agent: String::new(),
         term: None,
         now: clock::now(),
+        warnings: req.warnings.clone(),
         admission_warnings: AdmissionWarnings::default(),
         lifetime: req.lifetime.clone(),
         conversions: Conversions::default(),

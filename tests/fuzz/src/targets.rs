@@ -43,6 +43,7 @@ pub const TARGETS: &[Target] = &[
     expressions::EXPRESSION,
     expressions::REGEXP,
     expressions::JSON_PATH,
+    expressions::STRING_FORMATS,
     disk::LOG,
     disk::COMMAND,
     monitoring::METRICS,

@@ -13,6 +13,7 @@ use crate::{condition, meta, names};
 
 pub(crate) mod ratcheted;
 mod version;
+pub(crate) mod warnings;
 
 /// The finalizer that blocks deletion of a CRD until its custom resources are deleted.
 pub const FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";

@@ -11,3 +11,8 @@ pub fn json_path(text: &str) {
         _ = JsonPath::parse(text).cell(&object, shown, jiff::Timestamp::UNIX_EPOCH);
     }
 }
+
+/// Checks a string against every format.
+pub fn formats(text: &str) {
+    super::formats::STRINGS.iter().for_each(|(_, check)| _ = check(text));
+}

@@ -4,16 +4,16 @@
 
 use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use api_cel::Steps;
 use serde_json::Value;
 
+use super::formats;
 use super::prune::DEFAULTS_MAX;
 use super::schema::{JsonType, Schema};
 use crate::field::{Error, Errors, Path};
 use crate::type_info::ListKind;
-use crate::{bounds, gotext, meta, names};
+use crate::{bounds, gotext};
 
 /// Cost units for checking one object against its schema. `allOf`, `anyOf`, `oneOf`, `enum` and `pattern` multiply the size of
 /// the object by that of the schema.
@@ -228,8 +228,13 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
                 }
                 _ => {}
             }
-            if let Some(of) = rules.multiple_of.filter(|of| (number / of).fract() != 0.0) {
+            if let Some(of) = rules.multiple_of.filter(|of| !is_multiple(number, *of)) {
                 wrong(format!("should be a multiple of {of}"));
+            }
+            let fits = (f64::from(i32::MIN)..=f64::from(i32::MAX)).contains(&number);
+            if !fits && schema.json_type == JsonType::Integer && rules.format == "int32" {
+                let why = format!("Checked value must be of type integer with format int32 in {at}");
+                errors.invalid(&Path::new("<nil>"), "", why);
             }
         }
         Value::String(text) => {
@@ -245,8 +250,9 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
                     _ => {}
                 }
             }
-            if !is_of_format(text, &rules.format) {
-                wrong(format!("must be of type {}: {}", rules.format, gotext::quote(text)));
+            if !formats::is_valid(text, &rules.format) {
+                let why = format!("{at} in body must be of type {}: {}", rules.format, gotext::quote(text));
+                errors.type_invalid(at, value.clone(), why);
             }
             if let Some(longest) = rules.max_size.filter(|longest| length > *longest) {
                 errors.too_long(at, longest);
@@ -256,6 +262,13 @@ fn scalar(value: &Value, schema: &Schema, at: &Path<'_>, steps: &Steps, errors: 
         Value::Object(fields) => size(fields.len(), "properties", schema, at, value, errors),
         _ => {}
     }
+}
+
+/// Tolerates rounding errors, so that 0.3 is a multiple of 0.1.
+fn is_multiple(number: f64, of: f64) -> bool {
+    let quotient = number / of;
+    let tolerance = if of.fract() == 0.0 { 0.0 } else { quotient.abs() * 1e-9 };
+    (quotient - quotient.round()).abs() <= tolerance
 }
 
 fn size(count: usize, what: &str, schema: &Schema, at: &Path<'_>, value: &Value, errors: &mut Errors) {
@@ -320,34 +333,5 @@ fn combined(value: &Value, schema: &Schema, at: Option<&Path<'_>>, progress: &Pr
     }
     for error in wrong {
         errors.push(error.kind, &Path::new(&error.field), error.value, error.detail);
-    }
-}
-
-/// Checks the formats that upstream checks. Unknown formats always pass.
-fn is_of_format(text: &str, format: &str) -> bool {
-    let hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    match format {
-        "date-time" | "datetime" => meta::parse_time(text).is_some(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok(),
-        "ipv4" => text.parse::<Ipv4Addr>().is_ok(),
-        "ipv6" => text.parse::<Ipv6Addr>().is_ok(),
-        "cidr" => text.split_once('/').is_some_and(|(address, bits)| {
-            let most = address.parse::<IpAddr>().map_or(0, |address| if address.is_ipv4() { 32 } else { 128 });
-            most > 0 && bits.parse::<u8>().is_ok_and(|bits| bits <= most)
-        }),
-        "mac" => text.split([':', '-']).count() == 6 && text.split([':', '-']).all(|part| part.len() == 2 && hex(part)),
-        "hostname" => names::dns1123_subdomain(&text.to_ascii_lowercase()).is_empty(),
-        "uuid" | "uuid3" | "uuid4" | "uuid5" => {
-            let lengths: Vec<usize> = text.split('-').map(str::len).collect();
-            (lengths == [8, 4, 4, 4, 12] || lengths == [32]) && text.split('-').all(hex)
-        }
-        "byte" => {
-            use base64::Engine as _;
-            use base64::engine::general_purpose::STANDARD;
-            STANDARD.decode(text).is_ok()
-        }
-        "uri" => text.split_once(':').is_some_and(|(scheme, rest)| !scheme.is_empty() && !rest.is_empty()),
-        "email" => text.split_once('@').is_some_and(|(name, host)| !name.is_empty() && !host.is_empty()),
-        _ => true,
     }
 }

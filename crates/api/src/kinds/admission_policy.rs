@@ -12,6 +12,7 @@ use super::workload::{self, fill, number, status};
 use super::{Column, Ctx, Hooks, Kind, Storage};
 use crate::meta;
 
+mod ratcheted;
 mod type_check;
 mod validate;
 mod variables;
@@ -44,6 +45,7 @@ pub static VALIDATING_ADMISSION_POLICY: Kind = Kind {
         prepare_create,
         prepare_update,
         validate: validate::validating,
+        validate_ratcheted: ratcheted::check,
         unconditional_update: false,
         ..Hooks::NONE
     },
@@ -65,13 +67,11 @@ pub static MUTATING_ADMISSION_POLICY: Kind = Kind {
         AGE,
     ],
     hooks: Hooks {
-        default: |policy| {
-            default_policy(policy);
-            fill(policy, "reinvocationPolicy", "Never");
-        },
+        default: default_policy,
         prepare_create: |policy, _| meta::set_generation(policy, 1),
         prepare_update: workload::prepare_update,
         validate: validate::mutating,
+        validate_ratcheted: ratcheted::check,
         unconditional_update: false,
         ..Hooks::NONE
     },
@@ -114,6 +114,7 @@ const BINDING_HOOKS: Hooks = Hooks {
     },
     prepare_create: |binding, _| meta::set_generation(binding, 1),
     prepare_update: workload::prepare_update,
+    validate_ratcheted: ratcheted::check,
     unconditional_update: false,
     ..Hooks::NONE
 };

@@ -39,6 +39,7 @@ pub static CRON_JOB: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
+        validate_ratcheted: super::pod::template::validate_ratcheted,
         validate_update,
         validate_subresource: Some(|part, new, old, errors| {
             if part != "status" {

@@ -28,6 +28,8 @@ pub static CSI_DRIVER: Kind = Kind {
         validate,
         validate_ratcheted,
         validate_update,
+        warnings,
+        warns_on_update: Hooks::spec_changed,
         unconditional_update: false,
         ..Hooks::NONE
     },
@@ -96,6 +98,14 @@ fn validate(driver: &Value, errors: &mut Errors) {
             errors.not_supported(&SPEC.child("volumeLifecycleModes"), mode, MODES);
         }
     }
+}
+
+fn warnings(driver: &Value) -> Vec<String> {
+    const WARNING: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to \
+                           prevent possible logging of tokens in volume attributes";
+    let spec = &driver["spec"];
+    let applies = !spec["tokenRequests"].is_null() && spec["serviceAccountTokenInSecrets"].is_null();
+    applies.then(|| WARNING.to_owned()).into_iter().collect()
 }
 
 fn validate_ratcheted(driver: &Value, errors: &mut Errors) {

@@ -49,7 +49,8 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         validate: definition::check,
         validate_ratcheted: definition::ratcheted::check,
         validate_update: definition::check_update,
-        warns_on_update: Hooks::spec_changed,
+        warnings: definition::warnings::of,
+        warns_on_update: definition::warnings::has_new,
         cleanup: definition::FINALIZER,
         unconditional_update: false,
         ..Hooks::NONE

@@ -35,6 +35,7 @@ pub static DAEMON_SET: Kind = Kind {
         prepare_create,
         prepare_update,
         validate,
+        validate_ratcheted: super::pod::template::validate_ratcheted,
         validate_update: workload::validate_selector_unchanged,
         validate_subresource: Some(validate_part),
         warnings: workload::warnings,

@@ -57,6 +57,7 @@ pub static EVENT: Kind = Kind {
     hooks: Hooks {
         default: events_default,
         validate: validate::events,
+        validate_ratcheted: validate::deprecated_fields,
         validate_update: validate::events_update,
         create_on_update: true,
         ..Hooks::NONE

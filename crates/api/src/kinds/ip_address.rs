@@ -10,6 +10,7 @@ use super::columns::{NAME, NONE};
 use super::read::text;
 use super::{ALL_VERBS, Column, Hooks, Kind, NameRule, OWNER_INDEXES, SelectableField, Storage};
 use crate::field::{Errors, Path};
+use crate::names;
 
 /// IPAddress of networking.k8s.io/v1.
 pub static IP_ADDRESS: Kind = Kind {
@@ -30,7 +31,7 @@ pub static IP_ADDRESS: Kind = Kind {
     fields: PARENT_FIELDS,
     indexes: OWNER_INDEXES,
     columns: &[NAME, PARENT],
-    hooks: Hooks { validate, validate_update, ..Hooks::NONE },
+    hooks: Hooks { validate, validate_ratcheted, validate_update, ..Hooks::NONE },
 };
 
 const PARENT_FIELDS: &[SelectableField] = &[];
@@ -64,6 +65,16 @@ fn validate(address: &Value, errors: &mut Errors) {
     for field in ["resource", "name"] {
         if text(parent, &format!("/{field}")).is_empty() {
             errors.required(&path.child(field), "");
+        }
+    }
+}
+
+fn validate_ratcheted(address: &Value, errors: &mut Errors) {
+    let path = SPEC.child("parentRef");
+    for field in ["group", "resource", "name", "namespace"] {
+        if let Some(value) = address["spec"]["parentRef"][field].as_str().filter(|value| !value.is_empty()) {
+            let wrong = if field == "group" { names::dns1123_subdomain(value) } else { names::path_segment(value) };
+            wrong.into_iter().for_each(|why| errors.invalid(&path.child(field), value, why));
         }
     }
 }

@@ -53,6 +53,7 @@ pub static JOB: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate: validate::job,
+        validate_ratcheted: super::pod::template::validate_ratcheted,
         validate_update: update::check,
         validate_subresource: Some(validate_part),
         warnings,

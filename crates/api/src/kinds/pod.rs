@@ -22,6 +22,7 @@ pub mod template;
 pub mod tolerations;
 pub mod warnings;
 
+mod app_armor;
 mod default;
 mod label_keys;
 mod subresource;
@@ -59,6 +60,7 @@ pub static POD: Kind = Kind {
         prepare_create,
         prepare_update,
         validate,
+        validate_ratcheted: validate::ratcheted::pod,
         validate_update: update::spec,
         validate_subresource: Some(update::part),
         warnings: warnings::pod,
@@ -179,6 +181,7 @@ fn prepare_create(pod: &mut Value, _: &Ctx) {
     if !super::read::items(pod, "/spec/schedulingGates").is_empty() {
         pod["status"]["conditions"] = json!([GATED.to_json()]);
     }
+    app_armor::convert_annotations(pod);
     label_keys::merge(pod);
     meta::set_generation(pod, 1);
 }

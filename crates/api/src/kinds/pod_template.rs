@@ -40,6 +40,7 @@ pub static POD_TEMPLATE: Kind = Kind {
         prepare_create,
         prepare_update,
         validate,
+        validate_ratcheted: template::validate_ratcheted,
         warnings,
         warns_on_update: |_, _| true,
         ..Hooks::NONE

@@ -83,7 +83,7 @@ fn policy(class: &Value, _: Timestamp) -> Value {
 }
 
 fn default(class: &mut Value) {
-    let is_unset = text(class, "/preemptionPolicy").is_empty();
+    let is_unset = class["preemptionPolicy"].is_null();
     let Some(fields) = class.as_object_mut() else { return };
     fields.entry("value").or_insert_with(|| json!(0));
     if is_unset {

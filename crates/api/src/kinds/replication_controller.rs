@@ -38,6 +38,7 @@ pub static REPLICATION_CONTROLLER: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate,
+        validate_ratcheted: super::pod::template::validate_ratcheted,
         validate_subresource: Some(validate_part),
         warnings: workload::warnings,
         warns_on_update: Hooks::spec_changed,

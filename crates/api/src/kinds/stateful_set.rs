@@ -37,6 +37,7 @@ pub static STATEFUL_SET: Kind = Kind {
         prepare_create,
         prepare_update: workload::prepare_update,
         validate: validate::whole,
+        validate_ratcheted: super::pod::template::validate_ratcheted,
         validate_update: validate::update,
         validate_subresource: Some(validate::part),
         warnings,

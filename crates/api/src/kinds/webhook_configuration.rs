@@ -66,8 +66,15 @@ pub const GROUP: &str = "admissionregistration.k8s.io";
 const COLUMNS: &[Column] =
     &[NAME, number("Webhooks", "The number of webhooks.", |object, _| items(object, "/webhooks").len().into()), AGE];
 
-const HOOKS: Hooks =
-    Hooks { default, prepare_create, prepare_update, validate, unconditional_update: false, ..Hooks::NONE };
+const HOOKS: Hooks = Hooks {
+    default,
+    prepare_create,
+    prepare_update,
+    validate,
+    validate_ratcheted,
+    unconditional_update: false,
+    ..Hooks::NONE
+};
 
 /// Maximum `timeoutSeconds`.
 const TIMEOUT_MAX: i64 = 30;
@@ -98,6 +105,24 @@ fn default(object: &mut Value) {
 
 fn prepare_create(object: &mut Value, _: &Ctx) {
     meta::set_generation(object, 1);
+}
+
+fn validate_ratcheted(object: &Value, errors: &mut Errors) {
+    const POLICIES: &[&str] = &["IfNeeded", "Never"];
+    let parent = Path::new("webhooks");
+    for (index, webhook) in items(object, "/webhooks").iter().enumerate() {
+        let path = parent.index(index);
+        if let Some(policy) = webhook["reinvocationPolicy"].as_str().filter(|policy| !POLICIES.contains(policy)) {
+            errors.not_supported(&path.child("reinvocationPolicy"), policy, POLICIES);
+        }
+        let (path, mut seen) = (path.child("admissionReviewVersions"), BTreeSet::new());
+        for (index, version) in items(webhook, "/admissionReviewVersions").iter().filter_map(Value::as_str).enumerate()
+        {
+            let wrong =
+                if seen.insert(version) { names::dns1035_label(version) } else { vec!["duplicate version".to_owned()] };
+            wrong.into_iter().for_each(|why| errors.invalid(&path.index(index), version, why));
+        }
+    }
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {

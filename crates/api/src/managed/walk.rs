@@ -152,38 +152,52 @@ fn is_empty(value: Option<&Value>) -> bool {
     }
 }
 
-/// Returns the value without these fields, or `None` if that empties an object or list.
+/// Returns the value without these fields. An object or list that this empties is kept.
 #[must_use]
-pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Option<Value> {
+pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Value {
+    let keep = |value: &Value, element: &str, node: Node| match (to_remove.has(element), to_remove.below(element)) {
+        (true, _) => None,
+        (false, Some(below)) => Some(remove(value, below, node)),
+        (false, None) => Some(value.clone()),
+    };
     match (node.kind, value) {
         (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
-            let remaining: Map<String, Value> = map
-                .iter()
-                .filter_map(|(name, value)| {
-                    let element = format!("f:{name}");
-                    Some((name.clone(), keep(value, to_remove, &element, node.child(name))?))
-                })
-                .collect();
-            (map.is_empty() || !remaining.is_empty()).then_some(Value::Object(remaining))
+            let field = |(name, value): (&String, &Value)| {
+                Some((name.clone(), keep(value, &format!("f:{name}"), node.child(name))?))
+            };
+            Value::Object(map.iter().filter_map(field).collect())
         }
         (Kind::Set(_) | Kind::Keyed(..), Value::Array(items)) => {
-            let remaining: Vec<Value> = items
-                .iter()
-                .enumerate()
-                .filter_map(|(index, item)| keep(item, to_remove, &element(item, index, node), node.item()))
-                .collect();
-            (items.is_empty() || !remaining.is_empty()).then_some(Value::Array(remaining))
+            let item = |(index, item): (usize, &Value)| keep(item, &element(item, index, node), node.item());
+            items.iter().enumerate().filter_map(item).collect()
         }
-        _ => Some(value.clone()),
+        _ => value.clone(),
     }
 }
 
-fn keep(value: &Value, to_remove: &Set, element: &str, node: Node) -> Option<Value> {
-    match (to_remove.has(element), to_remove.below(element)) {
-        (true, _) => None,
-        (false, Some(below)) => remove(value, below, node),
-        (false, None) => Some(value.clone()),
+/// Returns the fields inside each untyped object that `last` owns as a whole and `stated` owns field by field. Earlier
+/// releases recorded such objects as a whole, and a field that the manager stops applying must still be removed.
+pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: Node) -> Set {
+    let mut found = Set::new();
+    let mut visit = |value: &Value, element: &str, node: Node| {
+        let Some(stated) = stated.below(element) else { return };
+        let below = match last.below(element) {
+            Some(last) => untyped_contents(value, last, stated, node),
+            None if last.has(element) && matches!(node.kind, Kind::Map(Shape::Json)) => fields_of(value, node),
+            None => return,
+        };
+        found.attach(element, Entry { member: false, below });
+    };
+    match (node.kind, value) {
+        (Kind::Object(_) | Kind::Map(_), Value::Object(map)) => {
+            map.iter().for_each(|(name, value)| visit(value, &format!("f:{name}"), node.child(name)));
+        }
+        (Kind::Keyed(..), Value::Array(items)) => {
+            items.iter().enumerate().for_each(|(index, item)| visit(item, &element(item, index, node), node.item()));
+        }
+        _ => {}
     }
+    found
 }
 
 /// Groups list items by path element. Duplicates share a group.

@@ -2,6 +2,9 @@
 
 use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value};
 
+/// The one field that is merged per field although its type is atomic: a user and the binder both write to it.
+const GRANULAR: (&str, &str) = ("io.k8s.api.core.v1.PersistentVolumeSpec", "claimRef");
+
 /// The prefix that references omit from type names.
 const NAME_PREFIX: &str = "io.k8s.";
 
@@ -24,6 +27,7 @@ pub(super) fn table(text: &'static str) -> Table {
     }
     for (one, mut fields) in types.iter_mut().zip(fields) {
         fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(one.name, field));
+        fields.iter_mut().filter(|field| (one.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
         one.numbered = numbered(&fields);
         one.fields = fields.into();
     }

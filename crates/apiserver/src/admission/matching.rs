@@ -178,10 +178,13 @@ impl AdmissionRequest<'_> {
             (kind_and_resource(self.version), kind_and_resource(target.kind));
         let mut info = json!({
             "kind": kind, "resource": resource, "requestKind": request_kind, "requestResource": request_resource,
-            "name": self.name(), "operation": self.operation.as_str(),
+            "operation": self.operation.as_str(),
             "userInfo": { "username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra },
             "dryRun": self.dry_run, "options": self.options(),
         });
+        if !self.name().is_empty() {
+            info["name"] = self.name().into();
+        }
         if !target.namespace.is_empty() {
             info["namespace"] = target.namespace.as_str().into();
         }

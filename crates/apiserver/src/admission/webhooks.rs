@@ -34,20 +34,13 @@ pub struct DynamicAdmission<'a> {
     dry_run: bool,
     /// The last new and old objects that passed validation.
     allowed: Option<(Value, Value)>,
-    warnings: Vec<String>,
 }
 
 impl<'a> DynamicAdmission<'a> {
     /// Creates the admission state for a request.
     #[must_use]
     pub fn new(request: &'a Request, deletes: bool, dry_run: bool) -> Self {
-        Self { request, connects: false, deletes, dry_run, allowed: None, warnings: Vec::new() }
-    }
-
-    /// Returns the warnings for the client. A retried write may have collected the same ones again.
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut seen = std::collections::BTreeSet::new();
-        self.warnings.iter().filter(|warning| seen.insert(*warning)).cloned().collect()
+        Self { request, connects: false, deletes, dry_run, allowed: None }
     }
 
     /// Returns whether the decision needs a conversion that is still pending.
@@ -109,7 +102,7 @@ impl<'a> DynamicAdmission<'a> {
     /// # Errors
     /// A denial, or the reason that a webhook could not be called.
     pub async fn mutate(
-        &mut self,
+        &self,
         shared: &ServerState,
         view: &View,
         whole: &Value,
@@ -159,11 +152,10 @@ impl<'a> DynamicAdmission<'a> {
         }
         let (all, change) = (shared.webhooks.of(view), Change { new: &objects.0, old: &objects.1 });
         let policy_warnings = policies::check(shared, view, &self.admission_request(shared, change))?;
-        self.warnings.extend(policy_warnings);
+        self.request.warnings.add(policy_warnings);
         let validating: Vec<&Webhook> = all.iter().filter(|webhook| !webhook.mutates).collect();
         let calls = validating.iter().map(|webhook| self.call_webhook(shared, view, webhook, change));
-        let responses = try_join_all(calls).await?;
-        self.warnings.extend(responses.into_iter().flatten().flat_map(|(response, _)| response.warnings));
+        try_join_all(calls).await?;
         self.allowed = Some(objects);
         Ok(())
     }
@@ -196,7 +188,7 @@ impl<'a> DynamicAdmission<'a> {
 
     /// Calls a mutating webhook. Returns whether it changed the object.
     async fn call_mutating(
-        &mut self,
+        &self,
         shared: &ServerState,
         view: &View,
         webhook: &Webhook,
@@ -207,7 +199,6 @@ impl<'a> DynamicAdmission<'a> {
         else {
             return Ok(false);
         };
-        self.warnings.extend(response.warnings);
         let Some(patch) = response.patch else { return Ok(false) };
         if object.is_null() {
             let why = "attempted to modify the object, which is not supported for this operation";
@@ -243,7 +234,11 @@ impl<'a> DynamicAdmission<'a> {
             return Err(ApiError::bad_request(message));
         }
         let uid = uuid::Uuid::new_v4().to_string();
-        match call::invoke(shared, webhook, &review(webhook, &uid, &input), &uid).await {
+        let mut outcome = call::invoke(shared, webhook, &review(webhook, &uid, &input), &uid).await;
+        if let Ok(response) = &mut outcome {
+            self.request.warnings.add(std::mem::take(&mut response.warnings));
+        }
+        match outcome {
             Ok(response) if response.allowed => Ok(Some((response, version))),
             Ok(response) => Err(denied(&webhook.name, &response.status)),
             Err(why) if webhook.ignore_failure => {
@@ -259,8 +254,8 @@ impl<'a> DynamicAdmission<'a> {
     }
 }
 
-/// Runs admission on an object that is not stored: an eviction, a binding, a token request or connect options. Returns the resulting
-/// object and warnings.
+/// Runs admission on an object that is not stored: an eviction, a binding, a token request or connect options. Returns
+/// the resulting object.
 ///
 /// # Errors
 /// See [`DynamicAdmission::mutate`].
@@ -269,14 +264,14 @@ pub(crate) async fn admit_unstored(
     request: &Request,
     (connects, dry_run): (bool, bool),
     mut object: Value,
-) -> Result<(Value, Vec<String>), ApiError> {
+) -> Result<Value, ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let mut admission = DynamicAdmission { connects, ..DynamicAdmission::new(request, false, dry_run) };
     if admission.may_apply(shared, &view) {
         object = admission.mutate(shared, &view, &object, &Value::Null).await?;
         admission.validate(shared, &view, Change { new: &object, old: &Value::Null }).await?;
     }
-    Ok((object, admission.warnings))
+    Ok(object)
 }
 
 /// Builds the AdmissionReview request.

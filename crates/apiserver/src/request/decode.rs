@@ -57,11 +57,11 @@ fn malformed(what: &str, error: &dyn std::fmt::Display) -> ApiError {
     ApiError::bad_request(format!("error decoding request body: {what}: {error}"))
 }
 
-/// Parses the object in the body of a create or update. Also returns warnings about dropped fields.
+/// Parses the object in the body of a create or update. Adds warnings about dropped fields to the request.
 ///
 /// # Errors
 /// 400 if it is malformed, or if its kind does not match the path.
-pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), ApiError> {
+pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
     let (kind, sub) = (request.target.kind, request.target.sub);
     let ty = type_of(kind, sub);
     let (mut object, duplicate) = read(request, ty)?;
@@ -96,7 +96,8 @@ pub fn object(request: &Request, mode: Mode) -> Result<(Value, Vec<String>), Api
         BodyType::Yaml => duplicate.into_iter().chain(unknown).collect(),
         _ => strict::in_order(&request.body, duplicate, unknown),
     };
-    apply_field_validation(field_errors, (version, name), mode).map(|warnings| (object, warnings))
+    request.warnings.add(apply_field_validation(field_errors, (version, name), mode)?);
+    Ok(object)
 }
 
 /// Returns whether the body is the full object, as it is for `status`.
@@ -179,6 +180,14 @@ fn require_type_meta(config: &Value) -> Result<(), ApiError> {
 /// Sets `apiVersion` and `kind`. They may be absent, but must match if present.
 fn check_type(object: &mut Value, group: &str, version: &str, kind: &str) -> Result<(), ApiError> {
     let expected = if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
+    if let Some(field) =
+        ["apiVersion", "kind"].iter().find(|field| !object[field].is_string() && !object[field].is_null())
+    {
+        let why = format!("couldn't get version/kind; {field} is not a string");
+        return Err(ApiError::bad_request(format!(
+            "the object provided is unrecognized (must be of type {kind}): {why}"
+        )));
+    }
     let (sent, sent_kind) = (meta::api_version(object), meta::kind(object));
     if !sent.is_empty() && sent != expected {
         let message =

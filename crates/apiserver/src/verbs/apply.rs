@@ -26,7 +26,7 @@ pub(super) async fn handle(
         errors.required(&Path::new("fieldManager"), "is required for apply patch");
         return Err(ApiError::invalid("meta.k8s.io", "PatchOptions", "", &errors));
     }
-    let (mut config, warnings) = decode::object(request, options.validation)?;
+    let mut config = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut config)?;
     let steps = UpsertSteps {
         change: |old: &Value| managed_fields::applied(request, options, Some(old), &config),
@@ -35,7 +35,7 @@ pub(super) async fn handle(
         own_update: |_, _, _, _| Ok(()),
         own_create: |_, _, _| Ok(()),
     };
-    Ok(upsert::handle(shared, request, options, steps).await?.warn(warnings))
+    upsert::handle(shared, request, options, steps).await
 }
 
 /// Builds a new object from an apply configuration.

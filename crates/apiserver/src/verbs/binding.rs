@@ -27,11 +27,9 @@ use crate::status::ApiError;
 /// Binds a pod to a node.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut binding, mut warnings) = decode::object(&request, options.validation)?;
+    let mut binding = decode::object(&request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut binding)?;
-    let (binding, admission_warnings) =
-        webhooks::admit_unstored(shared, &request, (false, options.dry_run), binding).await?;
-    warnings.extend(admission_warnings);
+    let binding = webhooks::admit_unstored(shared, &request, (false, options.dry_run), binding).await?;
     let name = meta::name(&binding).to_owned();
     let mut errors = Errors::new();
     validate(&binding, &mut errors);
@@ -49,7 +47,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         let ops = vec![object::put(&POD, Arc::clone(&key), &pod)];
         Ok(Step::Write(Write { guards, ops, reply: Box::new(|_, _| success()) }))
     };
-    commit::run(shared, options.commit_options(), contended, decide).await.map(|reply| reply.warn(warnings))
+    commit::run(shared, options.commit_options(), contended, decide).await
 }
 
 /// Returns a 201 with a plain success Status.

@@ -109,7 +109,7 @@ pub async fn run_with_admission(
             Ok(Step::Mutate(new, old)) => Some((new.take(), old.take())),
             _ => None,
         };
-        if let (Some((new, old)), Some(admission)) = (objects, &mut admission)
+        if let (Some((new, old)), Some(admission)) = (objects, &admission)
             && !admission.needs_conversion()
         {
             let base = meta::resource_version(&old).to_owned();
@@ -137,18 +137,17 @@ pub async fn run_with_admission(
             }
             verdict?;
         }
-        let warnings = admission.as_ref().map(DynamicAdmission::warnings).unwrap_or_default();
         let write = match step {
             Step::Write(write) | Step::Finalize(write, _) => write,
-            Step::Skip(_, outcome) => return outcome.map(|reply| reply.warn(warnings)),
+            Step::Skip(_, outcome) => return outcome,
             Step::Mutate(..) => return Err(ApiError::internal("the decision ignored the mutated object")),
         };
         if options.dry_run {
             let revision = current_revision(&write).unwrap_or_else(|| view.revision());
-            return Ok((write.reply)(revision, write.ops).warn(warnings));
+            return Ok((write.reply)(revision, write.ops));
         }
         if let Some(reply) = propose(shared, options, write).await? {
-            return Ok(reply.warn(warnings));
+            return Ok(reply);
         }
     }
     Err(contended())

@@ -25,8 +25,8 @@ const MAX_NAMES: usize = 8;
 /// Handles a create request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (object, warnings) = decode::object(&request, options.validation)?;
-    create(shared, &request, &options, object).await.map(|reply| reply.warn(warnings))
+    let object = decode::object(&request, options.validation)?;
+    create(shared, &request, &options, object).await
 }
 
 /// Creates a decoded object in its served form.
@@ -72,7 +72,7 @@ async fn create_named(
     let contended = || ApiError::contended(kind, meta::name(&object));
     let settle = |view: &View, mutation: Mutation<'_>| {
         if let (Some(finished), Mutation::NotNeeded) = (&early, mutation) {
-            return decide(shared, view, request, finished.as_ref().map_err(ApiError::clone)?, Vec::new());
+            return decide(shared, view, (request, options), finished.as_ref().map_err(ApiError::clone)?, Vec::new());
         }
         let own = managed_fields::record_create;
         let mut step = complete_and_decide(shared, view, (request, options), object.clone(), mutation, own)?;
@@ -103,7 +103,13 @@ pub(super) fn complete_and_decide(
 ) -> Result<Step, ApiError> {
     let (kind, mutation) = (request.target.kind, mutation.based_on(""));
     if matches!(mutation, Mutation::NotNeeded) && !admission::mutates(kind) {
-        return decide(shared, view, request, &finish(request, options, object, record_ownership)?, Vec::new());
+        return decide(
+            shared,
+            view,
+            (request, options),
+            &finish(request, options, object, record_ownership)?,
+            Vec::new(),
+        );
     }
     // Report a missing namespace before any other error.
     namespace_lifecycle::check_namespace_active(view, kind, meta::namespace(&object), meta::name(&object))?;
@@ -132,7 +138,7 @@ pub(super) fn complete_and_decide(
         ["uid", "creationTimestamp"].into_iter().for_each(|field| meta::set(&mut object, field, None));
         return Ok(Step::Mutate(object, Value::Null));
     }
-    decide(shared, view, request, &finish(request, options, object, |_, _, _| Ok(()))?, guards)
+    decide(shared, view, (request, options), &finish(request, options, object, |_, _, _| Ok(()))?, guards)
 }
 
 /// Removes the resource version from the result of a dry-run create.
@@ -166,7 +172,7 @@ fn finish(
     record_ownership: RecordOwnership,
 ) -> Result<Value, ApiError> {
     let kind = request.target.kind;
-    api::object_meta::deduplicate_owners(&mut object);
+    request.warnings.add(api::object_meta::deduplicate_owners(&mut object));
     api::gates::drop_disabled(kind, &mut object, None);
     kind.default(&mut object);
     // Fields that the kind adds, such as a Job's selector, have no manager.
@@ -186,7 +192,7 @@ fn finish(
 fn decide(
     shared: &Arc<ServerState>,
     view: &View,
-    request: &Request,
+    (request, options): (&Request, &WriteOptions),
     object: &Value,
     mut guards: Vec<Guard>,
 ) -> Result<Step, ApiError> {
@@ -195,7 +201,7 @@ fn decide(
     let key = object::key(kind, namespace, name);
     guards.extend(namespace_lifecycle::check_namespace_active(view, kind, namespace, name)?);
     // As upstream, a denial by validating admission is reported first.
-    if !meta::resource_version(object).is_empty() {
+    if meta::resource_version(object).parse::<u64>().is_ok_and(|version| version != 0) && !options.dry_run {
         let error = ApiError::bad_request("resourceVersion should not be set on objects to be created");
         return Ok(Step::Skip(object::put(kind, key, object), Err(error)));
     }

@@ -36,15 +36,13 @@ const CONDITION: Condition<'static> = Condition {
 /// Handles an eviction request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let write = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut eviction, mut warnings) = decode::object(&request, write.validation)?;
+    let mut eviction = decode::object(&request, write.validation)?;
     let target = &request.target;
     if meta::name(&eviction) != target.name {
         return Err(ApiError::bad_request("name in URL does not match name in Eviction object"));
     }
     decode::check_name_and_namespace(target, &mut eviction)?;
-    let (eviction, admission_warnings) =
-        webhooks::admit_unstored(shared, &request, (false, write.dry_run), eviction).await?;
-    warnings.extend(admission_warnings);
+    let eviction = webhooks::admit_unstored(shared, &request, (false, write.dry_run), eviction).await?;
     let delete_options = eviction.get("deleteOptions").unwrap_or(&Value::Null);
     let mut options = DeleteOptions::read(delete_options, &request.query)?;
     options.dry_run |= write.dry_run;
@@ -57,7 +55,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         commit::run(shared, commit_options, || ApiError::contended(target.kind, &target.name), decide).await
     };
     match (decided, last_budget) {
-        (Ok(_), _) => Ok(success().warn(warnings)),
+        (Ok(_), _) => Ok(success()),
         // Contention on the budget, or on a pod that is becoming ready. The client can only retry.
         (Err(error), Some(budget)) if is_contended(&error, &options) => Err(budget::busy(&budget)),
         (Err(error), _) => Err(error),

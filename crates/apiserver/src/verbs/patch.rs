@@ -32,24 +32,18 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         }
         _ => api::patch::parse(&request.body)?,
     };
-    let warnings = parking_lot::Mutex::new(Vec::new());
-    let change = |old: &Value| {
-        let (new, patch_warnings) = patched(&request, &options, &patch, old)?;
-        *warnings.lock() = patch_warnings;
-        Ok(new)
-    };
-    let reply = update::change(shared, &request, &options, change, managed_fields::record_update).await?;
-    Ok(reply.warn(warnings.into_inner()))
+    let change = |old: &Value| patched(&request, &options, &patch, old);
+    update::change(shared, &request, &options, change, managed_fields::record_update).await
 }
 
-/// Applies the patch to `old`, and returns the result and warnings. The third argument holds the parsed patch and its
+/// Applies the patch to `old`, and returns the result. The third argument holds the parsed patch and its
 /// duplicate fields.
 fn patched(
     request: &Request,
     options: &WriteOptions,
     (patch, duplicates): &(Value, Vec<String>),
     old: &Value,
-) -> Result<(Value, Vec<String>), ApiError> {
+) -> Result<Value, ApiError> {
     let target = &request.target;
     let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
     let mut new = old.clone();
@@ -67,6 +61,9 @@ fn patched(
     if options.validation == Mode::Strict && !field_errors.is_empty() {
         return Err(invalid_patch(shown(&new), &DecodeError::Strict(field_errors)));
     }
+    if options.validation == Mode::Warn {
+        request.warnings.add(field_errors);
+    }
     for field in ["apiVersion", "kind"] {
         if new.get(field).is_none() && new.is_object() {
             new[field] = old[field].clone();
@@ -81,7 +78,7 @@ fn patched(
         return Err(ApiError::bad_request("a patch may not change apiVersion or kind"));
     }
     decode::check_name_and_namespace(target, &mut new)?;
-    Ok((new, if options.validation == Mode::Warn { field_errors } else { Vec::new() }))
+    Ok(new)
 }
 
 /// Returns a 422 that blames the patch rather than a field, as upstream.

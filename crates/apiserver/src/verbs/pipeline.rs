@@ -27,7 +27,7 @@ pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, A
 /// # Errors
 /// The API error for the client.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
-    let deprecation = deprecated(&request);
+    request.warnings.add(deprecated(&request));
     let admission_warnings = request.admission_warnings.clone();
     let kind = request.target.kind;
     let reply = verbs::handle(shared, request).await?;
@@ -35,7 +35,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         true => Box::pin(conversion::reply(shared, kind, reply)).await?,
         false => reply,
     };
-    Ok(reply.warn(deprecation).warn(admission_warnings.warnings(shared).await))
+    Ok(reply.warn(admission_warnings.warnings(shared).await))
 }
 
 /// Returns a deprecation warning if the requested kind or version is deprecated.

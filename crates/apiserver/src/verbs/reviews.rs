@@ -21,13 +21,13 @@ use crate::status::ApiError;
 /// Handles a review request.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut object, warnings) = decode::object(&request, options.validation)?;
+    let mut object = decode::object(&request, options.validation)?;
     if request.target.kind.namespaced {
         decode::check_name_and_namespace(&request.target, &mut object)?;
     }
     meta::set(&mut object, "managedFields", None);
     let reviewed = evaluate(shared, &request, object).await?;
-    Ok(Reply::created(Object::Served(reviewed)).warn(warnings))
+    Ok(Reply::created(Object::Served(reviewed)))
 }
 
 async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {

@@ -37,13 +37,11 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 
 async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(request, "UpdateOptions")?;
-    let (mut desired, warnings) = decode::object(request, options.validation)?;
+    let mut desired = decode::object(request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     check(&desired, &request.target.name)?;
     let change = |old: &Value| Ok(scaled(request.target.kind, old, &desired));
-    update::change(shared, request, &options, change, managed_fields::record_update)
-        .await
-        .map(|reply| reply.warn(warnings))
+    update::change(shared, request, &options, change, managed_fields::record_update).await
 }
 
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
@@ -72,7 +70,7 @@ fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Val
         }
         _ => api::patch::merge(&mut desired, &request.body)?,
     }
-    decode::conform(&mut desired, scale::TYPE, ("v1", "Scale"), options.validation)?;
+    request.warnings.add(decode::conform(&mut desired, scale::TYPE, ("v1", "Scale"), options.validation)?);
     decode::check_name_and_namespace(&request.target, &mut desired)?;
     Ok(desired)
 }

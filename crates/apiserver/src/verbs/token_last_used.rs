@@ -21,6 +21,7 @@ use crate::http::query::Query;
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::route::{Target, Verb};
+use crate::request::warnings::Warnings;
 use crate::request::{BodyType, Request};
 use crate::state::ServerState;
 
@@ -46,6 +47,7 @@ pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &
             user_agent: "kube-apiserver".to_owned(),
             term: None,
             now: clock::now(),
+            warnings: Warnings::default(),
             admission_warnings: AdmissionWarnings::default(),
             lifetime: shared.request_lifetime(None),
             conversions: Conversions::default(),

@@ -27,14 +27,12 @@ const DEFAULT_SECONDS: i64 = 3600;
 /// Handles a TokenRequest.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "CreateOptions")?;
-    let (mut token_request, mut warnings) = decode::object(&request, options.validation)?;
+    let mut token_request = decode::object(&request, options.validation)?;
     meta::set_namespace(&mut token_request, request.target.namespace.as_str());
     if token_request["spec"]["expirationSeconds"].is_null() {
         token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
-    let (mut token_request, admission_warnings) =
-        webhooks::admit_unstored(shared, &request, (false, options.dry_run), token_request).await?;
-    warnings.extend(admission_warnings);
+    let mut token_request = webhooks::admit_unstored(shared, &request, (false, options.dry_run), token_request).await?;
     let mut errors = Errors::new();
     validate_request(&token_request, &mut errors);
     if !errors.is_empty() {
@@ -53,7 +51,7 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
     token_request["status"] =
         json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });
-    Ok(Reply::created(Object::Served(token_request)).warn(warnings))
+    Ok(Reply::created(Object::Served(token_request)))
 }
 
 fn expiry(now: Timestamp, seconds: i64) -> Timestamp {

@@ -25,12 +25,11 @@ use crate::{object, service_allocation};
 /// Handles an update request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "UpdateOptions")?;
-    let (mut object, warnings) = decode::object(&request, options.validation)?;
+    let mut object = decode::object(&request, options.validation)?;
     decode::check_name_and_namespace(&request.target, &mut object)?;
     let change = |_: &Value| Ok(object.clone());
     if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {
-        let reply = self::change(shared, &request, &options, change, managed_fields::record_update).await?;
-        return Ok(reply.warn(warnings));
+        return self::change(shared, &request, &options, change, managed_fields::record_update).await;
     }
     let make = |uid: &str| new_object(&request, object.clone(), uid);
     let steps = UpsertSteps {
@@ -39,7 +38,7 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         own_update: managed_fields::record_update,
         own_create: managed_fields::record_create,
     };
-    Ok(upsert::handle(shared, &request, &options, steps).await?.warn(warnings))
+    upsert::handle(shared, &request, &options, steps).await
 }
 
 /// Prepares the object for a PUT that creates it. Its resource version is ignored.
@@ -153,7 +152,7 @@ fn prepare(request: &Request, old: &Value, mut new: Value) -> Result<Value, ApiE
     check_version(kind, name, &new, meta::resource_version(old))?;
     decode::check_lists(kind, &new, Some(old))?;
     carry_over(&mut new, old);
-    api::object_meta::deduplicate_owners(&mut new);
+    request.warnings.add(api::object_meta::deduplicate_owners(&mut new));
     api::gates::drop_disabled(kind, &mut new, Some(old));
     kind.default(&mut new);
     match request.target.sub {

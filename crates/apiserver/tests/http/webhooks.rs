@@ -91,6 +91,7 @@ async fn handle_review(request: Request<Incoming>) -> Result<Response<Full<bytes
     } else if review_request["name"] == "bad" {
         response["allowed"] = false.into();
         response["status"] = json!({ "code": 403, "message": "bad by name" });
+        response["warnings"] = json!(["try another name"]);
     } else {
         response["warnings"] = json!([format!(
             "{} with {}",
@@ -150,7 +151,8 @@ async fn mutating_webhooks_run_before_validating() {
     let made = check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("good")), 201, "CREATE-admin").await;
     assert!(made.header("warning").contains("CREATE-admin"), "validating webhooks see the mutated object");
     let why = r#"admission webhook \"maps.example.com\" denied the request: bad by name"#;
-    check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("bad")), 403, why).await;
+    let denied = check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map("bad")), 403, why).await;
+    assert!(denied.header("warning").contains("try another name"));
     check(&mut admin, http_request(&format!("POST {MAPS}?dryRun=All")).json(&map("bad")), 403, why).await;
     check(&mut admin, http_request(&format!("GET {MAPS}/bad")), 404, "not found").await;
     let changed = json!({ "metadata": { "name": "good" }, "data": { "a": "b" } });
@@ -174,7 +176,7 @@ async fn mutating_webhook_runs_before_validation() {
     let create =
         http_request(&format!("POST {TEMPLATES}?fieldManager=me")).json(&template(json!({ "generateName": "a-" })));
     let created = check(&mut admin, create, 201, r#""name":"a-"#).await;
-    assert!(created.header("warning").contains("[,null,me]"), "no name or UID yet: {}", created.header("warning"));
+    assert!(created.header("warning").contains("[null,null,me]"), "no name or UID yet: {}", created.header("warning"));
     let named = template(json!({ "name": "b" }));
     let apply = || {
         let request = http_request(&format!("PATCH {TEMPLATES}/b?fieldManager=me"));

@@ -51,6 +51,13 @@ pub(super) const REGEXP: Target = Target {
     seeds: || texts(&[r"^[\w-.]+(?i:a|b{1,3}?)\b\Q.*\E$", r"(?P<n>[^]a-c[:digit:]\x{e4}]*)\pN{,2}\012(?s-m).\z"]),
 };
 
+/// Strings in custom resources whose schema has a `format`.
+pub(super) const STRING_FORMATS: Target = Target {
+    name: "string formats",
+    run: |bytes| api::custom::fuzz::formats(&text(bytes)),
+    seeds: || texts(&["2001-02-03T04:05:06.7+01:00", "123e4567-e89b-42d3-a456-426614174000", "192.0.2.0/24", "1.5µs"]),
+};
+
 /// JSONPath expressions of printer columns.
 pub(super) const JSON_PATH: Target = Target {
     name: "column paths",

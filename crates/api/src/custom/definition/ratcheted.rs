@@ -54,6 +54,16 @@ fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
     if let Some(map_type) = value[MAP_TYPE].as_str().filter(|map_type| !MAP_TYPES.contains(map_type)) {
         errors.not_supported(&at.child(MAP_TYPE), map_type, MAP_TYPES);
     }
+    if value["x-kubernetes-list-type"].is_string() && !matches!(text(value, "/type"), "array" | "") {
+        errors.invalid(
+            &at.child("type"),
+            value["type"].clone(),
+            "must be array if x-kubernetes-list-type is specified",
+        );
+    }
+    if value["$schema"].is_string() {
+        errors.invalid(at, "", "OpenAPIV3Schema 'schema' is not supported");
+    }
     let properties = at.child("properties");
     for (name, property) in entries(value, "/properties") {
         schema(property, &properties.key(name), errors);

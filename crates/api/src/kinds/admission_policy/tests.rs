@@ -93,7 +93,7 @@ fn mutations_match_only_create_and_update() {
             json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": "[JSONPatch{op: 'remove', path: '/a'}]" } });
         error_fields(
             &MUTATING_ADMISSION_POLICY,
-            json!({ "matchConstraints": constraints(operations), "mutations": [change] }),
+            json!({ "matchConstraints": constraints(operations), "mutations": [change], "reinvocationPolicy": "Never" }),
         )
     };
     assert!(policy(&["CREATE", "UPDATE"]).is_empty());

@@ -78,7 +78,9 @@ pub(super) fn mutating(policy: &Value, errors: &mut Errors) {
         mutation(one, &scope, &path.index(index), errors);
     }
     let (again, allowed) = (text(policy, "/spec/reinvocationPolicy"), ["IfNeeded", "Never"]);
-    if !allowed.contains(&again) {
+    if again.is_empty() {
+        errors.required(&SPEC.child("reinvocationPolicy"), "");
+    } else if !allowed.contains(&again) {
         errors.not_supported(&SPEC.child("reinvocationPolicy"), again, &allowed);
     }
 }

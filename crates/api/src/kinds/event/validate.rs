@@ -39,6 +39,20 @@ pub(super) fn events(event: &Value, errors: &mut Errors) {
     common(event, text(event, "/regarding/namespace"), "reportingController", "note", errors);
 }
 
+/// Rejects the fields of an events.k8s.io Event that only core v1 can set.
+pub(super) fn deprecated_fields(event: &Value, errors: &mut Errors) {
+    let has_source = event["deprecatedSource"].as_object().is_some_and(|source| !source.is_empty());
+    let fields = [
+        ("firstTimestamp", !event["deprecatedFirstTimestamp"].is_null()),
+        ("lastTimestamp", !event["deprecatedLastTimestamp"].is_null()),
+        ("count", !event["deprecatedCount"].is_null()),
+        ("source", has_source),
+    ];
+    for (field, _) in fields.into_iter().filter(|(_, is_set)| *is_set) {
+        errors.invalid(&Path::new(field), "", "needs to be unset");
+    }
+}
+
 /// Through events.k8s.io, only the metadata and the series can change. Errors name the fields as core v1 does.
 pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
     const IMMUTABLE: &[(&str, &str)] = &[

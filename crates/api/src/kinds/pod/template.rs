@@ -26,3 +26,13 @@ pub fn validate(template: &Value, path: &Path<'_>, errors: &mut Errors) {
         errors.forbidden(&path.child("ephemeralContainers"), "ephemeral containers not allowed in pod template");
     }
 }
+
+/// The [`validate_ratcheted`](crate::kinds::Hooks::validate_ratcheted) hook of every kind that has a pod template.
+pub fn validate_ratcheted(object: &Value, errors: &mut Errors) {
+    for path in ["spec.template", "spec.jobTemplate.spec.template", "template"] {
+        if let Some(template) = path.split('.').try_fold(object, |parent, field| parent.get(field)) {
+            let path = Path::new(path);
+            super::validate::ratcheted::check(template, &path.child("annotations"), &path.child("spec"), errors);
+        }
+    }
+}

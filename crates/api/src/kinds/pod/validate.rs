@@ -14,8 +14,10 @@ use crate::meta;
 mod container;
 mod env;
 mod mount;
+mod os;
 pub(in crate::kinds) mod primitives;
 mod probe;
+pub(super) mod ratcheted;
 pub(in crate::kinds) mod remote;
 pub(in crate::kinds) mod resources;
 pub(in crate::kinds) mod scheduling;
@@ -85,21 +87,6 @@ pub(super) fn new(pod: &Value, errors: &mut Errors) {
     if !text(pod, "/spec/nodeName").is_empty() && !items(pod, "/spec/schedulingGates").is_empty() {
         errors.forbidden(&path.child("nodeName"), "cannot be set until all schedulingGates have been cleared");
     }
-    // Earlier releases stored pods that fail the following checks.
-    hostname_override(&pod["spec"], &path.child("hostnameOverride"), errors);
-    resources::init_resize_policies(&pod["spec"], &path.child("initContainers"), errors);
-}
-
-fn hostname_override(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
-    const LENGTH_MAX: usize = 64;
-    let Some(name) = spec["hostnameOverride"].as_str() else { return };
-    for field in ["setHostnameAsFQDN", "hostNetwork"].into_iter().filter(|field| spec[field] == true) {
-        errors.forbidden(path, format!("may not be specified when {field} is true"));
-    }
-    if name.len() > LENGTH_MAX {
-        errors.too_long(path, LENGTH_MAX);
-    }
-    primitives::subdomain(name, path, errors);
 }
 
 /// Validates the well-known annotations of a pod or template.

@@ -24,7 +24,7 @@ pub(super) fn default(service: &mut Value) {
         set_default(spec, "externalTrafficPolicy", "Cluster");
     }
     if matches!(of.as_str(), "ClusterIP" | "NodePort" | "LoadBalancer") {
-        set_default(spec, "internalTrafficPolicy", "Cluster");
+        spec.entry("internalTrafficPolicy").or_insert_with(|| "Cluster".into());
     }
     if of == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);

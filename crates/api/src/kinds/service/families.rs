@@ -52,7 +52,7 @@ pub fn check(service: &Value, errors: &mut Errors) {
         }
     }
     let policy = policy(service);
-    if !policy.is_empty() && !POLICIES.contains(&policy) {
+    if service["spec"]["ipFamilyPolicy"].is_string() && !POLICIES.contains(&policy) {
         errors.not_supported(&SPEC.child("ipFamilyPolicy"), policy, POLICIES);
     }
     check_addresses(service, errors);

@@ -251,16 +251,14 @@ fn subresources_change_only_their_fields() {
 #[test]
 fn new_pod_has_stricter_rules_than_stored_one() {
     let check = |spec: Value, expect: &[&str]| {
-        let fields = |version: &str| {
+        let pod = pod(&json!({ "spec": spec }));
+        let fields = |old: Option<&Value>| {
             let mut errors = Errors::new();
-            (POD.hooks.validate)(
-                &pod(&json!({ "metadata": { "resourceVersion": version }, "spec": spec })),
-                &mut errors,
-            );
+            POD.validate(&pod, old, &mut errors);
             errors.0.into_iter().map(|error| error.field).collect::<Vec<_>>()
         };
-        assert_eq!(fields(""), expect, "{spec}");
-        assert_eq!(fields("1"), [""; 0], "{spec}");
+        assert_eq!(fields(None), expect, "{spec}");
+        assert_eq!(fields(Some(&pod)), [""; 0], "{spec}");
     };
     let field = ["spec.hostnameOverride"];
     check(json!({ "hostnameOverride": "a.b" }), &[]);

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{PodPaths, SECCOMP_WARNING, WARNINGS_MAX, fractions};
+use crate::kinds::pod::app_armor;
 use crate::kinds::read::{items, text};
 use crate::meta;
 
 /// The prefix of the annotation replaced by a container's `seccompProfile`.
 const SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
-
-/// The prefix of the annotation replaced by a container's `appArmorProfile`.
-const APPARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 
 /// Adds the warnings for all containers of a pod.
 pub(super) fn add_warnings(paths: &PodPaths, pod: &Value, spec: &Value, messages: &mut Vec<String>) {
@@ -88,21 +86,11 @@ fn annotations(paths: &PodPaths, pod: &Value, spec: &Value, container: &Value, m
     // On a pod, as opposed to a template, these annotations are converted to fields.
     if paths.template
         && container.pointer("/securityContext/appArmorProfile").is_none()
-        && let Some((name, value)) = of(APPARMOR)
-        && !is_equivalent(spec.pointer("/securityContext/appArmorProfile"), &value)
+        && let Some((name, value)) = of(app_armor::ANNOTATION)
+        && app_armor::profile(&value).is_none_or(|profile| profile != spec["securityContext"]["appArmorProfile"])
     {
         let why = r#"deprecated since v1.30; use the "appArmorProfile" field instead"#;
         messages.push(paths.of_annotation(&name, why));
-    }
-}
-
-/// Returns whether an AppArmor profile is equivalent to an annotation value.
-fn is_equivalent(profile: Option<&Value>, annotation: &str) -> bool {
-    let Some(profile) = profile else { return false };
-    match (text(profile, "/type"), annotation) {
-        ("RuntimeDefault", "runtime/default") | ("Unconfined", "unconfined") => true,
-        ("Localhost", _) => annotation.strip_prefix("localhost/") == Some(text(profile, "/localhostProfile")),
-        _ => false,
     }
 }
 

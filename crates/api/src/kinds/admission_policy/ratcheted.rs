@@ -1,0 +1,55 @@
+//! Checks of policies and bindings that stored ones may fail. See [`crate::kinds::Hooks::validate_ratcheted`].
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::field::{Errors, Path};
+use crate::kinds::read::{items, text};
+use crate::names;
+
+/// Validates a policy or a binding.
+pub(super) fn check(object: &Value, errors: &mut Errors) {
+    let (spec, path) = (&object["spec"], Path::new("spec"));
+    param_kind(&spec["paramKind"], &path.child("paramKind"), errors);
+    for matcher in ["matchConstraints", "matchResources"] {
+        let path = path.child(matcher);
+        for list in ["resourceRules", "excludeResourceRules"] {
+            for (index, rule) in items(&spec[matcher][list], "").iter().enumerate() {
+                resource_names(rule, &path.child(list).index(index).child("resourceNames"), errors);
+            }
+        }
+    }
+}
+
+/// Checks the syntax of the fields that are set.
+fn param_kind(kind: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let mut report = |field: &str, value: &str, prefix: &str, wrong: Vec<String>| {
+        if !value.is_empty() && !wrong.is_empty() {
+            errors.invalid(&path.child(field), value, format!("{prefix}{}", wrong.join(",")));
+        }
+    };
+    let (api_version, name) = (text(kind, "/apiVersion"), text(kind, "/kind"));
+    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    report("apiVersion", group, "", names::dns1123_subdomain(group));
+    match version {
+        "" => report("apiVersion", api_version, "", vec!["version must be specified".to_owned()]),
+        _ => report("apiVersion", version, "", names::dns1035_label(version)),
+    }
+    report(
+        "kind",
+        name,
+        "may have mixed case, but should otherwise match: ",
+        names::dns1035_label(&name.to_lowercase()),
+    );
+}
+
+fn resource_names(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let mut seen = BTreeSet::new();
+    for (index, name) in items(rule, "/resourceNames").iter().filter_map(Value::as_str).enumerate() {
+        names::path_segment(name).into_iter().for_each(|why| errors.invalid(&path.index(index), name, why));
+        if !seen.insert(name) {
+            errors.duplicate(&path.index(index), name);
+        }
+    }
+}

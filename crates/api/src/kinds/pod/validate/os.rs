@@ -1,0 +1,88 @@
+//! Checks the fields of a pod that apply to only one operating system.
+
+use serde_json::Value;
+
+use super::primitives;
+use crate::field::{Errors, Path};
+use crate::kinds::read::{items, text};
+
+/// The fields of a pod spec that list containers.
+pub(super) const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+
+/// Fields of a pod spec that Windows does not support.
+const LINUX_SPEC: &[&str] = &["hostUsers", "hostPID", "hostIPC", "shareProcessNamespace"];
+
+/// Fields of a pod's or a container's security context that Windows does not support.
+const LINUX_CONTEXT: &[&str] = &[
+    "allowPrivilegeEscalation",
+    "appArmorProfile",
+    "capabilities",
+    "fsGroup",
+    "fsGroupChangePolicy",
+    "privileged",
+    "procMount",
+    "readOnlyRootFilesystem",
+    "runAsGroup",
+    "runAsUser",
+    "seLinuxChangePolicy",
+    "seLinuxOptions",
+    "seccompProfile",
+    "supplementalGroups",
+    "supplementalGroupsPolicy",
+    "sysctls",
+];
+
+/// Checks a pod spec.
+pub(super) fn check(spec: &Value, path: &Path<'_>, errors: &mut Errors) {
+    let os = text(spec, "/os/name");
+    if os == "windows" {
+        forbid_on_windows(spec, LINUX_SPEC, path, errors);
+    }
+    let of_pod = security_context(spec, os, path, errors);
+    let (mut all, mut host_processes) = (0, 0);
+    for field in CONTAINERS {
+        let list = path.child(field);
+        for (index, container) in items(&spec[field], "").iter().enumerate() {
+            let own = security_context(container, os, &list.index(index), errors);
+            if let Some((own, of_pod)) = own.zip(of_pod).filter(|(own, of_pod)| own != of_pod) {
+                let why = format!("pod hostProcess value must be identical if both are specified, was {of_pod}");
+                errors.invalid(&list.index(index).child("securityContext.windowsOptions.hostProcess"), own, why);
+            }
+            all += 1;
+            host_processes += usize::from(own.or(of_pod) == Some(true));
+        }
+    }
+    if host_processes > 0 && host_processes != all {
+        let why = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
+        errors.invalid(path, "", why);
+    }
+    if host_processes > 0 && spec["hostNetwork"] != true {
+        let why = "hostNetwork must be true if pod contains any hostProcess containers";
+        errors.invalid(&path.child("hostNetwork"), false, why);
+    }
+}
+
+fn forbid_on_windows(owner: &Value, fields: &[&str], path: &Path<'_>, errors: &mut Errors) {
+    for field in fields.iter().filter(|field| owner.get(field).is_some()) {
+        errors.forbidden(&path.child(field), "cannot be set for a windows pod");
+    }
+}
+
+/// Checks the security context of a pod or container, and returns its `hostProcess`.
+fn security_context(owner: &Value, os: &str, path: &Path<'_>, errors: &mut Errors) -> Option<bool> {
+    let (context, path) = (owner.get("securityContext")?, path.child("securityContext"));
+    if os == "windows" {
+        forbid_on_windows(context, LINUX_CONTEXT, &path, errors);
+    }
+    let (options, path) = (context.get("windowsOptions")?, path.child("windowsOptions"));
+    if os == "linux" {
+        errors.forbidden(&path, "windows options cannot be set for a linux pod");
+    }
+    if let Some(name) = options["gmsaCredentialSpecName"].as_str() {
+        primitives::subdomain(name, &path.child("gmsaCredentialSpecName"), errors);
+    }
+    for field in ["gmsaCredentialSpec", "runAsUserName"].into_iter().filter(|field| options[field] == "") {
+        errors.invalid(&path.child(field), "", format!("{field} cannot be an empty string"));
+    }
+    options["hostProcess"].as_bool()
+}
