@@ -3,7 +3,7 @@
 - {apiVersion: v1, kind: ConfigMap, data: {a: b}}
 - {apiVersion: v1, kind: Secret, data: {a: Yg==}}
 - {apiVersion: v1, kind: ServiceAccount}
-- {apiVersion: v1, kind: Namespace}
+- {apiVersion: v1, kind: Namespace, metadata: {name: NAMESPACE-subject}}
 - {apiVersion: v1, kind: Node, spec: {unschedulable: true}}
 - {apiVersion: v1, kind: Endpoints, subsets: [{addresses: [{ip: 192.0.2.1}], ports: [{port: 80}]}]}
 - {apiVersion: v1, kind: Event, involvedObject: {kind: Pod, name: a, namespace: NAMESPACE}}

@@ -33,8 +33,9 @@ pub(crate) fn object(value: &mut Value) {
         Value::String(text) if text.len() >= 20 => *text = string(text),
         Value::Array(items) => items.iter_mut().for_each(object),
         Value::Object(map) => {
-            if let Some(name) = map.get("metadata").and_then(generated_name) {
-                // A Job repeats its name in labels.
+            let subject = map.get("object").and_then(|object| object.get("metadata")).or_else(|| map.get("metadata"));
+            if let Some(name) = subject.and_then(generated_name) {
+                // A Job repeats its name in labels, and an AdmissionReview repeats the name of its object.
                 map.values_mut().for_each(|value| mask_equal(value, &name));
             }
             if let Some(metadata) = map.get_mut("metadata").filter(|metadata| metadata.is_object()) {
