@@ -58,11 +58,7 @@ impl Registry {
         let same = records().count() == cached.read.len()
             && records().zip(&cached.read).all(|(record, (key, at))| record.key == *key && record.modified == *at);
         if !same {
-            let configured = records().flat_map(|record| {
-                let object = object::decode(record);
-                let mutates = meta::kind(&object) == MUTATING.kind;
-                items(&object, "/webhooks").iter().map(|webhook| Webhook::read(webhook, mutates)).collect::<Vec<_>>()
-            });
+            let configured = records().flat_map(|record| Webhook::read_all(&object::decode(record)));
             *cached = CachedWebhooks {
                 webhooks: configured.collect(),
                 read: records().map(|record| (record.key.clone(), record.modified)).collect(),
@@ -73,6 +69,14 @@ impl Registry {
 }
 
 impl Webhook {
+    /// Parses a configuration. A webhook without rules matches no request, unlike a policy binding, so it is left out.
+    /// Tekton and Knative install such webhooks, and add the rules once their server runs.
+    fn read_all(configuration: &Value) -> Vec<Self> {
+        let mutates = meta::kind(configuration) == MUTATING.kind;
+        let active = items(configuration, "/webhooks").iter().filter(|webhook| !items(webhook, "/rules").is_empty());
+        active.map(|webhook| Self::read(webhook, mutates)).collect()
+    }
+
     fn read(webhook: &Value, mutates: bool) -> Self {
         let versions = items(webhook, "/admissionReviewVersions");
         let conditions = items(webhook, "/matchConditions").iter();
@@ -94,5 +98,21 @@ impl Webhook {
     /// Returns the 500 error for a required webhook that could not be called.
     pub(crate) fn failed(&self, why: &str) -> ApiError {
         ApiError::internal(format!("failed calling webhook {:?}: {why}", self.name))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn webhook_without_rules_is_never_called() {
+        let rule = json!({ "operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["*"] });
+        let webhooks =
+            json!([{ "name": "absent" }, { "name": "empty", "rules": [] }, { "name": "all", "rules": [rule] }]);
+        let read = Webhook::read_all(&json!({ "kind": MUTATING.kind, "webhooks": webhooks }));
+        assert_eq!(read.iter().map(|one| (one.name.as_str(), one.mutates)).collect::<Vec<_>>(), [("all", true)]);
     }
 }

@@ -58,7 +58,30 @@ fn read(body: &[u8], uid: &str) -> Result<AdmissionResponse, String> {
     Ok(AdmissionResponse {
         allowed: response.get("allowed") == Some(&Value::Bool(true)),
         status: response.get("status").cloned().unwrap_or_default(),
-        patch,
+        patch: patch.filter(|patch| !is_empty_patch(patch)),
         warnings: warnings.collect(),
     })
+}
+
+/// Returns whether a JSON Patch has no operations. Go encodes an empty list of them as `null`.
+fn is_empty_patch(patch: &[u8]) -> bool {
+    serde_json::from_slice::<Option<Vec<Value>>>(patch)
+        .is_ok_and(|operations| operations.unwrap_or_default().is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn patch_without_operations_is_no_mutation() {
+        let remove = r#"[{"op":"remove","path":"/a"}]"#;
+        for (patch, is_kept) in [("null", false), ("[]", false), (" [ ]\n", false), (remove, true), ("{}", true)] {
+            let response = json!({ "uid": "u", "patchType": "JSONPatch", "patch": STANDARD.encode(patch) });
+            let body = json!({ "response": response }).to_string();
+            assert_eq!(read(body.as_bytes(), "u").unwrap().patch.is_some(), is_kept, "{patch}");
+        }
+    }
 }
