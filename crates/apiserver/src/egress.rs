@@ -1,31 +1,33 @@
 //! A TLS client for webhooks and extension API servers, addressed by URL or by Service. A Service's pods are reached
 //! the same way as through the `proxy` subresource, from any node.
 
+use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
 use api::kinds::read::text;
 use bytes::Bytes;
-use http::{Method, Request, StatusCode, Uri, header};
+use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
+use tls_compat::BundleVerifier;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use self::dial::service;
-use self::verifier::BundleVerifier;
 use crate::credentials::secrets::{FrontProxy, certificates};
 use crate::node_client::kubelet::Duplex;
 use crate::state::ServerState;
 
 pub(crate) mod backend;
 pub(crate) mod dial;
-mod verifier;
 
 /// Maximum response size, enough for several objects.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
@@ -149,20 +151,34 @@ pub(crate) async fn send(
         |error: &dyn std::error::Error| error.source().map_or_else(|| error.to_string(), ToString::to_string);
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(connection)).await.map_err(|error| describe(&error))?;
-    let exchanged = async {
+    let mut exchanged = pin!(async {
         let response = sender.send_request(request).await.map_err(|error| describe(&error))?;
-        let code = response.status();
-        let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES)
-            .collect()
-            .await
-            .map_err(|error| error.to_string())?;
-        Ok((code, body.to_bytes()))
+        Ok((response.status(), read_body(response).await?))
+    });
+    let ended = tokio::select! {
+        exchanged = &mut exchanged => return exchanged,
+        ended = connection => ended,
     };
-    tokio::select! {
-        exchanged = exchanged => exchanged,
-        // The connection future finishes first only if the connection fails.
-        ended = connection => Err(ended.err().map_or_else(|| "EOF".to_owned(), |error| describe(&error))),
+    // The server may have closed the connection after a complete response.
+    exchanged.await.map_err(|why| ended.err().map_or(why, |error| describe(&error)))
+}
+
+/// Reads a response body. As in Go, a body without a length may end without TLS's `close_notify`.
+async fn read_body(response: Response<Incoming>) -> Result<Bytes, String> {
+    let has_length =
+        [header::CONTENT_LENGTH, header::TRANSFER_ENCODING].iter().any(|name| response.headers().contains_key(name));
+    let is_eof = |cause: &(dyn std::error::Error + 'static)| {
+        cause.downcast_ref::<io::Error>().is_some_and(|cause| cause.kind() == io::ErrorKind::UnexpectedEof)
+    };
+    let (mut body, mut read) = (Limited::new(response.into_body(), MAX_RESPONSE_BYTES), Vec::new());
+    while let Some(frame) = body.frame().await {
+        match frame {
+            Ok(frame) => read.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            Err(error) if !has_length && error.source().is_some_and(is_eof) => break,
+            Err(error) => return Err(error.to_string()),
+        }
     }
+    Ok(read.into())
 }
 
 impl TlsOptions<'_> {
@@ -175,10 +191,9 @@ impl TlsOptions<'_> {
                     false => certificates(&String::from_utf8_lossy(self.ca_bundle)),
                 };
                 let provider = Arc::new(rustls::crypto::ring::default_provider());
-                let verifier = BundleVerifier { bundle, algorithms: provider.signature_verification_algorithms };
                 let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
                 let config = config.map_err(|error| error.to_string())?;
-                config.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
+                config.dangerous().with_custom_certificate_verifier(Arc::new(BundleVerifier::new(bundle)))
             }
         };
         let config = match self.identity {
@@ -188,5 +203,44 @@ impl TlsOptions<'_> {
             None => config.with_no_client_auth(),
         };
         Ok(Arc::new(config))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn server_may_close_the_connection_after_its_response() {
+        let cases = [
+            ("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\n{}", true),
+            ("HTTP/1.0 200 OK\r\n\r\n{}", true),
+            ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\n{}", false),
+            ("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\n{}\r\n", false),
+            ("", false),
+        ];
+        let identity = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap();
+        let key = rustls::pki_types::PrivateKeyDer::Pkcs8(identity.signing_key.serialize_der().into());
+        let config =
+            crate::http::tls::config(vec![identity.cert.der().clone()], key, Arc::new(rustls::server::NoClientAuth));
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        for (response, is_complete) in cases {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            // Dropping the stream sends no `close_notify`.
+            let server = async {
+                let mut stream = acceptor.accept(far).await.unwrap();
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                stream.write_all(response.as_bytes()).await.unwrap();
+                stream.flush().await.unwrap();
+            };
+            let client = async {
+                let stream = TlsConnector::from(tls_insecure::client()).connect("a".try_into().unwrap(), near).await;
+                exchange(stream.unwrap(), Request::default()).await
+            };
+            let ((), body) = tokio::join!(server, client);
+            assert_eq!(body.as_deref().ok(), is_complete.then_some(&b"{}"[..]), "{response:?}: {body:?}");
+        }
     }
 }

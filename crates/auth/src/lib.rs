@@ -9,7 +9,6 @@ pub mod node;
 pub mod pod_security;
 pub mod rbac;
 pub mod review;
-pub mod serving;
 pub mod token;
 pub mod user;
 

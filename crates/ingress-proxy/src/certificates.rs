@@ -44,7 +44,7 @@ impl Certificates {
         if chain.is_empty() {
             return Err(CertificateError::Empty);
         }
-        let certified = CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(key)?, &ring::default_provider())?;
+        let certified = tls_compat::certified_key(chain, PrivateKeyDer::from_pem_slice(key)?)?;
         self.0.insert(secret, Arc::new(certified));
         Ok(())
     }

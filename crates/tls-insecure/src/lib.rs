@@ -24,7 +24,9 @@ pub fn client() -> Arc<ClientConfig> {
 #[must_use]
 pub fn builder() -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let schemes = provider.signature_verification_algorithms.supported_schemes();
+    let mut schemes = provider.signature_verification_algorithms.supported_schemes();
+    // No signature is verified, so the server may also have a key that the provider does not support.
+    schemes.push(SignatureScheme::ECDSA_NISTP521_SHA512);
     ClientConfig::builder_with_details(provider, clock::for_tls())
         .with_safe_default_protocol_versions()
         .expect("the provider has cipher suites for its default protocol versions")

@@ -13,7 +13,6 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::TokioIo;
-use rustls::RootCertStore;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -34,12 +33,12 @@ const REDIRECTS_MAX: usize = 10;
 const USER_AGENT: &str = concat!("mesh/", env!("CARGO_PKG_VERSION"));
 
 /// The system's CA certificates, loaded once because the list is long.
-static ROOTS: LazyLock<RootCertStore> = LazyLock::new(|| {
-    let mut roots = RootCertStore::empty();
-    // Certificates that cannot be parsed are skipped.
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
-});
+static ROOTS: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| rustls_native_certs::load_native_certs().certs);
+
+/// Returns the system's CA certificates without copying them.
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    ROOTS.iter().map(|root| CertificateDer::from_slice(root)).collect()
+}
 
 /// `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY` from this process's environment.
 static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
@@ -63,16 +62,16 @@ impl Http {
     /// Fails if the PEM is malformed.
     pub fn trusting(ca_pem: &str) -> io::Result<Self> {
         let more = CertificateDer::pem_slice_iter(ca_pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let mut roots = ROOTS.clone();
-        roots.add_parsable_certificates(more.map_err(io::Error::other)?);
+        let mut roots = system_roots();
+        roots.extend(more.map_err(io::Error::other)?);
         Ok(Self {
-            tls: TlsConnector::from(Arc::new(tls::config(&roots, &TlsSettings::default())?)),
+            tls: TlsConnector::from(Arc::new(tls::config(roots, &TlsSettings::default())?)),
             headers: Vec::new(),
         })
     }
 
     pub(super) fn new(trust: &TlsSettings, headers: &[(HeaderName, HeaderValue)]) -> io::Result<Self> {
-        Ok(Self { tls: TlsConnector::from(Arc::new(tls::config(&ROOTS, trust)?)), headers: headers.to_vec() })
+        Ok(Self { tls: TlsConnector::from(Arc::new(tls::config(system_roots(), trust)?)), headers: headers.to_vec() })
     }
 
     pub(super) async fn get(

@@ -4,17 +4,18 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::SingleCertAndKey;
+use tls_compat::BundleVerifier;
 
 use super::hosts::TlsSettings;
 
-/// Builds the TLS client configuration for a host.
-pub(super) fn config(system: &RootCertStore, trust: &TlsSettings) -> io::Result<ClientConfig> {
-    let mut roots = system.clone();
+/// Builds the TLS client configuration for a host. It trusts `roots` and the host's CA files.
+pub(super) fn config(mut roots: Vec<CertificateDer<'static>>, trust: &TlsSettings) -> io::Result<ClientConfig> {
     for file in &trust.ca_files {
-        roots.add_parsable_certificates(certificates(file)?);
+        roots.extend(certificates(file)?);
     }
     let builder = match trust.skip_verify {
         true => tls_insecure::builder(),
@@ -22,13 +23,14 @@ pub(super) fn config(system: &RootCertStore, trust: &TlsSettings) -> io::Result<
             let provider = Arc::new(rustls::crypto::ring::default_provider());
             let builder = ClientConfig::builder_with_details(provider, clock::for_tls());
             let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-            builder.with_root_certificates(roots)
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(BundleVerifier::new(roots)))
         }
     };
     let Some((certificate, key)) = &trust.identity else { return Ok(builder.with_no_client_auth()) };
     let key = key.as_ref().unwrap_or(certificate);
     let own = PrivateKeyDer::from_pem_file(key).map_err(|error| named(key, &error))?;
-    builder.with_client_auth_cert(certificates(certificate)?, own).map_err(|error| named(certificate, &error))
+    let own = tls_compat::certified_key(certificates(certificate)?, own).map_err(|error| named(certificate, &error))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 fn certificates(file: &Path) -> io::Result<Vec<CertificateDer<'static>>> {

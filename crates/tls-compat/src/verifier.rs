@@ -1,18 +1,27 @@
-//! Verifies the certificates of webhooks and aggregated API servers against a `caBundle`, as Go does.
+//! Verifies a server's certificate against a CA bundle, as Go does.
 
-use auth::serving::{self, Rejection};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-/// WebPKI path validation, extended by the rules in [`serving`].
+use crate::direct;
+
+/// WebPKI path validation that also accepts a certificate that is in the bundle or is signed directly by a CA in it.
 #[derive(Debug)]
-pub(super) struct BundleVerifier {
-    pub(super) bundle: Vec<CertificateDer<'static>>,
-    pub(super) algorithms: WebPkiSupportedAlgorithms,
+pub struct BundleVerifier {
+    bundle: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl BundleVerifier {
+    /// Creates a verifier that trusts these certificates. Malformed ones are ignored.
+    #[must_use]
+    pub fn new(bundle: Vec<CertificateDer<'static>>) -> Self {
+        Self { bundle, algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms }
+    }
 }
 
 impl ServerCertVerifier for BundleVerifier {
@@ -25,19 +34,12 @@ impl ServerCertVerifier for BundleVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let (parsed, seconds) = (ParsedCertificate::try_from(leaf)?, now.as_secs().cast_signed());
-        match serving::verify_direct(leaf, &self.bundle, seconds) {
-            Some(verdict) => verdict.map_err(|rejection| match rejection {
-                Rejection::Expired => CertificateError::Expired,
-                Rejection::NotForServers => CertificateError::InvalidPurpose,
-                Rejection::UnknownExtension => CertificateError::UnhandledCriticalExtension,
-            })?,
-            None => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(
-                    self.bundle.iter().filter(|root| serving::is_current(root, seconds)).cloned(),
-                );
-                verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)?;
-            }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(self.bundle.iter().filter(|root| direct::is_current(root, seconds)).cloned());
+        if let Err(error) =
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, self.algorithms.all)
+        {
+            direct::verify(leaf, &self.bundle, seconds).ok_or(error)??;
         }
         verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
@@ -71,6 +73,7 @@ mod tests {
     use std::time::Duration;
 
     use rcgen::{BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair};
+    use rustls::pki_types::pem::PemObject;
 
     use super::*;
 
@@ -88,10 +91,20 @@ mod tests {
     }
 
     fn accepts(leaf: &Certificate, trusted: &Certificate, name: &'static str) -> bool {
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
-        let verifier = BundleVerifier { bundle: vec![trusted.0.clone()], algorithms };
+        accepts_der(&leaf.0, trusted.0.clone(), name)
+    }
+
+    fn accepts_der(leaf: &CertificateDer<'_>, trusted: CertificateDer<'static>, name: &'static str) -> bool {
         let now = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
-        verifier.verify_server_cert(&leaf.0, &[], &name.try_into().unwrap(), &[], now).is_ok()
+        BundleVerifier::new(vec![trusted]).verify_server_cert(leaf, &[], &name.try_into().unwrap(), &[], now).is_ok()
+    }
+
+    #[test]
+    fn accepts_a_v1_root_but_not_sha1() {
+        let read = |pem: &[u8]| CertificateDer::from_pem_slice(pem).unwrap();
+        let root = read(include_bytes!("../testdata/v1-pkcs1.pem"));
+        assert!(accepts_der(&read(include_bytes!("../testdata/leaf-sha256.pem")), root.clone(), "own.default.svc"));
+        assert!(!accepts_der(&read(include_bytes!("../testdata/leaf-sha1.pem")), root, "own.default.svc"));
     }
 
     #[test]
@@ -114,7 +127,10 @@ mod tests {
             assert!(!accepts(&own, &own, NAME) && !accepts(&certificate(Some(&root), change), &root, NAME));
         }
         let expired = certificate(None, expire);
-        for change in [plain as fn(&mut CertificateParams), |_| {}] {
+        let any_usage = |params: &mut CertificateParams| {
+            (params.is_ca, params.extended_key_usages) = (IsCa::NoCa, vec![ExtendedKeyUsagePurpose::Any]);
+        };
+        for change in [plain as fn(&mut CertificateParams), any_usage, |_| {}] {
             let leaf = certificate(Some(&root), change);
             assert!(accepts(&leaf, &root, NAME) && accepts(&leaf, &leaf, NAME));
             assert!(!accepts(&leaf, &impostor, NAME) && !accepts(&leaf, &root, "other.default.svc"));

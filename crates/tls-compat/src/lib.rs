@@ -1,0 +1,9 @@
+//! Accepts the certificates that Go's `crypto/tls` accepts and rustls rejects, where users supply them: for webhooks,
+//! aggregated API servers, registries and Ingresses. Connections between nodes do not use this crate.
+
+mod direct;
+mod key;
+mod verifier;
+
+pub use key::certified_key;
+pub use verifier::BundleVerifier;
