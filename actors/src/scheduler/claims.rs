@@ -37,8 +37,21 @@ impl SchedulerClient {
                 false => self.write(claim, "status", &change, PatchType::StrategicPatch).await.map(drop),
             };
         };
+        let Some(made) = &grant.made else { return self.allocate(claim.clone(), allocation, consumer).await };
+        // The pod is bound as soon as its claim is allocated. Without this status, it would start without its devices.
+        let claim = self.create_claim(claim).await?;
+        self.write_extended_resource_status(&made.status, pod).await?;
+        let allocated = self.allocate(claim, allocation, consumer).await;
+        if allocated.is_err() {
+            // The next attempt may choose a node where a device plugin provides the resource.
+            self.write_extended_resource_status(&Value::Null, pod).await?;
+        }
+        allocated
+    }
+
+    /// Writes a claim's allocation and its first consumer.
+    async fn allocate(&self, mut claim: Value, allocation: &Value, consumer: Value) -> Result<(), Error> {
         // Add the finalizer first, because the claim must not be deleted while it has devices.
-        let mut claim = if grant.made.is_some() { self.create_claim(claim).await? } else { claim.clone() };
         if !meta::finalizers(&claim).any(|one| one == FINALIZER) {
             let all: Vec<&str> = meta::finalizers(&claim).chain([FINALIZER]).collect();
             let change = json!({ "metadata": { "uid": meta::uid(&claim), "resourceVersion": meta::resource_version(&claim), "finalizers": all } });
@@ -48,11 +61,7 @@ impl SchedulerClient {
         allocation["allocationTimestamp"] = meta::time(clock::now()).into();
         let only = json!({ "uid": meta::uid(&claim), "resourceVersion": meta::resource_version(&claim) });
         let change = json!({ "metadata": only, "status": { "allocation": allocation, "reservedFor": [consumer] } });
-        self.write(&claim, "status", &change, PatchType::MergePatch).await?;
-        match &grant.made {
-            Some(made) => self.write_extended_resource_status(&made.status, pod).await,
-            None => Ok(()),
-        }
+        self.write(&claim, "status", &change, PatchType::MergePatch).await.map(drop)
     }
 
     /// Creates the claim for a pod's extended resources, or returns the one created earlier.
