@@ -34,6 +34,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&POD), keys: of_pod },
         Watch { kinds: Kinds::One(&VOLUME_ATTACHMENT), keys: of_attachment },
         Watch { kinds: Kinds::One(&NODE), keys: of_node },
+        Watch { kinds: Kinds::One(&CSI_DRIVER), keys: of_driver },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
@@ -94,6 +95,20 @@ fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.extend(attached.iter().map(|one| Key::new("", text(one, VOLUME))));
 }
 
+/// Enqueues a driver's volumes when it starts or stops requiring attachments.
+fn of_driver(change: &dyn Change, keys: &mut Vec<Key>) {
+    if requires_attach(change.before()) != requires_attach(change.after()) {
+        let volumes = change.list_in_namespace(&PERSISTENT_VOLUME);
+        let own = volumes.iter().filter(|volume| text(volume, "/spec/csi/driver") == change.name());
+        keys.extend(own.map(|volume| Key::new("", meta::name(volume))));
+    }
+}
+
+/// A driver without a CSIDriver object requires attachments.
+fn requires_attach(driver: Option<Object>) -> bool {
+    driver.is_none_or(|driver| driver.pointer("/spec/attachRequired") != Some(&Value::Bool(false)))
+}
+
 /// JSON pointer to an attachment's volume name.
 const VOLUME: &str = "/spec/source/persistentVolumeName";
 
@@ -144,8 +159,7 @@ fn users(view: &dyn View, volume: &Value) -> BTreeMap<String, Vec<Object>> {
     let Some((namespace, claim)) = index::claim(volume).filter(|_| !["", LOCAL].contains(&driver)) else {
         return users;
     };
-    let attaches = view.get(&CSI_DRIVER, "", driver);
-    if attaches.is_some_and(|driver| driver.pointer("/spec/attachRequired") == Some(&Value::Bool(false))) {
+    if !requires_attach(view.get(&CSI_DRIVER, "", driver)) {
         return users;
     }
     let has = view.get(&PERSISTENT_VOLUME_CLAIM, namespace, claim);

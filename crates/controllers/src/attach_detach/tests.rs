@@ -138,6 +138,14 @@ fn pod_deletion_enqueues_unreachable_node() {
 }
 
 #[test]
+fn driver_that_stops_requiring_attachments_enqueues_its_volumes() {
+    let world = world(&["ReadWriteOnce"]);
+    let keys = |name: &str, new: bool| world.enqueued(&CONTROLLER, &CSI_DRIVER, "", name, None, Some(driver(new)));
+    assert_eq!(keys("d", false), [Key::new("", "v")]);
+    assert_eq!((keys("d", true), keys("other", false)), (vec![], vec![]));
+}
+
+#[test]
 fn ignores_foreign_attachments() {
     let foreign = |world: World| world.with(&VOLUME_ATTACHMENT, "", "va-1", attachment("n1", true));
     assert!(planned(&foreign(World::default())).is_empty());

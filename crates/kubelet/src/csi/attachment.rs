@@ -51,6 +51,17 @@ impl Csi {
     }
 }
 
+/// Removes a volume that was never mounted from `volumesInUse`, so that its attachment can be deleted. A pod waits for a
+/// needless attachment if it starts before its driver's CSIDriver object exists.
+pub(super) fn stop_waiting(csi: &Csi, key: &Key) {
+    let was_waiting = csi.volumes.lock().get_mut(key).is_some_and(|record| {
+        record.state == record::State::Pending && !std::mem::take(&mut record.attachment).is_empty()
+    });
+    if was_waiting {
+        csi.changed.send_replace(());
+    }
+}
+
 /// Waits for the attachment and returns its metadata from the driver's controller.
 pub(super) async fn wait(kubelet: &KubeletContext, key: &Key) -> Result<HashMap<String, String>, String> {
     let record = {

@@ -78,7 +78,10 @@ impl Csi {
         driver_spec.permit(csi_volume).map_err(failed)?;
         let attached = match driver_spec.attach_required && !csi_volume.is_ephemeral() {
             true => attachment::wait(kubelet, &key).await.map_err(failed)?,
-            false => HashMap::new(),
+            false => {
+                attachment::stop_waiting(&kubelet.csi, &key);
+                HashMap::new()
+            }
         };
         let mounting = Mounting {
             kubelet: kubelet.clone(),
