@@ -1,6 +1,10 @@
 //! A gRPC client for plugins on Unix sockets.
 
-use std::path::PathBuf;
+use std::fs::OpenOptions;
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
@@ -26,7 +30,7 @@ impl PluginClient {
         // The URI is ignored. Every connection goes to the socket.
         Self(Endpoint::from_static("http://plugin").connect_with_connector_lazy(tower::service_fn(move |_| {
             let path = path.clone();
-            async move { UnixStream::connect(path).await.map(TokioIo::new) }
+            async move { connect(&path).await.map(TokioIo::new) }
         })))
     }
 
@@ -64,7 +68,28 @@ impl PluginClient {
     }
 }
 
+/// Connects through a descriptor of the socket, because a socket address holds only 107 bytes. Plugins choose names that
+/// just fit under `/var/lib/kubelet`, and this node's directory may have a longer path.
+async fn connect(path: &Path) -> io::Result<UnixStream> {
+    let socket = OpenOptions::new().read(true).custom_flags(nix::libc::O_PATH).open(path)?;
+    UnixStream::connect(format!("/proc/self/fd/{}", socket.as_raw_fd())).await
+}
+
 /// Formats a gRPC error like Go.
 pub fn format_status(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connects_to_socket_with_long_path() {
+        let dir = tempfile::tempdir().unwrap();
+        let (short, long) = (dir.path().join("s"), dir.path().join("s".repeat(200)));
+        let _listener = tokio::net::UnixListener::bind(&short).unwrap();
+        std::fs::rename(short, &long).unwrap();
+        connect(&long).await.unwrap();
+    }
 }
