@@ -23,6 +23,7 @@ spec:
   containers:
     - name: c
       image: mesh.test/busybox:1
+      env: [{ name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }]
       command: [sleep, "1000"]
       volumeMounts:
         - { name: tools, mountPath: /tools }
