@@ -70,9 +70,21 @@ fn holder(sandbox: &Sandbox, address: IpAddr) -> Result<String> {
     sandbox.names().into_iter().find(has).with_context(|| format!("no node has the MAC address {mac}"))
 }
 
-/// Kills the announcing node and measures the outage.
-fn kill_holder(sandbox: &Sandbox, address: IpAddr) -> Result<()> {
-    let node = holder(sandbox, address)?;
+/// Waits until the address's own node answers for it.
+///
+/// A stand-in also announces the address until it learns that this node is back, and both lead to the pods. The neighbor
+/// table therefore cannot tell which node owns an address once a node has died.
+fn wait_for_holder(sandbox: &Sandbox, address: IpAddr, node: &str) -> Result<()> {
+    eventually("the address's own node announces it", READY_LIMIT, || {
+        ip(&format!("neigh flush {address}"))?;
+        call(address)?;
+        ensure!(holder(sandbox, address)? == node, "another node announces the address");
+        Ok(())
+    })
+}
+
+/// Kills the address's own node, measures the outage, and waits for the address to move back.
+fn kill_holder(sandbox: &Sandbox, address: IpAddr, node: &str) -> Result<()> {
     sandbox.dev(&format!("kill {node}"))?;
     let killed = Instant::now();
     eventually("another node responds", READY_LIMIT, || call(address))?;
@@ -84,11 +96,7 @@ fn kill_holder(sandbox: &Sandbox, address: IpAddr) -> Result<()> {
         "after {outage:?}, {next} announces the address instead of {node}"
     );
     sandbox.dev(&format!("start {node}"))?;
-    eventually("the address moves back", READY_LIMIT, || {
-        call(address)?;
-        ensure!(holder(sandbox, address)? == node, "another node still holds the address");
-        Ok(())
-    })
+    wait_for_holder(sandbox, address, node)
 }
 
 #[test]
@@ -122,20 +130,15 @@ fn addresses_work_externally_and_fail_over() {
         let fetch_command = format!("exec -n a daemonset/web -- wget -q -O - http://{subnet}.241/");
         kubectl.prints(&fetch_command, "", &["web-on-"]).map(drop)
     });
+    let address: IpAddr = format!("{subnet}.240").parse().unwrap();
+    let mut node = String::new();
     steps.step("the address fails over each time its node dies", || {
-        (0..DEATHS).try_for_each(|_| kill_holder(&sandbox, format!("{subnet}.240").parse()?))
+        node = holder(&sandbox, address)?;
+        (0..DEATHS).try_for_each(|_| kill_holder(&sandbox, address, &node))
     });
     steps.step("a node keeps serving after its control process is killed", || {
-        let address = format!("{subnet}.240").parse()?;
-        let node = holder(&sandbox, address)?;
         sandbox.dev(&format!("kill {node} --only mesh"))?;
-        // The stand-in node also announces the address until it learns that this node is back. Both lead to the pods.
-        let stays = eventually("the same node announces the address", READY_LIMIT, || {
-            ip(&format!("neigh flush {address}"))?;
-            call(address)?;
-            ensure!(holder(&sandbox, address)? == node, "another node announces the address");
-            Ok(())
-        });
+        let stays = wait_for_holder(&sandbox, address, &node);
         sandbox.dev(&format!("start {node}"))?;
         stays
     });
