@@ -15,5 +15,5 @@ spec:
       volumeMounts: [{ name: shared, mountPath: /out }]
     - name: reader
       image: busybox:1.36
-      command: [sh, -c, "trap exit TERM; until cat /in/letter; do sleep 1; done 2>/dev/null; sleep 1000000 & wait"]
+      command: [sh, -c, "trap exit TERM; until [ -s /in/letter ]; do sleep 1; done; cat /in/letter; sleep 1000000 & wait"]
       volumeMounts: [{ name: shared, mountPath: /in, readOnly: true }]
