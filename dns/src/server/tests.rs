@@ -84,6 +84,25 @@ async fn check(server: &Server, host: &str, kind: RecordType, code: ResponseCode
 }
 
 #[tokio::test]
+async fn stopping_server_answers_queued_queries() {
+    let (cluster, _internet) = servers().await;
+    let (local, forwarded) = ("web.shop.svc.cluster.local", "www.shop.svc.example.com");
+    send_query(&cluster, &question(local, RecordType::A)).await;
+    let client = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+    // The runtime has one thread, so the server cannot read these before it is dropped.
+    for host in [local, forwarded] {
+        client.send_to(&question(host, RecordType::A).to_vec().unwrap(), cluster.addresses()[0]).unwrap();
+    }
+    drop(cluster);
+    client.set_nonblocking(true).unwrap();
+    let (client, mut buffer) = (UdpSocket::from_std(client).unwrap(), [0; 512]);
+    for code in [ResponseCode::NoError, ResponseCode::ServFail] {
+        let length = tokio::time::timeout(TIMEOUT, client.recv(&mut buffer)).await.unwrap().unwrap();
+        assert_eq!(Message::from_vec(&buffer[..length]).unwrap().metadata.response_code, code);
+    }
+}
+
+#[tokio::test]
 async fn answers_for_the_cluster_and_forwards_the_rest() {
     let (cluster, _internet) = servers().await;
     let (ok, none) = (ResponseCode::NoError, ResponseCode::NXDomain);

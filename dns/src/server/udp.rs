@@ -1,6 +1,8 @@
 //! Serves DNS over UDP.
 
+use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +20,43 @@ const PACKET_MAX: usize = 4096;
 /// Delay after a socket error, so that a persistent one does not spin.
 const PAUSE: Duration = Duration::from_millis(10);
 
+/// Answers the queries that are still queued on a socket when serving ends.
+///
+/// During an upgrade, two servers share the address. A query that the kernel gave to the old one would be lost when its
+/// socket closes, and most clients wait 5 s before they repeat it.
+struct Drain(Arc<Shared>, Arc<UdpSocket>);
+
+impl Drain {
+    fn run(&self) -> io::Result<()> {
+        // The runtime may not have noticed yet that the socket is readable.
+        let socket = std::net::UdpSocket::from(self.1.as_fd().try_clone_to_owned()?);
+        // A connected socket receives nothing more from clients, so the other server gets all new queries.
+        socket.connect(socket.local_addr()?)?;
+        let mut buffer = vec![0; PACKET_MAX];
+        while let Ok((length, client)) = socket.recv_from(&mut buffer) {
+            let Ok(question) = Question::read(&buffer[..length]) else { continue };
+            let message = match self.0.zone.with(|zone| resolve::resolve_locally(zone, &question)) {
+                Resolution::Done(message) => message,
+                // This makes the client repeat its query at once.
+                Resolution::Forward(_) => question.reply(ResponseCode::ServFail),
+            };
+            socket.send_to(&question.encode(message, question.udp_limit()), client)?;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Drain {
+    fn drop(&mut self) {
+        if let Err(error) = self.run() {
+            debug!(%error, "cannot answer the last DNS queries");
+        }
+    }
+}
+
 /// Serves a socket until the future is dropped.
 pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
+    let _drain = Drain(shared.clone(), socket.clone());
     let mut buffer = vec![0; PACKET_MAX];
     loop {
         match socket.recv_from(&mut buffer).await {
