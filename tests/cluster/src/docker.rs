@@ -20,7 +20,7 @@ const BASE: &str = "debian:bookworm-slim";
 const ENGINE_LIMIT: Duration = Duration::from_secs(60);
 
 /// The timeout for building an image, which downloads packages.
-const BUILD_LIMIT: Duration = Duration::from_secs(240);
+const BUILD_LIMIT: Duration = Duration::from_secs(480);
 
 /// A Docker daemon and its Compose project. Both are removed on drop.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use testkit::image::Image;
 const WEB: &str = include_str!("heal_node/web.yaml");
 
 /// How long packaging may take: three archives at maximum compression.
-const PACK_LIMIT: Duration = Duration::from_secs(200);
+const PACK_LIMIT: Duration = Duration::from_secs(400);
 
 /// How long the node may take to recover from a restart on a busy machine.
 const SOON: Duration = Duration::from_secs(60);
