@@ -79,14 +79,7 @@ fn broken(object: &Value, found: &[Value]) -> Option<String> {
         return Some(format!("{label} is missing"));
     };
     let content = CONTENTS.iter().map(|field| &now[field]).find(|content| !content.is_null()).unwrap_or(&Value::Null);
-    // A newer release appends rules to the built-in roles.
-    let mut content = content.clone();
-    if now["metadata"]["labels"]["kubernetes.io/bootstrapping"] == "rbac-defaults"
-        && let (Some(rules), Some(old)) = (content.as_array_mut(), object["content"].as_array())
-    {
-        rules.truncate(old.len());
-    }
-    (!within(&object["content"], &content)).then(|| format!("{label} was {}, is {content}", object["content"]))
+    (!within(&object["content"], content)).then(|| format!("{label} was {}, is {content}", object["content"]))
 }
 
 /// Returns whether `new` contains everything in `old`. It may have more fields.

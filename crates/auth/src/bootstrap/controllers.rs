@@ -46,8 +46,8 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         // Mesh-specific: maintains default/kubernetes, kube-system/kube-dns and the metrics Services.
         "cluster-services-controller",
         &[
-            on("create,delete,get,list,patch,watch", "", "services"),
-            on("create,delete,get,list,update,watch", "", "endpoints"),
+            on("create,get,list,patch,watch", "", "services"),
+            on("create,get,list,update,watch", "", "endpoints"),
             on("create", "", "endpoints/restricted"),
             on("create,delete,get,list,update,watch", "discovery.k8s.io", "endpointslices"),
             on("create", "discovery.k8s.io", "endpointslices/restricted"),
@@ -251,7 +251,7 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
             on(READ, "", "pods"),
             on("update", "", "pods/finalizers"),
             on("create,delete,get,list,watch", "resource.k8s.io", "resourceclaims"),
-            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/binding,resourceclaims/status"),
+            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/status"),
             on(READ, "resource.k8s.io", "resourceclaimtemplates"),
             on("patch,update", "", "pods/status"),
             EVENTS,

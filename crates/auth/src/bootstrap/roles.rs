@@ -152,11 +152,15 @@ pub const SYSTEM_ROLES: &[RoleSpec] = &[
             on(READ, "", "namespaces"),
             on(READ, "storage.k8s.io", "csinodes,csidrivers,csistoragecapacities,storageclasses,volumeattachments"),
             on(READ, "resource.k8s.io", "deviceclasses,resourceclaims,resourceslices"),
-            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/binding,resourceclaims/status"),
+            on("patch,update", "resource.k8s.io", "resourceclaims,resourceclaims/status"),
         ],
     ),
     // Creates claims for pods that request devices as extended resources.
     role("system:kube-scheduler:devices", &[on("create,delete", "resource.k8s.io", "resourceclaims")]),
+    // Upstream has this rule in the roles of the scheduler and the claim controller. Released roles keep their rules.
+    role("system:resource-claim-binder", &[on("patch,update", "resource.k8s.io", "resourceclaims/binding")]),
+    // Deletes the metrics Services once nothing scrapes them.
+    role("system:metrics-services-cleaner", &[on("delete", "", "endpoints,services")]),
     // Additional schedulers are bound to this role as well as to the one above.
     role(
         "system:volume-scheduler",
@@ -230,6 +234,8 @@ pub const BINDINGS: &[BindingSpec] = &[
     cluster("system:kube-dns", &[("ServiceAccount", "kube-dns")]),
     cluster("system:kube-scheduler", &[SCHEDULER]),
     cluster("system:kube-scheduler:devices", &[SCHEDULER]),
+    cluster("system:resource-claim-binder", &[SCHEDULER, ("ServiceAccount", "resource-claim-controller")]),
+    cluster("system:metrics-services-cleaner", &[("ServiceAccount", "cluster-services-controller")]),
     cluster("system:volume-scheduler", &[SCHEDULER]),
     cluster("system:service-account-issuer-discovery", &[("Group", "system:serviceaccounts")]),
     // Kubelets use the node authorizer. This empty binding exists because upstream has it.

@@ -48,6 +48,12 @@ fn default_roles_grant_expected_permissions() {
     let deployments = User::service_account("kube-system", "deployment-controller", "");
     check(&deployments, "POST", "/apis/apps/v1/namespaces/a/replicasets", true);
     check(&deployments, "POST", "/api/v1/namespaces/a/secrets", false);
+    let claims = User::service_account("kube-system", "resource-claim-controller", "");
+    for user in [&claims, &User::new("system:kube-scheduler", &[AUTHENTICATED])] {
+        check(user, "PATCH", "/apis/resource.k8s.io/v1/namespaces/a/resourceclaims/c/binding", true);
+    }
+    let services = User::service_account("kube-system", "cluster-services-controller", "");
+    check(&services, "DELETE", "/api/v1/namespaces/kube-system/services/kube-scheduler", true);
     let routes = User::service_account("kube-system", "route-controller", "");
     check(&routes, "PATCH", "/api/v1/nodes/n/status", true);
     check(&routes, "PATCH", "/api/v1/nodes/n", false);
