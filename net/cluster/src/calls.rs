@@ -75,6 +75,9 @@ calls! {
     Rpc 0x203 PORT_FORWARD: "a pod and a port" => "bytes in both directions";
     Rpc 0x204 RECORDS: "a query of the callee's log or metric history" => "frames, each with a type byte";
     Rpc 0x210 REMOVE_VOLUME: "a volume's directory" => "the error, if it was not removed";
+
+    // Calls from voters about the callee's network. An API server has already authorized the user.
+    Rpc 0x230 PATHS: "nothing" => "the callee's control and pod paths to other members";
 }
 
 /// Returns the method's name for logs, or `None` if this version does not know it.
