@@ -1,5 +1,6 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
+pub(crate) mod dev;
 #[cfg(test)]
 mod json_support;
 #[cfg(test)]
@@ -130,7 +131,7 @@ pub(crate) enum Command {
     Image(crate::command::image::ImageCommand),
     /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
-    Dev(DevCommand),
+    Dev(dev::DevCommand),
     /// Measure latency and packet loss to another member, on both its control and pod endpoints
     Ping {
         /// Name or ID of a member, as shown by `mesh status`
@@ -325,61 +326,6 @@ pub(crate) enum BackupCommand {
     },
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum DevCommand {
-    /// Create a test cluster, or start its stopped nodes
-    Up {
-        /// Number of nodes
-        #[arg(long, default_value_t = 3)]
-        nodes: u16,
-        /// Configuration file for all nodes, as for `mesh up --config`. It stays in effect until you pass another
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
-        /// Create a dual-stack cluster, with IPv4 and IPv6 for nodes, pods and Services
-        #[arg(long)]
-        dual_stack: bool,
-        #[command(flatten)]
-        name: DevName,
-    },
-    /// Show the cluster's nodes and their processes
-    Status {
-        #[command(flatten)]
-        name: DevName,
-    },
-    /// Print an administrator kubeconfig
-    Kubeconfig {
-        /// The node whose API endpoint to use [default: the first running node]
-        node: Option<String>,
-        #[command(flatten)]
-        name: DevName,
-    },
-    /// Kill a node, as in a power failure
-    Kill {
-        /// Node name, as shown by `mesh dev status`
-        node: String,
-        /// Kill only this process
-        #[arg(long, value_enum)]
-        only: Option<crate::dev::Component>,
-        #[command(flatten)]
-        name: DevName,
-    },
-    /// Start a node that was killed
-    Start {
-        /// Node name, as shown by `mesh dev status`
-        node: String,
-        #[command(flatten)]
-        name: DevName,
-    },
-    /// Stop a cluster and delete all of its data, whatever state it is in
-    Down {
-        /// Delete every `mesh dev` cluster on this machine
-        #[arg(long)]
-        all: bool,
-        #[command(flatten)]
-        name: DevName,
-    },
-}
-
 /// Drain options. They match the flags of `kubectl drain`.
 #[derive(Debug, Args)]
 pub(crate) struct DrainArgs {
@@ -395,17 +341,6 @@ pub(crate) struct DrainArgs {
     /// Skip the drain. Pods on a node that leaves are stopped within seconds
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data"])]
     pub(crate) no_drain: bool,
-}
-
-/// Selects a `mesh dev` cluster and the output format.
-#[derive(Debug, Args)]
-pub(crate) struct DevName {
-    /// Name of the cluster
-    #[arg(long, default_value = "dev")]
-    pub(crate) name: String,
-    /// Output format
-    #[arg(short, long, value_enum, default_value_t = Output::Table)]
-    pub(crate) output: Output,
 }
 
 /// Selects the local node by its data directory.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::kubeconfig::print;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
-use crate::cli::DevCommand;
+use crate::cli::dev::DevCommand;
 use crate::dev::{Component, Node, Sandbox};
 use crate::text::{Output, table};
 
