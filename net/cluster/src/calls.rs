@@ -57,6 +57,12 @@ calls! {
     Rpc 0x02f WHOSE: "a client certificate that was presented to the caller" => "the client's identity, or empty if the certificate is not accepted";
     Rpc 0x030 FIND_IMAGE: "an image name" => "its digest, if the callee has the image and it is public";
     Rpc 0x031 IMAGE_PART: "the digest of one of that image's blobs" => "the blob, or empty if it does not exist";
+    Rpc 0x032 CLAIM_LAYER: "a layer's digest, then progress reports" => "an acknowledgement, then where to fetch the layer";
+    Rpc 0x033 FIND_LAYER: "a layer's digest" => "whether the callee shares it";
+    Rpc 0x034 READ_LAYER: "a layer's digest" => "the layer, or empty if the callee does not share it";
+    Rpc 0x035 RESOLVE_PUSHED: "the name of a pushed image" => "its manifests, if it exists";
+    Rpc 0x036 READ_PUSHED: "the digest of a pushed blob" => "the blob, or empty if the callee lacks it";
+    Rpc 0x037 PUSHED_COMPLETE: "nothing" => "whether the callee has the blobs of all pushed images";
     Rpc 0x040 ROUTES: "nothing" => "the state that ingress proxies need, then updates until either side closes the stream";
 
     // Between voters.
@@ -75,6 +81,10 @@ calls! {
     Rpc 0x203 PORT_FORWARD: "a pod and a port" => "bytes in both directions";
     Rpc 0x204 RECORDS: "a query of the callee's log or metric history" => "frames, each with a type byte";
     Rpc 0x210 REMOVE_VOLUME: "a volume's directory" => "the error, if it was not removed";
+
+    // Calls from voters during an image push. An API server has already authorized the user.
+    Rpc 0x220 MISSING_BLOBS: "a list of blobs" => "those that the callee lacks";
+    Rpc 0x221 COPY_BLOBS: "a list of blobs to copy from other members" => "the error, if they were not stored";
 
     // Calls from voters about the callee's network. An API server has already authorized the user.
     Rpc 0x230 PATHS: "nothing" => "the callee's control and pod paths to other members";
