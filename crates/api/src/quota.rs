@@ -3,6 +3,7 @@
 //! See <https://kubernetes.io/docs/concepts/policy/resource-quotas/>.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use jiff::{Span, Timestamp};
 use serde_json::{Map, Value, json};
@@ -21,12 +22,23 @@ use crate::kinds::service::SERVICE;
 use crate::meta;
 use crate::quantity::{Format, Quantity};
 
+mod devices;
 mod scope;
 
+pub use devices::GENERATED_CLAIM;
 pub use scope::{CONFLICTING, SCOPES, Scope, in_scope, scope_fits};
 
 /// Quantities by resource name.
 pub type Amounts = BTreeMap<String, Quantity>;
+
+/// Reads the other objects on which an object's usage depends.
+pub trait Lookup {
+    /// Returns one object. `namespace` is empty for a cluster-scoped kind.
+    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>>;
+
+    /// Lists the objects of a kind in a namespace.
+    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>>;
+}
 
 /// The standard quota resources of pods.
 const OF_PODS: &[&str] = &[
@@ -55,16 +67,6 @@ const OF_CLAIMS: [&str; 2] = ["persistentvolumeclaims", "requests.storage"];
 /// The separator between a storage class name and the resource.
 const CLASS_SUFFIX: &str = ".storageclass.storage.k8s.io/";
 
-/// The suffix after a device class name.
-const DEVICES: &str = ".deviceclass.resource.k8s.io/devices";
-
-/// The prefix of a device class's implicit extended resource. A pod that requests it gets a ResourceClaim, which is
-/// what is counted.
-const DEVICES_AS_RESOURCE: &str = "requests.deviceclass.resource.kubernetes.io/";
-
-/// The usage of a request with `allocationMode: All`: the most devices that a claim can have.
-const DEVICES_MAX: usize = 32;
-
 const OF_SERVICES: &[&str] = &["services", "services.loadbalancers", "services.nodeports"];
 
 /// Kinds that are also counted under their plural name, without `count/`.
@@ -88,7 +90,7 @@ pub fn tracks(kind: &Kind, resource: &str) -> bool {
             OF_CLAIMS.contains(&resource.rsplit_once(CLASS_SUFFIX).map_or(resource, |(_, of_class)| of_class))
         }
         kind if same(kind, &SERVICE) => OF_SERVICES.contains(&resource),
-        kind if same(kind, &RESOURCE_CLAIM) => resource.ends_with(DEVICES) || resource.starts_with(DEVICES_AS_RESOURCE),
+        kind if same(kind, &RESOURCE_CLAIM) => devices::tracks(resource),
         kind => resource == kind.plural && COUNTED_BY_NAME.iter().any(|one| same(kind, one)),
     }
 }
@@ -103,7 +105,17 @@ fn is_extended(resource: &str) -> bool {
     requested.unwrap_or(resource).starts_with("hugepages-") || requested.is_some_and(|name| !native(name))
 }
 
-/// Returns an object's quota usage at the time `now`.
+/// Returns an object's quota usage at the time `now`, including the part that depends on other objects.
+#[must_use]
+pub fn total_usage(lookup: &dyn Lookup, kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
+    let mut used = usage(kind, object, now);
+    if same(kind, &RESOURCE_CLAIM) {
+        devices::add_by_extended_resource(lookup, object, now, &mut used);
+    }
+    used
+}
+
+/// Returns the quota usage that follows from the object alone, at the time `now`.
 #[must_use]
 pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     let mut used = Amounts::from([(format!("count/{}", kind.group_resource()), number(1))]);
@@ -114,7 +126,7 @@ pub fn usage(kind: &Kind, object: &Value, now: Timestamp) -> Amounts {
     } else if same(kind, &SERVICE) {
         of_service(object, &mut used);
     } else if same(kind, &RESOURCE_CLAIM) {
-        of_device_claim(object, &mut used);
+        devices::add_by_class(object, &mut used);
     } else if COUNTED_BY_NAME.iter().any(|one| same(kind, one)) {
         used.insert(kind.plural.to_owned(), number(1));
     }
@@ -187,31 +199,6 @@ fn requested(claim: &Value) -> Option<Quantity> {
     })
 }
 
-/// Adds the number of devices per class. Among subrequests, the largest count for each class is used.
-fn of_device_claim(claim: &Value, used: &mut Amounts) {
-    let count = |device_request: &Value| match text(device_request, "/allocationMode") {
-        "All" => DEVICES_MAX,
-        _ => device_request
-            .get("count")
-            .and_then(Value::as_u64)
-            .map_or(1, |count| usize::try_from(count).unwrap_or(DEVICES_MAX)),
-    };
-    let mut all: BTreeMap<String, usize> = BTreeMap::new();
-    for request in items(claim, "/spec/devices/requests") {
-        let mut most: BTreeMap<&str, usize> = BTreeMap::new();
-        for device_request in request.get("exactly").into_iter().chain(items(request, "/firstAvailable")) {
-            let known = most.entry(text(device_request, "/deviceClassName")).or_default();
-            *known = count(device_request).max(*known);
-        }
-        for (class, count) in most {
-            for name in [format!("{class}{DEVICES}"), format!("{DEVICES_AS_RESOURCE}{class}")] {
-                *all.entry(name).or_default() += count;
-            }
-        }
-    }
-    used.extend(all.into_iter().map(|(name, count)| (name, number(count))));
-}
-
 fn of_service(service: &Value, used: &mut Amounts) {
     used.insert("services".into(), number(1));
     let ports = items(service, "/spec/ports");
@@ -233,6 +220,7 @@ fn of_service(service: &Value, used: &mut Amounts) {
 /// # Errors
 /// Returns a message for the client if the write is not allowed.
 pub fn charge(
+    lookup: &dyn Lookup,
     quota: &Value,
     kind: &Kind,
     old: Option<&Value>,
@@ -255,8 +243,9 @@ pub fn charge(
         let list = tracked.into_iter().collect::<Vec<_>>().join(",");
         return Err(format!("status unknown for quota: {name}, resources: {list}"));
     }
-    let before = old.filter(|old| in_scope(quota, kind, old)).map(|old| usage(kind, old, now)).unwrap_or_default();
-    let more = difference(usage(kind, new, now), &before, &hard);
+    let usage = |object| total_usage(lookup, kind, object, now);
+    let before = old.filter(|old| in_scope(quota, kind, old)).map(usage).unwrap_or_default();
+    let more = difference(usage(new), &before, &hard);
     fits(name, &more, &used, &hard)?;
     Ok((!more.is_empty()).then(|| counted(quota, used, &more)))
 }

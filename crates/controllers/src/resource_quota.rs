@@ -5,9 +5,12 @@
 //! is created or changed, or when usage may have dropped. Both write the whole total, conditional on the version they
 //! read, so neither loses the other's update.
 
+use api::kinds::Kind;
+use api::kinds::device_class::DEVICE_CLASS;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
 use api::kinds::read::entries;
+use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
 use api::meta;
@@ -16,6 +19,7 @@ use api::quota::{self, Amounts};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
+use crate::view::Object;
 use crate::workload::{sooner, write_status};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -26,6 +30,7 @@ pub const CONTROLLER: Controller = Controller {
     watches: &[
         Watch { kinds: Kinds::One(&RESOURCE_QUOTA), keys: change::itself },
         Watch { kinds: Kinds::Namespaced, keys: of_reduced_usage },
+        Watch { kinds: Kinds::One(&DEVICE_CLASS), keys: of_device_class },
     ],
     on_cluster_change: change::ignore_cluster,
     reconcile,
@@ -58,6 +63,29 @@ fn shrank(change: &dyn Change, limit: &Value) -> bool {
     begins_to_end || used(&before) != used(&after)
 }
 
+/// Enqueues the quotas that count ResourceClaims, because a class decides which extended resource they count toward.
+fn of_device_class(change: &dyn Change, keys: &mut Vec<Key>) {
+    // A class has no namespace, so this lists the quotas of all namespaces.
+    for limit in change.list_in_namespace(&RESOURCE_QUOTA) {
+        if entries(&limit, "/spec/hard").any(|(name, _)| quota::tracks(&RESOURCE_CLAIM, name)) {
+            keys.push(Key::new(meta::namespace(&limit), meta::name(&limit)));
+        }
+    }
+}
+
+/// Looks up objects in the reconciler's view.
+struct Snapshot<'a>(&'a dyn View);
+
+impl quota::Lookup for Snapshot<'_> {
+    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Object> {
+        self.0.get(kind, namespace, name)
+    }
+
+    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Object> {
+        self.0.list(kind, namespace).collect()
+    }
+}
+
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let Some(limit) = view.get(&RESOURCE_QUOTA, &key.namespace, &key.name) else { return Plan::default() };
     let mut wake_at = None;
@@ -73,7 +101,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             continue;
         }
         for object in view.list(kind, &key.namespace).filter(|object| quota::in_scope(&limit, kind, object)) {
-            let usage = quota::usage(kind, &object, now);
+            let usage = quota::total_usage(&Snapshot(view), kind, &object, now);
             for (name, amount) in tracked.iter().filter_map(|name| usage.get_key_value(*name)) {
                 let sum = used[name].plus(amount);
                 used.insert(name.clone(), sum);
@@ -122,6 +150,19 @@ mod tests {
         let plan = world.plan(&CONTROLLER, &Key::new("a", "q"));
         let [Action::Update { object, part: "status", .. }] = plan.actions.as_slice() else { panic!("{plan:?}") };
         assert_eq!(object["status"]["used"], json!({ "pods": "2", "requests.cpu": "600m", "secrets": "1" }));
+    }
+
+    #[test]
+    fn claims_count_toward_extended_resource_of_their_class() {
+        let class = json!({ "spec": { "extendedResourceName": "example.com/gpu" } });
+        let requests = json!([{ "exactly": { "deviceClassName": "gpu", "count": 2 } }]);
+        let world = limited(json!({ "requests.example.com/gpu": "4" }), Value::Null)
+            .with(&DEVICE_CLASS, "", "gpu", class.clone())
+            .with(&RESOURCE_CLAIM, "a", "c", json!({ "spec": { "devices": { "requests": requests } } }));
+        assert_eq!(world.enqueued(&CONTROLLER, &DEVICE_CLASS, "", "gpu", None, Some(class)), [Key::new("a", "q")]);
+        let plan = world.plan(&CONTROLLER, &Key::new("a", "q"));
+        let [Action::Update { object, part: "status", .. }] = plan.actions.as_slice() else { panic!("{plan:?}") };
+        assert_eq!(object["status"]["used"], json!({ "requests.example.com/gpu": "2" }));
     }
 
     #[test]

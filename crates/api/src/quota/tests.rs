@@ -1,8 +1,23 @@
 //! Tests of quota usage and enforcement.
 
 use super::*;
+use crate::kinds::device_class::DEVICE_CLASS;
 
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
+
+#[derive(Default)]
+struct Objects(Vec<(&'static Kind, Value)>);
+
+impl Lookup for Objects {
+    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+        self.list(kind, namespace).into_iter().find(|object| meta::name(object) == name)
+    }
+
+    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>> {
+        let found = self.0.iter().filter(|(of, object)| same(of, kind) && meta::namespace(object) == namespace);
+        found.map(|(_, object)| Arc::new(object.clone())).collect()
+    }
+}
 
 fn pod(requests: Value, limits: Value) -> Value {
     json!({ "spec": { "containers": [{ "name": "c", "resources": { "requests": requests, "limits": limits } }] } })
@@ -13,7 +28,7 @@ fn quota(hard: Value, used: Value) -> Value {
 }
 
 fn check(quota: &Value, kind: &Kind, object: &Value, expect: Result<Value, &str>) {
-    let charged = charge(quota, kind, None, object, NOW);
+    let charged = charge(&Objects::default(), quota, kind, None, object, NOW);
     let charged = charged.map(|changed| changed.map_or(Value::Null, |quota| quota["status"]["used"].clone()));
     assert_eq!(charged, expect.map_err(Into::into), "{quota}");
 }
@@ -142,10 +157,10 @@ fn scopes_select_pods() {
 fn update_charges_only_the_increase() {
     let limited = quota(json!({ "requests.cpu": "1" }), json!({ "requests.cpu": "600m" }));
     let of = |cpu: &str| pod(json!({ "cpu": cpu }), json!({}));
-    let grown = charge(&limited, &POD, Some(&of("600m")), &of("900m"), NOW).unwrap().unwrap();
+    let grown = charge(&Objects::default(), &limited, &POD, Some(&of("600m")), &of("900m"), NOW).unwrap().unwrap();
     assert_eq!(grown["status"]["used"], json!({ "requests.cpu": "900m" }));
-    assert_eq!(charge(&limited, &POD, Some(&of("600m")), &of("100m"), NOW), Ok(None));
-    assert!(charge(&limited, &POD, Some(&of("600m")), &of("1100m"), NOW).is_err());
+    assert_eq!(charge(&Objects::default(), &limited, &POD, Some(&of("600m")), &of("100m"), NOW), Ok(None));
+    assert!(charge(&Objects::default(), &limited, &POD, Some(&of("600m")), &of("1100m"), NOW).is_err());
 }
 
 #[test]
@@ -208,4 +223,34 @@ fn device_claims_count_under_both_class_names() {
             assert_eq!(used[&name].to_string(), count, "{name}");
         }
     }
+}
+
+#[test]
+fn device_claims_count_toward_extended_resource_unless_their_pod_does() {
+    const GPU: &str = "requests.example.com/gpu";
+    let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "example.com/gpu" } });
+    let claim = |name: &str, uid: &str, generated: &str| {
+        let owner = json!({ "kind": "Pod", "name": "p", "uid": uid, "controller": true });
+        let metadata =
+            json!({ "name": name, "annotations": { GENERATED_CLAIM: generated }, "ownerReferences": [owner] });
+        let requests = ["gpu", "nic"].map(|class| json!({ "exactly": { "deviceClassName": class, "count": 3 } }));
+        json!({ "metadata": metadata, "spec": { "devices": { "requests": requests } } })
+    };
+    let used = |claim: Value, status: Value, other: Option<Value>| {
+        let mut owner = pod(json!({ "example.com/gpu": "2" }), json!({}));
+        (owner["metadata"], owner["status"]) = (json!({ "name": "p", "uid": "u" }), status);
+        let mut objects = vec![(&DEVICE_CLASS, class.clone()), (&POD, owner), (&RESOURCE_CLAIM, claim.clone())];
+        objects.extend(other.map(|other| (&RESOURCE_CLAIM, other)));
+        total_usage(&Objects(objects), &RESOURCE_CLAIM, &claim, NOW)[GPU].to_string()
+    };
+    let recorded = |name: &str| json!({ "extendedResourceClaimStatus": { "resourceClaimName": name } });
+    let (generated, second) = (|| claim("c", "u", "true"), || Some(claim("d", "u", "true")));
+    assert!(tracks(&RESOURCE_CLAIM, GPU) && !tracks(&RESOURCE_CLAIM, "requests.hugepages-2Mi"));
+    assert_eq!(used(generated(), json!({}), None), "1");
+    assert_eq!(used(generated(), recorded("c"), second()), "1");
+    assert_eq!(used(generated(), recorded("d"), None), "3");
+    assert_eq!(used(generated(), json!({}), second()), "3");
+    assert_eq!(used(generated(), json!({ "phase": "Succeeded" }), None), "3");
+    assert_eq!(used(claim("c", "u", "false"), json!({}), None), "3");
+    assert_eq!(used(claim("c", "earlier pod", "true"), json!({}), None), "3");
 }

@@ -1,8 +1,10 @@
 //! ResourceQuotas and LimitRanges.
 
 use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::device_class::DEVICE_CLASS;
 use api::kinds::limit_range::LIMIT_RANGE;
 use api::kinds::pod::POD;
+use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
 use apiserver::Client;
@@ -96,4 +98,17 @@ async fn limit_range_sets_defaults_and_rejects() {
     let resources = &made["spec"]["containers"][0]["resources"];
     assert_eq!(*resources, json!({ "limits": { "cpu": "1" }, "requests": { "cpu": "100m" } }));
     assert_eq!(made["status"]["qosClass"], "Burstable");
+}
+
+#[tokio::test]
+async fn device_claim_cannot_exceed_quota_on_extended_resource() {
+    let (_server, admin) = cluster().await;
+    limit(&admin, json!({ "requests.example.com/gpu": "1" })).await;
+    let class = json!({ "metadata": { "name": "gpu" }, "spec": { "extendedResourceName": "example.com/gpu" } });
+    admin.create(&DEVICE_CLASS, "", &class).await.unwrap();
+    let requests = json!([{ "name": "r", "exactly": { "deviceClassName": "gpu" } }]);
+    let claim = |name: &str| json!({ "metadata": { "name": name }, "spec": { "devices": { "requests": requests } } });
+    admin.create(&RESOURCE_CLAIM, "default", &claim("first")).await.unwrap();
+    let error = admin.create(&RESOURCE_CLAIM, "default", &claim("second")).await.unwrap_err();
+    assert!(error.to_string().contains("exceeded quota: q, requested: requests.example.com/gpu=1"), "{error}");
 }

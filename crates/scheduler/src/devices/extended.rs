@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::quota::GENERATED_CLAIM;
 use serde_json::{Value, json};
 
 use super::Devices;
@@ -16,9 +17,6 @@ use crate::raw::Container;
 
 /// The prefix of each DeviceClass's implicit extended resource name.
 const BY_CLASS: &str = "deviceclass.resource.kubernetes.io/";
-
-/// The annotation that marks a generated claim.
-const ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// The maximum length of the pod's name in the claim's name.
 const STEM_BYTES: usize = 37;
@@ -134,7 +132,7 @@ pub(super) fn claim(pod: &Pod, requested: &[(&ExtendedRequest, &str)], node: &No
     // The same requests produce the same name, so an existing claim is found again.
     let name = format!("{stem}-extended-resources-{:05x}", mix(&pod.uid, &requests.to_string()) & 0xf_ffff);
     let owner = json!({ "apiVersion": "v1", "kind": "Pod", "name": pod.name, "uid": pod.uid, "controller": true, "blockOwnerDeletion": true });
-    let metadata = json!({ "namespace": pod.namespace, "name": name, "annotations": { ANNOTATION: "true" }, "ownerReferences": [owner] });
+    let metadata = json!({ "namespace": pod.namespace, "name": name, "annotations": { GENERATED_CLAIM: "true" }, "ownerReferences": [owner] });
     let object = json!({ "metadata": metadata, "spec": { "devices": { "requests": requests } } });
     let status = json!({ "requestMappings": mappings, "resourceClaimName": name });
     Some((format!("{}/{name}", pod.namespace), Claim::read(object)?, status))

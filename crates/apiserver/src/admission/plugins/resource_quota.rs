@@ -69,6 +69,19 @@ fn enters_scope(kind: &Kind, old: &Value, new: &Value) -> bool {
     std::ptr::eq(kind, &POD) && !has_deadline(old) && has_deadline(new)
 }
 
+/// Looks up objects in a snapshot of the store.
+struct Stored<'a>(&'a View);
+
+impl quota::Lookup for Stored<'_> {
+    fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Value>> {
+        self.0.get(&object::key(kind, namespace, name)).map(|record| Arc::new(object::decode(record)))
+    }
+
+    fn list(&self, kind: &'static Kind, namespace: &str) -> Vec<Arc<Value>> {
+        self.0.range(&object::prefix(kind, namespace), None).map(|record| Arc::new(object::decode(record))).collect()
+    }
+}
+
 fn flag(namespace: &str) -> Key {
     format!("quota/{namespace}").into()
 }
@@ -99,7 +112,7 @@ pub fn charge(
     for record in view.range(&object::prefix(&RESOURCE_QUOTA, namespace), None) {
         let limit = object::decode(record);
         let refused = |why| ApiError::forbidden(kind, meta::name(new), why);
-        if let Some(counted) = quota::charge(&limit, kind, old, new, request.now).map_err(refused)? {
+        if let Some(counted) = quota::charge(&Stored(view), &limit, kind, old, new, request.now).map_err(refused)? {
             guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
             ops.push(object::put(&RESOURCE_QUOTA, Arc::clone(&record.key), &counted));
         }
