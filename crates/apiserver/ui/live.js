@@ -109,7 +109,9 @@ export class Live {
       const page = await json(path, { accept: this.accept, signal: this.signal });
       this.isTable = page.kind === 'Table';
       if (this.isTable) this.columns = page.columnDefinitions;
-      for (const one of (this.isTable ? page.rows : page.items) || []) found.set(idOf(this.isTable ? one.object : one), one);
+      // The items of a built-in list have no type of their own.
+      const withType = (item) => ({ apiVersion: page.apiVersion, kind: page.kind.replace(/List$/, ''), ...item });
+      for (const one of (this.isTable ? page.rows : page.items?.map(withType)) || []) found.set(idOf(this.isTable ? one.object : one), one);
       version = page.metadata.resourceVersion;
       from = page.metadata.continue;
       // Show the first pages without waiting for the rest.

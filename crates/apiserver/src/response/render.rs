@@ -20,6 +20,7 @@ pub mod event;
 pub mod list;
 mod protobuf;
 pub mod table;
+mod type_meta;
 
 /// Chunk size for large responses. The HTTP library buffers up to 16 chunks for a slow client, so this bounds the
 /// memory of a list in progress.
@@ -86,7 +87,7 @@ impl Renderer {
         }
     }
 
-    /// Appends a record at `revision` as a list item or event object.
+    /// Appends a record at `revision` as JSON.
     fn item(&self, record: &Arc<Record>, revision: Revision, out: &mut Vec<u8>) {
         if self.verbatim() {
             return record.body.render_into(revision, out);

@@ -168,7 +168,11 @@ async fn list_contains_its_items() {
         let zipped = check(&mut admin, zipped, 200, "").await;
         let reply = check(&mut admin, protobuf_request(&format!("GET {MAPS}{query}")), 200, "").await;
         assert_eq!(reply.header("content-type"), MEDIA);
-        let (items, metadata) = decode_list(&reply.body, "ConfigMap");
+        let (mut items, metadata) = decode_list(&reply.body, "ConfigMap");
+        // The items of a built-in list have no type in either encoding. The decoder adds it.
+        for item in &mut items {
+            item.as_object_mut().unwrap().retain(|name, _| name != "apiVersion" && name != "kind");
+        }
         assert_eq!((&items, &metadata), (expected["items"].as_array().unwrap(), &expected["metadata"]), "{query}");
         assert_eq!(zipped.header("content-encoding") == "gzip", reply.body.len() >= 128 << 10, "{query}");
         let partial =

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use serde_json::json;
 
-use super::{CHUNK_BYTES, Renderer, encode, list_metadata, table};
+use super::{CHUNK_BYTES, Renderer, encode, list_metadata, table, type_meta};
 use crate::http::accept::{Encoding, Shape};
 use crate::http::body::ReplyBody;
 use crate::request::Items;
@@ -56,6 +56,11 @@ impl Renderer {
         }
     }
 
+    /// Returns whether list items have `apiVersion` and `kind`. As in Kubernetes, those of built-in kinds do not.
+    fn items_have_kind(&self) -> bool {
+        self.kind.hooks.custom.is_some() || matches!(self.format.shape, Shape::Partial(_))
+    }
+
     fn list_head(&self, items: &Items) -> Vec<u8> {
         let (kind, version) = self.list_kind();
         let head = json!({ "apiVersion": version, "kind": kind, "metadata": list_metadata(items) });
@@ -97,7 +102,11 @@ impl Chunks {
             if self.at > 0 {
                 out.push(b',');
             }
+            let start = out.len();
             self.renderer.item(record, record.modified, &mut out);
+            if !self.renderer.items_have_kind() {
+                type_meta::remove(&mut out, start);
+            }
             self.at += 1;
         }
         Some(out.into())
