@@ -21,6 +21,7 @@ use std::fmt;
 
 use anyhow::{Context, Result, ensure};
 pub(crate) use hooks::Hooks;
+pub(crate) use links::delay_sites;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 use store::FaultStore;
@@ -85,6 +86,8 @@ pub(crate) enum Kind {
     },
     /// The node's IP address changes, as after a new DHCP lease.
     Readdress,
+    /// The NAT in front of the node forgets its mappings.
+    ResetNat,
     /// Syncs of the Raft log are slow.
     SlowDisk {
         /// The delay added to each sync, in milliseconds.
@@ -151,6 +154,13 @@ const HANDLERS: &[FaultHandler] = &[
         is: |kind| *kind == Kind::Readdress,
         begin: |target, fault| target.readdress(&fault.node, true),
         end: |target, fault| target.readdress(&fault.node, false),
+    },
+    // There is nothing to heal: traffic creates new mappings.
+    FaultHandler {
+        name: "reset-nat",
+        is: |kind| *kind == Kind::ResetNat,
+        begin: |target, fault| target.reset_nat(&fault.node),
+        end: no_op,
     },
     // The node reads the hooks file before each sync. Healing removes the file.
     FaultHandler { name: "slow-disk", is: |kind| matches!(kind, Kind::SlowDisk { .. }), begin: no_op, end: no_op },
@@ -221,7 +231,7 @@ impl fmt::Display for Kind {
             Self::Loss { cut, per_mille } => write!(f, " of {} %{cut}", f64::from(*per_mille) / 10.0),
             Self::Delay { cut, delay_millis } => write!(f, " of {delay_millis} ms{cut}"),
             Self::Bandwidth { cut, bits_per_second } => write!(f, " of {} kbit/s{cut}", bits_per_second / 1000),
-            Self::Readdress => Ok(()),
+            Self::Readdress | Self::ResetNat => Ok(()),
             Self::SlowDisk { delay_millis } => write!(f, " by {delay_millis} ms per sync"),
             Self::Clock { ahead_millis } => {
                 let direction = if *ahead_millis < 0 { "behind" } else { "ahead" };
@@ -310,11 +320,16 @@ impl Chaos {
     fn reconcile(&self, faults: &[Fault]) -> Result<()> {
         let nodes = self.target.nodes()?;
         for node in nodes.iter().filter(|node| node.namespace.exists()) {
-            rules::install(node, &rules::of(node, &nodes, faults))?;
-            links::install(node, &self.target.dir(), &links::of(node, &nodes, faults))?;
+            rules::install(&node.namespace, &rules::of(node, &nodes, faults))?;
+            links::install(&node.name, &node.namespace, &self.target.dir(), &links::of(node, &nodes, faults))?;
             Hooks::of(&node.name, faults).write(&node.hooks)?;
         }
-        Ok(())
+        let routers: BTreeSet<_> = nodes.iter().filter_map(|node| Some(&node.site.as_ref()?.router)).collect();
+        for router in routers.into_iter().filter(|router| router.exists()) {
+            rules::install(router, &rules::of_router(router, &nodes, faults))?;
+        }
+        // A public node's address may have changed.
+        if let Target::Dev(sandbox) = &self.target { delay_sites(sandbox) } else { Ok(()) }
     }
 }
 

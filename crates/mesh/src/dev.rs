@@ -7,9 +7,12 @@
 pub(crate) mod cgroups;
 mod containerd;
 pub(crate) mod mounts;
+mod netns;
 mod network;
 mod node;
 pub(crate) mod processes;
+mod routers;
+pub(crate) mod sites;
 mod subnet;
 
 use std::fs;
@@ -18,6 +21,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 pub(crate) use node::{Component, Node};
 use serde::{Deserialize, Serialize};
+use sites::{Site, Topology};
 
 /// The directory for the nodes' persistent data.
 const PERSISTENT_DIR: &str = "/var/lib/mesh-dev";
@@ -27,6 +31,9 @@ const RUN: &str = "/run/mesh-dev";
 
 /// Maximum number of nodes. Their addresses start at .11 in a /24.
 const MAX_NODES: u16 = 200;
+
+/// The number of nodes if neither `--nodes` nor `--sites` is given.
+const DEFAULT_NODES: u16 = 3;
 
 /// Maximum length of a cluster name, so that socket paths fit the 108 bytes of `sockaddr_un`.
 const MAX_NAME: usize = 24;
@@ -44,14 +51,36 @@ pub(crate) struct Sandbox {
     /// Whether the cluster was created with both IPv4 and IPv6.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     dual_stack: bool,
+    /// The sites, if the nodes are not on one LAN.
+    #[serde(default, skip_serializing_if = "Topology::is_empty")]
+    pub(crate) topology: Topology,
 }
 
 impl Sandbox {
-    /// Opens the sandbox with this name, creating or growing it as needed.
-    pub(crate) fn make(name: &str, nodes: u16, dual_stack: bool) -> Result<Self> {
+    /// Opens the sandbox with this name, creating or growing it as needed. An empty `topology` keeps the existing one.
+    pub(crate) fn make(name: &str, nodes: Option<u16>, dual_stack: bool, mut topology: Topology) -> Result<Self> {
         check_prerequisites(name)?;
+        topology.validate()?;
+        let existing = Self::find(name)?;
+        match &existing {
+            Some(existing) if topology.is_empty() => topology = existing.topology.clone(),
+            Some(existing) => ensure!(
+                !existing.topology.is_empty() && topology.sites.starts_with(&existing.topology.sites),
+                "{name} was created with other sites, and sites can only be added at the end: run \
+                 `mesh dev down --name {name}` first"
+            ),
+            None => {}
+        }
+        let nodes = if topology.is_empty() {
+            nodes.unwrap_or(DEFAULT_NODES)
+        } else {
+            let total = topology.nodes();
+            ensure!(nodes.is_none_or(|nodes| nodes == total), "{name} has sites: add nodes with --sites, not --nodes");
+            ensure!(total <= MAX_NODES, "--sites: expected at most {MAX_NODES} nodes in all");
+            total
+        };
         ensure!((1..=MAX_NODES).contains(&nodes), "--nodes {nodes}: expected 1 to {MAX_NODES}");
-        if let Some(existing) = Self::find(name)? {
+        if let Some(existing) = existing {
             ensure!(
                 existing.nodes <= nodes,
                 "{name} has {} nodes and cannot shrink: run `mesh dev down --name {name}` first",
@@ -61,11 +90,12 @@ impl Sandbox {
                 existing.dual_stack || !dual_stack,
                 "{name} was created without IPv6: run `mesh dev down --name {name}` first"
             );
-            let grown = Self { nodes, ..existing };
+            let grown = Self { nodes, topology, ..existing };
             grown.save()?;
             return Ok(grown);
         }
-        let sandbox = Self { name: name.into(), nodes, subnet: subnet::take(Path::new(RUN), name)?, dual_stack };
+        let subnet = subnet::take(Path::new(RUN), name)?;
+        let sandbox = Self { name: name.into(), nodes, subnet, dual_stack, topology };
         sandbox.save()?;
         Ok(sandbox)
     }
@@ -119,6 +149,17 @@ impl Sandbox {
     /// Returns all nodes.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = Node<'_>> + Clone {
         (1..=self.nodes).map(|number| Node { sandbox: self, number })
+    }
+
+    /// Returns the sites. A sandbox on one LAN has none.
+    pub(crate) fn sites(&self) -> Vec<Site> {
+        self.topology.layout(self.subnet)
+    }
+
+    /// Returns the network namespaces of the router next to a site's nodes and of the one next to the internet. They
+    /// differ only for a double NAT.
+    pub(crate) fn router_files(&self, site: &Site) -> [PathBuf; 2] {
+        [self.router(site), self.edge_router(site)].map(|router| netns::namespace_path(&router))
     }
 
     /// Returns the node with this name or number.
@@ -194,4 +235,17 @@ const PROGRAMS: &[(&str, &str)] = &[
 fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|dir| dir.join(program).is_file())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sandbox_without_sites_is_stored_as_in_earlier_releases() {
+        let stored = r#"{"name":"dev","nodes":3,"subnet":1}"#;
+        let sandbox: Sandbox = serde_json::from_str(stored).unwrap();
+        assert_eq!(sandbox.node("2").unwrap().site(), None);
+        assert_eq!(serde_json::to_string(&sandbox).unwrap(), stored);
+    }
 }

@@ -113,6 +113,7 @@ impl Container {
 
     fn handle(&self) -> NodeHandle {
         NodeHandle {
+            site: None,
             name: self.name.clone(),
             address: self.address,
             namespace: PathBuf::from(format!("/proc/{}/ns/net", self.pid)),

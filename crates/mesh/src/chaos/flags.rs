@@ -20,6 +20,21 @@ const CLOCK_LIMIT: u64 = 2 * 8760;
 pub(crate) enum ChaosCommand {
     #[command(flatten)]
     Fault(FaultCommand),
+    /// Make the NAT in front of a node forget its mappings, as when a router restarts. Needs `mesh dev up --sites`
+    ResetNat {
+        /// Name of a node behind the NAT, from `mesh dev status`
+        node: String,
+        #[command(flatten)]
+        cluster: Cluster,
+    },
+    /// Kill the relay that carries a node's traffic, as in a power failure
+    KillRelay {
+        /// Kill the relay on the path to this node [default: the first relayed path]
+        #[arg(long, value_name = "NODE")]
+        to: Option<String>,
+        #[command(flatten)]
+        at: FaultTarget,
+    },
     /// Revert active faults
     Heal {
         /// Revert only this node's faults [default: all nodes]
@@ -218,7 +233,7 @@ impl FaultCommand {
 }
 
 /// Parses a percentage into thousandths.
-fn per_mille(text: &str) -> Result<u16> {
+pub(crate) fn per_mille(text: &str) -> Result<u16> {
     let wrong = || anyhow!("expected a percentage from 0.1 to 100");
     let percent: f64 = text.trim_end_matches('%').parse().map_err(|_| wrong())?;
     ensure!((0.1..=100.0).contains(&percent), wrong());

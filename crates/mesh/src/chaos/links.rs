@@ -3,6 +3,7 @@
 //! Not every kernel has netem, and a qdisc would also slow down traffic to the host. Instead, an nftables egress hook
 //! (Linux 5.16) diverts packets for the affected peers to a TAP device, where [`super::forwarder`] holds them back.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::net::IpAddr;
@@ -15,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::node::NodeHandle;
 use super::{Fault, Kind, rules};
+use crate::dev::Sandbox;
 
 /// The TAP device in the node's network namespace.
 pub(super) const TAP: &str = "mesh-chaos";
@@ -45,7 +47,7 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
     let link = |to: &NodeHandle| {
         let applies =
             |fault: &&Fault| fault.kind.cut().is_some_and(|cut| rules::affects(fault, cut, &node.name, &to.name));
-        let mut link = Link { to: to.address, delay_millis: 0, bits_per_second: None };
+        let mut link = Link { to: node.address_of(to), delay_millis: 0, bits_per_second: None };
         for fault in faults.iter().filter(applies) {
             match fault.kind {
                 Kind::Delay { delay_millis, .. } => link.delay_millis += delay_millis,
@@ -60,17 +62,32 @@ pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> V
     nodes.iter().filter(|to| to.name != node.name).filter_map(link).collect()
 }
 
+/// Delays the packets between a sandbox's sites, with a forwarder on each site's link to the internet.
+pub(crate) fn delay_sites(sandbox: &Sandbox) -> Result<()> {
+    let delay_millis = sandbox.topology.delay_millis;
+    for site in sandbox.sites() {
+        let remote = sandbox.nodes().filter(|node| delay_millis > 0 && node.site().as_ref() != Some(&site));
+        let addresses: BTreeSet<IpAddr> = remote.map(|node| node.public_address().into()).collect();
+        let links: Vec<_> = addresses.into_iter().map(|to| Link { to, delay_millis, bits_per_second: None }).collect();
+        let [_, edge_router] = sandbox.router_files(&site);
+        fs::create_dir_all(sandbox.run())?;
+        install(&format!("site-{}", site.name), &edge_router, &sandbox.run(), &links)?;
+    }
+    Ok(())
+}
+
 /// Returns the path of the file that a running forwarder keeps locked.
 pub(super) fn lock_path(links: &Path) -> PathBuf {
     links.with_extension("lock")
 }
 
-/// Applies the links, starting or stopping the node's forwarder as needed. `directory` holds the cluster's fault state.
-pub(super) fn install(node: &NodeHandle, directory: &Path, links: &[Link]) -> Result<()> {
-    let path = directory.join(format!("links-{}.json", node.name));
+/// Applies the links, starting or stopping the forwarder of this node or router as needed. `directory` holds the
+/// cluster's fault state.
+pub(super) fn install(name: &str, namespace: &Path, directory: &Path, links: &[Link]) -> Result<()> {
+    let path = directory.join(format!("links-{name}.json"));
     if links.is_empty() {
         if path.exists() {
-            rules::nft(node, DELETE_TABLE)?;
+            rules::nft(namespace, DELETE_TABLE)?;
             // The forwarder exits when the file is gone. Wait for that, or the next fault could find it half stopped.
             fs::remove_file(&path)?;
             File::create(lock_path(&path))?.lock()?;
@@ -82,14 +99,14 @@ pub(super) fn install(node: &NodeHandle, directory: &Path, links: &[Link]) -> Re
     fs::rename(&new, &path)?;
     let is_stopped = File::create(lock_path(&path))?.try_lock().is_ok();
     if is_stopped {
-        start_forwarder(node, &path)?;
+        start_forwarder(name, namespace, &path)?;
     }
-    rules::nft(node, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
+    rules::nft(namespace, &table(links)).context("delay and bandwidth faults need Linux 5.16 and nftables 1.0.1")
 }
 
-fn start_forwarder(node: &NodeHandle, links: &Path) -> Result<()> {
+fn start_forwarder(name: &str, namespace: &Path, links: &Path) -> Result<()> {
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["chaos", "forward"]).arg(&node.namespace).arg(links);
+    command.args(["chaos", "forward"]).arg(namespace).arg(links);
     // Use a separate process group, so that the forwarder outlives this command and is not hit by Ctrl-C.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().context("failed to start the packet forwarder")?;
@@ -97,7 +114,7 @@ fn start_forwarder(node: &NodeHandle, links: &Path) -> Result<()> {
     BufReader::new(child.stdout.take().context("stdout is piped")?).read_line(&mut ready)?;
     if ready.is_empty() {
         let output = child.wait_with_output()?;
-        bail!("the packet forwarder of {} failed: {}", node.name, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("the packet forwarder of {name} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     }
     std::thread::spawn(move || child.wait());
     Ok(())
@@ -127,6 +144,7 @@ mod tests {
         let nodes = [1, 2, 3].map(|number| NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),
+            site: None,
             namespace: "/none".into(),
             hooks: "/none".into(),
         });

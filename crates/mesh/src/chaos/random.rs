@@ -110,7 +110,14 @@ async fn storm(chaos: &Chaos, names: &[String], period: Duration, report: &mut R
     let mut rng = StdRng::seed_from_u64(report.seed);
     let started = Instant::now();
     while report.survived && started.elapsed() < period {
-        let (node, kind, seconds) = random_fault(&mut rng, names, chaos.target().can_readdress());
+        let (mut node, mut kind, seconds) = random_fault(&mut rng, names, chaos.target().can_readdress());
+        let behind_nat = chaos.target().behind_nat();
+        if let Some(chosen) = behind_nat.choose(&mut rng).filter(|_| rng.random_bool(0.3)) {
+            (node, kind) = match rng.random_bool(0.5) {
+                true => (chosen.clone(), Kind::ResetNat),
+                false => (chaos.target().relay_of(chosen, None).await?, Kind::Kill { only: None }),
+            };
+        }
         let fault = Fault { node, kind, since: unix_now(), until: None };
         let episode = run_episode(chaos, names, fault, Duration::from_secs(seconds), started).await?;
         report.survived = episode.recovery_seconds.is_some();

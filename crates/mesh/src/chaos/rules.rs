@@ -2,10 +2,15 @@
 //!
 //! Packets are always dropped at the receiver. Dropping them at the sender would return `EPERM`, which a real network
 //! failure never does. Loss uses `numgen random`, because not every kernel has netem.
+//!
+//! A receiver at another site cannot tell apart the nodes behind one NAT. The packets that a node sends to other sites
+//! are therefore dropped by its router.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::Write as _;
 use std::net::IpAddr;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
@@ -19,11 +24,13 @@ const ALL: u16 = 1000;
 /// The hook priority. Runs before connection tracking and all other hooks, which start at -400.
 const PRIORITY: i32 = -450;
 
-/// Drops incoming packets from one peer.
+/// Drops packets from one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Rule {
     /// The sender's address.
     from: IpAddr,
+    /// The receiver's address, in a router's rule.
+    to: Option<IpAddr>,
     /// The share of packets to drop, in thousandths.
     per_mille: u16,
 }
@@ -31,17 +38,35 @@ pub(super) struct Rule {
 /// Returns the rules that these faults require on a node.
 pub(super) fn of(node: &NodeHandle, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Rule> {
     let mut rules = Vec::new();
-    for fault in faults {
-        let (cut, per_mille) = match &fault.kind {
-            Kind::Partition(cut) => (cut, ALL),
-            Kind::Loss { cut, per_mille } => (cut, *per_mille),
-            _ => continue,
-        };
-        for from in nodes.iter().filter(|from| from.name != node.name && affects(fault, cut, &from.name, &node.name)) {
-            rules.push(Rule { from: from.address, per_mille });
-        }
+    for (fault, cut, per_mille) in faults.iter().filter_map(drops) {
+        let peers = nodes.iter().filter(|from| from.name != node.name && affects(fault, cut, &from.name, &node.name));
+        let peers = peers.filter(|from| fault.node == node.name || !node.is_remote(from));
+        let senders: BTreeSet<IpAddr> = peers.map(|from| node.address_of(from)).collect();
+        rules.extend(senders.into_iter().map(|from| Rule { from, to: None, per_mille }));
     }
     rules
+}
+
+/// Returns the rules that these faults require on a site's router.
+pub(super) fn of_router(router: &Path, nodes: &[NodeHandle], faults: &[Fault]) -> Vec<Rule> {
+    let mut rules = Vec::new();
+    for (fault, cut, per_mille) in faults.iter().filter_map(drops) {
+        let is_here = |node: &&NodeHandle| node.site.as_ref().is_some_and(|site| site.router == router);
+        let Some(node) = nodes.iter().filter(is_here).find(|node| node.name == fault.node) else { continue };
+        let peers = nodes.iter().filter(|to| node.is_remote(to) && affects(fault, cut, &node.name, &to.name));
+        let receivers: BTreeSet<IpAddr> = peers.map(|to| node.address_of(to)).collect();
+        rules.extend(receivers.into_iter().map(|to| Rule { from: node.address, to: Some(to), per_mille }));
+    }
+    rules
+}
+
+/// Returns the traffic that a fault drops and the share in thousandths, if it drops any.
+fn drops(fault: &Fault) -> Option<(&Fault, &TrafficSelector, u16)> {
+    match &fault.kind {
+        Kind::Partition(cut) => Some((fault, cut, ALL)),
+        Kind::Loss { cut, per_mille } => Some((fault, cut, *per_mille)),
+        _ => None,
+    }
 }
 
 /// Returns whether a fault affects packets from one node to another.
@@ -59,24 +84,25 @@ fn text(rules: &[Rule]) -> String {
         return text;
     }
     let _ = writeln!(text, "table inet mesh-chaos {{\nchain in {{\ntype filter hook prerouting priority {PRIORITY};");
-    for Rule { from, per_mille } in rules {
+    for Rule { from, to, per_mille } in rules {
         let family = if from.is_ipv4() { "ip" } else { "ip6" };
         let chance = if *per_mille < ALL { format!("numgen random mod {ALL} < {per_mille} ") } else { String::new() };
-        let _ = writeln!(text, "{family} saddr {from} {chance}drop");
+        let to = to.map(|to| format!("{family} daddr {to} ")).unwrap_or_default();
+        let _ = writeln!(text, "{family} saddr {from} {to}{chance}drop");
     }
     text.push_str("}\n}\n");
     text
 }
 
-/// Applies the rules in the node's network namespace.
-pub(super) fn install(node: &NodeHandle, rules: &[Rule]) -> Result<()> {
-    nft(node, &text(rules))
+/// Applies the rules in a network namespace.
+pub(super) fn install(namespace: &Path, rules: &[Rule]) -> Result<()> {
+    nft(namespace, &text(rules))
 }
 
-/// Runs nftables commands in the node's network namespace.
-pub(super) fn nft(node: &NodeHandle, commands: &str) -> Result<()> {
+/// Runs nftables commands in a network namespace.
+pub(super) fn nft(namespace: &Path, commands: &str) -> Result<()> {
     let mut child = Command::new("nsenter")
-        .arg(format!("--net={}", node.namespace.display()))
+        .arg(format!("--net={}", namespace.display()))
         .args(["nft", "-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
@@ -86,19 +112,21 @@ pub(super) fn nft(node: &NodeHandle, commands: &str) -> Result<()> {
     child.stdin.take().context("stdin is piped")?.write_all(commands.as_bytes())?;
     let output = child.wait_with_output()?;
     if !output.status.success() {
-        bail!("nft failed on {}: {}", node.name, String::from_utf8_lossy(&output.stderr).trim());
+        bail!("nft failed in {}: {}", namespace.display(), String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::node::SiteHandle;
     use super::*;
 
     fn node(number: u8) -> NodeHandle {
         NodeHandle {
             name: format!("node-{number}"),
             address: [10, 0, 0, number].into(),
+            site: None,
             namespace: "/none".into(),
             hooks: "/none".into(),
         }
@@ -138,11 +166,28 @@ mod tests {
     }
 
     #[test]
+    fn partitioning_a_node_behind_a_nat_spares_its_neighbor() {
+        let at = |number, router: &str, public: u8| NodeHandle {
+            site: Some(SiteHandle { router: router.into(), public_address: [198, 19, 0, public].into() }),
+            ..node(number)
+        };
+        let nodes = [at(1, "/a", 1), at(2, "/b", 2), at(3, "/b", 2)];
+        let faults = [fault(2, &[], Direction::Both, ALL)];
+        let rule =
+            |from: [u8; 4], to: Option<[u8; 4]>| Rule { from: from.into(), to: to.map(IpAddr::from), per_mille: ALL };
+        assert_eq!(of(&nodes[0], &nodes, &faults), []);
+        assert_eq!(of(&nodes[1], &nodes, &faults), [rule([10, 0, 0, 3], None), rule([198, 19, 0, 1], None)]);
+        assert_eq!(of(&nodes[2], &nodes, &faults), [rule([10, 0, 0, 2], None)]);
+        assert_eq!(of_router(Path::new("/a"), &nodes, &faults), []);
+        assert_eq!(of_router(Path::new("/b"), &nodes, &faults), [rule([10, 0, 0, 2], Some([198, 19, 0, 1]))]);
+    }
+
+    #[test]
     fn table_is_replaced_and_removed_with_the_last_rule() {
         assert_eq!(text(&[]), "table inet mesh-chaos {}\ndelete table inet mesh-chaos\n");
         let rules = [
-            Rule { from: [10, 0, 0, 2].into(), per_mille: ALL },
-            Rule { from: "fd00::2".parse().unwrap(), per_mille: 50 },
+            Rule { from: [10, 0, 0, 2].into(), to: None, per_mille: ALL },
+            Rule { from: "fd00::2".parse().unwrap(), to: None, per_mille: 50 },
         ];
         let text = text(&rules);
         assert!(text.contains("\nip saddr 10.0.0.2 drop\n"), "{text}");

@@ -5,17 +5,22 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use super::compose::Compose;
-use super::node::NodeHandle;
+use super::node::{NodeHandle, SiteHandle};
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
 use crate::dev::{Component, Sandbox, processes};
 
 /// How long a node may take to return its status.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a node waits for the reply to a ping.
+const PING_TIMEOUT_MILLIS: u64 = 2000;
 
 /// A cluster that allows fault injection.
 pub(crate) enum Target {
@@ -72,7 +77,11 @@ impl Target {
                 .nodes()
                 .map(|node| NodeHandle {
                     name: node.name(),
-                    address: node.address().into(),
+                    address: node.local_address().into(),
+                    site: node.site().map(|site| {
+                        let [router, _] = sandbox.router_files(&site);
+                        SiteHandle { router, public_address: node.public_address().into() }
+                    }),
                     namespace: node.namespace_file(),
                     hooks: node.hooks(),
                 })
@@ -123,6 +132,21 @@ impl Target {
         }
     }
 
+    /// Returns the nodes behind a NAT that can be reset.
+    pub(super) fn behind_nat(&self) -> Vec<String> {
+        let Self::Dev(sandbox) = self else { return Vec::new() };
+        let nodes = sandbox.nodes().filter(|node| node.site().is_some_and(|site| site.kind.masquerades()));
+        nodes.map(|node| node.name()).collect()
+    }
+
+    /// Makes the NAT in front of a node forget its mappings.
+    pub(crate) fn reset_nat(&self, node: &str) -> Result<()> {
+        match self {
+            Self::Dev(sandbox) => sandbox.node(node)?.reset_nat(),
+            Self::Compose(_) => bail!("reset-nat works only with `mesh dev up --sites`"),
+        }
+    }
+
     /// Sends a signal to one or all of a node's processes. Returns how many were signaled.
     pub(super) fn signal(&self, node: &str, only: Option<Component>, signal: Signal) -> Result<usize> {
         let found = match self {
@@ -146,16 +170,36 @@ impl Target {
         }
     }
 
-    async fn status(&self, node: &str) -> Result<Status> {
-        let request = Request::Status { wait_seconds: None };
-        match self {
-            Self::Dev(sandbox) => {
-                client::call_with_timeout(&sandbox.node(node)?.data_dir(), &request, STATUS_TIMEOUT).await
-            }
-            Self::Compose(compose) => {
-                client::call_with_timeout(&compose.data_dir(node)?, &request, STATUS_TIMEOUT).await
+    /// Returns the relay on a node's path to `peer`. Without a peer, returns the relay of the node's first relayed
+    /// path, or else any relay that it could use.
+    pub(crate) async fn relay_of(&self, node: &str, peer: Option<&str>) -> Result<String> {
+        let mut members = self.status(node).await?.members;
+        members.retain(|member| member.name != node && member.reachable);
+        for member in members.iter().filter(|member| peer.is_none_or(|peer| peer == member.name)) {
+            let request = Request::Ping { node: member.name.clone(), limit_millis: PING_TIMEOUT_MILLIS };
+            let ping: Value = self.call(node, &request).await?;
+            let id = ["podsPath", "controlPath"].into_iter().find_map(|path| ping[path]["via"]["relay"].as_str());
+            if let Some(relay) = members.iter().find(|member| Some(member.id.to_string().as_str()) == id) {
+                return Ok(relay.name.clone());
             }
         }
+        if let Some(peer) = peer {
+            bail!("the path from {node} to {peer} is not relayed: see `mesh ping {peer}` on {node}");
+        }
+        let relay = members.into_iter().find(|member| member.relay);
+        relay.map(|relay| relay.name).with_context(|| format!("{node} reaches no relay"))
+    }
+
+    async fn status(&self, node: &str) -> Result<Status> {
+        self.call(node, &Request::Status { wait_seconds: None }).await
+    }
+
+    async fn call<T: DeserializeOwned>(&self, node: &str, request: &Request) -> Result<T> {
+        let data_dir = match self {
+            Self::Dev(sandbox) => sandbox.node(node)?.data_dir(),
+            Self::Compose(compose) => compose.data_dir(node)?,
+        };
+        client::call_with_timeout(&data_dir, request, STATUS_TIMEOUT).await
     }
 }
 

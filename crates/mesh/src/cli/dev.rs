@@ -1,23 +1,28 @@
 //! The command line of `mesh dev`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
+use crate::chaos::flags::{per_mille, period};
+use crate::dev::sites::{SiteSpec, Topology};
 use crate::text::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevCommand {
     /// Create a test cluster, or start its stopped nodes
     Up {
-        /// Number of nodes
-        #[arg(long, default_value_t = 3)]
-        nodes: u16,
+        /// Number of nodes [default: 3]
+        #[arg(long, conflicts_with = "sites")]
+        nodes: Option<u16>,
+        #[command(flatten)]
+        sites: SiteArgs,
         /// Configuration file for all nodes, as for `mesh up --config`. It stays in effect until you pass another
         #[arg(long, value_name = "FILE")]
         config: Option<PathBuf>,
         /// Create a dual-stack cluster, with IPv4 and IPv6 for nodes, pods and Services
-        #[arg(long)]
+        #[arg(long, conflicts_with = "sites")]
         dual_stack: bool,
         #[command(flatten)]
         name: DevName,
@@ -59,6 +64,28 @@ pub(crate) enum DevCommand {
         #[command(flatten)]
         name: DevName,
     },
+}
+
+/// Spreads the nodes over sites with a router each.
+#[derive(Debug, Args)]
+pub(crate) struct SiteArgs {
+    /// Put the nodes at sites behind routers, such as public:1,home:2,strict:1. The kinds are public, mapped,
+    /// forwarded, home, nofirewall, strict, double and blocked. The first site must be public, mapped or forwarded
+    #[arg(long, value_name = "KIND:NODES", value_delimiter = ',', value_parser = SiteSpec::parse)]
+    sites: Vec<SiteSpec>,
+    /// Delay between sites in each direction, such as 75ms. The round-trip time is twice this value
+    #[arg(long, value_name = "DURATION", requires = "sites", value_parser = period)]
+    site_delay: Option<Duration>,
+    /// Percentage of packets to drop between sites in each direction
+    #[arg(long, value_name = "PERCENT", requires = "sites", value_parser = per_mille)]
+    site_loss: Option<u16>,
+}
+
+impl From<SiteArgs> for Topology {
+    fn from(args: SiteArgs) -> Self {
+        let delay_millis = args.site_delay.map_or(0, |delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+        Self { sites: args.sites, delay_millis, loss_per_mille: args.site_loss.unwrap_or(0) }
+    }
 }
 
 /// Selects a `mesh dev` cluster and the output format.

@@ -1,9 +1,10 @@
-//! `mesh chaos kill|pause|partition|loss|delay|bandwidth|readdress|slow-disk|clock|heal|status|run`.
+//! `mesh chaos kill|pause|partition|loss|delay|bandwidth|readdress|reset-nat|kill-relay|slow-disk|clock|heal|status|run`.
 
 use std::time::Duration;
 
 use actors::context::unix_now;
 use anyhow::Result;
+use serde_json::json;
 use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};
@@ -21,6 +22,18 @@ pub(crate) async fn run(command: ChaosCommand) -> Result<()> {
         ChaosCommand::Fault(command) => {
             let (kind, at) = command.fault();
             inject(kind, at).await
+        }
+        ChaosCommand::ResetNat { node, cluster } => {
+            let chaos = open(&cluster)?;
+            let node = chaos.target().name_of(&node)?;
+            chaos.target().reset_nat(&node)?;
+            cluster.output.print(&json!({ "node": node }), format_args!("{node}: its NAT forgot all mappings"))
+        }
+        ChaosCommand::KillRelay { to, at } => {
+            let chaos = open(&at.cluster)?;
+            let to = to.map(|peer| chaos.target().name_of(&peer)).transpose()?;
+            let relay = chaos.target().relay_of(&chaos.target().name_of(&at.node)?, to.as_deref()).await?;
+            inject(Kind::Kill { only: None }, FaultTarget { node: relay, ..at }).await
         }
         ChaosCommand::Heal { node, cluster } => heal(&open(&cluster)?, node.as_deref(), cluster.output),
         ChaosCommand::Status { cluster } => status(&open(&cluster)?, cluster.output),

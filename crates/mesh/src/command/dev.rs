@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::kubeconfig::print;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
+use crate::chaos;
 use crate::cli::dev::DevCommand;
 use crate::dev::{Component, Node, Sandbox};
 use crate::text::{Output, table};
@@ -25,8 +26,8 @@ const SHOWN_LINES: usize = 12;
 /// Runs a `mesh dev` subcommand.
 pub(crate) async fn run(command: DevCommand) -> Result<()> {
     match command {
-        DevCommand::Up { nodes, config, dual_stack, name } => {
-            let sandbox = Sandbox::make(&name.name, nodes, dual_stack)?;
+        DevCommand::Up { nodes, sites, config, dual_stack, name } => {
+            let sandbox = Sandbox::make(&name.name, nodes, dual_stack, sites.into())?;
             if let Some(config) = config {
                 fs::copy(&config, sandbox.config()).with_context(|| config.display().to_string())?;
             }
@@ -48,6 +49,7 @@ pub(crate) async fn run(command: DevCommand) -> Result<()> {
 async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     let started = Instant::now();
     sandbox.wire()?;
+    chaos::delay_sites(sandbox)?;
     let mut nodes = sandbox.nodes();
     let first = nodes.next().context("the cluster has no nodes")?;
     first.start(None)?;
@@ -60,18 +62,39 @@ async fn up(sandbox: &Sandbox, output: Output) -> Result<()> {
     for node in nodes.clone() {
         match (node.is_member(), &line) {
             (true, _) => node.start(None)?,
-            (false, Ok(line)) => node.start(Some(line))?,
+            (false, Ok(line)) => node.start(Some(&join_through(first, node, line)))?,
             (false, Err(error)) => return Err(anyhow!("{error:#}")),
         }
     }
     for node in sandbox.nodes() {
         ready(node).await?;
-        tick(&format!("{} is ready at {}", node.name(), node.address()), started);
+        let site = node.site().map(|site| format!(" in site {}", site.name)).unwrap_or_default();
+        tick(&format!("{} is ready at {}{site}", node.name(), node.address()), started);
     }
     fs::write(sandbox.kubeconfig(), kubeconfig(sandbox, None).await?)?;
-    let nodes = sandbox.nodes().map(|node| json!({ "name": node.name(), "address": node.address() }));
+    let nodes = sandbox.nodes().map(describe);
     let json = json!({ "name": sandbox.name, "nodes": nodes.collect::<Vec<_>>(), "kubeconfig": sandbox.kubeconfig() });
     output.print(&json, format_args!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display()))
+}
+
+/// Returns a node's name, site and addresses.
+fn describe(node: Node<'_>) -> Value {
+    let mut json = json!({ "name": node.name(), "address": node.address() });
+    if let Some(site) = node.site() {
+        json["site"] = site.name.into();
+        json["localAddress"] = json!(node.local_address());
+        json["publicAddress"] = json!(node.public_address());
+    }
+    json
+}
+
+/// Points a `mesh join` command line at the first node, if the sandbox has sites. The voter that created the token may
+/// be unreachable from other sites.
+fn join_through(first: Node<'_>, node: Node<'_>, line: &str) -> String {
+    match line.split_once(" --token ").filter(|_| node.site().is_some()) {
+        Some((_, token)) => format!("mesh join {}:7443 --token {token}", node.address_of(&first)),
+        None => line.to_owned(),
+    }
 }
 
 /// Returns a `mesh join` command line, or an empty string if every node is already a member.
@@ -115,22 +138,28 @@ fn tick(what: &str, started: Instant) {
 async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
     let mut rows = Vec::new();
     for node in sandbox.nodes() {
-        rows.push((node.name(), node.address(), parts(node)?, state_of(node).await));
+        let mut row = describe(node);
+        row["pids"] = parts(node)?;
+        row["state"] = state_of(node).await.into();
+        rows.push(row);
     }
     if output == Output::Json {
-        let rows: Vec<Value> = rows
-            .into_iter()
-            .map(|(name, address, parts, state)| json!({ "name": name, "address": address, "pids": parts, "state": state }))
-            .collect();
         println!("{}", serde_json::to_string_pretty(&json!({ "name": sandbox.name, "nodes": rows }))?);
         return Ok(());
     }
-    let rows = rows.into_iter().map(|(name, address, parts, state)| {
-        let pids =
-            Component::ALL.iter().map(|part| parts[part.name()].as_i64().map_or("-".into(), |pid| pid.to_string()));
-        [name, address.to_string()].into_iter().chain(pids).chain([state]).collect()
-    });
-    println!("{}", table(&["NAME", "ADDRESS", "MESH", "DATAPLANE", "CONTAINERD", "STATE"], rows));
+    let mut columns = vec![("NAME", "/name"), ("ADDRESS", "/address")];
+    if !sandbox.topology.is_empty() {
+        columns.extend([("SITE", "/site"), ("LOCAL-IP", "/localAddress"), ("PUBLIC-IP", "/publicAddress")]);
+    }
+    columns.extend([("MESH", "/pids/mesh"), ("DATAPLANE", "/pids/dataplane"), ("CONTAINERD", "/pids/containerd")]);
+    columns.push(("STATE", "/state"));
+    let cell = |row: &Value, field: &str| match row.pointer(field) {
+        Some(Value::String(text)) => text.clone(),
+        Some(Value::Number(pid)) => pid.to_string(),
+        _ => "-".into(),
+    };
+    let rows = rows.iter().map(|row| columns.iter().map(|(_, field)| cell(row, field)).collect());
+    println!("{}", table(&columns.iter().map(|(header, _)| *header).collect::<Vec<_>>(), rows));
     println!("\n  export KUBECONFIG={}", sandbox.kubeconfig().display());
     Ok(())
 }
@@ -168,7 +197,11 @@ async fn kubeconfig(sandbox: &Sandbox, node: Option<&str>) -> Result<String> {
                 last = anyhow!("{} is not running: start it with `mesh dev start {}`", node.name(), node.name());
                 break;
             }
-            match client::call(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
+            match client::call::<String>(&issuer.data_dir(), &Request::Kubeconfig { server }).await {
+                // The serving certificate does not list the address at which the host reaches a node behind a router.
+                Ok(text) if node.site().is_some() => {
+                    return Ok(text.replace("    server: ", "    tls-server-name: kubernetes\n    server: "));
+                }
                 Ok(text) => return Ok(text),
                 Err(error) => last = error,
             }

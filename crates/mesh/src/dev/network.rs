@@ -2,32 +2,33 @@
 //! traffic is masqueraded.
 //!
 //! The bridge is not in the host's namespace, so a host firewall such as Docker's never sees traffic between nodes.
+//! In a sandbox with sites, [`super::routers`] takes the place of the bridge.
 
-use std::io::Write;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
-use super::{Node, Sandbox, subnet};
+use super::netns::{delete_namespace, ip, ip_in, namespace_path, nft};
+use super::sites::SiteKind;
+use super::{Node, Sandbox, routers, subnet};
 
 /// The sysctl that enables IPv4 forwarding on the host.
 const FORWARDING: &str = "/proc/sys/net/ipv4/ip_forward";
 
-/// Returns the path of a named network namespace. See ip-netns(8).
-pub(super) fn namespace_path(namespace: &str) -> PathBuf {
-    Path::new("/run/netns").join(namespace)
-}
-
 impl Sandbox {
-    /// Returns the name of the bridge's namespace.
-    fn switch(&self) -> String {
+    /// Returns the name of the namespace that is connected to the host: the bridge, or the internet between sites.
+    pub(super) fn switch(&self) -> String {
         format!("mesh-{}", self.name)
     }
 
+    /// Returns the name of the namespace with the bridge that a node is connected to.
+    fn switch_of(&self, node: &Node<'_>) -> String {
+        node.site().map_or_else(|| self.switch(), |site| self.router(&site))
+    }
+
     /// Returns the name of the host's end of the veth pair.
-    fn uplink(&self) -> String {
+    pub(super) fn uplink(&self) -> String {
         format!("mdev{}", self.subnet)
     }
 
@@ -45,7 +46,9 @@ impl Sandbox {
 
 /// Creates any missing namespaces and links.
 pub(super) fn wire(sandbox: &Sandbox) -> Result<()> {
-    if !namespace_path(&sandbox.switch()).exists() {
+    if !sandbox.topology.is_empty() {
+        routers::wire(sandbox)?;
+    } else if !namespace_path(&sandbox.switch()).exists() {
         join_host(sandbox)?;
     }
     for node in sandbox.nodes() {
@@ -69,7 +72,7 @@ fn join_host(sandbox: &Sandbox) -> Result<()> {
 }
 
 fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
-    let (switch, namespace, port) = (sandbox.switch(), node.namespace(), node.name());
+    let (switch, namespace, port) = (sandbox.switch_of(node), node.namespace(), node.name());
     let (address, gateway) = (node.address(), subnet::gateway(sandbox.subnet));
     let mut ipv6 = sandbox.ipv6_command(address, "eth0");
     if sandbox.dual_stack {
@@ -80,12 +83,7 @@ fn join_node(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
         &switch,
         &format!("link add {port} type veth peer name eth0 netns {namespace}\nlink set {port} master br0 up\n"),
     )?;
-    ip_in(
-        &namespace,
-        &format!(
-            "link set lo up\naddress add {address}/24 dev eth0\nlink set eth0 up\nroute add default via {gateway}\n{ipv6}"
-        ),
-    )
+    ip_in(&namespace, &format!("link set lo up\nlink set eth0 up\n{}{ipv6}", ipv4_commands(sandbox, node)))
 }
 
 /// Sets up forwarding and masquerading, so that nodes can reach whatever the host can.
@@ -130,9 +128,10 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     }
     // Delete the link explicitly. Deleting its namespace removes it asynchronously, and it could collide with the next
     // link of the same name.
-    if Path::new("/sys/class/net").join(sandbox.uplink()).exists() {
+    if nix::net::if_::if_nametoindex(sandbox.uplink().as_str()).is_ok() {
         ip(&format!("link delete {}\n", sandbox.uplink()))?;
     }
+    routers::remove(sandbox)?;
     delete_namespace(&sandbox.switch())?;
     let table = sandbox.table();
     nft(&format!("table ip {table} {{}}\ndelete table ip {table}\n"))?;
@@ -145,53 +144,27 @@ pub(super) fn remove(sandbox: &Sandbox) -> Result<()> {
     Ok(())
 }
 
-fn delete_namespace(namespace: &str) -> Result<()> {
-    if namespace_path(namespace).exists() {
-        ip(&format!("netns delete {namespace}\n"))?;
-    }
-    Ok(())
+/// Gives a node's interface its current address. The kernel drops the default route along with the old one.
+pub(super) fn update_address(sandbox: &Sandbox, node: &Node<'_>) -> Result<()> {
+    ip_in(&node.namespace(), &format!("address flush dev eth0 scope global\n{}", ipv4_commands(sandbox, node)))?;
+    let Some(site) = node.site() else { return Ok(()) };
+    routers::configure(sandbox, &site)?;
+    // Existing flows to the forwarded ports would still lead to the old address.
+    if site.kind == SiteKind::Forwarded { routers::reset_nat(sandbox, &site) } else { Ok(()) }
 }
 
-/// Replaces a node's address. The kernel drops the default route along with the old one.
-pub(super) fn set_address(sandbox: &Sandbox, node: &Node<'_>, address: Ipv4Addr) -> Result<()> {
-    let gateway = subnet::gateway(sandbox.subnet);
-    let lines = format!(
-        "address flush dev eth0 scope global\naddress add {address}/24 dev eth0\nroute replace default via {gateway}\n"
-    );
-    ip_in(&node.namespace(), &lines)
+/// Returns the `ip` commands that set a node's IPv4 address and default route.
+fn ipv4_commands(sandbox: &Sandbox, node: &Node<'_>) -> String {
+    let (address, site) = (node.local_address(), node.site());
+    let gateway = site.as_ref().map_or(subnet::gateway(sandbox.subnet), |site| site.gateway());
+    // A public node has no LAN, like a rented server.
+    let (prefix, flag) =
+        if site.is_some_and(|site| site.kind == SiteKind::Public) { (32, " onlink") } else { (24, "") };
+    format!("address add {address}/{prefix} dev eth0\nroute replace default via {gateway} dev eth0{flag}\n")
 }
 
 /// Connects or disconnects a node's link to the bridge.
 pub(super) fn plug(sandbox: &Sandbox, node: &Node<'_>, plugged: bool) -> Result<()> {
     let state = if plugged { "up" } else { "down" };
-    ip_in(&sandbox.switch(), &format!("link set {} {state}\n", node.name()))
-}
-
-fn ip(lines: &str) -> Result<()> {
-    run_with_input(Command::new("ip").args(["-batch", "-"]), lines)
-}
-
-fn ip_in(namespace: &str, lines: &str) -> Result<()> {
-    run_with_input(Command::new("ip").args(["-netns", namespace, "-batch", "-"]), lines)
-}
-
-fn nft(lines: &str) -> Result<()> {
-    run_with_input(Command::new("nft").args(["-f", "-"]), lines)
-}
-
-/// Runs a command with `lines` on its standard input.
-fn run_with_input(command: &mut Command, lines: &str) -> Result<()> {
-    let program = command.get_program().to_string_lossy().into_owned();
-    let mut child = command
-        .stdin(Stdio::piped())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .with_context(|| format!("cannot run {program}"))?;
-    child.stdin.take().context("stdin is piped")?.write_all(lines.as_bytes())?;
-    let output = child.wait_with_output()?;
-    if !output.status.success() {
-        bail!("{program} failed: {}\n{lines}", String::from_utf8_lossy(&output.stderr).trim());
-    }
-    Ok(())
+    ip_in(&sandbox.switch_of(node), &format!("link set {} {state}\n", node.name()))
 }

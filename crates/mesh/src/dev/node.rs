@@ -9,12 +9,13 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::network::{self, namespace_path};
+use super::netns::namespace_path;
 use super::processes::{self, NamespaceId, Process};
-use super::{Sandbox, cgroups, containerd, mounts, subnet};
+use super::sites::{Site, SiteKind};
+use super::{Sandbox, cgroups, containerd, mounts, network, routers, subnet};
 
 /// How long containerd may take to start listening on a busy machine. It takes 35 ms on an idle one.
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -88,13 +89,49 @@ impl Node<'_> {
         self.sandbox.run().join("chaos").join(format!("{}.json", self.name()))
     }
 
-    /// Returns the node's current IPv4 address.
+    /// Returns the node's site, if the sandbox has sites.
+    pub(crate) fn site(&self) -> Option<Site> {
+        self.sandbox.sites().into_iter().find(|site| site.contains(self.number))
+    }
+
+    /// Returns the IPv4 address at which the host reaches the node.
     pub(crate) fn address(&self) -> Ipv4Addr {
-        let spare = self.spare_address().ok().filter(|_| self.readdressed_marker().exists());
+        match self.site() {
+            Some(site) if site.kind != SiteKind::Public => subnet::address(self.sandbox.subnet, self.number),
+            _ => self.local_address(),
+        }
+    }
+
+    /// Returns the current IPv4 address of the node's interface.
+    pub(crate) fn local_address(&self) -> Ipv4Addr {
+        let is_readdressed = self.readdressed_marker().exists();
+        if let Some(site) = self.site() {
+            return site.local_address(self.number, is_readdressed);
+        }
+        let spare = self.spare_address().ok().filter(|_| is_readdressed);
         spare.unwrap_or_else(|| subnet::address(self.sandbox.subnet, self.number))
     }
 
-    /// Returns the address that `mesh chaos readdress` assigns.
+    /// Returns the address that other sites see.
+    pub(crate) fn public_address(&self) -> Ipv4Addr {
+        let is_readdressed = self.readdressed_marker().exists();
+        self.site().map_or_else(|| self.local_address(), |site| site.public_address(self.number, is_readdressed))
+    }
+
+    /// Returns the address at which this node dials `peer`.
+    pub(crate) fn address_of(&self, peer: &Self) -> Ipv4Addr {
+        if self.site() == peer.site() { peer.local_address() } else { peer.public_address() }
+    }
+
+    /// Makes the routers of the node's site forget their NAT mappings.
+    pub(crate) fn reset_nat(&self) -> Result<()> {
+        let Some(site) = self.site().filter(|site| site.kind.masquerades()) else {
+            bail!("{} is not behind a NAT that keeps mappings: see `mesh dev up --help` for --sites", self.name())
+        };
+        routers::reset_nat(self.sandbox, &site)
+    }
+
+    /// Returns the address that `mesh chaos readdress` assigns in a sandbox without sites. Fails if the node has none.
     pub(crate) fn spare_address(&self) -> Result<Ipv4Addr> {
         ensure!(!self.sandbox.dual_stack, "nodes of a dual-stack sandbox advertise fixed addresses");
         subnet::spare_address(self.sandbox.subnet, self.number).context("only node-1 to node-44 have a spare address")
@@ -111,10 +148,10 @@ impl Node<'_> {
         if to_spare == marker.exists() {
             return Ok(());
         }
-        let address = if to_spare { self.spare_address()? } else { subnet::address(self.sandbox.subnet, self.number) };
-        network::set_address(self.sandbox, self, address)?;
+        self.spare_address()?;
         if to_spare { fs::write(&marker, "") } else { fs::remove_file(&marker) }
-            .with_context(|| marker.display().to_string())
+            .with_context(|| marker.display().to_string())?;
+        network::update_address(self.sandbox, self)
     }
 
     fn persistent_dir(&self) -> PathBuf {

@@ -49,6 +49,11 @@ pub(super) fn gateway(subnet: u8) -> Ipv4Addr {
     Ipv4Addr::new(10, 89, subnet, 1)
 }
 
+/// Returns the internet router's address in the subnet, in a sandbox with sites.
+pub(super) fn router(subnet: u8) -> Ipv4Addr {
+    Ipv4Addr::new(10, 89, subnet, 2)
+}
+
 /// Returns a node's address. Addresses start at .11.
 pub(super) fn address(subnet: u8, node: u16) -> Ipv4Addr {
     let last = u8::try_from(10 + node).unwrap_or(u8::MAX);
