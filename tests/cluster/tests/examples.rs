@@ -24,7 +24,7 @@ fn names() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(root().join("examples"))? {
         let dir = entry?.path();
-        let is_code = dir.join("Cargo.toml").is_file();
+        let is_code = ["Cargo.toml", "docker-compose.yml"].iter().any(|file| dir.join(file).is_file());
         let name = dir.file_name().context("the directory has no name")?.to_string_lossy().into_owned();
         ensure!(is_code || dir.join("README.md").is_file(), "examples/{name} has no README.md");
         names.extend((!is_code).then_some(name));
