@@ -33,11 +33,11 @@ pub(crate) fn remove_node(name: &str) -> usize {
 fn remove_matching(group: &Path, pods: &[String], depth: usize) {
     for child in dirs(group) {
         let name = child.file_name().unwrap_or_default().to_string_lossy();
-        let ours = name.strip_prefix("pod").is_some_and(|uid| pods.iter().any(|pod| pod == uid));
-        match ours {
-            true => remove_tree(&child, DEPTH),
-            false if depth > 0 && !name.starts_with("pod") => remove_matching(&child, pods, depth - 1),
-            false => {}
+        // The parent of all pods is named `pods`.
+        match name.strip_prefix("pod").filter(|_| name != "pods") {
+            Some(uid) if pods.iter().any(|pod| pod == uid) => remove_tree(&child, DEPTH),
+            None if depth > 0 => remove_matching(&child, pods, depth - 1),
+            _ => {}
         }
     }
 }
@@ -54,4 +54,21 @@ fn dirs(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
     dirs.map(|entry| entry.path()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn removes_only_cgroups_of_given_pods() {
+        let root = tempfile::tempdir().unwrap();
+        let pods = root.path().join("memory/mesh/node-1/pods");
+        let all = ["poda", "burstable/podb", "burstable/podc"].map(|pod| pods.join(pod));
+        for pod in &all {
+            fs::create_dir_all(pod.join("container")).unwrap();
+        }
+        remove_matching(root.path(), &["a".to_owned(), "b".to_owned()], DEPTH);
+        assert_eq!(all.map(|pod| pod.exists()), [false, false, true]);
+    }
 }
