@@ -2,6 +2,8 @@
 //!
 //! See <https://github.com/opencontainers/image-spec/blob/main/image-layout.md>.
 
+mod push;
+
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -10,6 +12,9 @@ use std::path::Path;
 use container_types::hex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+
+pub use self::push::{ArchiveImages, PlatformImage, read_archive};
+use crate::pushed::Invalid;
 
 /// Maximum entries in an archive. An image has about two per layer.
 const ENTRIES_MAX: usize = 20_000;
@@ -28,12 +33,34 @@ pub(crate) const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
+/// The first bytes of compressed files, with the program that decompresses them.
+const COMPRESSIONS: [(&[u8], &str); 4] =
+    [(b"\x1f\x8b", "gzip"), (b"\x28\xb5\x2f\xfd", "zstd"), (b"\xfd7zXZ", "xz"), (b"BZh", "bzip2")];
+
 /// The reason why an archive cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
     /// The archive cannot be read.
     #[error("the image archive cannot be read")]
     Io(#[from] io::Error),
+    /// The file has no bytes.
+    #[error("the archive is empty; check that the command that wrote it succeeded")]
+    Empty,
+    /// The whole archive is compressed.
+    #[error("the archive is compressed with {0}; decompress it with `{0} -d` first")]
+    Compressed(&'static str),
+    /// The file does not start with a tar header.
+    #[error("the file is not a tar archive; write it with `docker save` or as an OCI layout")]
+    NotTar,
+    /// The file ends inside an entry, or a later header is invalid.
+    #[error("the archive is truncated or corrupt after {0:?}; write the archive again")]
+    Truncated(String),
+    /// An image's manifest or configuration is invalid.
+    #[error(transparent)]
+    Invalid(#[from] Invalid),
+    /// The archive has no image that a node could run.
+    #[error("the archive has no image for Linux")]
+    NoLinuxImage,
     /// The archive is in neither OCI layout nor `docker save` format.
     #[error("the archive has neither index.json nor manifest.json; write it with `docker save` or as an OCI layout")]
     Unknown,
@@ -71,6 +98,19 @@ impl Descriptor {
     /// Creates a descriptor with no platform or annotations.
     pub(crate) fn new(media_type: &str, digest: String, size: u64) -> Self {
         Self { media_type: media_type.to_owned(), digest, size, platform: None, annotations: HashMap::new() }
+    }
+
+    /// Returns the image name of an entry in `index.json`.
+    fn image_name(&self) -> Option<String> {
+        let full = self.annotations.get("io.containerd.image.name");
+        // A bare tag is not an image name.
+        let reference =
+            self.annotations.get("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
+        full.or(reference).cloned()
+    }
+
+    fn is_index(&self) -> bool {
+        self.media_type.ends_with("index.v1+json") || self.media_type.ends_with("manifest.list.v2+json")
     }
 
     /// Returns whether the descriptor has no platform or matches this host's.
@@ -125,7 +165,7 @@ pub(crate) struct ArchivedImage {
 
 /// Lists the images in an archive.
 pub(crate) fn read(path: &Path) -> Result<Vec<ArchivedImage>, ArchiveError> {
-    let mut tar = Tar::open(path)?;
+    let mut tar = Tar::new(File::open(path)?)?;
     let images = if let Some(index) = tar.json::<Index>("index.json")? {
         let named = index.manifests.iter().take(IMAGES_MAX).map(|entry| layout(&mut tar, entry));
         merge(named.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
@@ -148,7 +188,7 @@ pub(crate) fn is_for_this_platform(config: &[u8]) -> bool {
 }
 
 /// Returns the OCI name of this host's architecture.
-pub(crate) fn architecture() -> &'static str {
+pub fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -169,11 +209,8 @@ fn merge(images: impl Iterator<Item = ArchivedImage>) -> Vec<ArchivedImage> {
 }
 
 /// Reads an entry of an OCI layout. Returns `None` if it is for another platform.
-fn layout(tar: &mut Tar, entry: &Descriptor) -> Result<Option<ArchivedImage>, ArchiveError> {
-    let full = entry.annotations.get("io.containerd.image.name");
-    // A bare tag is not an image name.
-    let reference = entry.annotations.get("org.opencontainers.image.ref.name").filter(|name| name.contains([':', '/']));
-    let names = full.or(reference).into_iter().cloned().collect();
+fn layout(tar: &mut Tar<impl Read + Seek>, entry: &Descriptor) -> Result<Option<ArchivedImage>, ArchiveError> {
+    let names = entry.image_name().into_iter().collect();
     let Some((target, manifest_bytes)) = manifest(tar, entry)? else { return Ok(None) };
     let manifest: Manifest = parse(&target.digest, &manifest_bytes)?;
     let config_bytes = tar.blob(&manifest.config.digest)?;
@@ -186,14 +223,17 @@ fn layout(tar: &mut Tar, entry: &Descriptor) -> Result<Option<ArchivedImage>, Ar
 }
 
 /// Resolves an entry through any indexes to its manifest.
-fn manifest(tar: &mut Tar, entry: &Descriptor) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
+fn manifest(
+    tar: &mut Tar<impl Read + Seek>,
+    entry: &Descriptor,
+) -> Result<Option<(Descriptor, Vec<u8>)>, ArchiveError> {
     let mut entry = entry.clone();
     for _ in 0..DEPTH_MAX {
         if !entry.matches_platform() {
             return Ok(None);
         }
         let bytes = tar.blob(&entry.digest)?;
-        if !entry.media_type.ends_with("index.v1+json") && !entry.media_type.ends_with("manifest.list.v2+json") {
+        if !entry.is_index() {
             return Ok(Some((entry, bytes)));
         }
         let index: Index = parse(&entry.digest, &bytes)?;
@@ -206,7 +246,7 @@ fn manifest(tar: &mut Tar, entry: &Descriptor) -> Result<Option<(Descriptor, Vec
 }
 
 /// Reads an entry of a `docker save` archive and generates its manifest.
-fn docker(tar: &mut Tar, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
+fn docker(tar: &mut Tar<impl Read + Seek>, saved: &DockerSaveEntry) -> Result<ArchivedImage, ArchiveError> {
     let (mut layers, mut offsets) = (Vec::new(), Vec::new());
     for name in &saved.layers {
         let (offset, size) = tar.locate(name)?;
@@ -246,19 +286,38 @@ fn blob_path(digest: &str) -> String {
 }
 
 /// A tar file with an index of its entries.
-struct Tar {
-    file: File,
+struct Tar<R> {
+    file: R,
     entries: HashMap<String, (u64, u64)>,
     links: HashMap<String, String>,
 }
 
-impl Tar {
-    fn open(path: &Path) -> Result<Self, ArchiveError> {
-        let (mut entries, mut links) = (HashMap::new(), HashMap::new());
-        let mut archive = tar::Archive::new(File::open(path)?);
+impl<R: Read + Seek> Tar<R> {
+    fn new(mut file: R) -> Result<Self, ArchiveError> {
+        let (mut entries, mut links, mut last) = (HashMap::new(), HashMap::new(), None);
+        let length = file.seek(SeekFrom::End(0))?;
+        let mut magic = Vec::new();
+        file.rewind()?;
+        (&mut file).take(8).read_to_end(&mut magic)?;
+        if magic.is_empty() {
+            return Err(ArchiveError::Empty);
+        }
+        if let Some((_, program)) = COMPRESSIONS.iter().find(|(start, _)| magic.starts_with(start)) {
+            return Err(ArchiveError::Compressed(program));
+        }
+        file.rewind()?;
+        let mut archive = tar::Archive::new(file);
         for entry in archive.entries_with_seek()? {
-            let entry = entry?;
+            let entry = entry.map_err(|error| match (error.raw_os_error(), last.take()) {
+                (Some(_), _) => ArchiveError::Io(error),
+                (None, Some(last)) => ArchiveError::Truncated(last),
+                (None, None) => ArchiveError::NotTar,
+            })?;
             let name = entry.path()?.to_string_lossy().trim_start_matches("./").to_owned();
+            if entry.raw_file_position().saturating_add(entry.size()) > length {
+                return Err(ArchiveError::Truncated(name));
+            }
+            last = Some(name.clone());
             if let Some(target) = entry.link_name()? {
                 let dir = Path::new(&name).parent().unwrap_or(Path::new(""));
                 links.insert(name.clone(), normalize(&dir.join(target)));
@@ -269,7 +328,7 @@ impl Tar {
                 return Err(damaged("list of files", "is too long"));
             }
         }
-        Ok(Self { file: File::open(path)?, entries, links })
+        Ok(Self { file: archive.into_inner(), entries, links })
     }
 
     fn find(&self, name: &str) -> Option<(u64, u64)> {

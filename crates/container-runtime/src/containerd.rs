@@ -58,8 +58,8 @@ use crate::keyed_mutex::KeyedMutex;
 use crate::pinned_namespaces::PinnedNamespaces;
 use crate::{
     BlobSource, BlobStream, CgroupUsage, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events,
-    Exec, ExecSpec, Features, Image, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox, SandboxId,
-    SandboxSpec, UserNamespaceSpec, Version, labels,
+    Exec, ExecSpec, Features, Image, LayerFetcher, NamespaceHolder, PullError, Resources, RuntimeError, Sandbox,
+    SandboxId, SandboxSpec, UserNamespaceSpec, Version, labels,
 };
 
 /// The timeout of a call. Calls that wait for a container have none.
@@ -274,7 +274,11 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn pull(&self, reference: &str, credentials: Option<&Credentials>) -> Result<Image, PullError> {
-        self.pull_image(reference, credentials).await
+        self.pull_image(reference, credentials, None).await
+    }
+
+    async fn pull_shared(&self, reference: &str, fetcher: &dyn LayerFetcher) -> Result<Image, PullError> {
+        self.pull_image(reference, None, Some(fetcher)).await
     }
 
     async fn blob(&self, reference: &str, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
@@ -282,7 +286,21 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn receive(&self, reference: &str, digest: &str, source: &dyn BlobSource) -> Result<Image, PullError> {
-        self.receive_image(reference, digest, source).await
+        self.receive_image(reference, digest, source, None).await
+    }
+
+    async fn receive_shared(
+        &self,
+        reference: &str,
+        digest: &str,
+        source: &dyn BlobSource,
+        fetcher: &dyn LayerFetcher,
+    ) -> Result<Image, PullError> {
+        self.receive_image(reference, digest, source, Some(fetcher)).await
+    }
+
+    async fn shared_layer(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        self.read_shared_layer(digest).await
     }
 
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 
 use crate::{
@@ -28,6 +29,37 @@ pub trait BlobSource: Send + Sync {
     /// # Errors
     /// Fails if the source does not provide the blob.
     async fn blob(&self, digest: &str) -> io::Result<BlobStream>;
+}
+
+/// Verifies and stores a layer.
+type StoreLayer<'a> = Box<dyn Fn(BlobStream) -> BoxFuture<'a, Result<(), PullError>> + Send + Sync + 'a>;
+
+/// A layer that the runtime lacks, of an image that needs no credentials.
+pub struct MissingLayer<'a> {
+    /// The layer's digest.
+    pub digest: &'a str,
+    /// The layer's size in bytes.
+    pub size: u64,
+    /// Starts the download from the image's registry or [`BlobSource`] when it is polled.
+    pub origin: BoxFuture<'a, Result<BlobStream, PullError>>,
+    /// Stores the layer. Fails if the bytes do not match the digest, and may then be called again.
+    pub store: StoreLayer<'a>,
+}
+
+impl std::fmt::Debug for MissingLayer<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("MissingLayer").field("digest", &self.digest).finish_non_exhaustive()
+    }
+}
+
+/// Decides whether a layer comes from its origin or from another node.
+#[async_trait]
+pub trait LayerFetcher: Send + Sync {
+    /// Fetches and stores a layer.
+    ///
+    /// # Errors
+    /// Returns the error of the layer's origin or of the runtime.
+    async fn fetch_layer(&self, layer: MissingLayer<'_>) -> Result<(), PullError>;
 }
 
 /// Runs containers.
@@ -65,6 +97,29 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     /// # Errors
     /// The same as [`ContainerRuntime::pull`].
     async fn receive(&self, reference: &str, digest: &str, source: &dyn BlobSource) -> Result<Image, PullError>;
+
+    /// Like an anonymous [`ContainerRuntime::pull`], but gets missing layers from `fetcher` and shares them. The
+    /// manifest and configuration still come from the registry.
+    async fn pull_shared(&self, reference: &str, _fetcher: &dyn LayerFetcher) -> Result<Image, PullError> {
+        self.pull(reference, None).await
+    }
+
+    /// Like [`ContainerRuntime::receive`], but gets missing layers from `fetcher` and shares them.
+    async fn receive_shared(
+        &self,
+        reference: &str,
+        digest: &str,
+        source: &dyn BlobSource,
+        _fetcher: &dyn LayerFetcher,
+    ) -> Result<Image, PullError> {
+        self.receive(reference, digest, source).await
+    }
+
+    /// Reads a layer that a [`LayerFetcher`] stored, even if its image is not complete yet. Returns `None` for all
+    /// other content, such as the layers of private images.
+    async fn shared_layer(&self, _digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        Ok(None)
+    }
 
     /// Removes an image. Containers created from it are unaffected.
     async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError>;

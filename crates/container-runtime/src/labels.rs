@@ -43,6 +43,8 @@ pub(crate) const IMAGE_CHAIN: &str = "mesh.image-chain";
 /// The image's manifest digest.
 pub(crate) const IMAGE_DIGEST: &str = "mesh.image-digest";
 
+/// On content: a layer that was fetched without credentials, so that other nodes may read it.
+pub(crate) const SHARED: &str = "mesh.shared";
 /// On an image: the digest that its tag had in the registry.
 pub(crate) const TAG_DIGEST: &str = "mesh.tag-digest";
 

@@ -22,13 +22,14 @@ mod oci;
 mod pause;
 mod pinned_namespaces;
 mod pull;
+pub mod pushed;
 mod reference;
 mod registry;
 mod stop_signal;
 mod usage;
 mod user_namespace;
 
-pub use archive::ArchiveError;
+pub use archive::{ArchiveError, ArchiveImages, PlatformImage, architecture, read_archive};
 pub use container_types::{
     AppArmor, CgroupUsage, Container, ContainerEvent, ContainerId, ContainerSpec, ContainerState, Environment,
     ExecSpec, Exit, Features, Hook, HostDevice, Image, ImageConfig, Mount, Namespaces, PodRef, Propagation, Resources,
@@ -38,7 +39,7 @@ pub use containerd::{Containerd, ContainerdConfig, PurgeSummary};
 pub use error::RuntimeError;
 pub use exec::{Exec, ExecControl, TerminalSize};
 pub use helper::helper_main;
-pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events};
+pub use interface::{BlobSource, BlobStream, ContainerRuntime, Events, LayerFetcher, MissingLayer};
 pub use memory::{FakeProgram, MemoryRuntime};
 pub use pull::{Credentials, PullError, PullSecrets, SecretsError};
 pub use registry::Http;

@@ -5,8 +5,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
-use containerd_client::services::v1::ReadContentRequest;
 use containerd_client::services::v1::content_client::ContentClient;
+use containerd_client::services::v1::{InfoRequest, ReadContentRequest};
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::time::timeout;
 use tonic::Code;
@@ -15,7 +15,7 @@ use super::Containerd;
 use super::pull::LAYERS_MAX;
 use super::store::ImageMetadata;
 use crate::archive::{self, Descriptor, Manifest};
-use crate::{BlobSource, BlobStream, Image, PullError, RuntimeError};
+use crate::{BlobSource, BlobStream, Image, LayerFetcher, PullError, RuntimeError, labels};
 
 /// Maximum size of a manifest or configuration, the same limit as in registries.
 const JSON_BYTES_MAX: usize = 4 << 20;
@@ -29,6 +29,23 @@ impl Containerd {
         if !self.holds(&found.image.digest, digest).await? {
             return Ok(None);
         }
+        self.stream_content(digest).await
+    }
+
+    pub(super) async fn read_shared_layer(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
+        let request = self.request(InfoRequest { digest: digest.to_owned() });
+        let info = match ContentClient::new(self.channel()).info(request).await {
+            Ok(response) => response.into_inner().info,
+            Err(status) if status.code() == Code::NotFound => None,
+            Err(status) => return Err(self.call_error("find content")(status)),
+        };
+        match info.is_some_and(|info| info.labels.contains_key(labels::SHARED)) {
+            true => self.stream_content(digest).await,
+            false => Ok(None),
+        }
+    }
+
+    async fn stream_content(&self, digest: &str) -> Result<Option<BlobStream>, RuntimeError> {
         let request = ReadContentRequest { digest: digest.to_owned(), offset: 0, size: 0 };
         match ContentClient::new(self.channel()).read(self.request_without_timeout(request)).await {
             Ok(response) => {
@@ -56,6 +73,7 @@ impl Containerd {
         reference: &str,
         digest: &str,
         source: &dyn BlobSource,
+        fetcher: Option<&dyn LayerFetcher>,
     ) -> Result<Image, PullError> {
         let parsed = crate::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
@@ -73,7 +91,7 @@ impl Containerd {
         let lease = self.lease().await.map_err(&of_runtime)?;
         let layers = stream::iter(manifest.layers.clone()).map(|layer| {
             let (full_ref, lease) = (&full_ref, &lease);
-            async move { self.fetch(&layer, large(source, &layer, full_ref), full_ref, lease).await }
+            async move { self.fetch(&layer, large(source, &layer, full_ref), fetcher, full_ref, lease).await }
         });
         layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
         let form = if manifest.media_type.is_empty() { archive::MANIFEST } else { &manifest.media_type };

@@ -3,13 +3,13 @@
 
 use std::collections::HashMap;
 
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::Containerd;
 use super::store::{ImageMetadata, Lease};
 use crate::archive::{self, Descriptor, Manifest};
 use crate::registry::{Fetched, Registry};
-use crate::{BlobStream, Credentials, Image, PullError};
+use crate::{BlobStream, Credentials, Image, LayerFetcher, MissingLayer, PullError, labels};
 
 /// Maximum layers of one image fetched concurrently, as in containerd.
 pub(super) const LAYERS_MAX: usize = 3;
@@ -22,6 +22,7 @@ impl Containerd {
         &self,
         reference: &str,
         credentials: Option<&Credentials>,
+        fetcher: Option<&dyn LayerFetcher>,
     ) -> Result<Image, PullError> {
         let parsed = crate::reference::parse(reference);
         let invalid = |reason: String| PullError::InvalidReference { reference: reference.to_owned(), reason };
@@ -42,7 +43,7 @@ impl Containerd {
         let lease = self.lease().await.map_err(&of_runtime)?;
         let layers = stream::iter(manifest.layers.clone()).map(|layer| {
             let (registry, full_ref, lease) = (&registry, &full_ref, &lease);
-            async move { self.fetch(&layer, registry.blob(&layer.digest), full_ref, lease).await }
+            async move { self.fetch(&layer, registry.blob(&layer.digest), fetcher, full_ref, lease).await }
         });
         layers.buffer_unordered(LAYERS_MAX).try_collect::<()>().await?;
         let target = Descriptor::new(&fetched.media_type, fetched.digest, fetched.bytes.len() as u64);
@@ -61,26 +62,34 @@ impl Containerd {
             .ok_or_else(|| registry.unusable("the image was removed during the pull".to_owned()))
     }
 
-    /// Stores a layer unless it is already present. `blob` is polled only if it is needed.
+    /// Stores a layer unless it is already present. `origin` is polled only if it is needed. A layer that is
+    /// stored through a `fetcher` is labelled as shared.
     pub(super) async fn fetch(
         &self,
         layer: &Descriptor,
-        blob: impl Future<Output = Result<BlobStream, PullError>>,
+        origin: impl Future<Output = Result<BlobStream, PullError>> + Send,
+        fetcher: Option<&dyn LayerFetcher>,
         full_ref: &str,
         lease: &Lease,
     ) -> Result<(), PullError> {
-        let of_runtime = PullError::runtime(full_ref);
         let _guard = self.shared.storing.lock(&layer.digest).await;
-        let labels = HashMap::new();
-        if self.is_stored(layer, &labels, lease).await.map_err(&of_runtime)? {
+        if self.is_stored(layer, &HashMap::new(), lease).await.map_err(PullError::runtime(full_ref))? {
             return Ok(());
         }
-        let blob = blob.await?;
-        let written = self.write(layer, blob, labels, lease).await.map_err(&of_runtime)?;
-        written.map_err(|error| PullError::Unreachable {
-            reference: full_ref.to_owned(),
-            reason: format!("failed to copy {}: {error}", layer.digest),
-        })
+        let store = move |blob| {
+            let labels = fetcher.map(|_| (labels::SHARED.to_owned(), "true".to_owned())).into_iter().collect();
+            let storing = async move {
+                let written = self.write(layer, blob, labels, lease).await.map_err(PullError::runtime(full_ref))?;
+                written.map_err(|error| PullError::Unreachable {
+                    reference: full_ref.to_owned(),
+                    reason: format!("failed to copy {}: {error}", layer.digest),
+                })
+            };
+            storing.boxed()
+        };
+        let Some(fetcher) = fetcher else { return store(origin.await?).await };
+        let (digest, size) = (&layer.digest, layer.size);
+        fetcher.fetch_layer(MissingLayer { digest, size, origin: origin.boxed(), store: Box::new(store) }).await
     }
 }
 

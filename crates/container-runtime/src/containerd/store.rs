@@ -112,7 +112,7 @@ impl Containerd {
         self.write(part, parts, labels, lease).await?.map_err(RuntimeError::host("read content"))
     }
 
-    /// Returns whether content exists. If so, sets the labels and adds it to the lease.
+    /// Returns whether content exists. If so, adds the labels to it.
     pub(super) async fn is_stored(
         &self,
         part: &Descriptor,
@@ -123,6 +123,8 @@ impl Containerd {
         match client.info(self.leased(InfoRequest { digest: part.digest.clone() }, lease)).await {
             Err(status) if status.code() == Code::NotFound => return Ok(false),
             Err(status) => return Err(self.call_error("find content")(status)),
+            // An update without paths would remove the existing labels.
+            Ok(_) if labels.is_empty() => return Ok(true),
             Ok(_) => {}
         }
         let paths = labels.keys().map(|key| format!("labels.{key}")).collect();

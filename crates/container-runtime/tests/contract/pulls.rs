@@ -3,7 +3,13 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use container_runtime::{BlobSource, BlobStream, ContainerRuntime, Credentials, ImageConfig, MemoryRuntime, PullError};
+use bytes::Bytes;
+use container_runtime::pushed::{Digest, ManifestBlobs};
+use container_runtime::{
+    BlobSource, BlobStream, ContainerRuntime, Credentials, ImageConfig, LayerFetcher, MemoryRuntime, MissingLayer,
+    PullError,
+};
+use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::fixture::Host;
 use crate::image::Codec;
@@ -86,8 +92,47 @@ async fn containerd_satisfies_pull_contract() {
         // The tcpmux port, on which nothing listens.
         unreachable: "127.0.0.1:1".into(),
     };
-    check_contract(&host.connect().await, &at).await;
+    let runtime = host.connect().await;
+    check_contract(&runtime, &at).await;
+    private.push("secret", "1", &Codec::Zstd);
+    check_shared_layers(&runtime, &at).await;
     host.stop().await;
+}
+
+/// Offers forged, short and interrupted layers before it downloads from the origin.
+struct ForgingFetcher;
+
+#[async_trait]
+impl LayerFetcher for ForgingFetcher {
+    async fn fetch_layer(&self, layer: MissingLayer<'_>) -> Result<(), PullError> {
+        let forged = |size: u64| Ok(Bytes::from(vec![0; size as usize]));
+        let interrupted = vec![forged(layer.size), Err(std::io::ErrorKind::ConnectionReset.into())];
+        for chunks in [vec![forged(layer.size)], vec![forged(1)], Vec::new(), interrupted] {
+            (layer.store)(stream::iter(chunks).boxed()).await.expect_err("the layer is verified");
+        }
+        (layer.store)(layer.origin.await?).await
+    }
+}
+
+async fn read(blob: Option<BlobStream>) -> Option<Vec<u8>> {
+    Some(blob?.try_collect::<Vec<_>>().await.expect("the blob is readable").concat())
+}
+
+/// Checks that only layers from a fetcher are shared, and that a bad copy does not prevent a good one.
+async fn check_shared_layers(runtime: &dyn ContainerRuntime, at: &Registries) {
+    for image in runtime.images().await.expect("lists") {
+        runtime.remove_image(&image.reference).await.expect("removed");
+    }
+    let public = runtime.pull_shared(&format!("{}/app:1", at.open), &ForgingFetcher).await.expect("the image exists");
+    // A second image with the same layers must not end their sharing.
+    runtime.pull(&format!("{}/app:1", at.private), Some(&credentials())).await.expect("the image exists");
+    let private = runtime.pull(&format!("{}/secret:1", at.private), Some(&credentials())).await.expect("it exists");
+    for (image, is_shared) in [(public, true), (private, false)] {
+        let manifest = read(runtime.blob(&image.reference, &image.digest).await.expect("reads")).await;
+        let layer = ManifestBlobs::parse(&manifest.expect("the manifest exists")).expect("valid").layers.remove(0);
+        let shared = read(runtime.shared_layer(layer.digest.as_str()).await.expect("reads")).await;
+        assert_eq!(shared.map(|bytes| Digest::of(&bytes)), is_shared.then_some(layer.digest), "{}", image.reference);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
