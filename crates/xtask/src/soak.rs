@@ -27,6 +27,10 @@ pub(crate) struct Options {
     /// Number of power losses after the faults, to measure endpoint withdrawal
     #[arg(long, default_value_t = 20)]
     machines: u32,
+    /// Put the nodes at sites, as `mesh dev up --sites` does, and also reset NATs and kill relays. The cluster needs two
+    /// relays to survive that, for example public:3,home:2,strict:1
+    #[arg(long, value_name = "KIND:NODES")]
+    sites: Option<String>,
 }
 
 /// Builds and runs the soak test.
@@ -42,5 +46,6 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     command.args(["--hours", &options.hours.to_string(), "--seed", &options.seed.to_string()]);
     command.args(["--kills", &options.kills.to_string()]);
     command.args(["--machines", &options.machines.to_string()]).env("MESH_BIN", program("mesh")?);
+    command.args(options.sites.iter().flat_map(|sites| ["--sites", sites]));
     system::run(&mut command)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use base64::Engine;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 /// The trusted CA and client identity. Valid for every server of the cluster.
@@ -15,6 +15,8 @@ pub struct Access {
     config: Arc<ClientConfig>,
     /// The server address in the kubeconfig.
     pub server: SocketAddr,
+    /// The kubeconfig's `tls-server-name`.
+    server_name: Option<ServerName<'static>>,
 }
 
 impl Access {
@@ -34,7 +36,9 @@ impl Access {
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = Arc::new(config.with_root_certificates(roots).with_client_auth_cert(chain, key)?);
         let server = field(kubeconfig, "server: https://")?.parse().context("the server is not an address and port")?;
-        Ok(Self { config, server })
+        let server_name =
+            field(kubeconfig, "tls-server-name: ").ok().map(|name| name.to_owned().try_into()).transpose()?;
+        Ok(Self { config, server, server_name })
     }
 
     /// Creates a TLS session for the server at this address.
@@ -42,7 +46,7 @@ impl Access {
     /// # Errors
     /// Fails if TLS cannot be set up.
     pub(crate) fn session(&self, server: IpAddr) -> Result<ClientConnection> {
-        Ok(ClientConnection::new(self.config.clone(), server.into())?)
+        Ok(ClientConnection::new(self.config.clone(), self.server_name.clone().unwrap_or_else(|| server.into()))?)
     }
 }
 

@@ -44,7 +44,15 @@ impl Sandbox {
     /// # Errors
     /// See [`Sandbox::start`].
     pub fn dual_stack(name: &str, nodes: usize) -> Result<Self> {
-        Self::start_as(mesh(), name, nodes, " --dual-stack")
+        Self::start_as(mesh(), name, &format!("--nodes {nodes} --dual-stack"))
+    }
+
+    /// Like [`Sandbox::start`], with the nodes at sites such as `public:1,home:2`.
+    ///
+    /// # Errors
+    /// See [`Sandbox::start`].
+    pub fn with_sites(name: &str, sites: &str) -> Result<Self> {
+        Self::start_as(mesh(), name, &format!("--sites {sites}"))
     }
 
     /// Like [`Sandbox::start`], with another binary. Nodes that are started later run the binary under test.
@@ -52,15 +60,17 @@ impl Sandbox {
     /// # Errors
     /// See [`Sandbox::start`].
     pub fn start_with(binary: &Path, name: &str, nodes: usize) -> Result<Self> {
-        Self::start_as(binary, name, nodes, "")
+        Self::start_as(binary, name, &format!("--nodes {nodes}"))
     }
 
-    fn start_as(binary: &Path, name: &str, nodes: usize, flags: &str) -> Result<Self> {
+    fn start_as(binary: &Path, name: &str, flags: &str) -> Result<Self> {
         let root = tempfile::Builder::new().prefix("mesh-").tempdir()?;
-        let sandbox = Self { name: format!("t-{name}"), nodes, root };
+        let mut sandbox = Self { name: format!("t-{name}"), nodes: 0, root };
         sandbox.dev("down")?;
-        let up = Program::new(binary, &format!("dev up --nodes {nodes} --name {}{flags}", sandbox.name));
+        let up = Program::new(binary, &format!("dev up {flags} --name {}", sandbox.name));
         up.limit(SANDBOX_LIMIT).run()?.prints(&[])?;
+        let status: Value = serde_json::from_str(&sandbox.dev("status -o json")?)?;
+        sandbox.nodes = status["nodes"].as_array().context("no list of nodes")?.len();
         sandbox.import("busybox", Image::busybox(BUSYBOX)?)?;
         for node in sandbox.names() {
             sandbox.write_kubeconfig(&node)?;

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, ensure};
 use cluster::{Direction, Sandbox, SeededRng, eventually};
+use serde_json::Value;
 
 /// How long the nodes may take to elect a leader.
 const LEADER_LIMIT: Duration = Duration::from_secs(60);
@@ -23,7 +24,10 @@ pub(crate) struct Fault {
 /// The only fault that loses the quorum, until it first waits for a write.
 pub(crate) const ALL_OFF: &str = "all nodes power-cycled";
 
-/// All faults. The first is used to measure failover.
+/// The fault that could move every relay at once. Nodes behind a NAT cannot find the cluster then.
+const TWO_READDRESSED: &str = "two nodes change addresses";
+
+/// The faults for any cluster. The first is used to measure failover.
 pub(crate) const FAULTS: &[Fault] = &[
     Fault { name: "leader killed", is_failover: true, run: kill_leader },
     Fault {
@@ -104,7 +108,7 @@ pub(crate) const FAULTS: &[Fault] = &[
         run: |sandbox, rng, next| chaos(sandbox, &[format!("readdress {}", leader(sandbox)?)], rng, next),
     },
     Fault {
-        name: "two nodes change addresses",
+        name: TWO_READDRESSED,
         is_failover: false,
         run: |sandbox, rng, next| {
             let first = any(sandbox, rng);
@@ -114,6 +118,40 @@ pub(crate) const FAULTS: &[Fault] = &[
     },
     Fault { name: ALL_OFF, is_failover: false, run: all_off },
 ];
+
+/// The additional faults for a cluster with sites.
+pub(crate) const SITE_FAULTS: &[Fault] = &[
+    Fault {
+        name: "NAT reset",
+        is_failover: false,
+        run: |sandbox, rng, next| chaos(sandbox, &[format!("reset-nat {}", behind_nat(sandbox, rng)?)], rng, next),
+    },
+    Fault {
+        name: "relay powered off",
+        is_failover: false,
+        run: |sandbox, rng, next| chaos(sandbox, &[format!("kill-relay {}", behind_nat(sandbox, rng)?)], rng, next),
+    },
+];
+
+/// Returns the faults to choose from. With sites, about a quarter of them are [`SITE_FAULTS`].
+pub(crate) fn mix(has_sites: bool) -> Vec<Fault> {
+    if !has_sites {
+        return FAULTS.to_vec();
+    }
+    FAULTS.iter().copied().filter(|fault| fault.name != TWO_READDRESSED).chain(SITE_FAULTS.repeat(3)).collect()
+}
+
+/// Picks a node that shares its router's public address.
+fn behind_nat(sandbox: &Sandbox, rng: &mut SeededRng) -> Result<String> {
+    let status: Value = serde_json::from_str(&sandbox.dev("status -o json")?)?;
+    let is_behind_nat = |node: &&Value| {
+        node["site"].as_str().is_some_and(|site| !site.starts_with("public") && !site.starts_with("mapped"))
+    };
+    let nodes = status["nodes"].as_array().into_iter().flatten().filter(is_behind_nat);
+    let names: Vec<_> = nodes.filter_map(|node| node["name"].as_str()).collect();
+    ensure!(!names.is_empty(), "--sites has no site behind a NAT");
+    Ok((*rng.pick(&names)).to_owned())
+}
 
 fn any(sandbox: &Sandbox, rng: &mut SeededRng) -> String {
     rng.pick(&sandbox.names()).clone()
@@ -166,10 +204,15 @@ fn cut(
     rng: &mut SeededRng,
     next: &mut NextWrite<'_>,
 ) -> Result<()> {
-    sandbox.cut(node, &others(sandbox, node), direction)?;
+    let one_way = match direction {
+        Direction::Both => "",
+        Direction::In => "--one-way in",
+        Direction::Out => "--one-way out",
+    };
+    sandbox.chaos(&format!("partition {node} {one_way}"))?;
     let served = next(Instant::now());
     hold(rng);
-    sandbox.heal()?;
+    sandbox.chaos("heal")?;
     served.and_then(|()| next(Instant::now()))
 }
 
@@ -177,10 +220,10 @@ fn cut(
 fn partial(sandbox: &Sandbox, rng: &mut SeededRng, next: &mut NextWrite<'_>) -> Result<()> {
     let node = leader(sandbox)?;
     let other = rng.pick(&others(sandbox, &node)).clone();
-    sandbox.cut(&node, &[other], Direction::Both)?;
+    sandbox.chaos(&format!("partition {node} --from {other}"))?;
     let served = next(Instant::now());
     hold(rng);
-    sandbox.heal()?;
+    sandbox.chaos("heal")?;
     served.and_then(|()| next(Instant::now()))
 }
 

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use cluster::{Api, Load, Sandbox, SeededRng, Workload, eventually, percentile};
-use faults::{ALL_OFF, FAULTS, Fault};
+use faults::{ALL_OFF, FAULTS, Fault, SITE_FAULTS};
 
 /// The interval between faults.
 const PERIOD: Duration = Duration::from_secs(60);
@@ -31,6 +31,7 @@ struct Options {
     seed: u64,
     kills: usize,
     machines: usize,
+    sites: Option<String>,
 }
 
 /// The run's results, apart from the consistency check.
@@ -54,7 +55,7 @@ fn main() -> ExitCode {
 }
 
 fn options() -> Result<Options> {
-    let mut options = Options { nodes: 5, hours: 1.0, seed: 1, kills: 32, machines: 20 };
+    let mut options = Options { nodes: 5, hours: 1.0, seed: 1, kills: 32, machines: 20, sites: None };
     let mut args = std::env::args().skip(1);
     while let Some(name) = args.next() {
         let value = args.next().with_context(|| format!("{name}: missing value"))?;
@@ -65,7 +66,8 @@ fn options() -> Result<Options> {
             "--seed" => options.seed = value.parse().with_context(wrong)?,
             "--kills" => options.kills = value.parse().with_context(wrong)?,
             "--machines" => options.machines = value.parse().with_context(wrong)?,
-            _ => bail!("{name}: unknown option; use --nodes, --hours, --seed, --kills or --machines"),
+            "--sites" => options.sites = Some(value),
+            _ => bail!("{name}: unknown option; use --nodes, --sites, --hours, --seed, --kills or --machines"),
         }
     }
     ensure!(options.nodes >= 3, "--nodes {}: at least 3 nodes are needed to survive a failure", options.nodes);
@@ -73,23 +75,27 @@ fn options() -> Result<Options> {
 }
 
 fn soak(options: &Options) -> Result<()> {
-    let sandbox = Sandbox::start("soak", options.nodes)?;
+    let sandbox = match &options.sites {
+        Some(sites) => Sandbox::with_sites("soak", sites)?,
+        None => Sandbox::start("soak", options.nodes)?,
+    };
+    let (nodes, faults) = (sandbox.names().len(), faults::mix(options.sites.is_some()));
     let load = Load { pause: Duration::from_millis(40), seed: options.seed, ..Load::default() };
     let workload = sandbox.start_workload(load)?;
     let mut results = Results::default();
     let mut api = workload.api(0);
-    wait_until_ready(&mut api, options.nodes)?;
+    wait_until_ready(&mut api, nodes)?;
     let started = Instant::now();
     for _ in 0..options.kills {
         one(&sandbox, &workload, &mut api, &mut SeededRng::new(0), &FAULTS[0], &mut results);
     }
     results.withdrawals = machines::withdrawals(&sandbox, options.machines)?;
-    wait_until_ready(&mut api, options.nodes)?;
+    wait_until_ready(&mut api, nodes)?;
     let mut rng = SeededRng::new(options.seed);
     let until = Instant::now() + Duration::from_secs_f64(options.hours * 3600.0);
     while Instant::now() < until {
         let next = Instant::now() + PERIOD;
-        let fault = *rng.pick(FAULTS);
+        let fault = *rng.pick(&faults);
         one(&sandbox, &workload, &mut api, &mut rng, &fault, &mut results);
         // awaited: the next minute
         std::thread::sleep(next.saturating_duration_since(Instant::now()));
@@ -163,7 +169,7 @@ fn is_ready(node: &serde_json::Value) -> bool {
 }
 
 fn print_summary(results: &Results) {
-    for fault in FAULTS {
+    for fault in FAULTS.iter().chain(SITE_FAULTS) {
         let count = results.faults.iter().filter(|name| **name == fault.name).count();
         println!("  {count:>4} x {}", fault.name);
     }
