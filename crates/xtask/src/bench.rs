@@ -4,6 +4,7 @@
 //! operation to rates when comparing runs, because rates drop when the machine is shared. The reference system is not
 //! run; its results are recorded in the benchmark list.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -20,6 +21,7 @@ mod death;
 mod fleet;
 mod idle;
 mod lab;
+mod nat;
 mod node;
 mod pods;
 mod row;
@@ -40,6 +42,9 @@ const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--exam
 
 /// The name prefix of the large-cluster benchmarks, and the target that they need.
 const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"]);
+
+/// The name prefix of the NAT benchmarks, which need only the binary under test.
+const NAT: &str = "nat-";
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -71,6 +76,9 @@ pub(crate) struct Options {
     /// Number of repetitions of the startup benchmarks. Pod, container and failover benchmarks run four times as many
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u16).range(1..=1000))]
     repeats: u16,
+    /// Duration of `nat-elections`, in minutes
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    election_minutes: u32,
     /// Number of workers in the `fleet-` benchmarks. Each uses about 8 MiB of disk and of memory
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(3..=16_000))]
     workers: u32,
@@ -91,14 +99,15 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     system::install(PACKAGES)?;
     let workspace = Workspace::load(Features::Default)?;
     let profile = if options.release { "release" } else { "fast" };
-    let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["--bin", "mesh"] };
+    let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };
+    let load = if chosen.iter().all(|row| row.name.starts_with(NAT)) { &[] } else { BUILT };
     let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };
-    let built = build(&workspace.root, profile, &[BUILT, binary, swarm].concat())?;
-    let program = |name: &str| built.get(name).cloned().with_context(|| format!("cargo did not build {name}"));
+    let targets = [load, binary, swarm].concat();
+    let built = if targets.is_empty() { BTreeMap::new() } else { build(&workspace.root, profile, &targets)? };
     let programs = Programs {
-        mesh: options.mesh.clone().map_or_else(|| program("mesh"), Ok)?,
-        load: program("load")?,
-        scheduler: program("bench")?,
+        mesh: options.mesh.as_ref().or(built.get("mesh")).context("cargo did not build mesh")?.clone(),
+        load: built.get("load").cloned(),
+        scheduler: built.get("bench").cloned(),
         swarm: built.get("swarm").cloned(),
         dir: workspace.root.join("target/bench"),
     };

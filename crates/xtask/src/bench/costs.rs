@@ -45,7 +45,8 @@ pub(crate) fn loaded(lab: &mut Lab) -> Result<Measurement> {
 
 /// Measures the scheduler crate placing pods sequentially.
 pub(crate) fn scheduler_alone(lab: &mut Lab) -> Result<Measurement> {
-    let printed = output_of(&mut Command::new(&lab.programs.scheduler))?;
+    let program = lab.programs.scheduler.as_ref().context("cargo did not build the scheduler benchmark")?;
+    let printed = output_of(&mut Command::new(program))?;
     let line = printed.lines().next().context("the scheduler benchmark printed nothing")?;
     let numbers: Vec<f64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
     let [pods, nodes, value, cpu] = numbers[..] else { anyhow::bail!("unexpected output: {line}") };

@@ -20,10 +20,10 @@ const FIRST: u16 = 4;
 pub(crate) struct Programs {
     /// The binary under test.
     pub(crate) mesh: PathBuf,
-    /// `examples/load`.
-    pub(crate) load: PathBuf,
-    /// The scheduler benchmark.
-    pub(crate) scheduler: PathBuf,
+    /// `examples/load`. Built only if a benchmark needs it.
+    pub(crate) load: Option<PathBuf>,
+    /// The scheduler benchmark. Built together with `load`.
+    pub(crate) scheduler: Option<PathBuf>,
     /// Runs many workers in one process. Built only if a benchmark needs it.
     pub(crate) swarm: Option<PathBuf>,
     /// The directory for all node data.
@@ -38,6 +38,8 @@ pub(crate) struct Lab {
     pub(crate) seconds: u32,
     /// Number of repetitions of slow benchmarks.
     pub(crate) repeats: u16,
+    /// How long elections are counted.
+    pub(crate) election_minutes: u32,
     /// Parameters of the large cluster.
     pub(crate) workers: u32,
     pub(crate) deployments: u32,
@@ -56,7 +58,7 @@ impl Lab {
     /// # Errors
     /// Fails if they cannot be removed.
     pub(crate) fn open(programs: Programs, options: &Options) -> Result<Self> {
-        let Options { seconds, repeats, workers, deployments, rolled, .. } = *options;
+        let Options { seconds, repeats, election_minutes, workers, deployments, rolled, .. } = *options;
         let dir = &programs.dir;
         node::remove(dir)?;
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
@@ -64,6 +66,7 @@ impl Lab {
             programs,
             seconds,
             repeats,
+            election_minutes,
             workers,
             deployments,
             rolled: rolled.map_or(deployments, |rolled| rolled.min(deployments)),
@@ -140,7 +143,7 @@ impl Lab {
     ) -> Result<Sample> {
         let path = self.kubeconfig(kubeconfig)?;
         let pids = pids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-        let mut command = Command::new(&self.programs.load);
+        let mut command = Command::new(self.programs.load.as_ref().context("cargo did not build the load generator")?);
         command.args([what, &count.to_string(), server]).arg(path).args([pids, self.seconds.to_string()]);
         Ok(serde_json::from_str(&output_of(&mut command)?)?)
     }

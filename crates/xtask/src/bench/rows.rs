@@ -7,7 +7,7 @@ use super::fleet::{self, Stage};
 use super::lab::Lab;
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
-use super::{concurrency, costs, death, idle, pods, times};
+use super::{concurrency, costs, death, idle, nat, pods, times};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -80,6 +80,13 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     }),
     unreferenced("net-veth", "node to node via veth and bridge", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Veth)),
     unreferenced("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Lossy)),
+    unreferenced("nat-pairs", "working pairs of 7 network kinds", ["of 49", MILLISECONDS], nat::pairs),
+    time("nat-join", "join from behind a NAT, to ready", None, nat::join),
+    time("nat-direct", "ready to direct path between homes", None, nat::direct),
+    time("nat-relay-death", "relay killed to traffic restored", None, nat::relay_death),
+    time("nat-reset", "NAT reset to traffic restored", None, nat::reset),
+    unreferenced("nat-throughput", "pod to pod through a relay, TCP", TRAFFIC, nat::throughput),
+    unreferenced("nat-elections", "3 sites, 150 ms apart, 1 % loss", ["elections", MILLISECONDS], nat::elections),
     unreferenced("fleet-join", "workers join, 200 at once", FLEET, |lab| fleet::stage(lab, Stage::Join)),
     unreferenced("fleet-deploy", "Deployments and Services, to ready", FLEET, |lab| fleet::stage(lab, Stage::Deploy)),
     unreferenced("fleet-rest", "one minute idle", FLEET, |lab| fleet::stage(lab, Stage::Idle)),

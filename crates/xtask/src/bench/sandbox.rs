@@ -35,19 +35,27 @@ impl Sandbox {
     /// # Errors
     /// Fails without root privileges or if a node does not start.
     pub(crate) fn up(mesh: &Path, dir: &Path, name: &'static str, nodes: usize) -> Result<Self> {
+        Self::up_with(mesh, dir, name, &["--nodes", &nodes.to_string()])
+    }
+
+    /// Like [`Sandbox::up`], with these flags of `mesh dev up`.
+    pub(crate) fn up_with(mesh: &Path, dir: &Path, name: &'static str, flags: &[&str]) -> Result<Self> {
         ensure!(system::is_root(), "nodes with pods need network namespaces and containerd: run this as root");
         system::install(PACKAGES)?;
         let sandbox = Self { mesh: mesh.into(), name, dir: dir.into(), archive: dir.join("busybox.tar") };
         sandbox.down()?;
-        sandbox.dev(&["up", "--nodes", &nodes.to_string()])?;
+        sandbox.dev(&[&["up"], flags].concat())?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
-        for node in 1..=nodes {
-            let data_dir = Path::new(DEV_DIR).join(name).join(format!("node-{node}")).join("data");
-            output_of(
-                Command::new(mesh).args(["image", "import"]).arg(&sandbox.archive).arg("--data-dir").arg(data_dir),
-            )?;
+        for node in 1..=sandbox.nodes()? {
+            sandbox.on(node, &["image", "import", &sandbox.archive.to_string_lossy()])?;
         }
         Ok(sandbox)
+    }
+
+    /// Runs a `mesh` command on a node.
+    pub(crate) fn on(&self, node: usize, arguments: &[&str]) -> Result<String> {
+        let data_dir = Path::new(DEV_DIR).join(self.name).join(format!("node-{node}")).join("data");
+        output_of(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(data_dir))
     }
 
     /// Stops the nodes and removes all their data.
@@ -78,18 +86,28 @@ impl Sandbox {
 
     /// Runs kubectl as the administrator and returns its output.
     pub(crate) fn kubectl(&self, arguments: &[&str]) -> Result<String> {
+        self.kubectl_on(1, arguments)
+    }
+
+    /// Like [`Sandbox::kubectl`], through this node's API.
+    pub(crate) fn kubectl_on(&self, node: usize, arguments: &[&str]) -> Result<String> {
         let config = self.dir.join("sandbox.kubeconfig");
-        std::fs::write(&config, self.kubeconfig()?)?;
+        std::fs::write(&config, self.dev(&["kubeconfig", &format!("node-{node}")])?)?;
         let tools = kubectl::dir(&self.dir.with_file_name("tools"))?;
         let program = tools.map_or_else(|| "kubectl".into(), |tools| tools.join("kubectl"));
         output_of(Command::new(program).arg("--kubeconfig").arg(config).args(arguments))
     }
 
-    /// Creates objects, and waits until all Deployments are available.
-    pub(crate) fn deploy(&self, objects: &str) -> Result<()> {
+    /// Creates objects.
+    pub(crate) fn apply(&self, objects: &str) -> Result<()> {
         let file = self.dir.join("objects.yaml");
         std::fs::write(&file, objects)?;
-        self.kubectl(&["apply", "-f", &file.to_string_lossy()])?;
+        self.kubectl(&["apply", "-f", &file.to_string_lossy()]).map(drop)
+    }
+
+    /// Creates objects, and waits until all Deployments are available.
+    pub(crate) fn deploy(&self, objects: &str) -> Result<()> {
+        self.apply(objects)?;
         self.kubectl(&["wait", "-A", "--for=condition=Available", "deployment", "--all", "--timeout=300s"]).map(drop)
     }
 
@@ -119,6 +137,11 @@ impl Sandbox {
         let status = self.status()?;
         let pid = status["nodes"][node - 1]["pids"][part].as_u64();
         Ok(pid.with_context(|| format!("{part} of node-{node} is not running"))?.try_into()?)
+    }
+
+    /// Returns the number of nodes.
+    pub(crate) fn nodes(&self) -> Result<usize> {
+        Ok(self.status()?["nodes"].as_array().context("no list of nodes")?.len())
     }
 
     fn status(&self) -> Result<Value> {

@@ -20,13 +20,13 @@ use super::sandbox::Sandbox;
 use super::wireguard::WireGuard;
 use crate::system::{self, RequiredTool};
 
-const NEEDED: &[RequiredTool] = &[
+pub(super) const NEEDED: &[RequiredTool] = &[
     RequiredTool { program: "iperf3", package: "iperf3", reason: "measures traffic" },
     RequiredTool { program: "ping", package: "iputils-ping", reason: "measures latency" },
 ];
 
 /// Rounds per path. The median is reported.
-const ROUNDS: usize = 3;
+pub(super) const ROUNDS: usize = 3;
 
 /// Ping interval in seconds. Short enough to sample bursts without adding load.
 const PING_PERIOD: &str = "0.01";
@@ -49,14 +49,14 @@ pub(crate) enum NetworkPath {
 }
 
 /// The ends of a path, and the forwarding processes whose CPU time counts towards it.
-struct PathEnds {
-    namespaces: [PathBuf; 2],
-    address: String,
-    between: Vec<u32>,
+pub(super) struct PathEnds {
+    pub(super) namespaces: [PathBuf; 2],
+    pub(super) address: String,
+    pub(super) between: Vec<u32>,
 }
 
 /// The result of one round.
-struct Round {
+pub(super) struct Round {
     gigabits: f64,
     cpu: f64,
     between: f64,
@@ -110,7 +110,7 @@ fn median(turns: &[Round], of: impl Fn(&Round) -> f64) -> f64 {
     all[all.len() / 2]
 }
 
-fn aggregate(turns: Vec<Round>) -> Measurement {
+pub(super) fn aggregate(turns: Vec<Round>) -> Measurement {
     let (value, cpu) = (median(&turns, |turn| turn.gigabits), median(&turns, |turn| turn.cpu));
     let note = format!("forwarding {:.2} s/GB", median(&turns, |turn| turn.between));
     let pings: Vec<Duration> = turns.into_iter().flat_map(|turn| turn.pings).collect();
@@ -138,7 +138,7 @@ fn pods(lab: &mut Lab) -> Result<PathEnds> {
 }
 
 /// Measures one TCP connection. CPU time covers both ends and the forwarding processes.
-fn measure(path: &PathEnds, seconds: u32, options: &[&str]) -> Result<Round> {
+pub(super) fn measure(path: &PathEnds, seconds: u32, options: &[&str]) -> Result<Round> {
     let PathEnds { namespaces, address, between } = path;
     let server = Server::start(&namespaces[1])?;
     let before = cpu_microseconds(between)?;
@@ -167,10 +167,10 @@ fn times(output: &str) -> Vec<Duration> {
 }
 
 /// An iperf3 server that runs until dropped.
-struct Server(Child);
+pub(super) struct Server(Child);
 
 impl Server {
-    fn start(namespace: &Path) -> Result<Self> {
+    pub(super) fn start(namespace: &Path) -> Result<Self> {
         let mut command = inside(namespace);
         command.args(["iperf3", "-s"]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
         let server = Self(command.spawn().context("cannot run iperf3")?);
@@ -200,7 +200,7 @@ pub(super) fn inside(namespace: &Path) -> Command {
 }
 
 /// Returns the IPv4 address in a network namespace.
-fn address(namespace: &Path) -> Result<String> {
+pub(super) fn address(namespace: &Path) -> Result<String> {
     let output = output_of(inside(namespace).args(["ip", "-j", "-4", "address", "show", "scope", "global"]))?;
     let links: Value = serde_json::from_str(&output)?;
     let found = links.as_array().into_iter().flatten().find_map(|link| link["addr_info"][0]["local"].as_str());
