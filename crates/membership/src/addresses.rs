@@ -138,7 +138,10 @@ pub fn validate(
         let is_own = |ip| has_ip(recorded, ip) || has_ip(&member.addresses, ip);
         for address in requested.iter().filter(|address| address.port() == 0 || !is_own(address.ip())) {
             AddressPolicy { reserved, allow_loopback }.check(*address)?;
-            let holder = others.iter().find(|other| holds(other, address.ip()));
+            // Different sites may use the same private subnet.
+            let holder = others
+                .iter()
+                .find(|other| !is_translated(member) && !is_translated(other) && holds(other, address.ip()));
             if let Some(holder) = holder.filter(|_| member.role != Role::Voter && !is_loopback(address)) {
                 return Err(AddressError::Taken(address.ip(), holder.name.clone()));
             }
@@ -149,8 +152,15 @@ pub fn validate(
 
 /// Returns the control addresses at which the member must prove its key before they are recorded.
 pub fn needing_proof(member: &Member, requested: &Addresses) -> Vec<SocketAddr> {
-    let is_new = |address: &SocketAddr| member.role != Role::Voter && !has_ip(&member.addresses, address.ip());
+    // The own addresses of a member behind a NAT are only dialed on private networks, and a voter may not reach them.
+    let is_new = |address: &SocketAddr| {
+        member.role != Role::Voter && !is_translated(member) && !has_ip(&member.addresses, address.ip())
+    };
     requested.control.iter().copied().filter(is_new).collect()
+}
+
+fn is_translated(member: &Member) -> bool {
+    member.is_closed() || !member.reachability.public.is_empty()
 }
 
 fn is_loopback(address: &SocketAddr) -> bool {

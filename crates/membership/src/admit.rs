@@ -10,6 +10,7 @@ use store::{Body, Command, Guard, Op, RequestId, View};
 use crate::addresses::{self, AddressError, Addresses};
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::member::{Cluster, Member, VoterPreference, cluster, member, members, put};
+use crate::reachability::Reachability;
 use crate::token::{TokenRecord, tokens};
 use crate::{former, keys, ranges};
 
@@ -32,6 +33,8 @@ pub struct Candidate {
     pub zone: String,
     /// Labels for the node's Node object.
     pub labels: BTreeMap<String, String>,
+    /// How it is connected, as far as its join request shows.
+    pub reachability: Reachability,
     /// Whether to replace the member that has this name.
     pub replace: bool,
     /// The public part of its join token.
@@ -219,6 +222,7 @@ fn new_member(view: &View, members: &[Member], candidate: &Candidate) -> Result<
         pod_ranges,
         leaving: false,
         labels: candidate.labels.clone(),
+        reachability: candidate.reachability.clone(),
     })
 }
 

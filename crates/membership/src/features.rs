@@ -7,11 +7,11 @@
 
 use std::collections::BTreeMap;
 
-use store::{Guard, Op, Revision, View};
+use store::{Command, Guard, Op, Revision, View};
 
 use crate::id::NodeId;
 use crate::keys;
-use crate::member::{decode, put};
+use crate::member::{Member, decode, members, put};
 
 /// The store flag that holds the level.
 pub const FLAG: &str = "feature_level";
@@ -26,7 +26,15 @@ pub const OLDEST: u32 = 1;
 /// 2. Members report the level that they support.
 /// 3. The filter of former members ([`crate::former`]), worker-only join tokens, and CA rotation.
 /// 4. Non-voters may send heartbeats to voters instead of gossiping.
-pub const NEWEST: u32 = 4;
+/// 5. Relays, and members' reachability and sites.
+pub const NEWEST: u32 = 5;
+
+/// The highest level that is activated without being needed. A cluster that stays here can still be rolled back to the
+/// previous release, and admits its nodes.
+pub const AUTOMATIC: u32 = 4;
+
+/// From this level on, every member can use relays. It is activated when a member first needs it.
+pub const RELAYS: u32 = 5;
 
 /// From this level on, every member supports members that are barred from voting, and two versions of a CA.
 pub const TRUST: u32 = 3;
@@ -62,7 +70,7 @@ pub fn report(member: NodeId, level: u32) -> Op {
 /// Returns the level to raise to, if all members and this release support a higher one than `now`.
 pub fn raise(members: impl IntoIterator<Item = NodeId>, known: &BTreeMap<NodeId, u32>, now: u32) -> Option<u32> {
     let levels = members.into_iter().map(|member| known.get(&member).copied().unwrap_or(OLDEST));
-    levels.min().map(|lowest| lowest.min(NEWEST)).filter(|level| *level > now)
+    levels.min().map(|lowest| lowest.min(AUTOMATIC)).filter(|level| *level > now)
 }
 
 /// Returns the precondition and operation that activate a level, unless the level changes concurrently.
@@ -70,14 +78,30 @@ pub fn activate(view: &View, level: u32) -> (Guard, Op) {
     (Guard::Flag(FLAG.into(), view.flag(FLAG).into()), set_level(level))
 }
 
-/// Returns the operation that sets the level. A new cluster starts at its first member's highest level.
+/// Makes a command also activate `needed` if that is above the active level. No member may be [`lacking`] it.
+pub fn require(view: &View, needed: u32, command: &mut Command) {
+    if level(view) < needed {
+        let (guard, op) = activate(view, needed);
+        command.guards.push(guard);
+        command.ops.push(op);
+    }
+}
+
+/// Returns the names of the members that do not support `level`, or have not reported their level yet.
+pub fn lacking(view: &View, level: u32) -> Vec<String> {
+    let known = known(view);
+    let lacks = |member: &Member| known.get(&member.id).is_none_or(|supported| *supported < level);
+    members(view).into_iter().filter(lacks).map(|member| member.name).collect()
+}
+
+/// Returns the operation that sets the level. A new cluster starts at [`AUTOMATIC`].
 pub fn set_level(level: u32) -> Op {
     Op::SetFlag(FLAG.into(), level.to_string().into())
 }
 
 #[cfg(test)]
 mod tests {
-    use store::{Command, Entry, Outcome, RequestId, State};
+    use store::{Entry, Outcome, RequestId, State};
 
     use super::*;
 
@@ -92,8 +116,8 @@ mod tests {
             (&[2, 2], 2, None),
             (&[1, 2], 2, None),
             // The leader runs an older release than the others, so it activates its own highest level.
-            (&[7, 7, 7], 1, Some(NEWEST)),
-            (&[7, 7, 7], NEWEST, None),
+            (&[7, 7, 7], 1, Some(AUTOMATIC)),
+            (&[7, 7, 7], AUTOMATIC, None),
             (&[], 1, None),
         ];
         for (reported_after, now, expected) in rows {

@@ -16,6 +16,7 @@ pub(crate) fn member(id: u64, role: Role) -> Member {
         zone: String::new(),
         pod_ranges: Vec::new(),
         leaving: false,
+        reachability: Default::default(),
         labels: Default::default(),
     }
 }

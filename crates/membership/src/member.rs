@@ -10,6 +10,7 @@ use store::{Body, Key, Op, Record, Revision, View};
 
 use crate::id::{KeyFingerprint, NodeId, Role};
 use crate::keys;
+use crate::reachability::Reachability;
 
 /// Default UDP port of the pod overlay.
 const PODS_PORT: u16 = 7444;
@@ -100,6 +101,9 @@ pub struct Member {
     /// Labels for its Node object, given at join.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
+    /// Whether and where other members can dial it.
+    #[serde(default, skip_serializing_if = "Reachability::is_default")]
+    pub reachability: Reachability,
 }
 
 impl Member {

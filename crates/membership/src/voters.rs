@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
 use crate::id::{NodeId, Role};
 use crate::member::{Member, VoterPreference};
 
@@ -11,6 +13,17 @@ pub const STANDBYS: usize = 2;
 
 /// Default maximum number of voters. Five tolerate two failures, and more only slow down every write.
 pub const MAX_VOTERS: usize = 5;
+
+/// How voters are distributed over sites.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Placement {
+    /// As evenly as possible, so that the quorum survives the loss of a site if there are at least three.
+    #[default]
+    AcrossSites,
+    /// In the largest site, so that a write does not wait for another one.
+    OneSite,
+}
 
 /// Raft's view of its membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +39,8 @@ pub struct Quorum {
     /// The nodes whose disks were rolled back and may have lost votes and entries. They do not vote until they have
     /// been learners.
     pub rolled_back: BTreeSet<NodeId>,
+    /// Where the voters should be.
+    pub placement: Placement,
 }
 
 /// The next change to make.
@@ -202,19 +217,33 @@ fn is_eligible(member: &&Member) -> bool {
 
 /// Chooses `size` members by their [`rank`].
 fn choose_best(mut left: Vec<&Member>, size: usize, quorum: &Quorum, dead: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let mut zones = BTreeMap::<&str, usize>::new();
+    let mut sites = BTreeMap::<&str, usize>::new();
     let mut chosen = BTreeSet::new();
+    let home = home_site(&left, quorum);
     while chosen.len() < size {
         let rank = |member: &&Member| {
-            let zone_voters = zones.get(member.zone.as_str()).copied().unwrap_or(0);
-            rank(member, quorum, dead, zone_voters)
+            let site_voters = sites.get(member.site()).copied().unwrap_or(0);
+            rank(member, quorum, dead, home.is_some_and(|home| home != member.site()), site_voters)
         };
         let Some(at) = (0..left.len()).min_by_key(|at| rank(&left[*at])) else { break };
         let member = left.swap_remove(at);
-        *zones.entry(&member.zone).or_default() += 1;
+        *sites.entry(member.site()).or_default() += 1;
         chosen.insert(member.id);
     }
     chosen
+}
+
+/// Returns the site that holds the voters under [`Placement::OneSite`]: the one with the most preferred members, then
+/// the most candidates, then the most current voters. Dead members count, so that an outage does not move the quorum.
+fn home_site<'a>(candidates: &[&'a Member], quorum: &Quorum) -> Option<&'a str> {
+    let mut sites = BTreeMap::<&str, (usize, usize, usize)>::new();
+    for member in candidates.iter().filter(|_| quorum.placement == Placement::OneSite) {
+        let (preferred, all, voters) = sites.entry(member.site()).or_default();
+        *preferred += usize::from(member.voter == VoterPreference::Prefer);
+        *all += 1;
+        *voters += usize::from(quorum.voters.contains(&member.id));
+    }
+    sites.into_iter().max_by_key(|(_, counts)| *counts).map(|(site, _)| site)
 }
 
 /// An even number of voters tolerates no more failures than the odd number below it.
@@ -223,19 +252,27 @@ fn largest_odd(count: usize) -> usize {
 }
 
 /// Ranks a candidate; lower is better. The criteria in order are: alive; if dead, already a voter (no other dead node
-/// can catch up); the leader (deposing it costs an election); `Prefer`; a zone with fewer voters; already a voter (each
-/// change has a cost); having the log. A set that is already spread stays unchanged, because its voters come first
-/// within each zone.
-fn rank(member: &Member, quorum: &Quorum, dead: &BTreeSet<NodeId>, zone_voters: usize) -> impl Ord + use<> {
+/// can catch up); in the home site; the leader (deposing it costs an election); `Prefer`; direct paths; a site with
+/// fewer voters; already a voter (each change has a cost); having the log. A set that is already spread stays
+/// unchanged, because its voters come first within each site.
+fn rank(
+    member: &Member,
+    quorum: &Quorum,
+    dead: &BTreeSet<NodeId>,
+    is_away: bool,
+    site_voters: usize,
+) -> impl Ord + use<> {
     let id = member.id;
     let preference = member.voter != VoterPreference::Prefer;
     let dead = dead.contains(&id);
     (
         dead,
         dead && !quorum.voters.contains(&id),
+        is_away,
         quorum.leader != Some(id),
         preference,
-        zone_voters,
+        member.is_poorly_connected(),
+        site_voters,
         !quorum.voters.contains(&id),
         !quorum.caught_up.contains(&id),
         !quorum.learners.contains(&id),
@@ -255,7 +292,7 @@ fn desired_learners(
         .filter(|member| !member.leaving && !voters.contains(&member.id) && !dead.contains(&member.id))
         .filter(|member| member.voter.may_vote())
         .collect();
-    candidates.sort_by_key(|member| (!quorum.learners.contains(&member.id), member.id));
+    candidates.sort_by_key(|member| (member.is_poorly_connected(), !quorum.learners.contains(&member.id), member.id));
     let standbys = candidates.iter().take(STANDBYS).map(|member| member.id);
     standbys.chain(voters.difference(&quorum.voters).copied()).collect()
 }

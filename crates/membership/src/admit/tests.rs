@@ -29,6 +29,7 @@ fn candidate(id: u64, name: &str) -> Candidate {
         voter: VoterPreference::Auto,
         zone: String::new(),
         labels: BTreeMap::new(),
+        reachability: Reachability::default(),
         replace: false,
         token_id: "many".into(),
         token_hash: "secret".into(),

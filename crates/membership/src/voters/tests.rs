@@ -9,7 +9,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 
 fn quorum(voters: &[u64], learners: &[u64]) -> Quorum {
     let leader = voters.first().map(|id| NodeId(*id));
-    Quorum { leader, voters: ids(voters), learners: ids(learners), caught_up: ids(learners), rolled_back: ids(&[]) }
+    Quorum { leader, voters: ids(voters), learners: ids(learners), caught_up: ids(learners), ..Quorum::default() }
 }
 
 /// Executes the plan until it converges, and returns the steps.
@@ -253,4 +253,19 @@ fn replaces_dead_one_of_four_voters_without_fifth() {
         let members: Vec<_> = (1..=6).map(|id| Member { leaving: id == leaver, ..member(id, Role::Standby) }).collect();
         assert_eq!(plan(&members, &state, &ids(&[4, 6]), 5), Some(Step::SetVoters(ids(&[1, 2, 3, 5]))), "{leaver}");
     }
+}
+
+#[test]
+fn places_voters_by_site_and_connection() {
+    use crate::reachability::Barrier;
+    let mut members: Vec<_> = (1..=6).map(|id| member(id, Role::Worker)).collect();
+    for (member, site) in members.iter_mut().zip(["", "home", "home", "home", "office", "mobile"]) {
+        member.reachability.site = site.into();
+    }
+    members[4].reachability.barrier = Some(Barrier::StrictNat);
+    let mut state = quorum(&[1], &[]);
+    assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[1, 2, 6]));
+    state.placement = Placement::OneSite;
+    assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[2, 3, 4]));
+    assert_eq!(desired_voters(&members, &state, &ids(&[3]), 3), ids(&[1, 2, 4]), "another site fills in");
 }

@@ -98,6 +98,7 @@ impl World {
             zone: format!("z{}", rng.random_range(0..3)),
             pod_ranges: Vec::new(),
             leaving: false,
+            reachability: Default::default(),
             labels: BTreeMap::new(),
         });
     }
