@@ -13,11 +13,14 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
-use crate::admit::{self, Admission};
+use crate::admit::{self, Admission, Arrival};
 use crate::callers::{allowed, may_connect};
+use crate::calls::{DIAL_BACK, FORWARD_JOIN};
+use crate::dial_back::DialBack;
 use crate::heartbeat::{Openers, implied_protocol};
 use crate::hints::{Hints, Source};
 use crate::limit::PerKeyLimit;
+use crate::router::{Router, Via};
 use crate::tls::{self, Credentials};
 use crate::transport::{CONNECTION_WINDOW, INITIAL_STREAMS, STREAMS};
 use crate::{Caller, Channel, KeyFingerprint, Method, PeerTable, Protocol, Serve};
@@ -67,6 +70,8 @@ pub(crate) mod code {
 pub(crate) struct Acceptor {
     table: Arc<PeerTable>,
     hints: Arc<Hints>,
+    router: Arc<Router>,
+    dial_back: DialBack,
     credentials: Arc<Credentials>,
     handlers: ArcSwap<HashMap<Protocol, Arc<dyn Serve>>>,
     admission: ArcSwapOption<admit::Gate>,
@@ -79,10 +84,17 @@ pub(crate) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(crate) fn new(table: Arc<PeerTable>, hints: Arc<Hints>, credentials: Arc<Credentials>) -> Self {
+    pub(crate) fn new(
+        table: Arc<PeerTable>,
+        hints: Arc<Hints>,
+        router: Arc<Router>,
+        credentials: Arc<Credentials>,
+    ) -> Self {
         Self {
             table,
             hints,
+            dial_back: DialBack::new(router.clone(), credentials.clone()),
+            router,
             credentials,
             handlers: ArcSwap::default(),
             admission: ArcSwapOption::empty(),
@@ -180,12 +192,16 @@ impl Acceptor {
         let Some(gate) = self.admission.load_full() else {
             return connection.close(code::NOT_SERVED, b"this node admits nobody yet");
         };
-        let address = connection.remote_address();
+        let (from, over_tcp) = match self.router.origin(connection.remote_address()) {
+            Some(Via::Direct(address)) => (address, false),
+            Some(Via::Tcp(address)) => (address, true),
+            _ => return connection.close(code::REFUSED, b"joins are not relayed"),
+        };
         let served = timeout(JOIN_TIMEOUT, async {
             let Ok((writer, mut reader)) = connection.accept_bi().await else { return };
             let method = read_method(&mut reader).await;
             if method.is_some_and(|method| allowed(Protocol::Join, method, Caller::Anonymous)) {
-                gate.handle(Channel::new(reader, writer), key, address).await;
+                gate.handle(Channel::new(reader, writer), Arrival { key, from, over_tcp, details: None }).await;
             }
             connection.closed().await;
         });
@@ -268,6 +284,15 @@ impl Acceptor {
         if !allowed(protocol, method, caller) {
             warn!(%address, ?protocol, method = method.0, ?caller, "call rejected");
             return refuse(writer, reader, code::REFUSED);
+        }
+        if let (Protocol::Rpc, FORWARD_JOIN, Caller::Member(id, _)) = (protocol, method, caller) {
+            let Some(gate) = self.admission.load_full() else { return refuse(writer, reader, code::NOT_SERVED) };
+            return gate.handle_forwarded(Channel::new(reader, writer), id).await;
+        }
+        // The only call that depends on the caller's address.
+        if let (Protocol::Rpc, DIAL_BACK, Caller::Member(id, _)) = (protocol, method, caller) {
+            let Some(peer) = self.table.load().get(id).cloned() else { return };
+            return self.dial_back.serve(&peer, address, Channel::new(reader, writer)).await;
         }
         match self.handlers.load().get(&protocol).cloned() {
             Some(handler) => handler.serve(caller, method, Channel::new(reader, writer)).await,

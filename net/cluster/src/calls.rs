@@ -48,6 +48,9 @@ calls! {
     Rpc 0x018 HINTS: "the caller's addresses, and the members that it cannot reach" => "addresses to try for those members";
     Rpc 0x019 SET_ADDRESSES: "the addresses of the caller's endpoints" => "whether they were recorded, or why not";
     Rpc 0x01a API_UNREACHABLE: "a member's ID, repeated while that member cannot use the API" => "nothing";
+    Rpc 0x01b DIAL_BACK: "nothing" => "the caller's address as the callee sees it, and where the callee could dial it";
+    Rpc 0x01c SET_REACHABILITY: "how the caller is connected" => "whether it was recorded, or why not";
+    Rpc 0x01d FORWARD_JOIN: "a join request that the caller received, and how it arrived" => "the join response";
     Rpc 0x020 API_CALL: "an API request, made as the caller's node" => "the API response";
     Rpc 0x021 API_WATCH: "a collection to watch" => "watch events, until either side closes the stream";
     Rpc 0x024 SETTINGS: "the caller's current settings" => "empty, once committed";

@@ -33,6 +33,8 @@ pub enum Protocol {
     Pipe,
     /// `mesh/pods/1`: pod packets as datagrams, between dedicated overlay endpoints.
     Pods,
+    /// `mesh/link/1`: the handshakes and TCP connections of the [`crate::router`]. It has no calls.
+    Link,
 }
 
 impl Protocol {

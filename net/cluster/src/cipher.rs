@@ -35,6 +35,8 @@ pub enum Kind {
     ProbeAck = 7,
     /// A member's heartbeat: 8 bytes on the control port, empty on the overlay port.
     Heartbeat = 8,
+    /// A message between two routers. 9 is a subnet announcement, and 10 to 12 are the router's other datagrams.
+    Signal = 13,
 }
 
 /// The datagram header: kind (1 byte), key ID (3) and counter (8), big-endian.
@@ -63,6 +65,7 @@ impl Header {
             6 => Kind::Probe,
             7 => Kind::ProbeAck,
             8 => Kind::Heartbeat,
+            13 => Kind::Signal,
             _ => return None,
         };
         let [_, a, b, c, counter @ ..] = *header;
@@ -125,6 +128,13 @@ impl Key {
             // Fails only above 64 GiB. Zero the packet so that no plaintext is sent.
             Err(_) => packet.fill(0),
         }
+    }
+
+    /// Returns the tag that authenticates `bytes` without encrypting them (GMAC). The counter must not be reused for
+    /// other bytes that are sent.
+    pub(crate) fn tag(&self, counter: u64, bytes: &[u8]) -> [u8; TAG] {
+        let tag = self.key.seal_in_place_separate_tag(self.nonce(counter), Aad::from(bytes), &mut []);
+        tag.expect("only messages above 64 GiB are rejected").as_ref().try_into().expect("GCM tags have 16 bytes")
     }
 
     /// Decrypts in place and returns the packet's length, or `None` if authentication fails. The packet starts at

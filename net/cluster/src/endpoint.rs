@@ -19,6 +19,7 @@ use crate::driver::Driver;
 use crate::hints::discovery::Announcement;
 use crate::hints::{Hints, Source};
 use crate::pool::{Pool, Traffic};
+use crate::router::{self, Router};
 use crate::socket::demux::DemuxSocket;
 use crate::socket::udp::Udp;
 use crate::socket::{Adapter, Datagrams};
@@ -75,6 +76,7 @@ struct Shared {
     pool: Arc<Pool>,
     acceptor: Arc<Acceptor>,
     hints: Arc<Hints>,
+    router: Arc<Router>,
     announcements: broadcast::Sender<(Announcement, IpAddr)>,
     tasks: [JoinHandle<()>; 2],
 }
@@ -95,6 +97,7 @@ impl Shared {
     fn stop(&self) {
         self.endpoint.close(VarInt::from_u32(0), b"closing");
         self.tasks.iter().for_each(JoinHandle::abort);
+        self.router.stop();
     }
 }
 
@@ -117,33 +120,59 @@ impl Endpoint {
         Self::start_on(config, Arc::new(Adapter(datagrams)))
     }
 
-    fn start_on(config: EndpointConfig, socket: Arc<dyn quinn::AsyncUdpSocket>) -> Result<Self, EndpointError> {
+    fn start_on(
+        config: EndpointConfig,
+        socket: Arc<impl quinn::AsyncUdpSocket + router::Socket>,
+    ) -> Result<Self, EndpointError> {
         let credentials = Credentials::new(vec![config.certificate, config.authority], config.identity.key())?;
         let mut server = quinn::ServerConfig::with_crypto(Arc::new(tls::server(credentials.clone(), tls::CONTROL)?));
         server.transport_config(transport::accepting());
         let hints = Hints::new(config.peers.clone());
-        let acceptor = Arc::new(Acceptor::new(config.peers.clone(), hints.clone(), credentials.clone()));
+        let router = socket
+            .local_addr()
+            .and_then(|local| {
+                Router::start(&config.identity, credentials.clone(), config.peers.clone(), socket.clone(), local)
+            })
+            .map_err(EndpointError::Socket)?;
+        let acceptor =
+            Arc::new(Acceptor::new(config.peers.clone(), hints.clone(), router.clone(), credentials.clone()));
         let announcements = broadcast::Sender::new(ANNOUNCEMENTS);
         let (heartbeats, announced) = (acceptor.clone(), announcements.clone());
         let on_datagram = move |datagram: &[u8], source: SocketAddr| match Announcement::parse(datagram) {
             Some(announcement) => drop(announced.send((announcement, source.ip()))),
             None => heartbeats.on_heartbeat(datagram),
         };
+        let socket = DemuxSocket::new(socket, router.clone(), on_datagram);
         let endpoint = quinn::Endpoint::new_with_abstract_socket(
             transport::endpoint_config(&config.identity),
             Some(server),
-            DemuxSocket::new(socket.clone(), on_datagram),
+            socket.clone(),
             Arc::new(Driver(Handle::current())),
         )
         .map_err(EndpointError::Socket)?;
-        let pool =
-            Arc::new(Pool::new(endpoint.clone(), socket, config.peers.clone(), hints.clone(), credentials.clone()));
+        let pool = Arc::new(Pool::new(
+            endpoint.clone(),
+            socket,
+            config.peers.clone(),
+            hints.clone(),
+            router.clone(),
+            credentials.clone(),
+        ));
         let tasks = [
             tokio::spawn(acceptor.clone().run(endpoint.clone())),
             tokio::spawn(follow_members(config.peers, pool.clone(), hints.clone())),
         ];
-        let shared =
-            Shared { identity: config.identity, credentials, endpoint, pool, acceptor, hints, announcements, tasks };
+        let shared = Shared {
+            identity: config.identity,
+            credentials,
+            endpoint,
+            pool,
+            acceptor,
+            hints,
+            router,
+            announcements,
+            tasks,
+        };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -204,6 +233,11 @@ impl Endpoint {
     /// Addresses that are dialed in addition to the members' recorded ones.
     pub fn hints(&self) -> &Hints {
         &self.shared.hints
+    }
+
+    /// The router, which reaches members that cannot be dialed.
+    pub fn router(&self) -> &Arc<Router> {
+        &self.shared.router
     }
 
     /// Unverified announcements from the local subnet, each with its source.

@@ -24,3 +24,13 @@ pub fn announcement(bytes: &[u8]) -> bool {
     let (key, source) = (crate::KeyFingerprint([1; 32]), std::net::Ipv4Addr::new(192, 0, 2, 1).into());
     crate::hints::discovery::Announcement::parse(bytes).is_some_and(|one| one.verify("c", key, source).is_some())
 }
+
+/// A datagram for the router, or a frame of its TCP transport. Returns whether it is well formed.
+pub fn routed(bytes: &[u8]) -> bool {
+    crate::router::fuzz::parse(bytes)
+}
+
+/// The optional second frame of a join request or response. Returns whether it is valid as either.
+pub fn join_details(bytes: &[u8]) -> bool {
+    serde_json::from_slice::<wire::JoinDetails>(bytes).is_ok() | serde_json::from_slice::<wire::Barriers>(bytes).is_ok()
+}

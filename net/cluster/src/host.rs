@@ -44,6 +44,11 @@ pub(crate) fn local_addresses() -> Vec<LocalAddress> {
     getifaddrs().into_iter().flatten().filter_map(read).collect()
 }
 
+/// Returns the machine's addresses with their prefix lengths.
+pub fn local_networks() -> Vec<IpNet> {
+    local_addresses().into_iter().map(|address| address.network).collect()
+}
+
 /// Whether an interface of this machine has this address.
 pub fn is_local(ip: IpAddr) -> bool {
     // The route lookup is much cheaper than listing all interfaces, but returns the primary address for a secondary one.

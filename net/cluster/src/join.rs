@@ -5,16 +5,23 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use futures::future::select_ok;
+use futures::{FutureExt, TryFutureExt};
+use membership::features;
 use rand::RngExt;
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::admit::{finish_with, receive_pair};
 use crate::ca::{self, CaError, is_signed_by};
+use crate::hints::canonical;
 use crate::key::{self, KeyError};
-use crate::pool::{client_config, connect_any};
+use crate::pool::{client_config, connect, connect_any};
+use crate::router::tcp::JoinStream;
+use crate::socket::Adapter;
 use crate::tls::{Credentials, Expect, TlsError};
 use crate::token::CaHash;
-use crate::wire::{self, JoinRejection, JoinRequest, JoinResponse};
-use crate::{Channel, ChannelError, Identity, Method, Protocol, Token};
+use crate::wire::{self, Barriers, JoinDetails, JoinRejection, JoinRequest, JoinResponse};
+use crate::{Channel, ChannelError, Identity, KeyFingerprint, Method, Protocol, Token, host, tls};
 
 /// The only method of [`Protocol::Join`].
 const JOIN: Method = Method(0);
@@ -31,11 +38,40 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// Upper bound on the retry delay that a server can request.
 const RETRY_AFTER_LIMIT: Duration = Duration::from_secs(10);
 
+/// How long UDP has a head start over TCP.
+const TCP_DELAY: Duration = Duration::from_millis(700);
+
+/// The least time that UDP gets for a second attempt once TCP has connected.
+const UDP_RECHECK: Duration = Duration::from_millis(400);
+
+/// How long to wait for the close to be sent. If it is lost, the member drops the connection by itself.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The result of joining.
+#[derive(Clone, Debug)]
+pub struct Joined {
+    /// The cluster's response.
+    pub response: JoinResponse,
+    /// How the members are connected.
+    pub barriers: Barriers,
+    /// The key of the member that responded.
+    pub entry: Option<KeyFingerprint>,
+    /// The address at which it responded.
+    pub dialed: SocketAddr,
+}
+
+/// A connection to a member.
+struct Entry {
+    endpoint: quinn::Endpoint,
+    connection: quinn::Connection,
+    details: JoinDetails,
+}
+
 /// An error from joining. The messages suggest a fix.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// No member responded.
-    #[error("no member responds ({reason}): check that mesh is running there and that its UDP port is open")]
+    #[error("no member responds ({reason}): check that mesh is running there and that its port is open for UDP or TCP")]
     Unreachable {
         /// The addresses that were tried.
         addresses: Vec<SocketAddr>,
@@ -96,7 +132,7 @@ pub async fn join(
     mut request: JoinRequest,
     now: SystemTime,
     time_limit: Duration,
-) -> Result<JoinResponse, JoinError> {
+) -> Result<Joined, JoinError> {
     request.token = token.id;
     request.secret = token.secret.clone();
     request.node = identity.id();
@@ -107,7 +143,7 @@ pub async fn join(
     loop {
         let attempt = send_request(&credentials, token, &addresses, request.clone()).await;
         let error = match attempt.and_then(|reply| reply.map_err(JoinError::Refused)) {
-            Ok(response) => return verify_response(identity, token, response),
+            Ok(joined) => return verify_response(identity, token, &joined.response).map(|()| joined),
             Err(error) => error,
         };
         if let Some(voters) = error.voters() {
@@ -151,12 +187,29 @@ async fn send_request(
     token: &Token,
     addresses: &[SocketAddr],
     request: JoinRequest,
-) -> Result<Result<JoinResponse, JoinRejection>, JoinError> {
+) -> Result<Result<Joined, JoinRejection>, JoinError> {
     let found = Arc::new(Mutex::new(None));
     let expect = Expect::Authority(token.ca, found.clone());
-    let config = client_config(credentials.clone(), Protocol::Join, expect)?;
+    let config = client_config(credentials.clone(), Protocol::Join, expect.clone())?;
     let endpoint = client_endpoint(addresses).map_err(JoinError::Socket)?;
-    let connection = connect_any(&endpoint, &config, addresses).await.map_err(|reason| {
+    let over_udp = || {
+        connect_any(&endpoint, &config, addresses).map_ok(|connection| {
+            let dialed = canonical(connection.remote_address());
+            let details = JoinDetails { features: features::NEWEST, dialed, source: host::source_towards(dialed.ip()) };
+            Entry { endpoint: endpoint.clone(), connection, details }
+        })
+    };
+    let over_tcp = async {
+        sleep(TCP_DELAY).await;
+        let started = Instant::now();
+        let attempt = |to: &SocketAddr| connect_over_tcp(*to, credentials, &expect, &config).boxed();
+        let attempts: Vec<_> = addresses.iter().map(attempt).collect();
+        let (entry, _) = (!attempts.is_empty()).then(|| select_ok(attempts))?.await.ok()?;
+        // Joining over TCP marks the node as closed, so rule out that the member was only starting or busy.
+        let again = timeout(started.elapsed().max(UDP_RECHECK), over_udp()).await;
+        Some(again.ok().and_then(Result::ok).unwrap_or(entry))
+    };
+    let Entry { endpoint, connection, details } = first_success(over_udp(), over_tcp).await.map_err(|reason| {
         let addresses = addresses.to_vec();
         match *found.lock().unwrap_or_else(PoisonError::into_inner) {
             Some(hash) if hash != token.ca => {
@@ -170,14 +223,49 @@ async fn send_request(
         writer.write_all(&JOIN.0.to_le_bytes()).await.map_err(std::io::Error::from).map_err(broken)?;
         let mut channel = Channel::new(reader, writer);
         channel.send(&wire::encode_request(request)).await?;
-        channel.finish().await?;
-        channel.receive_within(wire::REPLY_LIMIT).await?.ok_or(JoinError::NoResponse)
+        finish_with(&mut channel, &details).await?;
+        receive_pair::<Barriers>(&mut channel, wire::REPLY_LIMIT).await?.ok_or(JoinError::NoResponse)
     });
-    let frame = attempt.await.map_err(|_| JoinError::NoResponse)??;
+    let (frame, barriers) = attempt.await.map_err(|_| JoinError::NoResponse)??;
+    let (entry, barriers) = (tls::peer_key(connection.peer_identity()), barriers.unwrap_or_default());
     connection.close(quinn::VarInt::from_u32(0), b"thank you");
-    endpoint.wait_idle().await;
+    let _ = timeout(CLOSE_TIMEOUT, endpoint.wait_idle()).await;
     wire::decode_reply(&frame)
+        .map(|reply| reply.map(|response| Joined { response, barriers, entry, dialed: details.dialed }))
         .map_err(|_| JoinError::BadResponse("it is malformed; check whether the cluster runs another version of mesh"))
+}
+
+/// Returns whichever connection succeeds first, or else the reason why UDP failed.
+async fn first_success(
+    over_udp: impl Future<Output = Result<Entry, String>>,
+    over_tcp: impl Future<Output = Option<Entry>>,
+) -> Result<Entry, String> {
+    tokio::pin!(over_udp, over_tcp);
+    tokio::select! {
+        outcome = &mut over_udp => match outcome {
+            Ok(entry) => Ok(entry),
+            Err(reason) => over_tcp.await.ok_or(reason),
+        },
+        outcome = &mut over_tcp => match outcome {
+            Some(entry) => Ok(entry),
+            None => over_udp.await,
+        },
+    }
+}
+
+async fn connect_over_tcp(
+    to: SocketAddr,
+    credentials: &Arc<Credentials>,
+    expect: &Expect,
+    config: &quinn::ClientConfig,
+) -> std::io::Result<Entry> {
+    let stream = JoinStream::connect(to, credentials.clone(), expect.clone()).await?;
+    let (address, details) =
+        (stream.address, JoinDetails { features: features::NEWEST, dialed: to, source: Some(stream.local.ip()) });
+    let (socket, runtime) = (Arc::new(Adapter(Arc::new(stream))), Arc::new(quinn::TokioRuntime));
+    let endpoint = quinn::Endpoint::new_with_abstract_socket(quinn::EndpointConfig::default(), None, socket, runtime)?;
+    let connection = connect(&endpoint, config, address).await.map_err(std::io::Error::other)?;
+    Ok(Entry { endpoint, connection, details })
 }
 
 fn broken(error: std::io::Error) -> JoinError {
@@ -186,7 +274,7 @@ fn broken(error: std::io::Error) -> JoinError {
 
 /// Opens a socket for the addresses' IP families. An IPv6 socket also reaches IPv4. Falls back to IPv4 if the system
 /// has no IPv6.
-fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint> {
+pub(crate) fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint> {
     let v4 = || quinn::Endpoint::client((Ipv4Addr::UNSPECIFIED, 0).into());
     match addresses.iter().all(SocketAddr::is_ipv4) {
         true => v4(),
@@ -195,7 +283,7 @@ fn client_endpoint(addresses: &[SocketAddr]) -> std::io::Result<quinn::Endpoint>
 }
 
 /// Verifies that the response certifies our key under the CA that the token pins.
-fn verify_response(identity: &Identity, token: &Token, response: JoinResponse) -> Result<JoinResponse, JoinError> {
+fn verify_response(identity: &Identity, token: &Token, response: &JoinResponse) -> Result<(), JoinError> {
     let authority = key::of_certificate(&response.authority).map(|key| CaHash::of(&key));
     if authority != Some(token.ca) {
         return Err(JoinError::BadResponse("its CA does not match the token"));
@@ -206,7 +294,7 @@ fn verify_response(identity: &Identity, token: &Token, response: JoinResponse) -
     if !is_signed_by(&response.certificate, &response.authority) {
         return Err(JoinError::BadResponse("its certificate is not signed by its CA"));
     }
-    Ok(response)
+    Ok(())
 }
 
 #[cfg(test)]

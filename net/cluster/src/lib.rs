@@ -12,6 +12,7 @@ pub mod calls;
 pub mod channel;
 pub mod cipher;
 pub mod codec;
+pub mod dial_back;
 mod driver;
 pub mod endpoint;
 #[doc(hidden)]
@@ -29,6 +30,7 @@ mod limit;
 pub mod peers;
 pub mod pipe;
 pub mod pool;
+pub mod router;
 pub mod seal;
 pub mod socket;
 #[cfg(test)]
@@ -36,6 +38,7 @@ mod testing;
 pub mod tls;
 pub mod token;
 pub mod transport;
+pub mod window;
 pub mod wire;
 
 pub use admit::Admission;
@@ -45,10 +48,11 @@ pub use endpoint::{Endpoint, EndpointConfig, EndpointError};
 pub use gossip::{Gossip, GossipConfig};
 pub use id::{Caller, NodeId, NodeIdError, Role};
 pub use identity::{Identity, IdentityError};
-pub use join::{JoinError, join};
+pub use join::{JoinError, Joined, join};
 pub use key::{KeyError, KeyFingerprint, KeyPairP256};
 pub use peers::{Peer, PeerTable, Peers, RejectedPeer, Removed};
 pub use pipe::{AcceptStream, PipeListener, PipeServer, PipeStream};
 pub use pool::Traffic;
+pub use router::Router;
 pub use token::{Token, TokenError, TokenHash, TokenId, TokenSecret};
 pub use transport::{BindError, bind};

@@ -1,6 +1,7 @@
 //! A concurrency limit per key, so that one member cannot exhaust a shared resource.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -9,25 +10,25 @@ use crate::KeyFingerprint;
 
 /// Counts the permits in use per key. Keys without permits have no entry.
 #[derive(Debug)]
-pub(crate) struct PerKeyLimit {
+pub(crate) struct PerKeyLimit<K = KeyFingerprint> {
     limit: usize,
-    used: Mutex<HashMap<KeyFingerprint, usize>>,
+    used: Mutex<HashMap<K, usize>>,
 }
 
 /// A permit that is released on drop.
 #[derive(Debug)]
-pub(crate) struct Permit {
-    limiter: Arc<PerKeyLimit>,
-    key: KeyFingerprint,
+pub(crate) struct Permit<K: Eq + Hash = KeyFingerprint> {
+    limiter: Arc<PerKeyLimit<K>>,
+    key: K,
 }
 
-impl PerKeyLimit {
+impl<K: Copy + Eq + Hash> PerKeyLimit<K> {
     pub(crate) fn new(limit: usize) -> Arc<Self> {
         Arc::new(Self { limit, used: Mutex::default() })
     }
 
     /// Acquires a permit, or returns `None` if the key is at its limit.
-    pub(crate) fn take(self: &Arc<Self>, key: KeyFingerprint) -> Option<Permit> {
+    pub(crate) fn take(self: &Arc<Self>, key: K) -> Option<Permit<K>> {
         let mut used = self.used.lock();
         let count = used.entry(key).or_default();
         if *count >= self.limit {
@@ -38,7 +39,7 @@ impl PerKeyLimit {
     }
 }
 
-impl Drop for Permit {
+impl<K: Eq + Hash> Drop for Permit<K> {
     fn drop(&mut self) {
         let mut used = self.limiter.used.lock();
         if let Some(count) = used.get_mut(&self.key) {

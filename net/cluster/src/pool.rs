@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::accept::code;
 use crate::heartbeat::{Sealer, Suppression};
 use crate::hints::{Hints, canonical};
+use crate::router::{Router, is_virtual};
 use crate::tls::{self, Credentials, Expect};
 use crate::{Channel, DialError, Method, NodeId, Peer, PeerTable, Protocol, Role, transport};
 
@@ -52,6 +53,7 @@ pub(crate) struct Pool {
     socket: Arc<dyn AsyncUdpSocket>,
     table: Arc<PeerTable>,
     hints: Arc<Hints>,
+    router: Arc<Router>,
     credentials: Arc<Credentials>,
     /// Members whose addresses were verified within [`VERIFY_INTERVAL`].
     verified: Mutex<HashMap<NodeId, Instant>>,
@@ -75,6 +77,7 @@ impl Pool {
         socket: Arc<dyn AsyncUdpSocket>,
         table: Arc<PeerTable>,
         hints: Arc<Hints>,
+        router: Arc<Router>,
         credentials: Arc<Credentials>,
     ) -> Self {
         let (verified, slots, removed_by, successor, closed_traffic, suppression) = Default::default();
@@ -83,6 +86,7 @@ impl Pool {
             socket,
             table,
             hints,
+            router,
             credentials,
             verified,
             slots,
@@ -158,12 +162,13 @@ impl Pool {
         });
     }
 
-    /// Closes the connections to a member, except those to these addresses.
+    /// Closes the connections to a member, except those to these addresses and those that the router keeps working.
     pub(crate) fn disconnect_except(&self, member: NodeId, addresses: &[SocketAddr]) {
         let slots = self.slots.lock();
         let of_member = slots.iter().filter(|((node, _), _)| *node == member);
         for dialed in of_member.filter_map(|(_, slot)| slot.peek()?.as_ref().ok()) {
-            if !addresses.contains(&canonical(dialed.connection.remote_address())) {
+            let address = canonical(dialed.connection.remote_address());
+            if !addresses.contains(&address) && !is_virtual(address) {
                 dialed.connection.close(VarInt::from_u32(0), b"address changed");
             }
         }
@@ -222,11 +227,12 @@ impl Pool {
         let config = client_config(self.credentials.clone(), protocol, expect);
         let endpoint = self.endpoint.clone();
         let (table, successor, removed_by) = (self.table.clone(), self.successor.clone(), self.removed_by.clone());
-        let (closed_traffic, hints) = (self.closed_traffic.clone(), self.hints.clone());
+        let (closed_traffic, hints, router) = (self.closed_traffic.clone(), self.hints.clone(), self.router.clone());
         let dialing = async move {
             let unreachable = |reason| DialError::Unreachable { node: peer.id, reason };
             let config = config.map_err(|error| unreachable(error.to_string()))?;
-            let connection = connect_member(&endpoint, &config, &table, &hints, peer.id).await.map_err(unreachable)?;
+            let connection =
+                connect_member(&endpoint, &config, &table, &hints, &router, peer.id).await.map_err(unreachable)?;
             let (closed, id) = (connection.clone(), peer.id);
             tokio::spawn(async move {
                 let end = closed.closed().await;
@@ -284,14 +290,15 @@ async fn connect_member(
     config: &quinn::ClientConfig,
     table: &PeerTable,
     hints: &Hints,
+    router: &Arc<Router>,
     member: NodeId,
 ) -> Result<Connection, String> {
-    let (mut new_records, mut new_hints) = (table.changes(), hints.changes());
+    let (mut new_records, mut new_hints, mut new_topology) = (table.changes(), hints.changes(), router.changes());
     let (mut attempts, mut tried, mut reasons) = (FuturesUnordered::new(), Vec::new(), Vec::new());
     let mut next_start = Instant::now();
     loop {
         let recorded = table.load().get(member).map(|peer| peer.addresses.clone()).unwrap_or_default();
-        for address in recorded.iter().copied().chain(hints.of(member)) {
+        for address in router.addresses(member, &recorded, &hints.of(member)) {
             if tried.len() < ATTEMPTS_MAX && !tried.contains(&address) {
                 tried.push(address);
                 let start = next_start.max(Instant::now());
@@ -311,12 +318,14 @@ async fn connect_member(
                     }
                     return Ok(connection);
                 }
+                Some((address, Err(reason))) if is_virtual(address) => reasons.push(format!("through relays: {reason}")),
                 Some((address, Err(reason))) => reasons.push(format!("{address}: {reason}")),
                 None if reasons.is_empty() => return Err("it has no address".into()),
                 None => return Err(reasons.join("; ")),
             },
             Ok(()) = new_records.changed() => {}
             Ok(()) = new_hints.changed() => {}
+            Ok(()) = new_topology.changed() => {}
         }
     }
 }
@@ -345,7 +354,7 @@ pub async fn connect_any(
     Err(if reasons.is_empty() { "it has no address".into() } else { reasons.join("; ") })
 }
 
-async fn connect(
+pub(crate) async fn connect(
     endpoint: &quinn::Endpoint,
     config: &quinn::ClientConfig,
     address: SocketAddr,

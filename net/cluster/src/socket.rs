@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use ipnet::IpNet;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
@@ -26,6 +27,14 @@ pub trait Datagrams: Send + Sync + Debug + 'static {
     /// # Errors
     /// Fails if the address is unknown.
     fn local_address(&self) -> io::Result<SocketAddr>;
+
+    /// Sends a datagram that expires after this many hops. A network without routers need not support that.
+    fn send_with_hop_limit(&self, _to: SocketAddr, _hops: u8) {}
+
+    /// Returns this end's addresses with their prefix lengths.
+    fn local_networks(&self) -> Vec<IpNet> {
+        self.local_address().iter().map(|address| address.ip().into()).collect()
+    }
 }
 
 /// Adapts [`Datagrams`] to quinn's socket trait.
@@ -34,7 +43,7 @@ pub(crate) struct Adapter(pub(crate) Arc<dyn Datagrams>);
 
 /// Sending never blocks.
 #[derive(Debug)]
-struct AlwaysWritable;
+pub(crate) struct AlwaysWritable;
 
 impl UdpPoller for AlwaysWritable {
     fn poll_writable(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -68,6 +77,24 @@ impl AsyncUdpSocket for Adapter {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_address()
+    }
+}
+
+impl crate::router::Socket for Adapter {
+    fn send(&self, transmit: &Transmit<'_>) {
+        let _ = self.try_send(transmit);
+    }
+
+    fn max_segments(&self) -> usize {
+        1
+    }
+
+    fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {
+        self.0.send_with_hop_limit(to, hops);
+    }
+
+    fn local_networks(&self) -> Vec<IpNet> {
+        self.0.local_networks()
     }
 }
 

@@ -113,6 +113,32 @@ pub(crate) fn introduce(nodes: &[&Node], removed: &[Removed]) {
     }
 }
 
+/// A loopback port that forwards TCP and ignores UDP.
+pub(crate) struct TcpOnly {
+    pub(crate) address: SocketAddr,
+    _udp: std::net::UdpSocket,
+    _task: tokio::task::JoinSet<()>,
+}
+
+impl TcpOnly {
+    pub(crate) async fn start(to: SocketAddr) -> Self {
+        let (listener, udp) = loop {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            if let Ok(udp) = std::net::UdpSocket::bind(listener.local_addr().unwrap()) {
+                break (listener, udp);
+            }
+        };
+        let (address, mut task) = (listener.local_addr().unwrap(), tokio::task::JoinSet::new());
+        task.spawn(async move {
+            while let Ok((mut near, _)) = listener.accept().await {
+                let Ok(mut far) = tokio::net::TcpStream::connect(to).await else { continue };
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+            }
+        });
+        Self { address, _udp: udp, _task: task }
+    }
+}
+
 /// Echoes each frame with its method and caller.
 pub(crate) struct Echo;
 

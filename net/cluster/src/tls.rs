@@ -37,6 +37,7 @@ const ALPN: &[(Protocol, &[u8])] = &[
     (Protocol::Gossip, b"mesh/gossip/1"),
     (Protocol::Pipe, b"mesh/pipe/1"),
     (Protocol::Pods, b"mesh/pods/1"),
+    (Protocol::Link, b"mesh/link/1"),
 ];
 
 /// The protocols of the control endpoint.
@@ -209,6 +210,15 @@ impl ClientCertVerifier for ClientCheck {
 
 /// Builds the client configuration for one handshake.
 pub fn client(credentials: Arc<Credentials>, protocol: Protocol, expect: Expect) -> Result<QuicClientConfig, TlsError> {
+    QuicClientConfig::try_from(client_over_tcp(credentials, protocol, expect)?).map_err(TlsError::new)
+}
+
+/// Like [`client`], without QUIC.
+pub(crate) fn client_over_tcp(
+    credentials: Arc<Credentials>,
+    protocol: Protocol,
+    expect: Expect,
+) -> Result<ClientConfig, TlsError> {
     let mut provider = ring::default_provider();
     if protocol == Protocol::Pods {
         // AES-256 would cost a fifth of the throughput. The server follows the client's preference.
@@ -224,11 +234,16 @@ pub fn client(credentials: Arc<Credentials>, protocol: Protocol, expect: Expect)
     config.resumption = Resumption::disabled();
     config.alpn_protocols =
         ALPN.iter().filter(|(known, _)| *known == protocol).map(|(_, alpn)| alpn.to_vec()).collect();
-    QuicClientConfig::try_from(config).map_err(TlsError::new)
+    Ok(config)
 }
 
 /// Builds the server configuration for the `offered` protocols.
 pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<QuicServerConfig, TlsError> {
+    QuicServerConfig::try_from(server_over_tcp(credentials, offered)?).map_err(TlsError::new)
+}
+
+/// Like [`server`], without QUIC.
+pub(crate) fn server_over_tcp(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(ring::default_provider());
     let mut config = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])
@@ -239,7 +254,7 @@ pub fn server(credentials: Arc<Credentials>, offered: &[Protocol]) -> Result<Qui
     config.send_tls13_tickets = 0;
     config.alpn_protocols =
         ALPN.iter().filter(|(known, _)| offered.contains(known)).map(|(_, alpn)| alpn.to_vec()).collect();
-    QuicServerConfig::try_from(config).map_err(TlsError::new)
+    Ok(config)
 }
 
 /// Returns the protocol negotiated in a completed handshake.

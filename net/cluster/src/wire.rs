@@ -3,11 +3,15 @@
 //! A frame is one bincode-encoded enum whose variants are the versions, so the first byte distinguishes an unknown
 //! version from garbage. The connection's ALPN gives the version of this exchange, and [`WireRange`] that of all other
 //! messages.
+//!
+//! The request may be followed by a frame with [`JoinDetails`], and the response by one with [`Barriers`]. Both are
+//! JSON, and older releases ignore them.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use membership::reachability::Reachability;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{self, Malformed};
@@ -106,6 +110,21 @@ impl JoinRequest {
         }
     }
 }
+
+/// What a joining node knows about its own connection.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JoinDetails {
+    /// The highest feature level that it supports.
+    pub features: u32,
+    /// The address that it dialed.
+    pub dialed: SocketAddr,
+    /// Its own address on that connection. If the member sees another, there is a NAT.
+    pub source: Option<IpAddr>,
+}
+
+/// How each member is connected, except those on a plain network. A new node needs this to reach a voter.
+pub type Barriers = BTreeMap<NodeId, Reachability>;
 
 /// The response to an accepted join request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

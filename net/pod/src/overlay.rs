@@ -36,19 +36,18 @@ mod too_big;
 mod transport;
 mod tunnel;
 mod uplink;
-mod window;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::{io, thread};
 
 pub use device::OVERLAY_LINK;
 use engine::Engine;
 use ipnet::IpNet;
 use net_cluster::tls::TlsError;
-use net_cluster::{BindError, Identity, KeyFingerprint, NodeId};
+use net_cluster::{BindError, Identity, KeyFingerprint, NodeId, Router};
 pub(crate) use outbox::packets_per_batch;
 use packet_thread::PacketThread;
 use tokio::sync::{oneshot, watch};
@@ -181,6 +180,8 @@ impl Counters {
 pub struct Overlay {
     paths: Paths,
     counters: Arc<Counters>,
+    /// Weak, because the router holds the port.
+    router: Weak<Router>,
     stop: Option<oneshot::Sender<()>>,
     ended: watch::Receiver<bool>,
 }
@@ -213,13 +214,18 @@ impl Overlay {
         };
         thread::Builder::new().name("overlay".into()).spawn(run).map_err(OverlayError::Thread)?;
         let panicked = |_| OverlayError::Thread(io::Error::other("it panicked"));
-        let (paths, counters) = starting.recv().map_err(panicked)??;
-        Ok(Self { paths, counters, stop: Some(stop), ended })
+        let (paths, counters, router) = starting.recv().map_err(panicked)??;
+        Ok(Self { paths, counters, router, stop: Some(stop), ended })
     }
 
     /// Watches which peers are reachable.
     pub fn paths(&self) -> Paths {
         self.paths.clone()
+    }
+
+    /// Returns the router, which reaches peers that cannot be dialed. It is gone once the overlay has ended.
+    pub fn router(&self) -> Weak<Router> {
+        self.router.clone()
     }
 
     /// Returns the packet counters.
@@ -248,7 +254,7 @@ impl Overlay {
     }
 }
 
-type Started = mpsc::SyncSender<Result<(Paths, Arc<Counters>), OverlayError>>;
+type Started = mpsc::SyncSender<Result<(Paths, Arc<Counters>, Weak<Router>), OverlayError>>;
 
 /// Runs the thread that maintains connections and starts the packet threads.
 fn run(
@@ -282,7 +288,7 @@ fn run(
             Ok(threads) => threads,
             Err(error) => return report(Err(OverlayError::Thread(error))),
         };
-        report(Ok((engine.directory.paths.subscribe(), engine.counters.clone())));
+        report(Ok((engine.directory.paths.subscribe(), engine.counters.clone(), Arc::downgrade(&engine.router))));
         let permanent = tokio::select! {
             error = engine.clone().run(peers) => {
                 error!(%error, "the overlay stopped");

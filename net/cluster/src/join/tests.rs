@@ -8,6 +8,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::*;
+use crate::admit::{Arrival, Decision};
 use crate::ca::{Ca, Profile};
 use crate::testing::{Node, authority, with_timeout};
 use crate::wire::{WIRE, WireRange};
@@ -23,18 +24,14 @@ struct Fake {
 }
 
 impl Admission for Fake {
-    fn admit(
-        &self,
-        request: JoinRequest,
-        key: KeyFingerprint,
-        from: SocketAddr,
-    ) -> BoxFuture<'_, Result<JoinResponse, JoinRejection>> {
-        assert!(from.ip().is_loopback());
+    fn admit(&self, request: JoinRequest, arrival: Arrival, _: Option<crate::NodeId>) -> BoxFuture<'_, Decision> {
+        assert!(arrival.from.ip().is_loopback());
+        let key = arrival.key;
         let turn = self.calls.fetch_add(1, Ordering::SeqCst);
         self.requests.lock().unwrap().push(request.clone());
         let reply = match self.refusals.get(turn) {
             Some(rejection) => Err(rejection.clone()),
-            None => Ok(self.response(&request, key)),
+            None => Ok((self.response(&request, key), Barriers::new())),
         };
         async move { reply }.boxed()
     }
@@ -95,7 +92,9 @@ fn request(token: &Token) -> JoinRequest {
 impl Lab {
     async fn join_as(&self, request: JoinRequest) -> Result<JoinResponse, JoinError> {
         let timeout = self.timeout;
-        with_timeout(join(&self.joiner, &self.token, &[self.server.address], request, SystemTime::now(), timeout)).await
+        with_timeout(join(&self.joiner, &self.token, &[self.server.address], request, SystemTime::now(), timeout))
+            .await
+            .map(|joined| joined.response)
     }
 
     async fn join(&self) -> Result<JoinResponse, JoinError> {
@@ -269,4 +268,16 @@ async fn two_hundred_nodes_join_concurrently() {
     let outcomes = tokio::time::timeout(Duration::from_secs(90), futures::future::join_all(joins)).await.unwrap();
     let failed: Vec<_> = outcomes.iter().filter(|outcome| outcome.is_err()).collect();
     assert!(failed.is_empty(), "{} of 200 failed, {:?} first", failed.len(), failed[0]);
+}
+
+#[tokio::test]
+async fn joins_over_tcp_if_udp_gets_no_response() {
+    let lab = lab(vec![]);
+    lab.server.endpoint.router().listen(crate::router::Audience::Joiners);
+    // A port that forwards TCP to the member and swallows UDP.
+    let blocked = crate::testing::TcpOnly::start(lab.server.address).await;
+    let (request, addresses) = (request(&lab.token), [blocked.address]);
+    let joined =
+        with_timeout(join(&lab.joiner, &lab.token, &addresses, request, SystemTime::now(), lab.timeout)).await.unwrap();
+    assert_eq!((joined.dialed, joined.entry), (blocked.address, Some(lab.server.identity.fingerprint())));
 }

@@ -1,32 +1,64 @@
 //! Demultiplexes a socket that QUIC shares with other datagrams.
 
+use std::collections::VecDeque;
 use std::fmt::{self, Debug, Formatter};
 use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
+use parking_lot::Mutex;
 use quinn::udp::{RecvMeta, Transmit};
 use quinn::{AsyncUdpSocket, UdpPoller};
 
 use crate::cipher::is_quic;
+use crate::router::{Router, is_virtual};
 
 /// Handles a non-QUIC datagram and its source. Must not block.
 type OtherHandler = Box<dyn Fn(&[u8], SocketAddr) + Send + Sync>;
 
-/// A socket wrapper that passes only QUIC packets to quinn.
+/// A socket wrapper that passes only QUIC packets to quinn, and lets the router handle virtual addresses.
 pub(crate) struct DemuxSocket {
     socket: Arc<dyn AsyncUdpSocket>,
+    router: Arc<Router>,
     other: OtherHandler,
+    /// QUIC packets that the router unwrapped. It is drained before the socket is read again.
+    unwrapped: Mutex<VecDeque<(Vec<u8>, RecvMeta)>>,
 }
 
 impl DemuxSocket {
     pub(crate) fn new(
         socket: Arc<dyn AsyncUdpSocket>,
+        router: Arc<Router>,
         other: impl Fn(&[u8], SocketAddr) + Send + Sync + 'static,
     ) -> Arc<Self> {
-        Arc::new(Self { socket, other: Box::new(other) })
+        Arc::new(Self { socket, router, other: Box::new(other), unwrapped: Mutex::default() })
+    }
+
+    /// Takes datagrams from the router.
+    fn enqueue(&self, datagrams: &mut [u8], meta: RecvMeta) {
+        let len = demux(datagrams, meta.stride, |datagram| (self.other)(datagram, meta.addr));
+        if len > 0 {
+            self.unwrapped.lock().push_back((datagrams[..len].to_vec(), RecvMeta { len, ..meta }));
+        }
+    }
+
+    /// Moves queued packets to quinn's buffers, and returns how many it filled.
+    fn dequeue(&self, buffers: &mut [IoSliceMut<'_>], meta: &mut [RecvMeta]) -> usize {
+        let (mut unwrapped, mut count) = (self.unwrapped.lock(), 0);
+        for (buffer, meta) in buffers.iter_mut().zip(meta) {
+            let Some((mut datagrams, of)) = unwrapped.pop_front() else { break };
+            // Without GRO, a buffer holds only one datagram.
+            let fits = (buffer.len() / of.stride).max(1) * of.stride;
+            if datagrams.len() > fits {
+                unwrapped.push_front((datagrams.split_off(fits), of));
+            }
+            let len = datagrams.len().min(buffer.len());
+            buffer[..len].copy_from_slice(&datagrams[..len]);
+            (*meta, count) = (RecvMeta { len, ..of }, count + 1);
+        }
+        count
     }
 }
 
@@ -57,7 +89,12 @@ impl AsyncUdpSocket for DemuxSocket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        self.socket.try_send(transmit)
+        if !is_virtual(transmit.destination) {
+            return self.socket.try_send(transmit);
+        }
+        let stride = transmit.segment_size.unwrap_or(transmit.contents.len());
+        self.router.send(transmit.destination, transmit.contents, stride);
+        Ok(())
     }
 
     fn poll_recv(
@@ -66,9 +103,23 @@ impl AsyncUdpSocket for DemuxSocket {
         buffers: &mut [IoSliceMut<'_>],
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
-        let count = ready!(self.socket.poll_recv(context, buffers, meta))?;
+        if let count @ 1.. = self.dequeue(buffers, meta) {
+            return Poll::Ready(Ok(count));
+        }
+        let enqueue = &mut |datagrams: &mut [u8], meta| self.enqueue(datagrams, meta);
+        let batch = self.router.poll_batch(context).map(|batch| self.router.receive_batch(batch, enqueue));
+        let Poll::Ready(count) = self.socket.poll_recv(context, buffers, meta)? else {
+            // Quinn polls again after any `Ready`.
+            return batch.map(|()| Ok(0));
+        };
         for (buffer, meta) in buffers.iter_mut().zip(meta).take(count) {
-            meta.len = demux(&mut buffer[..meta.len], meta.stride, |datagram| (self.other)(datagram, meta.addr));
+            let buffer = &mut buffer[..meta.len];
+            meta.len = if Router::claims(buffer, meta) {
+                self.router.receive(buffer, meta, enqueue);
+                0
+            } else {
+                demux(buffer, meta.stride, |datagram| (self.other)(datagram, meta.addr))
+            };
         }
         Poll::Ready(Ok(count))
     }

@@ -4,7 +4,7 @@
 //! the events per packet. This socket waits for writability only after a send would block.
 
 use std::future::Future;
-use std::io::{self, ErrorKind, IoSliceMut};
+use std::io::{self, ErrorKind, IoSlice, IoSliceMut};
 use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::{AsRawFd, RawFd};
 use std::pin::Pin;
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
+use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrStorage, sendmsg};
 use quinn::udp::{RecvMeta, Transmit, UdpSocketState};
 use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
@@ -46,6 +47,18 @@ impl SendState {
             self.full.store(true, Ordering::Relaxed);
         }
         sent
+    }
+
+    /// Sends one byte that no receiver accepts, with a TTL of `hops`. Errors count as loss.
+    pub fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {
+        let hops = i32::from(hops);
+        // An IPv6 socket sends to a mapped address with its IPv4 settings.
+        let limit = match to.ip().to_canonical().is_ipv4() {
+            true => ControlMessage::Ipv4Ttl(&hops),
+            false => ControlMessage::Ipv6HopLimit(&hops),
+        };
+        let to = SockaddrStorage::from(to);
+        let _ = sendmsg(self.as_raw_fd(), &[IoSlice::new(&[0])], &[limit], MsgFlags::MSG_DONTWAIT, Some(&to));
     }
 
     /// Waits until the socket is writable.
@@ -120,6 +133,20 @@ impl AsyncUdpSocket for Udp {
 
     fn max_receive_segments(&self) -> usize {
         self.state.gro_segments()
+    }
+}
+
+impl crate::router::Socket for Udp {
+    fn send(&self, transmit: &Transmit<'_>) {
+        let _ = self.state.try_send(self.socket().into(), transmit);
+    }
+
+    fn max_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {
+        self.socket.get_ref().send_with_hop_limit(to, hops);
     }
 }
 

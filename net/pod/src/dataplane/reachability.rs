@@ -28,6 +28,8 @@ const MIN_DEAD_TO_FREEZE: usize = 2;
 pub struct PeerReachability {
     peers: BTreeMap<NodeId, Peer>,
     frozen: bool,
+    /// The peers at other sites. Losing them says nothing about this node's own link, so they never cause a freeze.
+    pub remote: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -73,8 +75,9 @@ impl PeerReachability {
     /// Applies the latest path states of all peers. Returns the delay after which to call again even if nothing
     /// changes.
     pub fn observe(&mut self, states: &BTreeMap<NodeId, PathState>, now: Duration) -> Option<Duration> {
-        let dead = states.values().filter(|state| **state == PathState::Dead).count();
-        self.frozen = dead >= MIN_DEAD_TO_FREEZE && dead * 2 > states.len();
+        let nearby = states.iter().filter(|(id, _)| !self.remote.contains(id));
+        let dead = nearby.clone().filter(|(_, state)| **state == PathState::Dead).count();
+        self.frozen = dead >= MIN_DEAD_TO_FREEZE && dead * 2 > nearby.count();
         self.peers.retain(|id, _| states.contains_key(id));
         if self.frozen {
             return None;
@@ -143,6 +146,14 @@ mod tests {
         check(&[(0, "aaaa"), (10, "ddaa")], &[0, 1], None);
         check(&[(0, "aa"), (10, "dd")], &[], None);
         check(&[(0, "aa"), (10, "dd"), (20, "da")], &[0], None);
+    }
+
+    #[test]
+    fn withdraws_a_whole_remote_site() {
+        let remote: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();
+        let mut reach = PeerReachability { remote: remote.clone(), ..PeerReachability::default() };
+        reach.observe(&remote.iter().map(|id| (*id, PathState::Dead)).collect(), Duration::ZERO);
+        assert_eq!(reach.withdrawn(), remote);
     }
 
     #[test]

@@ -7,10 +7,12 @@
 //! feed. A feed is `Node`, `Peers`, `Begin`, every `Object` and `Synced`, followed by updates while both processes run.
 //! `Synced` deletes the objects that were not sent since `Begin`.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use ipnet::IpNet;
 use net_cluster::codec::{self, Malformed};
+use net_cluster::router::{Path, Topology};
 use net_cluster::wire::WireRange;
 use net_cluster::{KeyFingerprint, NodeId};
 use serde::{Deserialize, Serialize};
@@ -48,11 +50,25 @@ pub enum ObjectKind {
     /// A cluster-wide network policy. Nodes receive it along with routes and compile it. It is never sent to the data
     /// plane.
     ClusterPolicy,
+    /// How the members are connected: [`Network`]. It is absent on a plain network with one site, so that the previous
+    /// release can still read the state file there.
+    Network,
+}
+
+/// How the members are connected. It is encoded as JSON so that fields can be added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Network {
+    /// The topology of the overlay endpoints.
+    pub topology: Topology,
+    /// The members at other sites.
+    pub remote: BTreeSet<NodeId>,
 }
 
 impl ObjectKind {
     /// The kinds that [`DataplaneCommand::Begin`] lists.
-    pub const SERVED: [Self; 5] = [Self::Service, Self::EndpointSlice, Self::Pod, Self::Pools, Self::Excluded];
+    pub const SERVED: [Self; 6] =
+        [Self::Service, Self::EndpointSlice, Self::Pod, Self::Pools, Self::Excluded, Self::Network];
 
     /// The kinds that make up network policies.
     pub const POLICIES: [Self; 2] = [Self::PodRules, Self::PolicyMember];
@@ -161,6 +177,8 @@ pub enum DataplaneCommand {
     BeginOf(Vec<ObjectKind>),
     /// Adds or updates some members and leaves the rest unchanged.
     SomePeers(Vec<DataplanePeer>),
+    /// Requests the paths of the overlay's router.
+    ObserveRoutes,
 }
 
 /// A message from the data plane.
@@ -184,6 +202,8 @@ pub enum Report {
     Stopping,
     /// Ingress ports that are unavailable, with the reason. Sent to the feeding process initially and on each change.
     Ports(Vec<(u16, String)>),
+    /// The response to [`DataplaneCommand::ObserveRoutes`].
+    Routes(Vec<(NodeId, Path)>),
 }
 
 /// The data plane's status, for display.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use net_cluster::callers::may_connect;
 use net_cluster::hints::canonical;
 use net_cluster::pool::connect_any;
+use net_cluster::router::is_virtual;
 use net_cluster::tls::{self, Expect};
 use net_cluster::{Caller, Protocol};
 use quinn::{ConnectionError, Incoming};
@@ -236,12 +237,14 @@ impl Engine {
 
     async fn dial(self: &Arc<Self>, slot: &Arc<Slot>) {
         let mut pause = if self.me < slot.id { Duration::ZERO } else { DIAL_DELAY };
+        let mut topology = self.router.changes();
         // No response means that the peer is down or that full-size packets are lost, so also try the minimum MTU.
         for use_min_mtu in [false, true, true].into_iter().cycle() {
             if slot.open_tunnel().is_some() {
                 return;
             }
-            sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
+            // A new topology may offer a path that the last dial lacked.
+            let _ = timeout(pause.mul_f64(rand::random_range(0.5..1.0)), topology.changed()).await;
             // Spawn the dial so that it continues if the peer's dial succeeds first. The peer may have dropped its
             // connection in favour of this one.
             let dialing = tokio::spawn(self.clone().dial_once(slot.clone(), use_min_mtu));
@@ -255,7 +258,8 @@ impl Engine {
     /// Immediately dials a peer at its new address, so that its tunnel is replaced before the path is declared dead.
     pub(super) fn redial(self: &Arc<Self>, slot: Arc<Slot>) {
         let addresses = &slot.peer.load_full().addresses;
-        if slot.open_tunnel().is_none_or(|tunnel| !addresses.contains(&canonical(tunnel.address()))) {
+        let is_current = |address: SocketAddr| addresses.contains(&canonical(address)) || is_virtual(address);
+        if slot.open_tunnel().is_none_or(|tunnel| !is_current(tunnel.address())) {
             tokio::spawn(self.clone().dial_once(slot, false));
         }
     }
@@ -290,8 +294,9 @@ impl Engine {
         let peer = slot.peer.load_full();
         let client = tls::client(self.credentials.clone(), Protocol::Pods, Expect::Key(peer.key));
         let mut config = quinn::ClientConfig::new(Arc::new(client.map_err(|error| error.to_string())?));
-        config.transport_config(self.path_mtus.transport(&peer.addresses, use_min_mtu));
-        let connection = connect_any(&self.endpoint, &config, &peer.addresses).await?;
+        let addresses = self.router.addresses(peer.id, &peer.addresses, &[]);
+        config.transport_config(self.path_mtus.transport(&addresses, use_min_mtu));
+        let connection = connect_any(&self.endpoint, &config, &addresses).await?;
         let tunnel = Arc::new(Tunnel::new(connection));
         tunnel.send_greeting(self.greeting(slot, &tunnel)).map_err(|error| error.to_string())?;
         let greeted =

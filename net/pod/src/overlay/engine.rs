@@ -8,8 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ipnet::IpNet;
+use net_cluster::router::Audience;
 use net_cluster::tls::{self, Credentials};
-use net_cluster::{NodeId, Peer, PeerTable, Role};
+use net_cluster::{NodeId, Peer, PeerTable, Role, Router};
+use quinn::AsyncUdpSocket;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
@@ -45,6 +47,7 @@ pub(super) struct Engine {
     pub(super) table: Arc<PeerTable>,
     pub(super) directory: Directory,
     pub(super) port: Arc<Port>,
+    pub(super) router: Arc<Router>,
     pub(super) openers: Openers,
     pub(super) device: Device,
     route_monitor: RouteMonitor,
@@ -71,6 +74,13 @@ impl Engine {
         )
         .map_err(OverlayError::Socket)?;
         let device = Device::open(config.mtu, &config.addresses).map_err(OverlayError::Device)?;
+        let table = PeerTable::new();
+        let router = port
+            .local_addr()
+            .and_then(|local| Router::start(&config.identity, credentials.clone(), table.clone(), port.clone(), local))
+            .map_err(OverlayError::Socket)?;
+        port.set_router(&router);
+        router.listen(Audience::Members);
         Ok(Arc::new(Self {
             me: config.identity.id(),
             instance: rand::random(),
@@ -79,7 +89,8 @@ impl Engine {
             credentials,
             server,
             path_mtus: PathMtus::new(config.mtu),
-            table: PeerTable::new(),
+            table,
+            router,
             directory: Directory::new(config.ranges.clone()),
             port,
             openers: Openers::default(),
@@ -111,6 +122,7 @@ impl Engine {
         }
         self.endpoint.close(if permanent { code::LEFT } else { code::STOPPED }, b"stopping");
         let _ = timeout(CLOSE_TIMEOUT, self.endpoint.wait_idle()).await;
+        self.router.stop();
     }
 
     /// Receives the packets that a peer sends as QUIC datagrams, until its tunnel closes.

@@ -9,6 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use net_cluster::router::is_virtual;
 use nix::sys::socket::{getsockopt, sockopt};
 use parking_lot::Mutex;
 use quinn::TransportConfig;
@@ -37,8 +38,10 @@ impl PathMtus {
 
     /// Returns the transport settings for a connection to one of these addresses.
     pub(super) fn transport(&self, addresses: &[SocketAddr], discover_mtu: bool) -> Arc<TransportConfig> {
-        let first = addresses.iter().filter_map(|address| route_payload_limit(*address)).min().unwrap_or(u16::MAX);
-        let discover_mtu = discover_mtu || addresses.iter().any(|one| self.is_reduced(one.ip()));
+        let real = addresses.iter().copied().filter(|address| !is_virtual(*address));
+        let first = real.filter_map(route_payload_limit).min().unwrap_or(u16::MAX);
+        // The path behind a virtual address can change at any time.
+        let discover_mtu = discover_mtu || addresses.iter().any(|one| is_virtual(*one) || self.is_reduced(one.ip()));
         transport::config(transport::udp_payload_size(self.mtu).min(first), discover_mtu)
     }
 

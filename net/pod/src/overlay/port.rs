@@ -7,11 +7,12 @@
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use net_cluster::router::{self, Router, is_virtual};
 use net_cluster::socket::udp::{SendState, Writable, register_fd};
 use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
@@ -48,6 +49,8 @@ pub(super) struct Port {
     state: UdpSocketState,
     /// Whether to send with GSO.
     offload: AtomicBool,
+    /// Handles virtual addresses. It sends through this port in turn.
+    router: OnceLock<Weak<Router>>,
     queue: mpsc::Sender<QuicDatagram>,
     arrived: Mutex<mpsc::Receiver<QuicDatagram>>,
 }
@@ -60,7 +63,27 @@ impl Port {
             setsockopt(&socket, sockopt::UdpGroSegment, &false)?;
         }
         let (queue, arrived) = mpsc::channel(QUEUE);
-        Ok(Self { shared: SendState::of(socket), state, offload: offload.into(), queue, arrived: Mutex::new(arrived) })
+        Ok(Self {
+            shared: SendState::of(socket),
+            state,
+            offload: offload.into(),
+            router: OnceLock::new(),
+            queue,
+            arrived: Mutex::new(arrived),
+        })
+    }
+
+    pub(super) fn set_router(&self, router: &Arc<Router>) {
+        let _ = self.router.set(Arc::downgrade(router));
+    }
+
+    /// Passes datagrams to the router if `to` is a virtual address, and returns whether it is.
+    fn reroute(&self, to: SocketAddr, datagrams: &[u8], step: usize) -> bool {
+        let is_virtual = is_virtual(to);
+        if is_virtual && let Some(router) = self.router.get().and_then(Weak::upgrade) {
+            router.send(to, datagrams, step);
+        }
+        is_virtual
     }
 
     /// Returns a readiness handle. Call this on the runtime that awaits it.
@@ -80,6 +103,9 @@ impl Port {
 
     /// Sends datagrams of `step` bytes each. The last may be shorter. Waits briefly if the send buffer is full.
     pub(super) async fn send(&self, path: UdpPath, datagrams: &[u8], step: usize) -> io::Result<()> {
+        if self.reroute(path.to, datagrams, step) {
+            return Ok(());
+        }
         if datagrams.len() <= step || self.offload.load(Ordering::Relaxed) && self.state.max_gso_segments() > 1 {
             match self.send_one(path, datagrams, step).await {
                 // The device does not support GSO, which the kernel reports only on send.
@@ -114,6 +140,9 @@ impl Port {
 
     /// Sends one datagram without blocking, or drops it.
     pub(super) fn post(&self, path: UdpPath, contents: &[u8]) {
+        if self.reroute(path.to, contents, contents.len()) {
+            return;
+        }
         let transmit = Transmit { destination: path.to, ecn: None, contents, segment_size: None, src_ip: path.from };
         let _ = self.state.try_send((&self.shared.socket).into(), &transmit);
     }
@@ -137,12 +166,30 @@ pub(super) fn is_too_long(error: &io::Error) -> bool {
     error.raw_os_error() == Some(nix::libc::EMSGSIZE)
 }
 
+impl router::Socket for Port {
+    fn send(&self, transmit: &Transmit<'_>) {
+        let _ = self.state.try_send((&self.shared.socket).into(), transmit);
+    }
+
+    fn max_segments(&self) -> usize {
+        self.max_transmit_segments()
+    }
+
+    fn send_with_hop_limit(&self, to: SocketAddr, hops: u8) {
+        self.shared.send_with_hop_limit(to, hops);
+    }
+}
+
 impl AsyncUdpSocket for Port {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
         Box::pin(Writable::new(self.shared.clone()))
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let step = transmit.segment_size.unwrap_or(transmit.contents.len());
+        if self.reroute(transmit.destination, transmit.contents, step) {
+            return Ok(());
+        }
         self.shared.record(self.state.send((&self.shared.socket).into(), transmit))
     }
 

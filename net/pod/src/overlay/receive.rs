@@ -1,10 +1,12 @@
 //! The overlay's receive path. One thread decrypts packets in place and writes them to the kernel. QUIC packets are
 //! passed to quinn.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use net_cluster::Router;
 use net_cluster::cipher::{HEADER, Header, Kind, OVERHEAD, is_quic};
 use quinn::udp::RecvMeta;
 use tokio::task::yield_now;
@@ -56,9 +58,15 @@ impl Engine {
         let (mut memory, mut meta) = (vec![vec![0; DATAGRAM_MAX]; BUFFERS], [RecvMeta::default(); BUFFERS]);
         let (mut inbox, mut batch_size) = (Inbox::default(), BUFFERS);
         loop {
-            let mut ready = match readable.readable().await {
-                Ok(ready) => ready,
-                Err(error) => return error,
+            let mut ready = tokio::select! {
+                ready = readable.readable() => match ready {
+                    Ok(ready) => ready,
+                    Err(error) => return error,
+                },
+                batch = poll_fn(|context| self.router.poll_batch(context)) => {
+                    self.router.receive_batch(batch, &mut |buffer, meta| self.handle_buffer(&mut inbox, buffer, &meta));
+                    continue;
+                }
             };
             for _ in 0..CALLS_PER_YIELD {
                 let mut buffers: [IoSliceMut<'_>; BUFFERS] = {
@@ -70,8 +78,7 @@ impl Engine {
                         batch_size =
                             if meta[..count].iter().any(|meta| meta.len >= LARGE_BUFFER) { 1 } else { BUFFERS };
                         let arrived = memory.iter_mut().zip(&meta).take(count);
-                        arrived
-                            .for_each(|(buffer, meta)| self.handle_buffer(&mut inbox, &mut buffer[..meta.len], meta));
+                        arrived.for_each(|(buffer, meta)| self.dispatch(&mut inbox, &mut buffer[..meta.len], meta));
                     }
                     Err(error) => {
                         if error.kind() != ErrorKind::WouldBlock {
@@ -83,6 +90,15 @@ impl Engine {
                 }
             }
             yield_now().await;
+        }
+    }
+
+    /// Lets the router take its own datagrams and unwrap relayed ones.
+    fn dispatch(&self, inbox: &mut Inbox, buffer: &mut [u8], meta: &RecvMeta) {
+        if Router::claims(buffer, meta) {
+            self.router.receive(buffer, meta, &mut |buffer, meta| self.handle_buffer(inbox, buffer, &meta));
+        } else {
+            self.handle_buffer(inbox, buffer, meta);
         }
     }
 
@@ -154,7 +170,7 @@ impl Engine {
                     sealed.probe(|probe| probe.acked(acked.into()));
                 }
             }
-            Kind::Heartbeat => {}
+            Kind::Heartbeat | Kind::Signal => {}
         }
         Ok(None)
     }

@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use net_cluster::cipher::{self, Header, Key, Kind, OVERHEAD};
+use net_cluster::window::ReplayWindow;
 use parking_lot::Mutex;
 use quinn::{Connection, Side};
 use tokio::sync::Notify;
@@ -19,7 +20,6 @@ use super::port::UdpPath;
 use super::probe::{Probe, ProbeRequest};
 use super::transport::MIN_UDP_PAYLOAD;
 use super::tunnel::Tunnel;
-use super::window::ReplayWindow;
 
 /// The TLS exporter label. A different layout or cipher must use a different label.
 const LABEL: &[u8] = b"EXPORTER-mesh-pods-1";

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use net_cluster::cipher::{HEADER, Kind, OVERHEAD};
+use net_cluster::router::is_virtual;
 use tokio::task::yield_now;
 use tracing::debug;
 
@@ -180,7 +181,8 @@ impl Engine {
                 }
             }
         }
-        if sealed.probe(|probe| probe.loses_segments()) {
+        // Losses behind a virtual address may be a relay's, or due to a change of path.
+        if !is_virtual(path.to) && sealed.probe(|probe| probe.loses_segments()) {
             self.port.disable_gso();
         }
     }

@@ -20,6 +20,8 @@ pub struct Topology {
     pub zone: String,
     /// Names of the nodes that cannot be reached from here.
     pub dead: BTreeSet<String>,
+    /// Names of the nodes to use only if no other has a ready endpoint. Empty for Services, which balance evenly.
+    pub distant: BTreeSet<String>,
 }
 
 /// A traffic policy.
@@ -51,6 +53,7 @@ pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology)
     let ready = |one: &Endpoint| one.ready;
     let terminating = |one: &Endpoint| one.serving && one.terminating;
     let live = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.dead.contains(node));
+    let near = |one: &Endpoint| one.node.as_ref().is_none_or(|node| !topology.distant.contains(node));
     let here = |one: &Endpoint| one.node.as_ref() == Some(&topology.node);
     let tiers: Vec<Vec<SocketAddr>> = match policy {
         Policy::Local => {
@@ -58,6 +61,7 @@ pub fn choose(candidates: &[Candidate<'_>], policy: Policy, topology: &Topology)
         }
         Policy::Cluster => vec![
             hinted(candidates, |one| ready(one) && live(one), topology),
+            pick(candidates, |one| ready(one) && live(one) && near(one)),
             pick(candidates, |one| ready(one) && live(one)),
             pick(candidates, |one| terminating(one) && live(one)),
             pick(candidates, ready),
@@ -115,6 +119,7 @@ mod tests {
         let topology = Topology {
             node: "here".into(),
             zone: "a".into(),
+            distant: ["far".to_owned()].into(),
             dead: dead.iter().map(|&name| name.to_owned()).collect(),
         };
         let made: Vec<_> = endpoints.iter().map(|(state, node, zone)| endpoint(state, node, zone)).collect();
@@ -142,6 +147,12 @@ mod tests {
         check(Policy::Cluster, &["n1"], &[("ready", "n1", ""), ("ending", "n2", "")], &[2]);
         check(Policy::Cluster, &["n1", "n2"], &[("ready", "n1", ""), ("ready", "n2", "")], &[1, 2]);
         check(Policy::Cluster, &["n1"], &[("ending", "n1", "")], &[1]);
+    }
+
+    #[test]
+    fn distant_endpoints_are_used_only_without_nearby_ones() {
+        check(Policy::Cluster, &[], &[("ready", "far", ""), ("ready", "n2", "")], &[2]);
+        check(Policy::Cluster, &["n2"], &[("ready", "far", ""), ("ready", "n2", "")], &[1]);
     }
 
     #[test]

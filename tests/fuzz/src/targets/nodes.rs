@@ -74,3 +74,20 @@ pub(super) const ANNOUNCEMENT: Target = Target {
     run: |bytes| _ = net_cluster::fuzz::announcement(bytes),
     seeds: || vec![[[9, 1, 0x1d, 0x13].as_slice(), &[7; 24]].concat()],
 };
+
+/// The router's datagrams and TCP frames, which any host can send to either port.
+pub(super) const ROUTED: Target = Target {
+    name: "router datagram",
+    run: |bytes| _ = net_cluster::fuzz::routed(bytes),
+    seeds: || vec![vec![10; 40], vec![2, 0, 2, 1, 0, 192, 0, 2, 1, 80], vec![0, 5, 0, 2, 1, 2, 3, 4, 5], vec![0; 34]],
+};
+
+/// The second frame of a join request or response.
+pub(super) const JOIN_DETAILS: Target = Target {
+    name: "join details",
+    run: |bytes| _ = net_cluster::fuzz::join_details(bytes),
+    seeds: || {
+        let request = br#"{"features":5,"dialed":"203.0.113.1:7443","source":"192.168.1.2"}"#;
+        vec![request.to_vec(), br#"{"0000000000000007":{"barrier":"nat","public":["[::1]:1"]}}"#.to_vec()]
+    },
+};

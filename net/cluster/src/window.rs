@@ -6,26 +6,32 @@ const WORDS: usize = 128;
 
 /// The replay window.
 #[derive(Debug)]
-pub(super) struct ReplayWindow {
+pub struct ReplayWindow {
     /// The highest counter received.
-    pub(super) top: u64,
+    pub top: u64,
     seen: [u64; WORDS],
+}
+
+impl Default for ReplayWindow {
+    fn default() -> Self {
+        Self::new()
+    }
 }
 
 impl ReplayWindow {
     /// Creates an empty window. Counters start at 1.
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         Self { top: 0, seen: [0; WORDS] }
     }
 
     /// Returns whether this counter is new. Call this before decrypting, which costs more.
-    pub(super) fn is_new(&self, counter: u64) -> bool {
+    pub fn is_new(&self, counter: u64) -> bool {
         let (word, bit) = bit_position(counter);
         counter > self.top || self.top - counter < (WORDS as u64 - 1) * 64 && self.seen[word] & bit == 0
     }
 
     /// Records the counter of an authenticated packet. Returns whether it was new.
-    pub(super) fn record(&mut self, counter: u64) -> bool {
+    pub fn record(&mut self, counter: u64) -> bool {
         if !self.is_new(counter) {
             return false;
         }

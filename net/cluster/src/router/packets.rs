@@ -1,0 +1,240 @@
+//! The packet path: sends to virtual addresses, delivers what arrives in envelopes, and relays. Nothing here blocks or
+//! queues, so a relay drops what it cannot send at once.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quinn::udp::{RecvMeta, Transmit};
+use tracing::warn;
+
+use super::link::{Link, Links};
+use super::paths::{Route, Via};
+use super::session::Session;
+use super::wire::{self, Direction, ENVELOPE, Envelope, HANDSHAKE, SIGNAL};
+use super::{Router, address};
+use crate::NodeId;
+use crate::cipher::Header;
+use crate::hints::canonical;
+
+/// Maximum bytes in one system call: the largest UDP payload over IPv6.
+pub(super) const BATCH_BYTES: usize = 65_487;
+
+/// A member may exceed its relay rate for this many seconds' worth of traffic.
+const RELAY_BURST_SECONDS: f64 = 0.1;
+
+/// Minimum interval between warnings that one member exceeds its relay rate.
+const WARNING_INTERVAL: Duration = Duration::from_secs(600);
+
+thread_local! {
+    /// The buffer in which datagrams get their envelopes.
+    static WRAPPED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
+
+/// What to do with a datagram. Consecutive datagrams with the same action are handled together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Action {
+    /// It is not for the router.
+    Pass,
+    /// Unwrap it and deliver it as from this member.
+    Deliver(NodeId),
+    Relay {
+        from: NodeId,
+        to: NodeId,
+    },
+    /// It has been handled or dropped.
+    Done,
+}
+
+impl Router {
+    /// Returns whether a receive buffer must go through [`Router::receive`].
+    pub fn claims(buffer: &[u8], meta: &RecvMeta) -> bool {
+        address::is_virtual(meta.addr) || buffer.chunks(meta.stride.max(1)).any(wire::is_routed)
+    }
+
+    /// Handles a buffer from the UDP socket. Calls `deliver` with each run of datagrams that is for the endpoint.
+    pub fn receive(self: &Arc<Self>, buffer: &mut [u8], meta: &RecvMeta, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
+        if !address::is_virtual(meta.addr) {
+            let route = Route { via: Via::Direct(canonical(meta.addr)), source: meta.dst_ip };
+            self.receive_on(route, buffer, meta, deliver);
+        }
+    }
+
+    pub(super) fn receive_on(
+        self: &Arc<Self>,
+        route: Route,
+        buffer: &mut [u8],
+        meta: &RecvMeta,
+        deliver: &mut dyn FnMut(&mut [u8], RecvMeta),
+    ) {
+        let (links, stride) = (self.links.load_full(), meta.stride.max(1));
+        let mut finish = |buffer: &mut [u8], (action, run): (Action, Range<usize>)| match action {
+            Action::Pass => deliver(&mut buffer[run.clone()], RecvMeta { len: run.len(), ..*meta }),
+            Action::Deliver(from) => self.unwrap(from, &mut buffer[run], stride, deliver),
+            Action::Relay { from, to } => self.relay(&links, from, to, &mut buffer[run], stride),
+            Action::Done => {}
+        };
+        let mut run = (Action::Done, 0..0);
+        for start in (0..buffer.len()).step_by(stride) {
+            let end = buffer.len().min(start + stride);
+            let action = self.classify(&links, route, &mut buffer[start..end]);
+            if action != run.0 {
+                finish(buffer, std::mem::replace(&mut run, (action, start..start)));
+            }
+            run.1.end = end;
+        }
+        finish(buffer, run);
+    }
+
+    fn classify(self: &Arc<Self>, links: &Links, route: Route, datagram: &mut [u8]) -> Action {
+        if !wire::is_routed(datagram) {
+            return Action::Pass;
+        }
+        let Some(envelope) = Envelope::read(datagram) else {
+            self.handle_own(links, route, None, datagram);
+            return Action::Done;
+        };
+        let Some((sender, _)) = links.session(envelope.key).filter(|(_, session)| session.verify(envelope, datagram))
+        else {
+            return Action::Done;
+        };
+        let (origin, enclosed) = (envelope.member, &mut datagram[ENVELOPE..]);
+        match envelope.direction {
+            Direction::To => Action::Relay { from: sender.peer, to: envelope.member },
+            Direction::From if wire::is_routed(enclosed) => {
+                self.handle_own(links, Via::Relay(sender.peer).into(), Some(origin), enclosed);
+                Action::Done
+            }
+            // A relay can lie about the origin, but cannot forge what the origin encrypts.
+            Direction::From => Action::Deliver(origin),
+        }
+    }
+
+    /// Handles a handshake packet or a signal. `origin` is set if it came through a relay.
+    fn handle_own(self: &Arc<Self>, links: &Links, route: Route, origin: Option<NodeId>, datagram: &mut [u8]) {
+        if datagram[0] == HANDSHAKE {
+            self.handshakes.enqueue(route, origin, &datagram[1..]);
+        } else if datagram[0] == SIGNAL
+            && let Some(header) = Header::read(datagram)
+            && let Some((link, session)) = links.session(header.id)
+            && let Some(signal) = session.open(header, datagram)
+        {
+            self.on_signal(link, route, signal);
+        }
+    }
+
+    /// Removes the envelopes in place.
+    fn unwrap(&self, from: NodeId, run: &mut [u8], stride: usize, deliver: &mut dyn FnMut(&mut [u8], RecvMeta)) {
+        let Some(link) = self.links.load().by_peer.get(&from).cloned() else { return };
+        let mut len = 0;
+        for start in (0..run.len()).step_by(stride) {
+            let enclosed = start + ENVELOPE..run.len().min(start + stride);
+            run.copy_within(enclosed.clone(), len);
+            len += enclosed.len();
+        }
+        let meta =
+            RecvMeta { addr: self.for_socket(link.address), len, stride: stride - ENVELOPE, ..RecvMeta::default() };
+        deliver(&mut run[..len], meta);
+    }
+
+    /// Replaces the envelopes in place and sends the run on, for one hop only.
+    fn relay(self: &Arc<Self>, links: &Links, from: NodeId, to: NodeId, run: &mut [u8], stride: usize) {
+        let topology = self.topology.load();
+        let is_allowed = topology.relays.contains_key(&self.me)
+            && topology.separates(from, to)
+            && links.by_peer.get(&from).is_some_and(|sender| is_within_rate(sender, run.len(), topology.relay_rate));
+        let Some(link) = is_allowed.then(|| self.link(to)).flatten() else { return };
+        link.touch();
+        if let Some((session, route)) = adjacent(&link) {
+            run.chunks_mut(stride).for_each(|datagram| session.stamp(Direction::From, from, datagram));
+            self.transmit(route, run, stride);
+        }
+    }
+
+    /// Sends datagrams of `stride` bytes to a virtual address. The last may be shorter. Like UDP, it may drop them.
+    pub fn send(&self, to: SocketAddr, datagrams: &[u8], stride: usize) {
+        let (to, stride) = (canonical(to), stride.max(1));
+        if address::is_stream(to) {
+            return self.streams.send(to, datagrams, stride);
+        }
+        let links = self.links.load();
+        let Some(link) = links.by_address.get(&to) else { return };
+        link.touch();
+        match link.route.load().as_deref() {
+            Some(route) => self.send_wrapped(link.peer, route.via, datagrams, stride),
+            None => datagrams.chunks(stride).for_each(|datagram| link.hold(datagram)),
+        }
+    }
+
+    /// Sends a handshake packet or a signal on one particular path.
+    pub(super) fn send_own(&self, peer: NodeId, route: Route, datagram: &[u8]) {
+        match route.via {
+            Via::Relay(_) => self.send_wrapped(peer, route.via, datagram, datagram.len()),
+            Via::Direct(_) | Via::Tcp(_) => self.transmit(route, datagram, datagram.len()),
+        }
+    }
+
+    fn send_wrapped(&self, peer: NodeId, via: Via, datagrams: &[u8], stride: usize) {
+        let (next, direction, member) = match via {
+            Via::Relay(relay) => (relay, Direction::To, peer),
+            Via::Direct(_) | Via::Tcp(_) => (peer, Direction::From, self.me),
+        };
+        let Some((session, route)) = self.links.load().by_peer.get(&next).and_then(|link| adjacent(link)) else {
+            return;
+        };
+        WRAPPED.with_borrow_mut(|wrapped| {
+            wrapped.clear();
+            for datagram in datagrams.chunks(stride) {
+                let start = wrapped.len();
+                wrapped.extend_from_slice(&[0; ENVELOPE]);
+                wrapped.extend_from_slice(datagram);
+                session.stamp(direction, member, &mut wrapped[start..]);
+            }
+            self.transmit(route, wrapped, stride + ENVELOPE);
+        });
+    }
+
+    /// Sends on a path of one hop.
+    pub(super) fn transmit(&self, route: Route, datagrams: &[u8], stride: usize) {
+        let per_call = |segments: usize| (BATCH_BYTES / stride).clamp(1, segments) * stride;
+        match route.via {
+            Via::Direct(to) => {
+                for contents in datagrams.chunks(per_call(self.socket.max_segments())) {
+                    let (destination, segment_size) =
+                        (self.for_socket(to), (contents.len() > stride).then_some(stride));
+                    self.socket.send(&Transmit {
+                        destination,
+                        ecn: None,
+                        contents,
+                        segment_size,
+                        src_ip: route.source,
+                    });
+                }
+            }
+            Via::Tcp(stream) => {
+                datagrams.chunks(per_call(64)).for_each(|batch| self.streams.send(stream, batch, stride));
+            }
+            Via::Relay(_) => {}
+        }
+    }
+}
+
+/// Returns the session and path of a link that does not go through a relay itself.
+fn adjacent(link: &Link) -> Option<(Arc<Session>, Route)> {
+    let route = link.route.load().as_deref().copied().filter(|route| !route.via.is_relayed())?;
+    Some((link.session.load_full()?, route))
+}
+
+/// Charges relayed bytes to their sender, and returns whether they fit its rate in bytes per second.
+fn is_within_rate(sender: &Link, bytes: usize, rate: u64) -> bool {
+    let (rate, now) = (rate as f64, Instant::now());
+    let (bucket, warned_at) = &mut *sender.relay_budget.lock();
+    let fits = bucket.take(bytes, rate, (rate * RELAY_BURST_SECONDS).max(2.0 * BATCH_BYTES as f64), now);
+    if !fits && warned_at.is_none_or(|at| now >= at + WARNING_INTERVAL) {
+        *warned_at = Some(now);
+        warn!(member = %sender.peer, "dropping relayed packets above relay.maxMegabitsPerMember");
+    }
+    fits
+}

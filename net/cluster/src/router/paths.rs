@@ -1,0 +1,255 @@
+//! The paths to one peer: when to probe each, whether it works, and which one carries the traffic. Does no I/O.
+//!
+//! A path is used only after the peer has echoed a random nonce that was sent on it. A member therefore cannot direct
+//! traffic to an address that it does not hold.
+
+use std::collections::VecDeque;
+use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+
+use super::rate::TokenBucket;
+use crate::NodeId;
+
+/// Probe interval of the path in use. Detection and failover together must beat the overlay's limit of 1.75 s.
+const ACTIVE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Probe interval of the other working paths, which is also the longest pause for one that does not work.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Interval between probes after one was not answered.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A path is dead after this many unanswered probes, once the last one is overdue.
+const MISSES: u32 = 5;
+
+/// A learned path is probed at most this often without a response. Further probes would keep a wrong entry alive in
+/// the peer's NAT.
+const LEARNED_MISSES: u32 = 7;
+
+/// How long a late response can still revive a learned path, as when a saturated uplink drains.
+const LINGER: Duration = Duration::from_secs(3);
+
+/// Traffic moves to a path of the same kind only if that saves this much.
+const BETTER_BY: Duration = Duration::from_millis(5);
+
+/// Maximum paths per peer.
+const PATHS_MAX: usize = 24;
+
+/// A peer can make this node probe this many new addresses at once, and then one per second.
+const LEARN_BURST: f64 = 24.0;
+
+/// How datagrams reach a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Via {
+    /// Over UDP to this address.
+    Direct(SocketAddr),
+    /// Over TLS on a TCP connection with this address.
+    Tcp(SocketAddr),
+    /// Through this member.
+    Relay(NodeId),
+}
+
+impl Via {
+    /// Lower is better.
+    fn cost(self) -> u8 {
+        match self {
+            Self::Direct(_) => 0,
+            Self::Tcp(_) => 1,
+            Self::Relay(_) => 2,
+        }
+    }
+
+    pub(super) fn is_relayed(self) -> bool {
+        matches!(self, Self::Relay(_))
+    }
+}
+
+/// A path with the local address to send from. A firewall accepts replies only from the address that it sent to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Route {
+    pub(super) via: Via,
+    pub(super) source: Option<IpAddr>,
+}
+
+impl From<Via> for Route {
+    fn from(via: Via) -> Self {
+        Self { via, source: None }
+    }
+}
+
+#[derive(Debug)]
+struct Candidate {
+    route: Route,
+    /// Whether it follows from the topology. Otherwise it was learned, and is dropped when it fails.
+    is_standing: bool,
+    /// The smoothed round trip, once a probe was answered.
+    round_trip: Option<Duration>,
+    /// The recent unanswered probes, oldest first.
+    probes: VecDeque<([u8; 8], Instant)>,
+    misses: u32,
+    last_probe: Option<Instant>,
+    /// When the last of [`MISSES`] consecutive probes is overdue.
+    dead_at: Option<Instant>,
+}
+
+impl Candidate {
+    fn new(route: Route, is_standing: bool) -> Self {
+        Self {
+            route,
+            is_standing,
+            round_trip: None,
+            probes: VecDeque::new(),
+            misses: 0,
+            last_probe: None,
+            dead_at: None,
+        }
+    }
+
+    fn is_alive(&self, now: Instant) -> bool {
+        self.round_trip.is_some() && self.dead_at.is_none_or(|at| now < at)
+    }
+
+    fn is_exhausted(&self) -> bool {
+        !self.is_standing && self.misses >= LEARNED_MISSES
+    }
+
+    /// Returns when the next probe is due, or when an exhausted path is dropped.
+    fn due(&self, is_active: bool, now: Instant) -> Instant {
+        let pause = match self.misses {
+            _ if self.is_exhausted() => LINGER,
+            0 if is_active => ACTIVE_INTERVAL,
+            0 => STANDBY_INTERVAL,
+            1 => RETRY_INTERVAL.max(self.round_trip.unwrap_or_default() * 3 / 2),
+            misses => (RETRY_INTERVAL * (1 << misses.saturating_sub(MISSES - 1).min(5))).min(STANDBY_INTERVAL),
+        };
+        self.last_probe.map_or(now, |at| at + pause)
+    }
+
+    fn probe(&mut self, now: Instant) -> [u8; 8] {
+        let nonce = rand::random();
+        if self.probes.len() > LEARNED_MISSES as usize {
+            self.probes.pop_front();
+        }
+        self.probes.push_back((nonce, now));
+        (self.misses, self.last_probe) = (self.misses.saturating_add(1), Some(now));
+        if self.misses == MISSES {
+            self.dead_at = Some(now + RETRY_INTERVAL + self.round_trip.unwrap_or_default());
+        }
+        nonce
+    }
+}
+
+/// The known paths to one peer.
+#[derive(Debug, Default)]
+pub(super) struct Paths {
+    candidates: Vec<Candidate>,
+    /// The path in use. It stays in use while no path works, because it may recover.
+    active: Option<Route>,
+    learn_budget: TokenBucket,
+}
+
+impl Paths {
+    /// Sets the paths that follow from the topology.
+    pub(super) fn set_standing(&mut self, standing: &[Via]) {
+        self.candidates.iter_mut().for_each(|one| one.is_standing = standing.contains(&one.route.via));
+        for via in standing {
+            if self.find(*via).is_none() {
+                self.candidates.push(Candidate::new((*via).into(), true));
+            }
+        }
+    }
+
+    /// Takes one address from the peer's budget of addresses to probe.
+    pub(super) fn may_learn(&mut self, now: Instant) -> bool {
+        self.learn_budget.take(1, 1.0, LEARN_BURST, now)
+    }
+
+    /// Adds a path that may work, or probes a failed one again at once. Returns whether a probe is now due.
+    pub(super) fn learn(&mut self, route: Route, now: Instant) -> bool {
+        let known = self.find(route.via);
+        if known.is_some_and(|at| self.candidates[at].is_alive(now))
+            || known.is_none() && self.candidates.len() >= PATHS_MAX
+            || !self.may_learn(now)
+        {
+            return false;
+        }
+        match known.map(|at| &mut self.candidates[at]) {
+            Some(known) => {
+                (known.route, known.round_trip, known.misses) = (route, None, 0);
+                (known.last_probe, known.dead_at) = (None, None);
+            }
+            None => self.candidates.push(Candidate::new(route, false)),
+        }
+        true
+    }
+
+    /// Handles a pong. Returns the path that it proves, and whether that path did not work before.
+    pub(super) fn on_pong(&mut self, nonce: [u8; 8], now: Instant) -> Option<(Via, bool)> {
+        self.candidates.iter_mut().find_map(|one| {
+            let at = one.probes.iter().position(|(sent, _)| *sent == nonce)?;
+            let (_, sent) = one.probes.drain(..=at).next_back()?;
+            let (sample, was_alive) = (now.saturating_duration_since(sent), one.is_alive(now));
+            one.round_trip = Some(one.round_trip.map_or(sample, |smoothed| (smoothed * 3 + sample) / 4));
+            (one.misses, one.dead_at) = (0, None);
+            Some((one.route.via, !was_alive))
+        })
+    }
+
+    /// Updates the path in use, and returns the probes to send now.
+    pub(super) fn poll(&mut self, now: Instant) -> Vec<(Route, [u8; 8])> {
+        self.select(now);
+        let (active, has_udp) = (self.active, matches!(self.working(now), Some(Via::Direct(_))));
+        self.candidates.retain(|one| {
+            // An idle TCP connection closes by itself.
+            let is_superseded = has_udp && matches!(one.route.via, Via::Tcp(_));
+            !(is_superseded || one.is_exhausted() && one.due(false, now) <= now)
+        });
+        let due = self.candidates.iter_mut().filter(|one| one.due(Some(one.route) == active, now) <= now);
+        due.map(|one| (one.route, one.probe(now))).collect()
+    }
+
+    /// Returns when to poll again.
+    pub(super) fn next_poll(&self, now: Instant) -> Option<Instant> {
+        let deaths = self.candidates.iter().filter_map(|one| one.dead_at.filter(|at| *at > now));
+        self.candidates.iter().map(|one| one.due(Some(one.route) == self.active, now)).chain(deaths).min()
+    }
+
+    fn select(&mut self, now: Instant) {
+        let rank = |one: &&Candidate| {
+            let is_active = self.active.is_some_and(|active| active.via == one.route.via);
+            let handicap = if is_active { Duration::ZERO } else { BETTER_BY };
+            (one.route.via.cost(), one.round_trip.unwrap_or_default() + handicap)
+        };
+        let best = self.candidates.iter().filter(|one| one.is_alive(now)).min_by_key(rank);
+        self.active = best.map(|best| best.route).or(self.active);
+    }
+
+    pub(super) fn active(&self) -> Option<Route> {
+        self.active
+    }
+
+    /// Returns the path in use if it works.
+    pub(super) fn working(&self, now: Instant) -> Option<Via> {
+        self.active.map(|route| route.via).filter(|via| self.round_trip(*via, now).is_some())
+    }
+
+    /// Returns the round trip of a path that works.
+    pub(super) fn round_trip(&self, via: Via, now: Instant) -> Option<Duration> {
+        self.find(via).map(|at| &self.candidates[at]).filter(|one| one.is_alive(now))?.round_trip
+    }
+
+    /// Forgets all paths, but not how much of its budget the peer has used.
+    pub(super) fn clear(&mut self) {
+        (self.candidates, self.active) = (Vec::new(), None);
+    }
+
+    fn find(&self, via: Via) -> Option<usize> {
+        self.candidates.iter().position(|one| one.route.via == via)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,107 @@
+//! The keys of a link, exported from a QUIC handshake between its two members.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use quinn::{Connection, Side};
+
+use super::wire::{AUTHENTICATED, Direction, ENVELOPE, Envelope, Signal, TAG};
+use crate::NodeId;
+use crate::cipher::{HEADER, Header, Key, Kind, OVERHEAD};
+use crate::window::ReplayWindow;
+
+/// The TLS exporter label. A different layout or cipher must use a different label.
+const LABEL: &[u8] = b"EXPORTER-mesh-link-1";
+
+/// Authenticates envelopes and encrypts signals. Both use the same counter, so no nonce repeats.
+#[derive(Debug)]
+pub(super) struct Session {
+    outgoing: (u32, Key),
+    incoming: (u32, Key),
+    sent: AtomicU64,
+    window: Mutex<ReplayWindow>,
+}
+
+/// Derives the ID and key that `sender` uses.
+fn exported(connection: &Connection, sender: Side) -> Option<(u32, Key)> {
+    let side = if sender.is_client() { "dialer" } else { "listener" };
+    let mut id = [0; 4];
+    connection.export_keying_material(&mut id[1..], LABEL, format!("{side} id").as_bytes()).ok()?;
+    Some((u32::from_be_bytes(id), Key::export(connection, LABEL, format!("{side} key").as_bytes())?))
+}
+
+impl Session {
+    pub(super) fn of(connection: &Connection) -> Option<Self> {
+        Some(Self::new(exported(connection, connection.side())?, exported(connection, !connection.side())?))
+    }
+
+    fn new(outgoing: (u32, Key), incoming: (u32, Key)) -> Self {
+        Self { outgoing, incoming, sent: AtomicU64::new(0), window: Mutex::new(ReplayWindow::new()) }
+    }
+
+    /// Returns the key ID in the datagrams that the peer sends.
+    pub(super) fn id(&self) -> u32 {
+        self.incoming.0
+    }
+
+    fn next_counter(&self) -> u64 {
+        self.sent.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Writes an envelope over the first [`ENVELOPE`] bytes of `datagram`.
+    pub(super) fn stamp(&self, direction: Direction, member: NodeId, datagram: &mut [u8]) {
+        let (key, counter) = (self.outgoing.0, self.next_counter());
+        let header = Envelope { direction, key, counter, member }.to_bytes();
+        datagram[..AUTHENTICATED].copy_from_slice(&header);
+        datagram[AUTHENTICATED..ENVELOPE].copy_from_slice(&self.outgoing.1.tag(counter, &header)[..TAG]);
+    }
+
+    /// Returns whether the envelope at the start of `datagram` is authentic and not a replay.
+    pub(super) fn verify(&self, envelope: Envelope, datagram: &[u8]) -> bool {
+        let expected = self.incoming.1.tag(envelope.counter, &datagram[..AUTHENTICATED]);
+        // No early exit, so that the time does not reveal how many bytes match.
+        let difference = expected.iter().zip(&datagram[AUTHENTICATED..ENVELOPE]).fold(0, |all, (a, b)| all | (a ^ b));
+        std::hint::black_box(difference) == 0 && self.window.lock().record(envelope.counter)
+    }
+
+    pub(super) fn seal(&self, signal: &Signal) -> Vec<u8> {
+        let encoded = signal.encode();
+        let mut datagram = vec![0; OVERHEAD + encoded.len()];
+        datagram[HEADER..][..encoded.len()].copy_from_slice(&encoded);
+        let header = Header { kind: Kind::Signal, id: self.outgoing.0, counter: self.next_counter() };
+        self.outgoing.1.seal(header, &mut datagram);
+        datagram
+    }
+
+    /// Decrypts a signal in place. Returns `None` if it is forged, replayed or malformed.
+    pub(super) fn open(&self, header: Header, datagram: &mut [u8]) -> Option<Signal> {
+        let length = self.incoming.1.open(header, datagram).filter(|_| self.window.lock().record(header.counter))?;
+        Signal::decode(&datagram[HEADER..][..length]).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_modified_replayed_and_reflected_datagrams() {
+        let key = |byte| (u32::from(byte), Key::new(&[byte; 28]).unwrap());
+        let (near, far) = (Session::new(key(1), key(2)), Session::new(key(2), key(1)));
+        let accepts = |session: &Session, datagram: &[u8]| {
+            Envelope::read(datagram).is_some_and(|envelope| session.verify(envelope, datagram))
+        };
+        let mut datagram = [7; ENVELOPE + 1];
+        near.stamp(Direction::To, NodeId(9), &mut datagram);
+        for index in 0..ENVELOPE {
+            let mut other = datagram;
+            other[index] ^= 1;
+            assert!(!accepts(&far, &other), "byte {index}");
+        }
+        assert_eq!([&near, &far, &far].map(|session| accepts(session, &datagram)), [false, true, false]);
+        let ping = Signal::ping([3; 8], true);
+        let sealed = near.seal(&ping);
+        let open = |session: &Session| session.open(Header::read(&sealed).unwrap(), &mut sealed.clone());
+        assert_eq!([&near, &far, &far].map(open), [None, Some(ping), None]);
+    }
+}
