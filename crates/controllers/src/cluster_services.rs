@@ -182,7 +182,11 @@ mod tests {
     use crate::world::World;
 
     fn member(name: &str, address: &str, unreachable: bool) -> Member {
-        let unreachable = unreachable.then_some(Outage { since: Timestamp::UNIX_EPOCH, data_plane_reachable: false });
+        let unreachable = unreachable.then_some(Outage {
+            since: Timestamp::UNIX_EPOCH,
+            data_plane_reachable: false,
+            is_site_cut_off: false,
+        });
         let address = address.parse().expect("an address");
         Member { id: name.into(), name: name.into(), api_addresses: vec![address], outage: unreachable }
     }

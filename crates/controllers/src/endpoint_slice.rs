@@ -38,8 +38,6 @@ pub const CONTROLLER: Controller = Controller {
 /// The value of the managed-by label on these slices.
 const MANAGER: &str = "endpointslice-controller.k8s.io";
 
-const ZONE: &str = "topology.kubernetes.io/zone";
-
 /// Enqueues the Service of a managed slice, so that external changes are reverted.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     for slice in [change.before(), change.after()].into_iter().flatten() {
@@ -94,7 +92,7 @@ fn desired_endpoints(view: &dyn View, service: &Value, pods: &[Object], family: 
 
 fn zone(view: &dyn View, node: &str) -> Option<String> {
     let node = view.get(&NODE, "", node)?;
-    meta::label(&node, ZONE).filter(|zone| !zone.is_empty()).map(str::to_owned)
+    crate::node_labels::zone(&node).map(str::to_owned)
 }
 
 fn endpoint(service: &Value, pod: &Value, address: &str, node: &str, zone: Option<&str>) -> Value {

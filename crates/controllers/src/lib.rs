@@ -39,6 +39,7 @@ pub mod load_balancer;
 pub mod metrics_services;
 pub mod namespace;
 mod node_addresses;
+mod node_labels;
 pub mod node_lifecycle;
 pub mod persistent_volume;
 pub mod plan;

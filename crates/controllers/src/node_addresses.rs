@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::load_balancer::EXCLUDED;
 use crate::view::Object;
-use crate::{Change, Key, View};
+use crate::{Change, Key, View, node_labels};
 
 /// The maximum number of published addresses, which is enough for any resolver.
 const ADDRESSES_MAX: usize = 32;
@@ -78,6 +78,7 @@ fn addresses(node: &Value) -> Vec<(String, Vec<String>)> {
     };
     let (external, internal) = (of("ExternalIP"), of("InternalIP"));
     match external.is_empty() {
+        true if node_labels::is_private(node) => Vec::new(),
         true => internal.into_iter().map(|ip| (ip.clone(), vec![ip])).collect(),
         // NAT is assumed to preserve the port.
         false => external.into_iter().map(|ip| (ip.clone(), internal.iter().cloned().chain([ip]).collect())).collect(),

@@ -45,6 +45,10 @@ const LEASE_GRACE: SignedDuration = SignedDuration::from_secs(50);
 /// data plane was reachable until now, so pods get their full toleration.
 const MAX_BACKDATE: SignedDuration = SignedDuration::from_secs(5);
 
+/// How long the pods of a site that is cut off are not evicted. Home and office lines drop for a minute or so, and the
+/// pods keep running meanwhile.
+const SITE_GRACE: SignedDuration = SignedDuration::from_secs(120);
+
 /// The namespace of node Leases.
 const LEASES: &str = "kube-node-lease";
 
@@ -72,12 +76,14 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     };
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
     let reachable = outage.is_some_and(|outage| outage.data_plane_reachable);
+    let grace_ends = outage.filter(|outage| outage.is_site_cut_off).map(|outage| after(outage.since, SITE_GRACE));
+    let grace_ends = grace_ends.filter(|at| *at > now);
     let mut actions = Vec::new();
     if is_down && let Some(unknown) = conditions::unknown(&node, now) {
         let patch = Patch::Merge(json!({ "status": { "conditions": unknown } }));
         actions.push(patched(&node, "status", patch));
         actions.push(not_ready_event(&node));
-    } else if let Some(desired) = taints::desired(&node, reachable, taint_time(outage, now)) {
+    } else if let Some(desired) = taints::desired(&node, reachable, grace_ends.is_none(), taint_time(outage, now)) {
         // Two writes to one object would conflict. Write the conditions first, and the taints in the run that this
         // triggers.
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
@@ -85,7 +91,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if is_down && !reachable {
         actions.extend(view.by_index(&POD, NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
-    Plan { actions, wake_at }
+    Plan { actions, wake_at: wake_at.or(grace_ends) }
 }
 
 /// Returns whether the node's member has left or was removed.

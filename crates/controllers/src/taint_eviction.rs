@@ -138,8 +138,11 @@ mod tests {
     use crate::world::World;
 
     fn world(taint: Value, tolerations: Value, down_since: Option<i64>) -> World {
-        let down_since =
-            down_since.map(|at| Outage { since: Timestamp::from_second(at).unwrap(), data_plane_reachable: false });
+        let down_since = down_since.map(|at| Outage {
+            since: Timestamp::from_second(at).unwrap(),
+            data_plane_reachable: false,
+            is_site_cut_off: false,
+        });
         let member = Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage: down_since };
         World::default().member(member).with(&NODE, "", "a", json!({ "spec": { "taints": [taint] } })).with(
             &POD,

@@ -48,6 +48,8 @@ pub struct Outage {
     /// Whether the data plane still responds. If so, only the control process is down, as during an upgrade, and the
     /// pods keep serving.
     pub data_plane_reachable: bool,
+    /// Whether its whole site is unreachable from the leader's, which suggests that the link between them is down.
+    pub is_site_cut_off: bool,
 }
 
 impl Cluster {

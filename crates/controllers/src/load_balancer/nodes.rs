@@ -90,8 +90,9 @@ fn is_alive(node: &Value, cluster: &Cluster) -> bool {
 }
 
 fn addresses(node: &Value) -> Vec<IpAddr> {
-    let internal = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
-    let ips = internal.filter_map(|one| text(one, "/address").parse().ok());
+    let kind = if crate::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
+    let listed = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == kind);
+    let ips = listed.filter_map(|one| text(one, "/address").parse().ok());
     // Loopback addresses are not reachable from other hosts.
     ips.filter(|ip| address::special(*ip).is_none()).collect()
 }

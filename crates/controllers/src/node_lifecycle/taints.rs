@@ -26,8 +26,9 @@ const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 /// Returns the desired taints, or `None` if nothing changes. Other taints are preserved.
 ///
 /// An unresponsive node with a reachable data plane is tainted not-ready rather than unreachable. New taints are dated
-/// `since`, so that tolerations count from the start of the outage and not from the write.
-pub(super) fn desired(node: &Value, reachable: bool, since: Timestamp) -> Option<Vec<Value>> {
+/// `since`, so that tolerations count from the start of the outage and not from the write. Without `may_evict`, no
+/// NoExecute taint is added.
+pub(super) fn desired(node: &Value, reachable: bool, may_evict: bool, since: Timestamp) -> Option<Vec<Value>> {
     let present = items(node, "/spec/taints");
     // A node that has not reported readiness yet keeps its initial taint.
     let is_new = condition::of(node, "Ready").is_none();
@@ -36,6 +37,9 @@ pub(super) fn desired(node: &Value, reachable: bool, since: Timestamp) -> Option
     for (key, effect) in required(node, reachable) {
         let same = |taint: &&Value| text(taint, "/key") == key && text(taint, "/effect") == effect;
         let existing = present.iter().find(same).cloned();
+        if existing.is_none() && effect == "NoExecute" && !may_evict {
+            continue;
+        }
         desired
             .push(existing.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) })));
     }

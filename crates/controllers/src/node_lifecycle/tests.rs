@@ -7,8 +7,11 @@ use crate::world::World;
 const NOW: Timestamp = Timestamp::UNIX_EPOCH;
 
 fn member(down_for: Option<i64>) -> Member {
-    let outage = down_for
-        .map(|seconds| Outage { since: after(NOW, SignedDuration::from_secs(-seconds)), data_plane_reachable: false });
+    let outage = down_for.map(|seconds| Outage {
+        since: after(NOW, SignedDuration::from_secs(-seconds)),
+        data_plane_reachable: false,
+        is_site_cut_off: false,
+    });
     Member { id: "1".into(), name: "a".into(), api_addresses: Vec::new(), outage }
 }
 
@@ -115,4 +118,19 @@ fn pods_keep_serving_when_only_control_process_is_down() {
         &world(actions),
         &[r#"patch nodes a {"spec":{"taints":[{"effect":"NoSchedule","key":"node.kubernetes.io/not-ready""#],
     );
+}
+
+#[test]
+fn pods_of_a_site_that_is_cut_off_are_evicted_late() {
+    let world = |seconds| {
+        let mut member = member(Some(seconds));
+        member.outage = member.outage.map(|outage| Outage { is_site_cut_off: true, ..outage });
+        World::default().member(member).with(&NODE, "", "a", node("Unknown")).with(&POD, "n", "p", pod())
+    };
+    let evicts = |world: &World| world.planned(&CONTROLLER, &Key::new("", "a")).concat().contains("NoExecute");
+    assert_eq!(
+        check(&world(60), &["patch nodes a", "patch pods n/p"]),
+        Some(after(NOW, SignedDuration::from_secs(60)))
+    );
+    assert_eq!([evicts(&world(60)), evicts(&world(120))], [false, true]);
 }

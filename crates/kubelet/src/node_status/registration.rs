@@ -23,6 +23,12 @@ const UNINITIALIZED: &str = "node.cloudprovider.kubernetes.io/uninitialized";
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 
+/// The site that the node measured, if the cluster has several.
+const SITE: &str = "mesh.dev/site";
+
+/// Marks a node whose `InternalIP` is its overlay address, because some members cannot reach its own.
+const PRIVATE: &str = "mesh.dev/private-network";
+
 /// The member's data that the Node object publishes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Registration {
@@ -36,6 +42,12 @@ pub struct Registration {
     pub pod_ranges: Vec<IpNet>,
     /// The node's IP addresses.
     pub addresses: Vec<IpAddr>,
+    /// The node's site, or empty if the cluster has only one.
+    pub site: String,
+    /// Whether `addresses` are on the overlay.
+    pub is_private: bool,
+    /// Public addresses that are mapped to the node.
+    pub external_addresses: Vec<IpAddr>,
     /// Cloud provider settings.
     pub cloud: CloudSettings,
 }
@@ -71,6 +83,12 @@ pub(super) fn labels(name: &str, registration: &Registration) -> BTreeMap<String
     set("beta.kubernetes.io/arch", host_info::architecture());
     if !registration.zone.is_empty() {
         set(ZONE, &registration.zone);
+    }
+    if !registration.site.is_empty() {
+        set(SITE, &registration.site);
+    }
+    if registration.is_private {
+        set(PRIVATE, "true");
     }
     labels
 }
@@ -109,12 +127,15 @@ pub(super) fn object(name: &str, registration: &Registration) -> Value {
 /// Returns a merge patch for the fields that the kubelet owns, or null if nothing differs.
 pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) -> Value {
     let desired = labels(name, registration);
+    let is_stale = |key: &&str| !desired.contains_key(*key) && meta::label(node, key).is_some();
+    let stale: Vec<_> = [SITE, PRIVATE].into_iter().filter(is_stale).map(|key| (key.to_owned(), Value::Null)).collect();
     let labels: Map<String, Value> = desired
         .into_iter()
         // An external cloud provider owns the zone label.
         .filter(|(key, _)| !(registration.cloud.is_external && key == ZONE))
         .filter(|(key, value)| meta::label(node, key) != Some(value.as_str()))
         .map(|(key, value)| (key, value.into()))
+        .chain(stale)
         .collect();
     let mut patch = Map::new();
     let mut metadata = Map::new();
@@ -162,7 +183,9 @@ pub(super) fn addresses(name: &str, registration: &Registration, node: &Value) -
         return current.to_vec().into();
     }
     let internal = registration.addresses.iter().map(|ip| json!({ "type": "InternalIP", "address": ip.to_string() }));
-    internal.chain([json!({ "type": "Hostname", "address": name })]).collect()
+    let external = registration.external_addresses.iter();
+    let external = external.map(|ip| json!({ "type": "ExternalIP", "address": ip.to_string() }));
+    internal.chain(external).chain([json!({ "type": "Hostname", "address": name })]).collect()
 }
 
 /// Returns the Lease spec for a renewal.
@@ -197,7 +220,7 @@ mod tests {
             zone: "z1".into(),
             pod_ranges: vec!["10.42.3.0/24".parse().unwrap()],
             addresses: vec!["10.0.0.1".parse().unwrap()],
-            cloud: CloudSettings::default(),
+            ..Registration::default()
         }
     }
 
