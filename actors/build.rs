@@ -9,6 +9,8 @@ const SOURCES: &[&str] = &[
     "src/dataplane",
     "src/dns.rs",
     "src/proxy",
+    "../net/cluster/src/router",
+    "../net/cluster/src/router.rs",
     "../net/pod/src/announce",
     "../net/pod/src/dataplane",
     "../net/pod/src/overlay",

@@ -21,6 +21,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
 use crate::context::{Context, Serving};
+use crate::images::push::PushedImages;
 use crate::kubelet::streams::NodeStreams;
 use crate::monitoring::history::HistoryClient;
 use crate::monitoring::metrics;
@@ -110,6 +111,7 @@ impl Api {
                 let server = ApiServer::new(self.context.raft.clone(), settings, &secrets)?;
                 server.set_kubelets(Arc::new(NodeStreams::new(self.context.clone())));
                 server.set_monitoring_backend(Arc::new(HistoryClient::new(self.context.clone())));
+                server.set_image_backend(Arc::new(PushedImages(self.context.clone())));
                 let collector = metrics::collector(self.context.clone());
                 server.metrics().register(|registry| registry.register_collector(collector));
                 self.context.api.send_replace(Some(Serving::start(server)));
@@ -170,9 +172,10 @@ fn names(view: &View, members: &[Arc<Member>]) -> BTreeSet<String> {
     names.insert(format!("kubernetes.default.svc.{domain}"));
     let services = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
     names.extend(services.iter().map(|range| nth(range.network(), 1).to_string()));
-    for Member { name, addresses, api_addresses, .. } in members.iter().map(Arc::as_ref) {
+    for Member { name, addresses, api_addresses, reachability, .. } in members.iter().map(Arc::as_ref) {
         names.insert(name.clone());
-        names.extend(addresses.iter().chain(api_addresses).map(|address| address.ip().to_string()));
+        let all = addresses.iter().chain(api_addresses).chain(&reachability.public);
+        names.extend(all.map(|address| address.ip().to_string()));
     }
     names
 }

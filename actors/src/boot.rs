@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use kubelet::pull_records::{self, PullRecords};
 use membership::features;
 use membership::token::TokenRecord;
+use net_cluster::router::Audience;
 use net_cluster::seal::SealKey;
 use net_cluster::token::CaHash;
 use net_cluster::{Endpoint, EndpointConfig, Identity, PeerTable, Token};
@@ -20,6 +21,7 @@ use crate::boot::rollback::OUTDATED;
 use crate::config::Config;
 use crate::context::Context;
 use crate::context::feed::Feed;
+use crate::context::network::JoinedNetwork;
 use crate::context::pod_streams::LocalStreams;
 use crate::data_dir::marker::NodeMarker;
 use crate::data_dir::{DISK_KEY, DISK_KEY_ID, DataDir, DataDirError, FEED, MEMBERSHIP, Membership};
@@ -97,14 +99,14 @@ pub(crate) async fn boot(config: Config, mode: StartMode) -> Result<Booted, Star
         (Some(known), StartMode::Up) => resume(config, data_dir, identity, socket, known, Origin::Resumed).await,
         (Some(known), StartMode::Join { addresses, token, .. }) => {
             check_same_cluster(&config, &known, &token)?;
-            let known = join::rejoin(&config, &identity, &addresses, &token, known).await?;
+            let known = join::rejoin(&config, &data_dir, &identity, &addresses, &token, known).await?;
             data_dir.save_membership(&known)?;
             resume(config, data_dir, identity, socket, known, Origin::AlreadyMember).await
         }
         (None, StartMode::Up) => bootstrap::bootstrap(config, data_dir, identity, socket).await,
         (None, StartMode::Join { addresses, token, replace }) => {
             empty_dir::begin(&data_dir)?;
-            let known = join::join(&config, &identity, &addresses, &token, replace).await?;
+            let known = join::join(&config, &data_dir, &identity, &addresses, &token, replace).await?;
             data_dir.save_membership(&known)?;
             resume(config, data_dir, identity, socket, known, Origin::Joined).await
         }
@@ -172,6 +174,15 @@ async fn assemble(
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
     let endpoint = Endpoint::start(endpoint, socket)?;
+    let joined_network = JoinedNetwork::load(&data_dir);
+    endpoint.router().set_topology(match &feed {
+        Some(feed) => joined_network.control(feed, &config.relay),
+        None if joined_network.barriers.is_empty() => Default::default(),
+        None => joined_network.topology(&peers.load(), &config.relay),
+    });
+    if config.relay.enabled {
+        endpoint.router().listen(Audience::Joiners);
+    }
     let disk_key = disk_key(&data_dir)?;
     let pulled = PullRecords::open(config.data_dir.join(pull_records::NAME), SealKey::from_bytes(disk_key));
     let keys = KeyRing::new(DISK_KEY_ID, wal::Key::new(disk_key));
@@ -200,6 +211,7 @@ async fn assemble(
         name: known.name.clone(),
         peers,
         endpoint,
+        joined_network,
         raft: Arc::new(raft),
         cluster_key: watch::Sender::new(cluster_key),
         liveness: Default::default(),

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 
 use ipnet::IpNet;
 use membership::VoterPreference;
+use membership::voters::Placement;
 use serde::{Deserialize, Serialize};
 
 use crate::config::machine::Machine;
@@ -58,6 +59,10 @@ pub struct Config {
     pub domain: String,
     /// Maximum number of voters: 1, 3 or 5.
     pub max_voters: usize,
+    /// How voters are distributed over sites: `acrossSites` or `oneSite`. The leader's value applies.
+    pub voter_placement: Placement,
+    /// Relaying for members that others cannot dial.
+    pub relay: Relay,
     /// A voter that is unreachable for this many seconds is replaced by another member, if there is still a quorum. The
     /// leader's value applies.
     #[serde(rename = "voterFailureTimeout", with = "clock::duration::seconds")]
@@ -112,6 +117,8 @@ impl Default for Config {
             node_prefix: 24,
             domain: "cluster.local".into(),
             max_voters: membership::voters::MAX_VOTERS,
+            voter_placement: Placement::default(),
+            relay: Relay::default(),
             voter_dead_seconds: 30,
             pods: true,
             state_dir: PathBuf::from("/run/mesh"),
@@ -127,6 +134,22 @@ impl Default for Config {
             api: apiserver::Config::default(),
             consensus: consensus::Config::default(),
         }
+    }
+}
+
+/// How this node relays for members that others cannot dial.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct Relay {
+    /// Whether this node relays, and listens on TCP for members whose network blocks UDP.
+    pub enabled: bool,
+    /// The most that it relays from one member, in Mbit/s. Control and pod traffic each have this limit.
+    pub max_megabits_per_member: u32,
+}
+
+impl Default for Relay {
+    fn default() -> Self {
+        Self { enabled: true, max_megabits_per_member: 1000 }
     }
 }
 
@@ -180,7 +203,13 @@ impl Config {
     /// # Errors
     /// Returns the first invalid setting.
     pub fn check(&self) -> Result<(), ConfigError> {
-        let errors: [(bool, &'static str, String, &'static str); 9] = [
+        let errors: [(bool, &'static str, String, &'static str); 10] = [
+            (
+                self.relay.max_megabits_per_member == 0,
+                "relay.maxMegabitsPerMember",
+                "0".into(),
+                "use at least 1, or set relay.enabled to false",
+            ),
             (
                 !self.name.is_empty() && !api::names::dns1123_subdomain(&self.name).is_empty(),
                 "name",

@@ -5,6 +5,7 @@ pub mod counters;
 pub mod events;
 pub mod feed;
 pub mod liveness;
+pub(crate) mod network;
 pub mod pod_streams;
 pub(crate) mod scheduler_metrics;
 pub(crate) mod threads;
@@ -56,6 +57,8 @@ pub struct Context {
     pub peers: Arc<PeerTable>,
     /// The control endpoint.
     pub endpoint: Endpoint,
+    /// What this node learned about NATs when it joined.
+    pub(crate) joined_network: network::JoinedNetwork,
     /// The Raft node.
     pub raft: Arc<consensus::Node>,
     /// The key that encrypts the cluster's secrets. Only voters have it.

@@ -6,6 +6,7 @@
 //! it updates ([`feeder`]).
 
 mod actors;
+mod aliases;
 mod api_socket;
 pub mod feeder;
 mod host_ports;
@@ -26,12 +27,4 @@ pub use feeder::Feeder;
 pub use process::Process;
 pub use settings::Settings;
 
-/// Returns the data plane's build ID, which changes only when its sources change. A running data plane with another ID
-/// is replaced.
-///
-/// The ID is read from the executable at run time and never constant-folded, so a copy with a patched ID counts as
-/// another build.
-#[must_use]
-pub fn build() -> &'static str {
-    std::hint::black_box(concat!(env!("CARGO_PKG_VERSION"), "-", env!("DATAPLANE_BUILD")))
-}
+pub use crate::build_id::build;

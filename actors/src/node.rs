@@ -84,6 +84,7 @@ impl Node {
         );
         node.tasks.get_mut().spawn(follow);
         node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
+        node.tasks.get_mut().spawn(crate::membership::reachability::run(node.context.clone()));
         node.start_actors(system);
         node.serve();
         Ok(node)

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use apiserver::ApiServer;
+use membership::reachability::Layout;
 use net_cluster::NodeId;
 use net_cluster::pipe::PipeListener;
 use net_pod::dataplane::{Handover, HandoverMessage};
@@ -248,5 +249,6 @@ fn voters(context: &Context, live: &BTreeSet<NodeId>) -> Vec<SocketAddr> {
     let voters = voters.filter_map(|peer| feed.as_ref()?.member(peer.id));
     let (reachable, unreachable): (Vec<_>, Vec<_>) = voters.partition(|voter| live.contains(&voter.id));
     let voters = if reachable.is_empty() { unreachable } else { reachable };
-    voters.into_iter().flat_map(|voter| voter.api_addresses.clone()).collect()
+    let layout = feed.as_ref().map_or(Layout::Flat, |feed| feed.layout());
+    voters.into_iter().flat_map(|voter| crate::context::network::api_addresses(voter, layout)).collect()
 }

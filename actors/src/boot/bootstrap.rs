@@ -88,6 +88,7 @@ pub(crate) fn first_member(config: &Config, identity: &Identity, cluster: &Clust
         zone: config.zone.clone(),
         pod_ranges: membership::first_pod_ranges(cluster),
         leaving: false,
+        reachability: Default::default(),
         labels: config.labels.clone(),
     }
 }
@@ -101,7 +102,7 @@ async fn commit_initial_state(
 ) -> Result<(), supervisor::Error> {
     context.raft.initialize().await?;
     let mut command = membership::bootstrap(cluster, first, sealed, request_id());
-    command.ops.extend([features::set_level(features::NEWEST), features::report(first.id, features::NEWEST)]);
+    command.ops.extend([features::set_level(features::AUTOMATIC), features::report(first.id, features::NEWEST)]);
     let record = token_record(token, unix_now(), DEFAULT_TTL_SECONDS, false);
     command.ops.push(member::put(keys::token(&record.id), &record));
     context.propose(command).await

@@ -3,13 +3,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use membership::reachability::is_private;
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse};
-use net_cluster::{Identity, JoinError, Token};
+use net_cluster::{Identity, JoinError, Joined, Peer, Token};
 use tracing::info;
 
 use super::{StartError, check_feature_level, node_name};
 use crate::config::Config;
-use crate::data_dir::{MEMBERSHIP_VERSION, Membership};
+use crate::context::network::JoinedNetwork;
+use crate::data_dir::{DataDir, MEMBERSHIP_VERSION, Membership};
 
 /// How long a joining node retries while the cluster is busy.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,6 +22,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Requests membership in the cluster.
 pub(super) async fn join(
     config: &Config,
+    data_dir: &DataDir,
     identity: &Identity,
     addresses: &[SocketAddr],
     token: &Token,
@@ -28,7 +31,8 @@ pub(super) async fn join(
     let name = node_name(config)?;
     let request = JoinRequest { replace, ..request(config, token, &name) };
     info!(?addresses, "joining");
-    let response = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_TIMEOUT).await?;
+    let joined = net_cluster::join(identity, token, addresses, request, clock::system(), JOIN_TIMEOUT).await?;
+    let response = save_network(data_dir, joined)?;
     check_feature_level(response.feature_level)?;
     info!(cluster = %response.cluster, already = response.already, "joined");
     Ok(membership(response, name))
@@ -37,6 +41,7 @@ pub(super) async fn join(
 /// Confirms that this node is still a member. If no member responds, the stored membership is used.
 pub(super) async fn rejoin(
     config: &Config,
+    data_dir: &DataDir,
     identity: &Identity,
     addresses: &[SocketAddr],
     token: &Token,
@@ -45,7 +50,7 @@ pub(super) async fn rejoin(
     let cluster = Some(known.cluster.clone());
     let request = JoinRequest { cluster, ..request(config, token, &known.name) };
     match net_cluster::join(identity, token, addresses, request, clock::system(), REJOIN_TIMEOUT).await {
-        Ok(response) => Ok(membership(response, known.name)),
+        Ok(joined) => Ok(membership(save_network(data_dir, joined)?, known.name)),
         Err(rejection @ JoinError::Refused(JoinRejection::Removed(_) | JoinRejection::OtherCluster { .. })) => {
             Err(rejection.into())
         }
@@ -54,6 +59,18 @@ pub(super) async fn rejoin(
             Ok(known)
         }
     }
+}
+
+/// Saves what this node needs to reach a voter across NATs, and returns the rest.
+fn save_network(data_dir: &DataDir, joined: Joined) -> Result<JoinResponse, StartError> {
+    let Joined { response, barriers, entry, dialed } = joined;
+    if !barriers.is_empty() {
+        let entry = response.members.iter().find(|member| Some(member.key) == entry);
+        let is_mapped = |member: &&Peer| member.addresses.iter().all(|own| is_private(own.ip()) && *own != dialed);
+        let entry = entry.filter(|_| !dialed.ip().is_loopback()).filter(is_mapped).map(|member| (member.id, dialed));
+        JoinedNetwork { barriers, entry }.save(data_dir)?;
+    }
+    Ok(response)
 }
 
 fn request(config: &Config, token: &Token, name: &str) -> JoinRequest {

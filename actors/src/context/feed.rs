@@ -12,6 +12,7 @@ use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
 use kubelet_core::config;
 use membership::member::Cluster;
+use membership::reachability::Layout;
 use membership::trust::{self, Authorities, Rotation};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
 use serde::{Deserialize, Serialize};
@@ -78,6 +79,23 @@ impl Feed {
     pub fn member(&self, id: NodeId) -> Option<&Member> {
         let index = self.members.binary_search_by_key(&id, |member| member.id).ok()?;
         Some(&self.members[index])
+    }
+
+    /// Returns the pod and Service ranges, which no member's address may be in.
+    pub(crate) fn reserved_ranges(&self) -> Vec<IpNet> {
+        let ranges = self.cluster.iter().flat_map(|cluster| cluster.pod_ranges.iter().chain(&cluster.service_ranges));
+        ranges.chain(&self.more_service_ranges).copied().collect()
+    }
+
+    /// Returns which of the members' own addresses work throughout the cluster.
+    pub fn layout(&self) -> Layout {
+        Layout::of(self.members.iter().map(Arc::as_ref))
+    }
+
+    /// Returns the site of a member without a zone, if the cluster has measured sites or closed members.
+    pub(crate) fn measured_site<'a>(&self, member: &'a Member) -> Option<&'a str> {
+        let is_spread = self.members.iter().any(|one| !one.reachability.site.is_empty() || one.is_closed());
+        (member.zone.is_empty() && is_spread).then(|| member.site())
     }
 
     /// Builds the feed from a view. Returns `None` if the view predates the cluster's bootstrap.

@@ -1,19 +1,20 @@
 //! Cluster state that reconcilers read besides API objects, and the loop that enqueues keys when it changes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use controllers::view::{Cluster, Member, Outage};
 use futures::{FutureExt, StreamExt};
 use jiff::{SignedDuration, Timestamp};
+use membership::reachability::Layout;
 use membership::{Role, member};
 use store::{Event, Freshness, Revision, Scope, Storage, View};
 use supervisor::Error;
 
 use super::Queues;
-use crate::context::Context;
 use crate::context::feed::dns_addresses;
+use crate::context::{Context, network};
 use crate::pki::secrets::Secrets;
 
 /// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they are
@@ -22,26 +23,50 @@ pub(super) fn of(view: &View, context: &Context) -> Cluster {
     let key = context.cluster_key.borrow().clone();
     let secrets = key.and_then(|key| Secrets::open(view, &key).ok());
     let members = context.members(view);
+    let (layout, cut_off) = (Layout::of(members.iter().map(Arc::as_ref)), sites_cut_off(&members, context));
     Cluster {
         root_ca_pem: secrets.map(|secrets| secrets.api_authority_pem()).unwrap_or_default(),
-        members: members.iter().map(|member| to_member(member, context)).collect(),
+        members: members
+            .iter()
+            .map(|member| to_member(member, context, layout, cut_off.contains(member.site())))
+            .collect(),
         voters: members.iter().filter(|one| one.role == Role::Voter).map(|voter| voter.id.to_string()).collect(),
         dns: member::cluster(view).as_ref().map(dns_addresses).unwrap_or_default(),
         leader_started_at: Some(context.started_at),
     }
 }
 
-fn to_member(member: &membership::Member, context: &Context) -> Member {
+/// Returns the remote sites that have no reachable member.
+fn sites_cut_off<'a>(members: &'a [Arc<membership::Member>], context: &Context) -> BTreeSet<&'a str> {
+    let Some(own) = members.iter().find(|member| member.id == context.id()) else { return BTreeSet::new() };
+    let remote = members.iter().filter(|member| network::is_remote(own, member));
+    let (down, up): (Vec<_>, Vec<_>) = remote.partition(|member| context.liveness.unreachable_for(member.id).is_some());
+    let reachable: BTreeSet<&str> = up.into_iter().map(|member| member.site()).collect();
+    down.into_iter().map(|member| member.site()).filter(|site| !reachable.contains(site)).collect()
+}
+
+fn to_member(member: &membership::Member, context: &Context, layout: Layout, is_site_cut_off: bool) -> Member {
     let own = member.id == context.id();
     let unreachable_for = context.liveness.unreachable_for(member.id).filter(|_| !own);
     let reachable = context.paths.borrow().as_ref().is_some_and(|paths| paths.get(&member.id) == Some(&true));
-    let outage = unreachable_for
-        .map(|unreachable_for| Outage { since: before(unreachable_for), data_plane_reachable: reachable });
+    let outage = unreachable_for.map(|unreachable_for| Outage {
+        since: before(unreachable_for),
+        data_plane_reachable: reachable,
+        is_site_cut_off,
+    });
     // A node that cannot use the API starts no new pods, but its existing pods keep running.
     let without_api = context.liveness.api_access.marked.borrow().get(&member.id).copied();
-    let outage =
-        outage.or(without_api.map(|since| Outage { since: before(since.elapsed()), data_plane_reachable: true }));
-    Member { id: member.id.to_string(), name: member.name.clone(), api_addresses: member.api_addresses.clone(), outage }
+    let outage = outage.or(without_api.map(|since| Outage {
+        since: before(since.elapsed()),
+        data_plane_reachable: true,
+        is_site_cut_off: false,
+    }));
+    Member {
+        id: member.id.to_string(),
+        name: member.name.clone(),
+        api_addresses: network::api_addresses(member, layout),
+        outage,
+    }
 }
 
 fn before(elapsed: Duration) -> Timestamp {

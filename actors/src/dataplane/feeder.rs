@@ -25,6 +25,7 @@ use supervisor::{Error, Next, Rules, Work};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};
 
+use super::aliases::Aliases;
 use super::host_ports::host_ports;
 use super::launch::LaunchError;
 use super::policy_source::PolicySource;
@@ -63,6 +64,8 @@ pub struct Feeder {
     events: Recorder,
     /// MTU of pod interfaces.
     mtu: u16,
+    /// The aliases in the Services that were sent.
+    aliases: Mutex<Aliases>,
     /// The last logged reason why no data plane is running.
     last_error: Mutex<Option<String>>,
 }
@@ -81,7 +84,15 @@ impl Feeder {
         let (events, policies) =
             (kubelet.recorder.clone(), PolicySource::new(api, kubelet, context.routes.subscribe()));
         let addresses: Vec<_> = context.config.addresses().iter().map(|address| address.ip()).collect();
-        Self { mtu: pod_mtu(&addresses), context, collections, policies, events, last_error: Mutex::default() }
+        Self {
+            mtu: pod_mtu(&addresses),
+            context,
+            collections,
+            policies,
+            events,
+            aliases: Mutex::default(),
+            last_error: Mutex::default(),
+        }
     }
 
     fn settings(&self) -> Settings {
@@ -148,6 +159,7 @@ impl Feeder {
     ) -> Result<(), Error> {
         let end = Instant::now() + RESYNC_INTERVAL.mul_f64(rand::random_range(0.5..1.0));
         let known = members.borrow_and_update().clone();
+        *self.aliases.lock() = self.aliases(known.as_deref());
         let mut sent = self.send_members(orders, None, known.clone()).await?;
         let mut changes = self.send_objects(orders, known.as_deref()).await?;
         let mut routes = self.context.routes.subscribe();
@@ -185,6 +197,11 @@ impl Feeder {
                     let known = members.borrow_and_update().clone();
                     sent = self.send_members(orders, sent, known.clone()).await?;
                     send(orders, pools(known.as_deref())).await?;
+                    // The node's own address may now serve other load balancers.
+                    let aliases = self.aliases(known.as_deref());
+                    if std::mem::replace(&mut *self.aliases.lock(), aliases.clone()) != aliases {
+                        return Ok(());
+                    }
                     policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
                 }
                 Update::Policies(sent) => send_all(orders, sent).await?,
@@ -208,7 +225,7 @@ impl Feeder {
             Some(changed) => DataplaneCommand::SomePeers(changed.into_iter().filter_map(other).collect()),
             None => DataplaneCommand::Peers(feed.members.iter().map(Arc::as_ref).filter_map(other).collect()),
         };
-        send_all(orders, [DataplaneCommand::Node(node), peers]).await?;
+        send_all(orders, [self.network(Some(&feed)), DataplaneCommand::Node(node), peers]).await?;
         Ok(Some(feed))
     }
 
@@ -219,7 +236,7 @@ impl Feeder {
         }
         let mut changes = self.collections.each_ref().map(|(_, informer)| informer.changes());
         send(orders, DataplaneCommand::Begin).await?;
-        send(orders, pools(feed)).await?;
+        send_all(orders, [pools(feed), self.network(feed)]).await?;
         for ((kind, informer), changes) in self.collections.iter().zip(&mut changes) {
             send_all(orders, changes.take().into_iter().map(|key| self.order(*kind, informer, key))).await?;
         }
@@ -227,14 +244,29 @@ impl Feeder {
         Ok(changes)
     }
 
+    /// Builds the message that says how the members are connected.
+    fn network(&self, feed: Option<&Feed>) -> DataplaneCommand {
+        let Context { joined_network, config, .. } = &*self.context;
+        let network =
+            feed.and_then(|feed| joined_network.overlay(feed, feed.member(self.context.id())?, &config.relay));
+        let object = ObjectRef { kind: ObjectKind::Network, namespace: String::new(), name: String::new() };
+        DataplaneCommand::Object { object, json: network.and_then(|network| serde_json::to_vec(&network).ok()) }
+    }
+
+    fn aliases(&self, feed: Option<&Feed>) -> Aliases {
+        feed.map(|feed| Aliases::of(feed, self.context.id())).unwrap_or_default()
+    }
+
     fn order(&self, kind: ObjectKind, informer: &Informer, key: Key) -> DataplaneCommand {
         let json = informer.with_object(&key, |found| match kind {
-            ObjectKind::Service => Some(trimmed(found, self.context.config.allow_external_ips)),
+            ObjectKind::Service => {
+                Some(self.aliases.lock().apply(trimmed(found, self.context.config.allow_external_ips)))
+            }
             ObjectKind::EndpointSlice => Some(trimmed(found, true)),
             ObjectKind::Pod => host_ports(found.value()).map(|ports| ports.write()),
             ObjectKind::Excluded => Some(Vec::new()),
-            // Not an API object; see `pools`.
-            ObjectKind::Pools => None,
+            // Not an API object; see `pools` and `network`.
+            ObjectKind::Pools | ObjectKind::Network => None,
             // Produced by the policy compiler.
             ObjectKind::PodRules | ObjectKind::PolicyMember => None,
             // Sent separately.
@@ -250,7 +282,7 @@ impl Feeder {
         Some(DataplaneNode {
             id: own.id,
             name: self.context.name.clone(),
-            zone: own.zone.clone(),
+            zone: feed.measured_site(own).unwrap_or(&own.zone).to_owned(),
             pod_ranges: own.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
             all_pod_ranges: cluster.pod_ranges.clone(),
             service_ranges: [&cluster.service_ranges[..], &feed.more_service_ranges[..]].concat(),

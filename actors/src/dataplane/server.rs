@@ -106,6 +106,10 @@ impl Server {
                 }
                 // The receiver lives as long as this connection.
                 DataplaneCommand::Observe => drop(responses.send(Report::Status(state.status())).await),
+                DataplaneCommand::ObserveRoutes => {
+                    let paths = state.router.lock().upgrade().map(|router| router.paths()).unwrap_or_default();
+                    drop(responses.send(Report::Routes(paths.into_iter().collect())).await);
+                }
                 DataplaneCommand::Stop { remove } => {
                     info!(remove, "stop requested");
                     drop(responses.send(Report::Stopping).await);

@@ -13,7 +13,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
 use membership::NodeId;
 use membership::addresses::Addresses;
 use net_cluster::hints::Source;
@@ -51,13 +50,7 @@ struct OwnAddresses {
 /// Returns this node's current addresses, which its member record may not show yet.
 pub(crate) fn current(context: &Context, feed: &Feed) -> Option<Addresses> {
     let recorded = Addresses::of(feed.member(context.id())?);
-    Some(select::addresses(&context.config, &recorded, &reserved(feed), &select::Kernel(&context.data_dir)))
-}
-
-/// The pod and Service ranges.
-fn reserved(feed: &Feed) -> Vec<IpNet> {
-    let ranges = feed.cluster.iter().flat_map(|cluster| cluster.pod_ranges.iter().chain(&cluster.service_ranges));
-    ranges.chain(&feed.more_service_ranges).copied().collect()
+    Some(select::addresses(&context.config, &recorded, &feed.reserved_ranges(), &select::Kernel(&context.data_dir)))
 }
 
 /// Runs until it is dropped. While no address changes and a quorum is reachable, no timer is set.
@@ -90,7 +83,7 @@ async fn detect(context: &Context, own: watch::Sender<OwnAddresses>) {
     loop {
         let feed = feeds.borrow_and_update().clone();
         if let Some(feed) = feed {
-            context.endpoint.hints().set_reserved(reserved(&feed));
+            context.endpoint.hints().set_reserved(feed.reserved_ranges());
             if let Some((member, current)) = feed.member(context.id()).zip(current(context, &feed)) {
                 let new = OwnAddresses { current, recorded: Addresses::of(member) };
                 if new != *own.borrow() {

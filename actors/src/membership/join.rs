@@ -1,11 +1,16 @@
-//! Handles join requests on a voter. [`membership::admit`] makes the decision, and this module commits it.
+//! Handles join requests. On a voter, [`membership::admit`] makes the decision, and this module commits it. Other
+//! members forward them.
+
+mod arrival;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use membership::{AdmissionError, Candidate, KeyFingerprint, Member, NodeId, Role, member};
+use membership::reachability::Reachability;
+use membership::{AdmissionError, Candidate, Member, NodeId, Role, features, member};
+use net_cluster::admit::{self, Arrival, Decision};
 use net_cluster::wire::{JoinRejection, JoinRequest, JoinResponse, WIRE};
 use net_cluster::{Peer, Removed};
 use store::{Freshness, Outcome, Storage, View};
@@ -36,25 +41,35 @@ pub struct Admission {
 }
 
 impl net_cluster::Admission for Admission {
-    fn admit(
-        &self,
-        request: JoinRequest,
-        key: KeyFingerprint,
-        from: SocketAddr,
-    ) -> BoxFuture<'_, Result<JoinResponse, JoinRejection>> {
-        Box::pin(self.decide(request, key, from))
+    fn admit(&self, request: JoinRequest, arrival: Arrival, entry: Option<NodeId>) -> BoxFuture<'_, Decision> {
+        Box::pin(async move {
+            let may_forward = entry.is_none() && arrival.details.is_some();
+            match self.secrets().await {
+                Ok(secrets) => self.decide(&secrets, request, &arrival, entry.unwrap_or(self.context.id())).await,
+                Err(rejection) if may_forward => self.forward(request, &arrival).await.unwrap_or(Err(rejection)),
+                Err(rejection) => Err(rejection),
+            }
+        })
     }
 }
 
 impl Admission {
-    async fn decide(
-        &self,
-        request: JoinRequest,
-        key: KeyFingerprint,
-        from: SocketAddr,
-    ) -> Result<JoinResponse, JoinRejection> {
-        let secrets = self.secrets().await?;
-        let candidate = candidate(&request, key, from);
+    /// Carries a request to a voter, which the joining node may be unable to dial.
+    async fn forward(&self, request: JoinRequest, arrival: &Arrival) -> Option<Decision> {
+        let peers = self.context.peers.load();
+        let mut voters: Vec<NodeId> =
+            peers.voters().map(|voter| voter.id).filter(|id| *id != self.context.id()).collect();
+        voters.sort_by_key(|id| self.context.liveness.unreachable_for(*id).is_some());
+        for voter in voters {
+            if let Some(decision) = admit::forward(&self.context.endpoint, voter, request.clone(), arrival).await {
+                return Some(decision);
+            }
+        }
+        None
+    }
+
+    /// Decides about a request that arrived at the member `entry`.
+    async fn decide(&self, secrets: &Secrets, request: JoinRequest, arrival: &Arrival, entry: NodeId) -> Decision {
         let mut unreachable = None;
         for _ in 0..MAX_ATTEMPTS {
             let guard = self.lock.lock().await;
@@ -63,11 +78,24 @@ impl Admission {
             if let Some(theirs) = request.cluster.clone().filter(|theirs| *theirs != cluster.id) {
                 return Err(JoinRejection::OtherCluster { ours: cluster.id, theirs });
             }
+            let lacking = features::lacking(&view, features::RELAYS);
+            let reachability = match arrival::barrier(&request, arrival) {
+                Some(barrier) if !lacking.is_empty() => {
+                    warn!(
+                        node = request.name,
+                        ?lacking,
+                        "a node joins from behind {barrier}, but cannot use relays until these members are upgraded"
+                    );
+                    Reachability::default()
+                }
+                barrier => Reachability { barrier, ..Reachability::default() },
+            };
+            let candidate = candidate(&request, arrival, reachability);
             let admission = membership::admit(&view, &candidate, unix_now(), request_id());
             match admission.map_err(|refused| to_rejection(&refused, &request))? {
                 membership::Admission::AlreadyMember(member) => {
                     drop(guard);
-                    return self.response(&secrets, &request, &member, true).await;
+                    return self.response(secrets, &request, &member, true).await;
                 }
                 membership::Admission::Admit { retired: Some(old), .. } if unreachable != Some(old) => {
                     drop(guard);
@@ -76,11 +104,12 @@ impl Admission {
                     }
                     unreachable = Some(old);
                 }
-                membership::Admission::Admit { member, command, .. } => {
+                membership::Admission::Admit { member, mut command, .. } => {
+                    arrival::record(&view, &mut command, &member, arrival, lacking.is_empty().then_some(entry));
                     match self.context.raft.propose(command).await {
                         Ok(Outcome::Applied { .. }) => {
                             drop(guard);
-                            return self.response(&secrets, &request, &member, false).await;
+                            return self.response(secrets, &request, &member, false).await;
                         }
                         Ok(Outcome::Refused(_)) => {}
                         Err(_) => return Err(BUSY),
@@ -116,18 +145,12 @@ impl Admission {
         })
     }
 
-    async fn response(
-        &self,
-        secrets: &Secrets,
-        request: &JoinRequest,
-        member: &Member,
-        already: bool,
-    ) -> Result<JoinResponse, JoinRejection> {
+    async fn response(&self, secrets: &Secrets, request: &JoinRequest, member: &Member, already: bool) -> Decision {
         let view = self.context.view().await.map_err(|_| BUSY)?;
         let feed = self.context.feed_of(&view).ok_or(BUSY)?;
         let cluster = feed.cluster.as_ref().ok_or(BUSY)?;
         let certificate = secrets.node_certificate(&cluster.id, member.id, &member.name, &request.csr);
-        Ok(JoinResponse {
+        let response = JoinResponse {
             wire: WIRE.newest,
             already,
             certificate: certificate.map_err(|error| JoinRejection::Invalid(error.to_string()))?,
@@ -138,7 +161,9 @@ impl Admission {
             feature_level: feed.feature_level,
             members: peers(&feed.members),
             removed: removed(&feed),
-        })
+        };
+        let special = feed.members.iter().filter(|member| !member.reachability.is_default());
+        Ok((response, special.map(|member| (member.id, member.reachability.clone())).collect()))
     }
 }
 
@@ -163,7 +188,8 @@ pub(crate) fn removed(feed: &Feed) -> Vec<Removed> {
     feed.removed.iter().map(|(id, key)| Removed { id: *id, key: *key }).collect()
 }
 
-fn candidate(request: &JoinRequest, key: KeyFingerprint, from: SocketAddr) -> Candidate {
+fn candidate(request: &JoinRequest, arrival: &Arrival, reachability: Reachability) -> Candidate {
+    let Arrival { key, from, .. } = *arrival;
     let reachable = |addresses: &[SocketAddr]| addresses.iter().map(|address| specified(*address, from)).collect();
     Candidate {
         id: request.node,
@@ -174,6 +200,7 @@ fn candidate(request: &JoinRequest, key: KeyFingerprint, from: SocketAddr) -> Ca
         voter: request.voter,
         zone: request.zone.clone().unwrap_or_default(),
         labels: request.labels.clone(),
+        reachability,
         replace: request.replace,
         token_id: request.token.to_string(),
         token_hash: request.secret.hash(request.token).to_string(),

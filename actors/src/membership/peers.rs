@@ -194,6 +194,10 @@ impl Peers {
         for refused in refused {
             warn!(%refused, "ignoring an invalid member");
         }
+        self.context
+            .endpoint
+            .router()
+            .set_topology(self.context.joined_network.control(&feed, &self.context.config.relay));
         self.context.feed.send_replace(Some(feed.clone()));
         feed
     }

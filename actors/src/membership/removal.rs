@@ -83,7 +83,13 @@ pub async fn remove(context: &Context, name_or_id: &str, force: bool) -> Result<
     if !force && !unreachable.contains(&leaver.id) {
         return Err(RemoveError::Alive(leaver.name.clone()));
     }
-    check_removable(&members, &quorum(&context.raft.status()), &unreachable, leaver, context.config.max_voters)?;
+    check_removable(
+        &members,
+        &quorum(&context.raft.status(), context.config.voter_placement),
+        &unreachable,
+        leaver,
+        context.config.max_voters,
+    )?;
     info!(node = leaver.name, id = %leaver.id, force, "removing a member");
     let waiting = |source| RemoveError::Waiting { name: leaver.name.clone(), source };
     forget(context, leaver.id).await.map_err(waiting)?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::voters::{Quorum, Step, plan};
+use membership::voters::{Placement, Quorum, Step, plan};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::{Dial, Protocol, calls};
 use parking_lot::Mutex;
@@ -61,7 +61,7 @@ impl Voters {
         if status.changing || members.is_empty() {
             return Ok(Next::After(CATCHING_UP));
         }
-        let quorum = quorum(&status);
+        let quorum = quorum(&status, self.context.config.voter_placement);
         let dead = self.dead(&members);
         let Some(step) = plan(&members, &quorum, &dead, self.context.config.max_voters) else {
             self.raise_features(&view, &members, term).await?;
@@ -70,7 +70,7 @@ impl Voters {
             return Ok(Next::After(self.pause(&quorum)));
         };
         info!(?step, "changing the voter set");
-        self.execute(step, &members, term).await?;
+        self.execute(step, &view, &members, term).await?;
         Ok(Next::After(Duration::ZERO))
     }
 
@@ -118,7 +118,7 @@ impl Voters {
         unreachable.iter().filter(|(_, since)| since.elapsed() >= dead_after).map(|(id, _)| *id).collect()
     }
 
-    async fn execute(&self, step: Step, members: &[Member], term: u64) -> Result<(), Error> {
+    async fn execute(&self, step: Step, view: &View, members: &[Member], term: u64) -> Result<(), Error> {
         let raft = &self.context.raft;
         match step {
             Step::AddLearner(id) => Ok(raft.add_learner(id).await?),
@@ -133,7 +133,9 @@ impl Voters {
             Step::SetRole(id, role) => {
                 let Some(member) = members.iter().find(|member| member.id == id) else { return Ok(()) };
                 let key = keys::member(id);
-                let guards = vec![Guard::Term(term), Guard::Present(key.clone())];
+                // The whole record is written back, so it must not undo what the member has just recorded.
+                let Some(record) = view.get(&key) else { return Ok(()) };
+                let guards = vec![Guard::Term(term), Guard::Unchanged(key.clone(), record.modified)];
                 self.context.write(guards, vec![member::put(key, &Member { role, ..member.clone() })]).await
             }
             Step::Remove(id) => {
@@ -160,7 +162,7 @@ impl Voters {
 }
 
 /// Converts the Raft status to the planner's input.
-pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
+pub(crate) fn quorum(status: &consensus::Status, placement: Placement) -> Quorum {
     let ready = status.followers.iter().filter(|follower| follower.caught_up && !follower.rolled_back);
     let rewound = status.followers.iter().filter(|follower| follower.rolled_back);
     Quorum {
@@ -171,6 +173,7 @@ pub(crate) fn quorum(status: &consensus::Status) -> Quorum {
         // demotion.
         caught_up: ready.map(|follower| follower.id).chain(status.leader).collect(),
         rolled_back: rewound.map(|follower| follower.id).collect(),
+        placement,
     }
 }
 
@@ -196,6 +199,6 @@ mod tests {
             learners: BTreeSet::from([NodeId(1)]),
             ..Default::default()
         };
-        assert!(quorum(&status).caught_up.contains(&NodeId(1)));
+        assert!(quorum(&status, Placement::default()).caught_up.contains(&NodeId(1)));
     }
 }

@@ -106,7 +106,9 @@ pub(crate) async fn sign_kubelet(context: &Context, id: NodeId, request: &[u8]) 
         VoterPreference::Barred => Ca::create(CaKind::Api, "untrusted-worker", clock::system())?,
         _ => Secrets::open(&view, &held)?.api,
     };
-    let addresses = member.addresses.iter().map(|address| San::Ip(address.ip()));
+    // The overlay address becomes the node's InternalIP once the cluster spans NATs.
+    let overlay = member.pod_ranges.iter().filter_map(|range| net_pod::pod::overlay_address(*range));
+    let addresses = member.addresses.iter().map(|address| address.ip()).chain(overlay).map(San::Ip);
     let sans = addresses.chain([San::Dns(member.name.clone())]).collect();
     let profile = Profile::Server { name: format!("system:node:{}", member.name), sans };
     let certificate = authority.issue_from_csr(&profile, request, clock::system(), CERTIFICATE_VALIDITY)?;

@@ -125,7 +125,10 @@ impl Ingress {
         let dead: Vec<_> = self.state.peers().into_iter().filter(|peer| withdrawn.contains(&peer.id)).collect();
         let names: BTreeSet<String> = dead.iter().map(|peer| peer.name.clone()).collect();
         let ranges = dead.into_iter().flat_map(|peer| peer.pod_ranges).collect();
-        (Topology { node: node.name, zone: node.zone, dead: names }, ranges)
+        let remote = self.state.network().remote;
+        let peers = if remote.is_empty() { Vec::new() } else { self.state.peers() };
+        let distant = peers.into_iter().filter(|peer| remote.contains(&peer.id)).map(|peer| peer.name).collect();
+        (Topology { node: node.name, zone: node.zone, dead: names, distant }, ranges)
     }
 
     /// Logs and publishes the unavailable ports if they changed. The control process records an Event for them.

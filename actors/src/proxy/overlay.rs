@@ -70,13 +70,22 @@ impl Tunnels {
             changed
         });
         if self.runs_for(&node).await {
+            self.set_topology();
             self.route(node).await?;
             return Ok(Next::Done);
         }
         let started = self.start(&node).await;
         self.state.set_error("overlay", started.as_ref().err().map(|error| crate::errors::error_chain(error.as_ref())));
         started?;
+        self.set_topology();
         Ok(Next::Done)
+    }
+
+    fn set_topology(&self) {
+        let router = self.state.router.lock().upgrade();
+        if let Some(router) = router {
+            router.set_topology(self.state.network().topology);
+        }
     }
 
     /// Returns whether the overlay is running with the settings of `node`. Stops it if they differ.
@@ -133,6 +142,7 @@ impl Tunnels {
         };
         let overlay = tokio::task::spawn_blocking(start).await??;
         info!(listen = %node.listen, "the pod overlay is listening");
+        *self.state.router.lock() = overlay.router();
         let mut tasks = JoinSet::new();
         tasks.spawn(track_reachability(self.state.clone(), overlay.paths()));
         *self.running.lock() = Some(Running { node: node.clone(), overlay, _tasks: tasks });
@@ -166,6 +176,7 @@ async fn track_reachability(state: Arc<DataPlaneState>, mut paths: Paths) {
     let (started, mut reach) = (Instant::now(), PeerReachability::default());
     loop {
         let states = paths.borrow_and_update().clone();
+        reach.remote = state.network().remote;
         let again = reach.observe(&states, started.elapsed());
         state.paths.send_if_modified(|before| {
             let changed = *before != states;

@@ -220,7 +220,7 @@ pub(crate) fn node_network(node: &DataplaneNode) -> NodeNetwork {
 }
 
 fn topology(node: &DataplaneNode) -> Topology {
-    Topology { node: node.name.clone(), zone: node.zone.clone(), dead: BTreeSet::new() }
+    Topology { node: node.name.clone(), zone: node.zone.clone(), ..Topology::default() }
 }
 
 impl Work for Services {

@@ -2,11 +2,12 @@
 //! current errors.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use net_cluster::NodeId;
-use net_pod::dataplane::wire::{DataplanePeer, ObjectRef};
+use net_cluster::{NodeId, Router};
+use net_pod::dataplane::wire::{DataplanePeer, Network, ObjectRef};
 use net_pod::dataplane::{DataplaneNode, ObjectKind, PersistedState, Status};
 use net_pod::overlay::PathState;
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ impl Follower {
     fn follows(self, kind: ObjectKind) -> bool {
         let (is_policy, is_route) = (ObjectKind::POLICIES.contains(&kind), ObjectKind::ROUTES.contains(&kind));
         match self {
+            _ if kind == ObjectKind::Network => false,
             Self::Policies => is_policy,
             Self::Ingress => !is_policy,
             Self::Services | Self::Dns => !is_policy && !is_route,
@@ -54,6 +56,8 @@ pub(crate) struct DataPlaneState {
     pub(crate) policies_synced: watch::Sender<bool>,
     /// State of the overlay path to each peer.
     pub(crate) paths: watch::Sender<BTreeMap<NodeId, PathState>>,
+    /// The router of the running overlay.
+    pub(crate) router: Mutex<Weak<Router>>,
     /// Peers whose endpoints must not be used.
     pub(crate) withdrawn: watch::Sender<BTreeSet<NodeId>>,
     /// The DNS server's port, if port 53 is in use.
@@ -84,6 +88,7 @@ impl DataPlaneState {
             version: watch::Sender::new(0),
             synced: watch::Sender::new(synced),
             paths: watch::Sender::default(),
+            router: Mutex::default(),
             withdrawn: watch::Sender::default(),
             dns_port: watch::Sender::default(),
             received_full_sync: AtomicBool::new(false),
@@ -103,6 +108,12 @@ impl DataPlaneState {
     /// Returns the other members.
     pub(crate) fn peers(&self) -> Vec<DataplanePeer> {
         self.persisted.lock().peers.clone()
+    }
+
+    /// Returns how the members are connected.
+    pub(crate) fn network(&self) -> Network {
+        let stored = self.objects(ObjectKind::Network, "").pop();
+        stored.and_then(|(_, json)| serde_json::from_slice(&json).ok()).unwrap_or_default()
     }
 
     /// Returns a copy of the state to persist.

@@ -21,6 +21,7 @@ fn a_member(id: u64) -> Member {
         zone: String::new(),
         pod_ranges: Vec::new(),
         leaving: false,
+        reachability: Default::default(),
         labels: BTreeMap::new(),
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 
-use super::{OwnAddresses, reserved};
+use super::OwnAddresses;
 use crate::context::Context;
 
 /// How long one voter may take to verify the addresses and commit the record.
@@ -124,7 +124,7 @@ async fn update(
     let feed = context.feed_of(&view).ok_or("the cluster does not exist yet")?;
     let others: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).filter(|other| other.id != id).collect();
     let (recorded, requested) = (Addresses::of(&member), change(Addresses::of(&member)));
-    let (new, verdict) = match addresses::validate(&member, &requested, &others, &reserved(&feed)) {
+    let (new, verdict) = match addresses::validate(&member, &requested, &others, &feed.reserved_ranges()) {
         Ok(()) => (requested, Ok(())),
         Err(error @ AddressError::Taken(..)) => (recorded.retained_in(&requested), Err(error.to_string())),
         Err(error) => return Ok(Err(error.to_string())),

@@ -24,6 +24,7 @@ fn node() -> Member {
         zone: String::new(),
         pod_ranges: vec!["10.42.0.0/16".parse().unwrap()],
         leaving: false,
+        reachability: Default::default(),
         labels: BTreeMap::new(),
     }
 }

@@ -1,0 +1,116 @@
+//! Derives from the membership what routers, proxies and controllers need to know about NATs and sites.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use membership::reachability::{Layout, Reachability, is_private};
+use membership::{Member, NodeId};
+use net_cluster::router::Topology;
+use net_cluster::wire::Barriers;
+use net_pod::dataplane::wire::Network;
+use net_pod::pod::overlay_address;
+use serde::{Deserialize, Serialize};
+
+use super::feed::Feed;
+use crate::config::Relay;
+use crate::data_dir::{DataDir, DataDirError};
+
+/// File in the data directory with the [`JoinedNetwork`].
+const FILE: &str = "joined-network.json";
+
+const BYTES_PER_MEGABIT: u64 = 125_000;
+
+/// What this node learned when it joined a cluster that spans NATs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct JoinedNetwork {
+    /// How the members were connected. The membership feed supersedes it.
+    pub(crate) barriers: Barriers,
+    /// The member that this node dialed and the address that it used, if the member's record lacks that address.
+    pub(crate) entry: Option<(NodeId, SocketAddr)>,
+}
+
+impl JoinedNetwork {
+    /// An unreadable file counts as missing, because it only speeds up the first contact.
+    pub(crate) fn load(data_dir: &DataDir) -> Self {
+        data_dir.read(FILE).ok().flatten().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
+    }
+
+    pub(crate) fn save(&self, data_dir: &DataDir) -> Result<(), DataDirError> {
+        data_dir.write(FILE, &serde_json::to_vec(self).unwrap_or_default())
+    }
+
+    /// Returns the control topology for a node that has no membership feed yet.
+    pub(crate) fn topology(&self, peers: &net_cluster::Peers, relay: &Relay) -> Topology {
+        let plain = Reachability::default();
+        let members =
+            peers.iter().map(|peer| (peer.id, self.barriers.get(&peer.id).unwrap_or(&plain), &peer.addresses[..]));
+        self.build(members, relay)
+    }
+
+    fn build<'a>(
+        &self,
+        members: impl Iterator<Item = (NodeId, &'a Reachability, &'a [SocketAddr])>,
+        relay: &Relay,
+    ) -> Topology {
+        let mut topology = Topology {
+            relay_rate: u64::from(relay.max_megabits_per_member) * BYTES_PER_MEGABIT,
+            ..Topology::default()
+        };
+        for (id, reachability, addresses) in members {
+            let dialed = self.entry.filter(|(entry, _)| *entry == id && reachability.public.is_empty());
+            let mapped: Vec<SocketAddr> = reachability.public.iter().copied().chain(dialed.map(|(_, at)| at)).collect();
+            if reachability.barrier.is_some() {
+                topology.closed.insert(id);
+            } else if !reachability.no_relay {
+                topology.relays.insert(id, mapped.iter().chain(addresses).any(|address| !is_private(address.ip())));
+            }
+            if !mapped.is_empty() {
+                topology.mapped.insert(id, mapped);
+            }
+        }
+        topology
+    }
+
+    /// Returns the topology of the control endpoints.
+    pub(crate) fn control(&self, feed: &Feed, relay: &Relay) -> Topology {
+        if feed.layout() == Layout::Flat {
+            return Topology::default();
+        }
+        let members = feed.members.iter().map(|member| (member.id, &member.reachability, &member.addresses[..]));
+        Topology { reserved: feed.reserved_ranges(), ..self.build(members, relay) }
+    }
+
+    /// Returns what the data plane of `own` needs, or `None` on a plain network without measured sites.
+    pub(crate) fn overlay(&self, feed: &Feed, own: &Member, relay: &Relay) -> Option<Network> {
+        let mut topology = self.control(feed, relay);
+        // A member without a data plane cannot relay pod traffic. Port forwards are assumed to keep the port.
+        topology.relays.retain(|id, _| feed.member(*id).is_some_and(|member| !member.pod_addresses.is_empty()));
+        let overlay_port = |id: NodeId| Some(feed.member(id)?.pods_endpoints().first()?.port());
+        let with_port = |(id, addresses): (NodeId, Vec<SocketAddr>)| {
+            let port = overlay_port(id)?;
+            Some((id, addresses.iter().map(|address| SocketAddr::new(address.ip(), port)).collect()))
+        };
+        topology.mapped = topology.mapped.into_iter().filter_map(with_port).collect::<BTreeMap<_, _>>();
+        let remote = feed.members.iter().filter(|member| is_remote(own, member)).map(|member| member.id).collect();
+        Some(Network { topology, remote }).filter(|network| *network != Network::default())
+    }
+}
+
+/// Returns whether two members are connected by a link that is slow or may drop. Different zones alone do not say so.
+pub(crate) fn is_remote(own: &Member, other: &Member) -> bool {
+    let is_measured = own.zone.is_empty() && other.zone.is_empty();
+    own.site() != other.site() && (is_measured || own.is_closed() || other.is_closed())
+}
+
+/// Returns the addresses at which every node reaches a member's API port. Across NATs, that takes the overlay.
+pub(crate) fn api_addresses(member: &Member, layout: Layout) -> Vec<SocketAddr> {
+    if layout == Layout::Flat || member.pod_addresses.is_empty() {
+        return member.api_addresses.iter().copied().filter(|_| !layout.hides(member)).collect();
+    }
+    let on_overlay = |api: &SocketAddr| {
+        let range = member.pod_ranges.iter().find(|range| range.addr().is_ipv4() == api.is_ipv4())?;
+        Some(SocketAddr::new(overlay_address(*range)?, api.port()))
+    };
+    member.api_addresses.iter().filter(|api| !api.ip().is_loopback()).filter_map(on_overlay).collect()
+}

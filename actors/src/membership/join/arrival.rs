@@ -1,0 +1,71 @@
+//! What a join request reveals about NATs. The member's own checks refine it later.
+
+use membership::reachability::{Barrier, is_private};
+use membership::{Member, NodeId, features, keys, member};
+use net_cluster::admit::Arrival;
+use net_cluster::wire::JoinRequest;
+use store::{Command, Guard, View};
+
+/// Returns what keeps members from dialing the joining node, if its request shows anything.
+pub(super) fn barrier(request: &JoinRequest, arrival: &Arrival) -> Option<Barrier> {
+    let (details, seen) = (arrival.details.as_ref()?, arrival.from.ip());
+    // On one machine, a forwarder or an overloaded member can have the same effects.
+    if seen.is_loopback() {
+        return None;
+    }
+    // The operator may have advertised the address that the NAT maps.
+    let is_advertised = request.addresses.iter().any(|address| address.ip() == seen || address.ip().is_unspecified());
+    let is_translated = details.source.is_some_and(|source| source != seen) && !is_advertised;
+    if arrival.over_tcp { Some(Barrier::UdpBlocked) } else { is_translated.then_some(Barrier::Nat) }
+}
+
+/// Adds to the command that admits `joiner`: its feature level, the public address of the member `entry` that it
+/// dialed, and the feature level that those need. `entry` is `None` while some member does not support relays.
+pub(super) fn record(view: &View, command: &mut Command, joiner: &Member, arrival: &Arrival, entry: Option<NodeId>) {
+    let Some(details) = &arrival.details else { return };
+    command.ops.push(features::report(joiner.id, details.features));
+    // Only a node that could become a voter is trusted to name an address that all members will dial.
+    let is_trusted = joiner.voter.may_vote() && !is_private(details.dialed.ip()) && details.dialed.port() != 0;
+    let entry = entry.filter(|_| is_trusted).and_then(|id| view.get(&keys::member(id)));
+    let entry = entry.and_then(|record| Some((record.modified, member::decode::<Member>(record)?)));
+    let entry = entry.filter(|(_, member)| member.public_addresses().is_empty() && !member.is_closed());
+    if joiner.is_closed() || entry.is_some() {
+        features::require(view, features::RELAYS, command);
+    }
+    if let Some((modified, mut member)) = entry {
+        member.reachability.public = vec![details.dialed];
+        command.guards.push(Guard::Unchanged(keys::member(member.id), modified));
+        command.ops.push(member::put(keys::member(member.id), &member));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net_cluster::wire::JoinDetails;
+    use net_cluster::{KeyFingerprint, Token};
+
+    use super::*;
+
+    #[test]
+    fn detects_translation_and_blocked_udp() {
+        let token = Token::create(&KeyFingerprint([1; 32]), &mut rand::rng());
+        // The advertised address, the node's source address, the address that the member sees, and whether TCP was used.
+        let rows = [
+            ("10.0.0.2", "10.0.0.2", "10.0.0.2", false, None),
+            ("10.8.0.2", "10.0.0.2", "10.0.0.2", false, None),
+            ("10.0.0.2", "10.0.0.2", "203.0.113.2", false, Some(Barrier::Nat)),
+            ("203.0.113.2", "10.0.0.2", "203.0.113.2", false, None),
+            ("10.0.0.2", "10.0.0.2", "10.0.0.2", true, Some(Barrier::UdpBlocked)),
+        ];
+        for (advertised, source, seen, over_tcp, expected) in rows {
+            let at = |ip: &str| std::net::SocketAddr::new(ip.parse().unwrap(), 7443);
+            let details = Some(JoinDetails { features: 5, dialed: at("203.0.113.1"), source: Some(at(source).ip()) });
+            let arrival = Arrival { key: KeyFingerprint([2; 32]), from: at(seen), over_tcp, details };
+            assert_eq!(
+                barrier(&JoinRequest::new(&token, "n", vec![at(advertised)]), &arrival),
+                expected,
+                "{advertised} {seen}"
+            );
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The paths that this node's routers use, for display.
+
+use std::collections::BTreeMap;
+
+use membership::reachability::Barrier;
+use membership::{Member, NodeId};
+use net_cluster::router::{Path, Via};
+use net_pod::dataplane::{DataplaneCommand, Report};
+
+use crate::context::Context;
+
+/// Returns the control path to each member that is not dialed plainly and has had recent traffic.
+pub fn control(context: &Context) -> BTreeMap<NodeId, Path> {
+    context.endpoint.router().paths()
+}
+
+/// Like [`control`], for pod traffic. It is empty if no data plane responds.
+pub async fn pods(context: &Context) -> BTreeMap<NodeId, Path> {
+    let query = async {
+        let mut link = net_pod::dataplane::connect(&context.config.state_dir, crate::build_id::build()).await?;
+        link.request(DataplaneCommand::ObserveRoutes).await
+    };
+    if context.config.pods
+        && let Ok(Report::Routes(routes)) = query.await
+    {
+        return routes.into_iter().collect();
+    }
+    BTreeMap::new()
+}
+
+/// Explains why the path from `own` to `peer` is relayed or uses TCP. Returns `None` for a direct path.
+pub fn why_not_direct(own: &Member, peer: &Member, path: &Path) -> Option<String> {
+    let behind = |barrier: Barrier| {
+        let member = [own, peer].into_iter().find(|member| member.reachability.barrier == Some(barrier));
+        member.map(|member| format!("{} is behind {barrier}", member.name))
+    };
+    Some(match path.via {
+        Via::Direct(_) => return None,
+        Via::Tcp(_) => behind(Barrier::UdpBlocked).unwrap_or_else(|| "UDP gets no response".into()),
+        Via::Relay(_) => behind(Barrier::UdpBlocked).or_else(|| behind(Barrier::StrictNat)).unwrap_or_else(|| {
+            let failed = "hole punching failed; one of the NATs is probably strict";
+            if path.punch_failed { failed } else { "hole punching is in progress" }.into()
+        }),
+    })
+}
