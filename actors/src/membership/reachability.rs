@@ -24,7 +24,7 @@ const PERIOD: Duration = Duration::from_secs(120);
 /// [`PERIOD`].
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Minimum interval between checks, which also lets a burst of joins pass.
+/// Minimum interval between checks, which also lets a burst of joins pass. It is longer in a large cluster.
 const PAUSE: Duration = Duration::from_millis(600);
 
 /// A result, and whether every member that was asked responded.
@@ -63,7 +63,7 @@ pub(crate) async fn run(context: Arc<Context>) {
         retry = if wait == PERIOD { RETRY } else { (retry * 2).min(PERIOD / 2) };
         let changed = async {
             loop {
-                sleep(PAUSE.max(context.scan_pause())).await;
+                sleep(PAUSE.max(context.scan_pause() * 10)).await;
                 let feed = feeds.borrow_and_update().clone();
                 if feed.and_then(|feed| inputs(&context, &feed)) != before || feeds.changed().await.is_err() {
                     return;

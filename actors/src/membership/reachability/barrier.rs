@@ -52,7 +52,9 @@ pub(super) async fn measure(context: &Context, feed: &Feed, own: &Member) -> Mea
             Some((!member.public_addresses().is_empty(), dial_back::call(&context.endpoint, member.id).await?))
         };
         let outcomes: Vec<_> = join_all(checkers.iter().map(call)).await.into_iter().flatten().collect();
-        decide(own, &outcomes, outcomes.len() == checkers.len(), &observe(context, feed))
+        let verdict = decide(own, &outcomes, outcomes.len() == checkers.len(), &observe(context, feed));
+        // After a move, the node is reached at a local address that its record does not have yet. Nothing maps that.
+        verdict.filter(|(_, mapped)| !mapped.iter().any(|address| net_cluster::host::is_local(address.ip())))
     };
     let mut verdict = ask().await;
     if !own.is_closed() && verdict.as_ref().is_some_and(|(barrier, _)| barrier.is_some()) {
