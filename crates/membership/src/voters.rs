@@ -207,7 +207,9 @@ fn set_roles(members: &[Member], quorum: &Quorum) -> Option<Step> {
 fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: usize) -> BTreeSet<NodeId> {
     let staying = members.iter().filter(|member| !member.leaving).count();
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
-    let size = largest_odd(quorum_size(staying, max).min(eligible.len()));
+    // Three voters that reach each other directly are better than five that depend on a relay.
+    let well_connected = eligible.iter().filter(|member| !member.is_poorly_connected()).count();
+    let size = largest_odd(quorum_size(staying, max).min(eligible.len()).min(well_connected.max(3)));
     choose_best(eligible, size, quorum, dead)
 }
 

@@ -265,6 +265,7 @@ fn places_voters_by_site_and_connection() {
     members[4].reachability.barrier = Some(Barrier::StrictNat);
     let mut state = quorum(&[1], &[]);
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[1, 2, 6]));
+    assert_eq!(desired_voters(&members[..5], &state, &ids(&[]), 5), ids(&[1, 2, 3]), "a fifth voter would be relayed");
     state.placement = Placement::OneSite;
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[2, 3, 4]));
     assert_eq!(desired_voters(&members, &state, &ids(&[3]), 3), ids(&[1, 2, 4]), "another site fills in");

@@ -31,8 +31,11 @@ const QUEUE: usize = 256;
 /// Maximum concurrent incoming handshakes. Above half of this, a peer must first prove its address.
 const HANDSHAKES: usize = 128;
 
-/// Enough for two round trips of 300 ms through a relay, with a retransmission.
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// After this long, QUIC's retransmissions are so far apart that a new attempt is quicker.
+const TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The limit where nothing needs retransmitting, or the peer decides when to start again. It allows for a busy machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The QUIC endpoint for handshakes, and its socket, which stands for all paths.
 #[derive(Debug)]
@@ -124,7 +127,8 @@ impl Router {
         let (config, endpoint) = (config.map_err(|error| error.to_string())?, self.handshakes.endpoint.get());
         let connecting =
             endpoint.ok_or("not started")?.connect_with(config, address_of(link.peer, via), tls::SERVER_NAME);
-        let connected = timeout(TIMEOUT, connecting.map_err(|error| error.to_string())?).await;
+        let limit = if matches!(via, Via::Tcp(_)) { LONG_TIMEOUT } else { TIMEOUT };
+        let connected = timeout(limit, connecting.map_err(|error| error.to_string())?).await;
         self.install(link, connected.map_err(|_| "no response")?.map_err(|error| error.to_string())?);
         Ok(())
     }
@@ -149,7 +153,7 @@ impl Router {
     }
 
     async fn authorize(self: &Arc<Self>, incoming: Incoming) -> Option<()> {
-        let connection = timeout(TIMEOUT, incoming.accept().ok()?).await.ok()?.ok()?;
+        let connection = timeout(LONG_TIMEOUT, incoming.accept().ok()?).await.ok()?.ok()?;
         let Caller::Member(peer, _) = self.peers.load().caller(&tls::peer_key(connection.peer_identity())?) else {
             return None;
         };

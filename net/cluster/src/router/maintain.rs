@@ -33,7 +33,7 @@ const FAST_TICK: Duration = Duration::from_millis(20);
 const TCP_DELAY: Duration = Duration::from_millis(600);
 
 /// How long the probes get to prove a new session before the next handshake.
-const PROOF_TIME: Duration = Duration::from_secs(1);
+const PROOF_TIME: Duration = Duration::from_secs(2);
 
 /// Bounds of the pause between handshakes on one path.
 const RETRY_FIRST: Duration = Duration::from_millis(100);

@@ -43,7 +43,7 @@ const SEND_BUFFER: usize = 256 << 10;
 const RECEIVE_QUEUE: usize = 64;
 
 /// Time allowed for the TCP and TLS handshakes.
-pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// A connection is closed after this long without a frame. A link probes at least every two seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
