@@ -6,6 +6,7 @@
 
 pub mod api;
 pub mod boot;
+mod build_id;
 mod component_metrics;
 pub mod config;
 pub mod context;
@@ -14,6 +15,7 @@ pub mod data_dir;
 pub mod dataplane;
 mod dns;
 mod errors;
+mod images;
 pub mod kubelet;
 pub mod membership;
 pub mod monitoring;

@@ -2,19 +2,20 @@
 //! the client and [`serve`] the server.
 //!
 //! Only voters are trusted to resolve a name to a digest. They hold the cluster's keys anyway, and a compromised worker
-//! must not be able to supply images. Only images that any pod may use are offered. Layers of registry images are not
-//! shared between peers.
+//! must not be able to supply images. Only images that any pod may use are offered. `crate::images` shares the layers
+//! of registry images and stores pushed images.
 
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use container_runtime::{BlobSource, BlobStream, Image};
+use container_runtime::{BlobSource, BlobStream, Image, LayerFetcher, PullError};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream::{self, FuturesUnordered};
+use futures::stream::{self, FuturesOrdered};
 use kubelet::pull_records::{FetchImage, ImageSource};
+use membership::Role;
 use net_cluster::calls::{FIND_IMAGE, IMAGE_PART};
 use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,9 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::context::Context;
+use crate::images::layers::SiteLayers;
+use crate::images::peers::Peers;
+use crate::images::pull;
 
 /// Maximum request size in bytes, for a reference and a digest.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
@@ -96,31 +100,29 @@ pub async fn serve(context: &Context, method: Method, mut channel: Channel) -> R
 #[derive(Debug)]
 pub struct PeerImages {
     context: Arc<Context>,
+    layers: SiteLayers,
 }
 
 impl PeerImages {
     /// Creates a client for the voters other than this node.
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { layers: SiteLayers(context.clone()), context }
     }
 
-    /// Fetches the image from the first voter that has it.
+    /// Fetches the image from the first voter that has it, preferring those of this node's site.
     async fn fetch_from_voters(&self, reference: &str, image_source: ImageSource) -> Option<Image> {
         let runtime = self.context.runtime.as_deref()?;
-        let peers = self.context.peers.load();
-        let voters = peers.voters().filter(|peer| peer.id != self.context.id());
-        let voters = voters.filter(|peer| self.context.liveness.unreachable_for(peer.id).is_none());
-        let lookups: FuturesUnordered<_> = voters
-            .map(|peer| async {
-                let digest = timeout(FIND_TIMEOUT, self.find(peer.id, reference, image_source)).await.ok()?.ok()??;
-                Some((peer.id, peer.name.clone(), digest))
-            })
-            .collect();
+        let peers = Peers::of(&self.context);
+        let lookup = |node| async move {
+            Some((node, timeout(FIND_TIMEOUT, self.find(node, reference, image_source)).await.ok()?.ok()??))
+        };
+        let lookups: FuturesOrdered<_> = peers.with_role(Role::Voter).into_iter().map(lookup).collect();
         let mut found = lookups.filter_map(futures::future::ready);
-        while let Some((node, name, digest)) = found.next().await {
+        while let Some((node, digest)) = found.next().await {
+            let name = peers.name(node);
             let source =
                 PeerImage { context: self.context.clone(), node, reference: reference.to_owned(), image_source };
-            match runtime.receive(reference, &digest, &source).await {
+            match runtime.receive_shared(reference, &digest, &source, &self.layers).await {
                 Ok(image) => {
                     info!(image = reference, digest, from = name, "image fetched from another node");
                     return Some(image);
@@ -144,6 +146,14 @@ impl PeerImages {
 impl FetchImage for PeerImages {
     fn fetch<'a>(&'a self, reference: &'a str, image_source: ImageSource) -> BoxFuture<'a, Option<Image>> {
         Box::pin(self.fetch_from_voters(reference, image_source))
+    }
+
+    fn pull_pushed<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<Image, PullError>> {
+        Box::pin(pull::pull(&self.context, reference))
+    }
+
+    fn layers(&self) -> &dyn LayerFetcher {
+        &self.layers
     }
 }
 

@@ -9,6 +9,7 @@ use supervisor::{ActorSystem, Handle, Rules, Work};
 
 use crate::context::Context;
 use crate::controllers::{self, Queues, acme, autoscaler, csr_signer, event_ttl};
+use crate::images::{records, replication};
 use crate::membership::{peers, voters};
 use crate::pki::token_secrets;
 use crate::proxy::routes;
@@ -64,6 +65,10 @@ pub(super) const ACTORS: &[Actor] = &[
     Actor {
         start: |node| node.host_with_queues(component_metrics::rules(), component_metrics::MetricsPorts::new),
         wakes_on: &[Trigger::Store(component_metrics::scope)],
+    },
+    Actor {
+        start: |node| node.host(replication::rules(), replication::Replication),
+        wakes_on: &[Trigger::Store(records::scope), Trigger::Liveness],
     },
 ];
 

@@ -7,8 +7,8 @@ use futures::future::BoxFuture;
 use membership::NodeId;
 use net_cluster::calls::{
     ANNOUNCE, API_UNREACHABLE, CERTIFY, CERTIFY_KUBELET, ECHO, FIND_IMAGE, GIVE_KEY, HEARTBEAT, HINTS, IMAGE_PART,
-    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES, SETTINGS,
-    TAKE_KEY, WHOSE,
+    INDIRECT_PROBE, LEAVE, MEMBERS, MEMBERS_SINCE, PATHS, RECORDS, REMOVE_VOLUME, ROTATION, ROUTES, SET_ADDRESSES,
+    SET_REACHABILITY, SETTINGS, TAKE_KEY, WHOSE,
 };
 use net_cluster::gossip::LastContact;
 use net_cluster::seal::SealKey;
@@ -24,14 +24,15 @@ use crate::kubelet::{images, streams};
 use crate::membership::addresses::record;
 use crate::membership::feed_server::MembershipFeed;
 use crate::membership::settings::update_settings;
-use crate::membership::{failure_detector, heartbeats, ping, removal};
-use crate::monitoring::history;
+use crate::membership::{failure_detector, heartbeats, ping, reachability, removal};
+use crate::monitoring::{history, network_map};
 use crate::pki::secrets::Secrets;
 use crate::pki::{certificate, cluster_key, rotation};
 use crate::proxy::routes;
 
 /// The unary methods that [`Rpc::handle`] serves.
-const UNARY_METHODS: [Method; 14] = [
+const UNARY_METHODS: [Method; 15] = [
+    SET_REACHABILITY,
     MEMBERS,
     MEMBERS_SINCE,
     LEAVE,
@@ -84,6 +85,20 @@ impl Serve for Rpc {
             return Box::pin(async move {
                 if let Err(error) = images::serve(&self.context, method, channel).await {
                     debug!(?caller, ?method, %error, "failed to serve an image");
+                }
+            });
+        }
+        if let (true, Caller::Member(id, _)) = (crate::images::METHODS.contains(&method), caller) {
+            return Box::pin(async move {
+                if let Err(error) = crate::images::serve(&self.context, id, method, channel).await {
+                    debug!(?caller, ?method, %error, "failed to serve an image request");
+                }
+            });
+        }
+        if method == PATHS {
+            return Box::pin(async move {
+                if let Err(error) = network_map::serve(&self.context, channel).await {
+                    debug!(?caller, %error, "failed to report paths");
                 }
             });
         }
@@ -179,6 +194,9 @@ impl Rpc {
             (SET_ADDRESSES, Caller::Member(id, _)) => {
                 serde_json::to_vec(&record::set(&self.context, id, serde_json::from_slice(&request)?).await?)?
             }
+            (SET_REACHABILITY, Caller::Member(id, _)) => serde_json::to_vec(
+                &reachability::record::set(&self.context, id, serde_json::from_slice(&request)?).await?,
+            )?,
             (MEMBERS, _) => {
                 let view =
                     self.membership_feed.wait_for_change(&self.context, serde_json::from_slice(&request)?).await?;

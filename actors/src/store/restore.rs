@@ -222,7 +222,8 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
     }
     Secrets::open(&view, &SealKey::from_bytes(header.cluster_key))?;
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
-    let objects = view.len() - view.count(membership::keys::ALL, None) - view.count(crate::proxy::routes::CLAIMS, None);
+    let internal = [membership::keys::ALL, crate::proxy::routes::CLAIMS, crate::images::records::PREFIX];
+    let objects = view.len() - internal.iter().map(|prefix| view.count(prefix, None)).sum::<usize>();
     Ok(Verified { header, objects, members })
 }
 

@@ -32,7 +32,7 @@ use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::streams::{self, StreamRequest};
-use crate::{dashboard, discovery, monitoring, resource_metrics};
+use crate::{dashboard, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
 
@@ -135,6 +135,9 @@ async fn dispatch(
             let deadline = seats.queued_at + timeout;
             let serving = Box::pin(monitoring::handle(shared, user, head, (body, upgrade), lifetime));
             tokio::time::timeout_at(deadline, serving).await.map_err(|_| ApiError::timeout())?
+        }
+        Destination::Images { operation, info } => {
+            Box::pin(images::handle(shared, (&user, lifetime), head, (operation, info), body)).await
         }
         Destination::Resource { target, verb, format } => {
             let (target, verb) = (target.clone(), verb.ok_or_else(ApiError::method_not_allowed)?);

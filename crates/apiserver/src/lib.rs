@@ -19,6 +19,7 @@ pub mod filters;
 pub mod flow_control;
 pub mod handler;
 pub mod http;
+mod images;
 pub mod monitoring;
 pub mod node_client;
 pub mod request;

@@ -12,7 +12,7 @@ use crate::request::head::Head;
 use crate::request::route::{self, Target, Verb};
 use crate::state::api_services::ExtensionServer;
 use crate::state::{ServerState, catalog};
-use crate::{resource_metrics, streams};
+use crate::{images, resource_metrics, streams};
 
 /// The handler of a request, with what the filters need to know about it.
 pub(crate) enum Destination {
@@ -30,6 +30,8 @@ pub(crate) enum Destination {
     ResourceMetrics { info: RequestInfo, format: Option<Format> },
     /// A log, event or metric query below `/mesh`.
     Monitoring(Endpoint),
+    /// A request about pushed images.
+    Images { operation: images::Operation, info: RequestInfo },
     /// Discovery, OpenAPI, health checks, and every unknown path.
     NonResource,
 }
@@ -40,6 +42,7 @@ impl Destination {
         match self {
             Self::Resource { target, verb, .. } => *verb == Some(Verb::Watch) || streams::is_stream(target),
             Self::Aggregated { .. } => true,
+            Self::Images { operation, .. } => operation.is_transfer(),
             Self::ResourceMetrics { .. } | Self::Monitoring(_) | Self::NonResource => false,
         }
     }
@@ -69,6 +72,8 @@ impl Route {
             resource(head, target, legacy_watch)
         } else if let Some((endpoint, _)) = routes::find(&head.segments) {
             Destination::Monitoring(endpoint)
+        } else if let Some((operation, info)) = images::Operation::of(head) {
+            Destination::Images { operation, info }
         } else {
             Destination::NonResource
         };

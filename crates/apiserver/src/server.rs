@@ -22,6 +22,7 @@ use crate::handler::HttpHandler;
 use crate::http::connection::Timeouts;
 use crate::http::listener::{Acceptor, BoxStream, Stream};
 use crate::http::tls::{TlsError, server_config};
+use crate::node_client::images::ImageBackend;
 use crate::node_client::kubelet::Kubelets;
 use crate::node_client::monitoring::MonitoringBackend;
 use crate::resource_metrics;
@@ -185,6 +186,11 @@ impl ApiServer {
     /// Sets the backend for monitoring queries. Only the first call has an effect.
     pub fn set_monitoring_backend(&self, records: Arc<dyn MonitoringBackend>) {
         self.shared.monitoring.set_backend(records);
+    }
+
+    /// Sets the backend for pushed images. Only the first call has an effect.
+    pub fn set_image_backend(&self, backend: Arc<dyn ImageBackend>) {
+        let _ = self.shared.images.backend.set(backend);
     }
 
     /// Returns the health checks, to which other components of the node can add.

@@ -4,6 +4,7 @@ pub mod api_services;
 pub mod catalog;
 pub(crate) mod documents;
 pub mod health;
+mod images;
 pub(crate) mod match_rules;
 pub mod metrics;
 pub mod monitoring;
@@ -25,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::catalog::Catalogs;
 use self::health::Health;
+use self::images::ImagesState;
 use self::metrics::Metrics;
 use self::monitoring::MonitoringState;
 use self::pagination::PaginationSnapshots;
@@ -71,6 +73,8 @@ pub struct ServerState {
     pub streams: Streams,
     /// The state of the monitoring endpoints.
     pub monitoring: MonitoringState,
+    /// The state of the image endpoints.
+    pub(crate) images: ImagesState,
     /// The checks behind `/livez`, `/readyz` and `/healthz`.
     pub health: Health,
     /// API priority and fairness.
@@ -136,6 +140,7 @@ impl ServerState {
             metrics: Metrics::default(),
             streams: Streams::default(),
             monitoring: MonitoringState::default(),
+            images: ImagesState::default(),
             health: Health::default(),
             flow: FlowControl::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),

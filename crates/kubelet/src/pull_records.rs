@@ -10,7 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use container_runtime::{Credentials, PullSecrets};
+use container_runtime::pushed::is_pushed;
+use container_runtime::{Credentials, LayerFetcher, PullError, PullSecrets};
 use futures::future::BoxFuture;
 use kubelet_core::image::repository;
 use kubelet_core::model::Pod;
@@ -54,9 +55,16 @@ pub trait FetchImage: Send + Sync + 'static {
         reference: &'a str,
         image_source: ImageSource,
     ) -> BoxFuture<'a, Option<container_runtime::Image>>;
+
+    /// Pulls an image that was pushed to the cluster.
+    fn pull_pushed<'a>(&'a self, reference: &'a str) -> BoxFuture<'a, Result<container_runtime::Image, PullError>>;
+
+    /// Returns the fetcher that shares the layers of public images with nearby nodes.
+    fn layers(&self) -> &dyn LayerFetcher;
 }
 
-/// The pull records of this node's images. An image without a record counts as imported.
+/// The pull records of this node's images. An image without a record counts as imported, or as pushed if it has such
+/// a name. Pushed images get no record, because one would restrict an imported image with the same digest.
 pub struct PullRecords {
     path: PathBuf,
     key: SealKey,
@@ -75,6 +83,12 @@ struct RecordsFile {
     in_progress: BTreeSet<String>,
     /// Records by digest, then by repository.
     images: BTreeMap<String, BTreeMap<String, Origin>>,
+}
+
+impl RecordsFile {
+    fn origin(&self, reference: &str, digest: &str) -> Option<&Origin> {
+        self.images.get(digest)?.get(repository(reference))
+    }
 }
 
 /// The identities that have pulled an image.
@@ -145,7 +159,7 @@ impl PullRecords {
     /// Returns the I/O error.
     pub fn record_import(&self, reference: &str, digest: &str) -> io::Result<()> {
         self.change(|known| {
-            if !known.is_lost && !known.images.contains_key(digest) {
+            if !known.is_lost && !known.images.contains_key(digest) && !is_pushed(reference) {
                 return false;
             }
             let names = known.images.entry(digest.to_owned()).or_default();
@@ -164,6 +178,9 @@ impl PullRecords {
     /// Returns whether a pod with the given credentials may use a local image.
     pub fn may_use(&self, reference: &str, image: &Image, has: &[Credentials]) -> bool {
         let known = self.known.lock();
+        if is_pushed(&image.reference) && known.origin(&image.reference, &image.digest).is_none() {
+            return true;
+        }
         let Some(names) = known.images.get(&image.digest) else {
             return !known.is_lost && !known.in_progress.contains(short(reference));
         };
@@ -186,11 +203,10 @@ impl PullRecords {
         }
     }
 
-    /// Returns whether an image came from a registry and was never imported, so that it can be pulled again.
+    /// Returns whether an image was pushed, or came from a registry and was never imported, so that it can be pulled
+    /// again.
     pub fn can_repull(&self, reference: &str, digest: &str) -> bool {
-        let known = self.known.lock();
-        let origin = known.images.get(digest).and_then(|names| names.get(repository(reference)));
-        origin.is_some_and(|origin| !origin.imported)
+        self.known.lock().origin(reference, digest).map_or(is_pushed(reference), |origin| !origin.imported)
     }
 
     /// Marks the images that a pod may not use without pulling them.
@@ -306,6 +322,21 @@ mod tests {
         assert!(!back("private", "d1"));
         check("private", "d1", Some(ImageSource::Imported));
         assert!(pulled.may_use("reg.test/private:1", &image("private", "d1"), &[]));
+    }
+
+    #[test]
+    fn pushed_image_is_unrestricted_and_collectable() {
+        let dir = tempfile::tempdir().unwrap();
+        let pulled = PullRecords::open(dir.path().join(NAME), SealKey::from_bytes([1; 32]));
+        let private = image("private", "d1");
+        pulled.record_pull("a", &private, Some(&who("a"))).unwrap();
+        for digest in ["d1", "d2"] {
+            let pushed = Image { reference: "mesh.internal/dev/app:1".into(), ..image("", digest) };
+            assert!(pulled.may_use(&pushed.reference, &pushed, &[]) && pulled.can_repull(&pushed.reference, digest));
+        }
+        assert!(!pulled.may_use(&private.reference, &private, &[]));
+        pulled.record_import("mesh.internal/dev/app:1", "d2").unwrap();
+        assert!(!pulled.can_repull("mesh.internal/dev/app:1", "d2"));
     }
 
     #[test]

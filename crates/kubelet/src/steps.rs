@@ -8,6 +8,7 @@ use std::time::Duration;
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::runtime_class::RUNTIME_CLASS;
+use container_runtime::pushed::is_pushed;
 use container_runtime::{ContainerId, Credentials, Propagation, PullError, Resources, RuntimeError};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Network, Volumes, start_error};
@@ -210,6 +211,14 @@ impl<'a> StepExecutor<'a> {
     }
 
     async fn pull(&self, reference: &str, secrets: &[String], any: bool) -> Outcome {
+        if let Some(peers) = self.kubelet.peer_images.as_ref().filter(|_| is_pushed(reference)) {
+            let pulled = peers.pull_pushed(reference).await;
+            self.kubelet.cache.forget_images();
+            return match pulled {
+                Ok(image) => Outcome::Pulled(image.into()),
+                Err(error) => Outcome::Failed { message: error_chain(&error) },
+            };
+        }
         if any && let Some(image) = self.fetch(reference, ImageSource::Imported).await {
             return Outcome::Pulled(image);
         }
@@ -269,7 +278,11 @@ impl<'a> StepExecutor<'a> {
         if credentials.is_some() {
             pulled.record_start(reference).map_err(&unwritten)?;
         }
-        match self.kubelet.runtime.pull(reference, credentials).await {
+        let result = match (credentials, &self.kubelet.peer_images) {
+            (None, Some(peers)) => self.kubelet.runtime.pull_shared(reference, peers.layers()).await,
+            _ => self.kubelet.runtime.pull(reference, credentials).await,
+        };
+        match result {
             Ok(image) => {
                 self.kubelet.cache.forget_images();
                 let image = Image::from(image);

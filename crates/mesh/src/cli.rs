@@ -1,6 +1,7 @@
 //! The command line. Doc comments on these types are the `--help` text.
 
 pub(crate) mod dev;
+pub(crate) mod image;
 #[cfg(test)]
 mod json_support;
 #[cfg(test)]
@@ -126,9 +127,9 @@ pub(crate) enum Command {
     /// Rotate the cluster's CAs and keys while it runs, in two steps: `begin`, then `finish`
     #[command(subcommand)]
     Rotate(RotateCommand),
-    /// Import, list and remove container images on this node
+    /// Push images to the cluster, or import, list and remove the images on this node
     #[command(subcommand)]
-    Image(crate::command::image::ImageCommand),
+    Image(image::ImageCommand),
     /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
     Dev(dev::DevCommand),

@@ -11,9 +11,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::{Request, Response, Uri, header};
+use http::{Method, Request, Response, Uri, header};
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
@@ -124,6 +124,14 @@ impl Server {
 
     /// Sends a GET request and returns the streaming response.
     pub(crate) async fn get(&self, path: &str) -> Result<Response<Incoming>> {
+        self.send(Method::GET, path, 0, Empty::new()).await
+    }
+
+    /// Sends a request with a body of `size` bytes, and returns the streaming response.
+    pub(crate) async fn send<B>(&self, method: Method, path: &str, size: u64, body: B) -> Result<Response<Incoming>>
+    where
+        B: Body<Data = bytes::Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
+    {
         let authority = self.uri.authority().map(ToString::to_string).unwrap_or_default();
         let connecting = async {
             let (host, port) = (self.uri.host().unwrap_or_default().trim_matches(['[', ']']), self.uri.port_u16());
@@ -141,11 +149,14 @@ impl Server {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         tokio::spawn(connection);
         let path = format!("{}{path}", self.uri.path().trim_end_matches('/'));
-        let mut request = Request::get(path).header(header::HOST, &authority).header(header::ACCEPT, "*/*");
+        let mut request = Request::builder().uri(path).header(header::HOST, &authority).header(header::ACCEPT, "*/*");
+        if method != Method::GET {
+            request = request.method(method).header(header::CONTENT_LENGTH, size);
+        }
         if let Some(token) = &self.token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        let response = sender.send_request(request.body(Empty::<bytes::Bytes>::new())?).await?;
+        let response = sender.send_request(request.body(body)?).await?;
         if response.status().is_success() {
             return Ok(response);
         }

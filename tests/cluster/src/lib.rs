@@ -50,7 +50,7 @@ pub use node::{Launch, Node};
 pub use ports::{Ports, reserve};
 pub use program::{Program, ProgramOutput};
 pub use readme::{Command, commands};
-pub use registry::Registry;
+pub use registry::{CountingRegistry, Registry, RequestCounts};
 pub use row::{KubectlCase, becomes, fails, row, since, with};
 pub use sandbox::{BUSYBOX, Sandbox};
 pub use session::Session;

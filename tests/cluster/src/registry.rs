@@ -1,13 +1,17 @@
 //! A private image registry: Debian's `docker-registry` on a node's loopback interface, where TLS is not required.
 //! Images are written directly to its storage, which avoids a push client.
 
+mod counting;
 mod tokens;
 
 use std::fs;
+use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
+pub use counting::{CountingRegistry, RequestCounts};
+use nix::sched::{CloneFlags, setns};
 use serde_json::Value;
 use testkit::image::Image;
 use tokens::TokenServer;
@@ -76,15 +80,9 @@ impl Registry {
     /// # Errors
     /// Fails if the registry's directory cannot be written.
     pub fn put(&self, repository: &str, tag: &str, image: Image) -> Result<()> {
-        let layout = self.dir.join("layout");
-        fs::create_dir_all(&layout)?;
-        let archive = self.dir.join("image.tar");
-        image.write(&archive)?;
-        Program::new(Path::new("tar"), "-xf").arg(&archive).arg("-C").arg(&layout).run()?.prints(&[])?;
-        let index: Value = serde_json::from_slice(&fs::read(layout.join("index.json"))?)?;
-        let manifest = index["manifests"][0]["digest"].as_str().context("no manifest digest")?.replace("sha256:", "");
+        let (blobs, manifest) = unpack(&self.dir, image)?;
         let (root, whose) = (self.dir.join("data/docker/registry/v2"), format!("repositories/{repository}"));
-        for blob in fs::read_dir(layout.join("blobs/sha256"))? {
+        for blob in fs::read_dir(blobs)? {
             let blob = blob?;
             let digest = blob.file_name().to_string_lossy().into_owned();
             write(&root.join(format!("blobs/sha256/{}/{digest}/data", &digest[..2])), &fs::read(blob.path())?)?;
@@ -107,6 +105,30 @@ impl Drop for Registry {
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
+}
+
+/// Writes an image as an OCI layout in `dir`. Returns the directory of its blobs and the manifest's file name.
+fn unpack(dir: &Path, image: Image) -> Result<(PathBuf, String)> {
+    let (layout, archive) = (dir.join("layout"), dir.join("image.tar"));
+    fs::create_dir_all(&layout)?;
+    image.write(&archive)?;
+    Program::new(Path::new("tar"), "-xf").arg(&archive).arg("-C").arg(&layout).run()?.prints(&[])?;
+    let index: Value = serde_json::from_slice(&fs::read(layout.join("index.json"))?)?;
+    let manifest = index["manifests"][0]["digest"].as_str().context("no manifest digest")?.replace("sha256:", "");
+    Ok((layout.join("blobs/sha256"), manifest))
+}
+
+/// Binds a listener on a dedicated thread, because a thread stays in the network namespace it enters.
+fn listen(namespace: &str, address: &'static str) -> Result<TcpListener> {
+    let namespace = fs::File::open(format!("/run/netns/{namespace}"))?;
+    let bound = std::thread::spawn(move || -> Result<TcpListener> {
+        setns(&namespace, CloneFlags::CLONE_NEWNET)?;
+        Ok(TcpListener::bind(address)?)
+    });
+    bound
+        .join()
+        .map_err(|_| anyhow!("the binding thread panicked"))?
+        .with_context(|| format!("cannot listen at {address}"))
 }
 
 /// Starts the registry. `auth` is the `auth` section of its configuration.

@@ -1,5 +1,8 @@
-//! Tests image pulls from registries that require authentication, and from other nodes.
+//! Tests image pulls from registries that require authentication, from other nodes, and of pushed images.
 //! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/pull-image-private-registry/>.
+
+#[path = "images/distribution.rs"]
+mod distribution;
 
 use std::fs;
 
@@ -220,6 +223,9 @@ fn private_images_need_credentials() {
     steps
         .step("an image imported on one node runs on all, but private images are not shared", || run(&kubectl, SHARED));
     steps.step("no password is leaked", || no_password_leaks(&sandbox, &kubectl, &registry));
+    steps.step("a site pulls a public layer once", || distribution::layer_is_pulled_once(&sandbox, &kubectl));
+    steps.step("RBAC decides who may push a name", || distribution::push_is_authorized(&sandbox, &kubectl));
+    steps.step("a pushed image survives its receiver", || distribution::pushed_image_survives(&sandbox, &kubectl));
     steps.end();
 }
 

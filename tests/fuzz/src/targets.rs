@@ -5,6 +5,7 @@ mod credentials;
 mod disk;
 mod expressions;
 mod http;
+mod images;
 mod monitoring;
 mod names;
 mod nodes;
@@ -35,8 +36,13 @@ pub const TARGETS: &[Target] = &[
     nodes::PODS_PACKETS,
     nodes::NOTES,
     nodes::ANNOUNCEMENT,
+    nodes::ROUTED,
+    nodes::JOIN_DETAILS,
     names::PACKET,
     names::IMAGE,
+    images::ARCHIVE,
+    images::MANIFEST,
+    images::NAME,
     settings::DURATION,
     routes::REGEX,
     routes::SOURCE,

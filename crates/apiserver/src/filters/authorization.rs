@@ -20,9 +20,9 @@ pub(super) async fn check(
 ) -> Result<(), ApiError> {
     match destination {
         Destination::Resource { target, verb, .. } => resource(shared, user, head, target, *verb).await,
-        Destination::Aggregated { info, .. } | Destination::ResourceMetrics { info, .. } => {
-            authorizer::request(shared, &info.attributes(user)).await
-        }
+        Destination::Aggregated { info, .. }
+        | Destination::ResourceMetrics { info, .. }
+        | Destination::Images { info, .. } => authorizer::request(shared, &info.attributes(user)).await,
         Destination::Monitoring(endpoint) => {
             Box::pin(permissions::require_any(shared, user, &endpoint.permissions())).await
         }

@@ -36,6 +36,7 @@ pub(super) async fn acquire(
             (attributes::attributes(user, Some(*verb), target, &head.query), verb.reads())
         }
         Destination::ResourceMetrics { info, format: Some(_) } => (info.attributes(user), true),
+        Destination::Images { info, .. } => (info.attributes(user), info.verb == "list"),
         Destination::NonResource | Destination::Monitoring(_) => (Attributes::path(user, "get", &head.path), true),
         // The handler responds with 405 or 406 and does no work.
         _ => return Ok(seats),

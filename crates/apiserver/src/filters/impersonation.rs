@@ -23,9 +23,9 @@ pub(super) async fn apply(
     let (placeholder, method) = (User::default(), head.method.as_str().to_ascii_lowercase());
     let action = match destination {
         Destination::Resource { target, verb, .. } => attributes::attributes(&placeholder, *verb, target, &head.query),
-        Destination::Aggregated { info, .. } | Destination::ResourceMetrics { info, .. } => {
-            info.attributes(&placeholder)
-        }
+        Destination::Aggregated { info, .. }
+        | Destination::ResourceMetrics { info, .. }
+        | Destination::Images { info, .. } => info.attributes(&placeholder),
         Destination::Monitoring(_) => Attributes::path(&placeholder, "get", &head.path),
         Destination::NonResource => Attributes::path(&placeholder, &method, &head.path),
     };

@@ -1,15 +1,17 @@
-//! `mesh image import|list|remove`.
+//! `mesh image push|import|list|remove`.
 
-use std::path::{Path, PathBuf};
+mod cluster;
+
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::Subcommand;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde_json::json;
 
 use crate::admin::images::Image;
 use crate::admin::{Request, client};
+use crate::cli::image::ImageCommand;
 use crate::cli::{ClientArgs, DataDirArgs};
 use crate::text::table;
 
@@ -22,34 +24,10 @@ const TICK: Duration = Duration::from_millis(120);
 /// How many characters of a digest are shown.
 const SHORT_DIGEST: usize = "sha256:".len() + 12;
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum ImageCommand {
-    /// Import images from archives written by `docker save` or by OCI tools
-    Import {
-        /// Tar archives. Their layers may be compressed
-        #[arg(required = true, value_name = "FILE")]
-        files: Vec<PathBuf>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// List images
-    List {
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-    /// Remove images. Existing containers are not affected
-    Remove {
-        /// Image names, as shown by `mesh image list` or in short form
-        #[arg(required = true, value_name = "IMAGE")]
-        references: Vec<String>,
-        #[command(flatten)]
-        client_args: ClientArgs,
-    },
-}
-
 /// Runs a `mesh image` subcommand.
 pub(crate) async fn run(command: ImageCommand) -> Result<()> {
     match command {
+        ImageCommand::Push(args) => cluster::push(args).await,
         ImageCommand::Import { files, client_args: ClientArgs { output, at } } => {
             let mut images = Vec::new();
             for file in &files {
@@ -57,15 +35,21 @@ pub(crate) async fn run(command: ImageCommand) -> Result<()> {
             }
             output.print(&images, render(&images))
         }
-        ImageCommand::List { client_args: ClientArgs { output, at } } => {
+        ImageCommand::List { scope } if scope.cluster => cluster::list(&scope).await,
+        ImageCommand::List { scope } => {
+            let ClientArgs { output, at } = scope.reader.client_args;
             let images: Vec<Image> = client::call(&at.data_dir, &Request::ListImages).await?;
             output.print(&images, render(&images))
         }
-        ImageCommand::Remove { references, client_args: ClientArgs { output, at } } => {
+        ImageCommand::Remove { references, scope } => {
+            let ClientArgs { output, at } = &scope.reader.client_args;
             let mut removed = Vec::new();
-            for reference in references {
-                let name: String = client::call(&at.data_dir, &Request::RemoveImage { reference }).await?;
-                removed.push(name);
+            if scope.cluster {
+                removed = cluster::remove(&references, &scope).await?;
+            } else {
+                for reference in references {
+                    removed.push(client::call(&at.data_dir, &Request::RemoveImage { reference }).await?);
+                }
             }
             let lines: Vec<_> = removed.iter().map(|name| format!("image {name} removed")).collect();
             output.print(&json!({ "removed": removed }), lines.join("\n"))

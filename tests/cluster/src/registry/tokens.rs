@@ -11,7 +11,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, anyhow};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use nix::sched::{CloneFlags, setns};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
@@ -67,7 +66,7 @@ impl TokenServer {
             authorization: format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))),
             scopes: scopes.clone(),
         };
-        let listener = Arc::new(listen(namespace)?);
+        let listener = Arc::new(super::listen(namespace, ADDRESS)?);
         let accepting = listener.clone();
         let thread = std::thread::spawn(move || {
             for stream in accepting.incoming() {
@@ -156,17 +155,4 @@ impl Signer {
 /// Encodes one part of a compact JWS (RFC 7515 §7.1).
 fn part(bytes: impl AsRef<[u8]>) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
-}
-
-/// Binds on a dedicated thread, because a thread stays in the network namespace it enters.
-fn listen(namespace: &str) -> Result<TcpListener> {
-    let namespace = std::fs::File::open(format!("/run/netns/{namespace}"))?;
-    let bound = std::thread::spawn(move || -> Result<TcpListener> {
-        setns(&namespace, CloneFlags::CLONE_NEWNET)?;
-        Ok(TcpListener::bind(ADDRESS)?)
-    });
-    bound
-        .join()
-        .map_err(|_| anyhow!("the binding thread panicked"))?
-        .with_context(|| format!("the token server cannot listen at {ADDRESS}"))
 }

@@ -1,0 +1,240 @@
+//! Shares the layers of public images between the members of a site, so that each layer leaves its registry once.
+//!
+//! A member claims a layer at the layer's [`Tracker`], which every member of the site finds by rendezvous hashing.
+//! The runtime verifies each layer against a digest from the registry, so no peer needs to be trusted. Every wait for
+//! a peer is bounded and ends in a download from the registry.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use container_runtime::pushed::{Blob, Digest};
+use container_runtime::{BlobStream, LayerFetcher, MissingLayer, PullError};
+use futures::future::{self, BoxFuture};
+use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
+use net_cluster::calls::{CLAIM_LAYER, FIND_LAYER, READ_LAYER};
+use net_cluster::{Channel, Dial, Method, NodeId, Protocol};
+use supervisor::Error;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::{info, warn};
+
+use super::peers::Peers;
+use super::tracker::{ClaimRequest, Report, Source, TRACKER, Tracker};
+use super::transfer::{self, Pace};
+use crate::context::Context;
+use crate::errors::error_chain;
+
+/// Timeout for a peer to acknowledge a claim or to respond to a lookup.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum trackers that are tried for a claim. Members of older releases are not trackers.
+const TRACKERS_MAX: usize = 8;
+
+/// Maximum claims for a layer, and maximum holders that are tried after a lookup.
+const ATTEMPTS_MAX: usize = 3;
+
+/// Maximum peers that are queried for a layer that its tracker does not know.
+const LOOKUPS_MAX: usize = 64;
+
+/// The interval of progress reports.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The slowest peer that is still used. A member also waits no longer for others than a transfer at this pace takes.
+const PEER: Pace = Pace { bytes_per_second: 256 << 10, slack: Duration::from_secs(10) };
+
+/// How long a member waits for others, in addition to the time for the layer's size.
+const WAIT_MIN: Duration = Duration::from_secs(30);
+
+/// The longest that a member waits for others.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// The buffer size of the channel to this node's own tracker.
+const LOCAL_BUFFER_BYTES: usize = 1 << 10;
+
+/// Handles [`FIND_LAYER`] and [`READ_LAYER`].
+pub(super) async fn serve(context: &Context, method: Method, mut channel: Channel) -> Result<(), Error> {
+    let digest: Digest = transfer::receive(&mut channel).await?;
+    let layer = match context.runtime.as_deref() {
+        Some(runtime) => runtime.shared_layer(digest.as_str()).await?,
+        None => None,
+    };
+    match method {
+        FIND_LAYER => transfer::finish(&mut channel, &layer.is_some()).await,
+        _ => transfer::send_blob(channel, layer).await,
+    }
+}
+
+/// Fetches layers through the members of this node's site.
+#[derive(Debug)]
+pub(crate) struct SiteLayers(pub(crate) Arc<Context>);
+
+#[async_trait]
+impl LayerFetcher for SiteLayers {
+    async fn fetch_layer(&self, layer: MissingLayer<'_>) -> Result<(), PullError> {
+        let peers = Peers::of(&self.0).in_site();
+        Site { own: self.0.id(), peers, dial: &self.0.endpoint, tracker: &TRACKER }.fetch(layer).await
+    }
+}
+
+/// A site, as one member sees it.
+struct Site<'a> {
+    own: NodeId,
+    /// The other reachable members.
+    peers: Vec<NodeId>,
+    dial: &'a dyn Dial,
+    tracker: &'static Tracker,
+}
+
+/// One layer's download.
+struct Download<'a> {
+    site: &'a Site<'a>,
+    blob: Blob,
+    store: &'a (dyn Fn(BlobStream) -> BoxFuture<'a, Result<(), PullError>> + Send + Sync),
+    /// The bytes received from the current source.
+    received: Arc<AtomicU64>,
+}
+
+impl Site<'_> {
+    async fn fetch(&self, MissingLayer { digest, size, origin, store }: MissingLayer<'_>) -> Result<(), PullError> {
+        let digest = Digest::try_from(digest.to_owned()).ok().filter(|_| !self.peers.is_empty());
+        let Some(digest) = digest else { return store(origin.await?).await };
+        let store = |blob| -> BoxFuture<'_, _> { store(blob) };
+        let download = Download { site: self, blob: Blob { digest, size }, store: &store, received: Arc::default() };
+        let wait = WAIT_MIN + Duration::from_secs(size / u64::from(PEER.bytes_per_second));
+        let deadline = Instant::now() + wait.min(WAIT_MAX);
+        let mut request = ClaimRequest { digest: download.blob.digest.clone(), failed: Vec::new() };
+        for _ in 0..ATTEMPTS_MAX {
+            match timeout_at(deadline, self.claim(&request)).await {
+                Ok(Some((Source::Origin, claim))) => {
+                    return download.report(claim, download.search_or_pull(origin, &request.failed)).await;
+                }
+                Ok(Some((Source::Holder(holder), claim))) => {
+                    if download.report(claim, download.copy(holder)).await.is_ok() {
+                        return Ok(());
+                    }
+                    request.failed.push(holder);
+                }
+                Ok(None) | Err(_) => break,
+            }
+        }
+        download.search_or_pull(origin, &request.failed).await
+    }
+
+    /// Returns all members in the order in which they act as a layer's tracker. The order is part of the protocol.
+    fn trackers(&self, digest: &Digest) -> Vec<NodeId> {
+        let mut members = [&self.peers[..], &[self.own]].concat();
+        members.sort_by_cached_key(|member| Digest::of(format!("{digest} {member}").as_bytes()));
+        members
+    }
+
+    /// Waits until a tracker assigns a source. Returns `None` if no tracker does.
+    async fn claim(&self, request: &ClaimRequest) -> Option<(Source, Channel)> {
+        for tracker in self.trackers(&request.digest).into_iter().take(TRACKERS_MAX) {
+            if let Ok(Ok(mut claim)) = timeout(RESPONSE_TIMEOUT, self.open_claim(tracker, request)).await
+                && let Ok(source) = transfer::receive(&mut claim).await
+            {
+                return Some((source, claim));
+            }
+        }
+        None
+    }
+
+    async fn open_claim(&self, tracker: NodeId, request: &ClaimRequest) -> Result<Channel, Error> {
+        let mut claim = if tracker == self.own {
+            let ((ours, theirs), tracker) = (local_channel(), self.tracker);
+            // The task ends when the claim is dropped.
+            tokio::spawn(tracker.serve(self.own, theirs));
+            ours
+        } else {
+            self.dial.open(tracker, Protocol::Rpc, CLAIM_LAYER).await?
+        };
+        transfer::send(&mut claim, request).await?;
+        transfer::receive::<()>(&mut claim).await?;
+        Ok(claim)
+    }
+}
+
+impl Download<'_> {
+    /// Runs `work` and reports its progress and success to the tracker.
+    async fn report<E>(&self, mut claim: Channel, work: impl Future<Output = Result<(), E>>) -> Result<(), E> {
+        let reports = async {
+            let mut reported = 0;
+            loop {
+                sleep(REPORT_INTERVAL).await;
+                let received = self.received.load(Ordering::Relaxed);
+                // After the last byte, the runtime syncs the layer to disk.
+                let is_active = received != std::mem::replace(&mut reported, received) || received == self.blob.size;
+                if is_active && transfer::send(&mut claim, &Report::Progress).await.is_err() {
+                    return future::pending().await;
+                }
+            }
+        };
+        tokio::select! {
+            result = work => result?,
+            () = reports => {}
+        }
+        // If the report is lost, the next member finds the layer with a lookup.
+        let _ = timeout(RESPONSE_TIMEOUT, transfer::finish(&mut claim, &Report::Stored)).await;
+        Ok(())
+    }
+
+    /// Downloads the layer from its origin, unless a peer has it. A tracker forgets the holders when it restarts, and
+    /// a new member becomes the tracker of some layers.
+    async fn search_or_pull(
+        &self,
+        origin: BoxFuture<'_, Result<BlobStream, PullError>>,
+        failed: &[NodeId],
+    ) -> Result<(), PullError> {
+        let (site, digest) = (self.site, &self.blob.digest);
+        let peers = site.trackers(digest).into_iter().filter(|peer| *peer != site.own && !failed.contains(peer));
+        let lookup = |peer| async move {
+            let found = transfer::call(site.dial, (peer, FIND_LAYER), digest, RESPONSE_TIMEOUT).await;
+            found.unwrap_or(false).then_some(peer)
+        };
+        let lookups: FuturesUnordered<_> = peers.take(LOOKUPS_MAX).map(lookup).collect();
+        let holders: Vec<NodeId> = lookups.filter_map(future::ready).take(ATTEMPTS_MAX).collect().await;
+        for holder in holders {
+            if self.copy(holder).await.is_ok() {
+                return Ok(());
+            }
+        }
+        self.write(origin.await?).await
+    }
+
+    async fn copy(&self, holder: NodeId) -> Result<(), Error> {
+        let copying = async {
+            let blob = transfer::request_blob(self.site.dial, (holder, READ_LAYER), &self.blob, PEER).await?;
+            Ok::<_, Error>(self.write(blob).await?)
+        };
+        let (result, layer) = (copying.await, &self.blob.digest);
+        match &result {
+            Ok(()) => info!(%layer, from = %holder, "layer fetched from another node"),
+            Err(error) => {
+                warn!(%layer, from = %holder, error = error_chain(&**error), "failed to fetch a layer from another node")
+            }
+        }
+        result
+    }
+
+    async fn write(&self, blob: BlobStream) -> Result<(), PullError> {
+        let received = self.received.clone();
+        received.store(0, Ordering::Relaxed);
+        let count = move |frame: &bytes::Bytes| _ = received.fetch_add(frame.len() as u64, Ordering::Relaxed);
+        (self.store)(blob.inspect_ok(count).boxed()).await
+    }
+}
+
+/// Returns both ends of an in-process channel.
+fn local_channel() -> (Channel, Channel) {
+    let (one, other) = tokio::io::duplex(LOCAL_BUFFER_BYTES);
+    let channel = |stream| {
+        let (reader, writer) = tokio::io::split(stream);
+        Channel::new(reader, writer)
+    };
+    (channel(one), channel(other))
+}
+
+#[cfg(test)]
+mod tests;
