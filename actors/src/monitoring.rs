@@ -1,5 +1,6 @@
-//! This node's Prometheus metrics, and its history of logs, metrics and events.
+//! This node's Prometheus metrics, its history of logs, metrics and events, and the network map.
 
 pub(crate) mod history;
 pub mod metrics;
+pub mod network_map;
 pub(crate) mod process;

@@ -23,6 +23,7 @@ use net_cluster::{Channel, Dial, NodeId, Protocol};
 use supervisor::Error;
 use tokio::time::timeout;
 
+use super::network_map::MapCache;
 use crate::context::Context;
 
 /// Maximum query size in bytes, including filters and namespaces.
@@ -37,12 +38,13 @@ type Part = Result<Bytes, NodeQueryError>;
 /// Queries the monitoring history of any node.
 pub(crate) struct HistoryClient {
     context: Arc<Context>,
+    network_map: MapCache,
 }
 
 impl HistoryClient {
     /// Creates a client.
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { context, network_map: MapCache::default() }
     }
 
     async fn query_remote(&self, id: NodeId, query: &NodeQuery) -> Result<BoxStream<'static, Part>, NodeQueryError> {
@@ -85,6 +87,10 @@ impl MonitoringBackend for HistoryClient {
             }
         };
         peers.iter().map(node).collect()
+    }
+
+    async fn network_map(&self) -> Bytes {
+        self.network_map.get(&self.context).await
     }
 
     async fn query(&self, node: &str, query: &NodeQuery) -> Result<BoxStream<'static, Part>, NodeQueryError> {

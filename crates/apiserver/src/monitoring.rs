@@ -9,6 +9,7 @@ mod events;
 mod fan_out;
 mod logs;
 mod loki;
+mod network;
 pub(crate) mod permissions;
 mod prometheus;
 pub(crate) mod routes;
@@ -84,6 +85,7 @@ pub(crate) async fn handle(
         Endpoint::StateMetrics => {
             state_metrics::handle(authorized).await.map(|response| compress::maybe(head, response))
         }
+        Endpoint::Network => network::handle(authorized).await,
         Endpoint::LokiTail => {
             let socket = Socket::negotiate(shared, head, upgrade)?;
             Ok(socket.send(loki::tail::messages(authorized).await?))

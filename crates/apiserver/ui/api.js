@@ -13,7 +13,8 @@ const HEARTBEAT_INTERVAL = 5000;
 /** An error response from the API server. */
 export class ApiError extends Error {
   constructor(code, status) {
-    super(status?.message || `the server returned ${code}`);
+    // The Prometheus API reports its errors in `error`.
+    super(status?.message || status?.error || `the server returned ${code}`);
     Object.assign(this, { code, reason: status?.reason, details: status?.details });
   }
 }
@@ -121,6 +122,26 @@ export async function request(
 
 export const json = async (path, options) => (await request(path, options)).json();
 export const yaml = async (path, options) => (await request(path, { ...options, accept: 'application/yaml' })).text();
+
+/** The longest wait after a failed poll, in milliseconds. */
+const MAX_RETRY_INTERVAL = 30000;
+
+/** Calls `load` every `interval` milliseconds while the tab is visible, until `signal` aborts. Passes its errors to `failed`. */
+export async function poll(load, failed, interval, signal) {
+  const event = (target, name) => new Promise((resolve) => target.addEventListener(name, resolve, { once: true, signal }));
+  while (!signal.aborted) {
+    if (document.hidden) await event(document, 'visibilitychange');
+    let wait = interval;
+    try {
+      await load();
+    } catch (error) {
+      if (signal.aborted) return;
+      failed(error);
+      wait = error.code ? MAX_RETRY_INTERVAL : Math.min(interval, MAX_RETRY_INTERVAL);
+    }
+    await new Promise((resolve) => setTimeout(resolve, wait));
+  }
+}
 
 /** Returns an API path such as `/apis/apps/v1/namespaces/shop/deployments/web/scale`. */
 export function pathOf(kind, namespace, name, sub) {

@@ -44,6 +44,9 @@ export function bytes(number) {
 
 export const cores = (number) => (number < 1 ? `${Math.round(number * 1000)}m` : number.toFixed(number < 10 ? 2 : 1));
 
+/** Formats microseconds as milliseconds. */
+export const milliseconds = (micros) => (micros === null ? '–' : `${(micros / 1000).toFixed(micros < 10000 ? 1 : 0)} ms`);
+
 const OK = ['running', 'ready', 'active', 'bound', 'true', 'available', 'established', 'approved', 'issued', 'healthy', 'synced'];
 const DONE = ['completed', 'succeeded', 'complete', 'released', 'schedulingdisabled'];
 const WAIT = [

@@ -8,6 +8,7 @@ import { palette } from './palette.js';
 import { ago, compare } from './format.js';
 import { editNew } from './create.js';
 import { allKindsPage, kindPage } from './lists.js';
+import { networkPage } from './network.js';
 import { objectPage } from './object.js';
 import { overview } from './overview.js';
 import { workloads } from './workloads.js';
@@ -206,6 +207,7 @@ export class Frame {
       this.menu,
       h('a', { href: '#/', 'data-kind': 'overview' }, 'Overview'),
       h('a', { href: '#/workloads', 'data-kind': 'workloads' }, 'All workloads'),
+      allowed('list', findKind('core', 'nodes')) && h('a', { href: '#/network', 'data-kind': 'network' }, 'Network map'),
       sections.filter(([, items]) => items.length).map(([name, items]) => [h('h2', name), items]),
       h('h2', 'More'),
       h('a', { href: '#/kinds', 'data-kind': 'kinds' }, 'All kinds'),
@@ -252,6 +254,7 @@ export class Frame {
     this.here = page || 'overview';
     const show = (element) => put(this.main, element);
     if (page === 'workloads') return show(workloads(context)) && 'Workloads';
+    if (page === 'network') return show(networkPage(context)) && 'Network map';
     if (page === 'kinds') return show(allKindsPage(context)) && 'All kinds';
     if (page !== 'k') return show(overview(context)) && '';
     const kind = findKind(group, resource);

@@ -103,9 +103,11 @@ export async function permissions(namespace) {
     // Permissions in a namespace do not apply to cluster-scoped kinds.
     const { incomplete, resourceRules = [] } = kind.namespaced === false ? everywhere : local;
     const resource = sub ? `${kind.resource}/${sub}` : kind.resource;
+    // A user who may read pods or nodes may also read their metrics.
+    const groups = kind.group === 'metrics.k8s.io' ? [kind.group, ''] : [kind.group];
     const matches = (rule) =>
       has(rule.verbs, verb) &&
-      has(rule.apiGroups, kind.group) &&
+      has(rule.apiGroups, ...groups) &&
       has(rule.resources, resource, `*/${sub}`) &&
       (!rule.resourceNames?.length || rule.resourceNames.includes(name));
     // Some authorizers cannot list their rules. In that case, allow the attempt and let the server decide.

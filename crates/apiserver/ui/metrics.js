@@ -1,6 +1,6 @@
 // Resource usage from `metrics.k8s.io`, and membership from the API server's own metrics.
 
-import { json, request } from './api.js';
+import { json, poll, request } from './api.js';
 import { amount } from './format.js';
 
 const API = '/apis/metrics.k8s.io/v1beta1';
@@ -8,30 +8,13 @@ const API = '/apis/metrics.k8s.io/v1beta1';
 /** The polling interval in milliseconds. Nodes do not sample more often. */
 const POLL_INTERVAL = 10000;
 
-/** Polls a metrics path while the tab is visible, until `signal` aborts. `call` receives `null` and the error on failure. */
+/** Polls a metrics path while the tab is visible, until `signal` aborts. `call` receives `null` on failure. */
 export function sample(path, call, signal) {
-  const poll = async () => {
-    if (signal.aborted) return;
-    let wait = POLL_INTERVAL;
-    if (!document.hidden) {
-      try {
-        call(await json(`${API}/${path}`, { signal }));
-      } catch (error) {
-        if (signal.aborted) return;
-        call(null, error);
-        if (error.code) wait *= 3;
-      }
-    }
-    setTimeout(poll, wait);
-  };
-  poll();
+  const load = async () => call(await json(`${API}/${path}`, { signal }));
+  poll(load, () => call(null), POLL_INTERVAL, signal);
 }
 
 export const usage = (use) => ({ cpu: amount(use?.cpu), memory: amount(use?.memory) });
-
-/** Explains why there are no metrics. */
-export const metricsError = (error) =>
-  error?.code === 403 ? 'You do not have permission to read metrics.' : 'No metrics yet, or metrics.k8s.io is unavailable.';
 
 /** Parses the samples of one metric, as `[labels, value]`. */
 function family(text, name) {

@@ -5,12 +5,13 @@ import { json, pathOf, query } from './api.js';
 import { chip, throttle, h, put, state, userText } from './dom.js';
 import { editor } from './edit.js';
 import { events } from './events.js';
+import { usageGraphs } from './history.js';
 import { byObject, href, permissions, findKind } from './kinds.js';
 import { follow, TABLE } from './live.js';
 import { logs } from './logs.js';
 import { nodeState } from './overview.js';
 import { details } from './parts.js';
-import { containers, graphs } from './pod.js';
+import { containers, followUsage } from './pod.js';
 import { revisions } from './revisions.js';
 import { terminal } from './terminal.js';
 import { ago, level } from './format.js';
@@ -124,7 +125,8 @@ function summary(it) {
   });
   it.listeners.add(draw);
   draw();
-  const charts = kind.kind === 'Pod' && graphs(it.object, (found) => ((uses = found), draw()), signal);
+  if (kind.kind === 'Pod') followUsage(it.object, (found) => ((uses = found), draw()), signal);
+  const charts = !kind.group && ['Pod', 'Node'].includes(kind.kind) && usageGraphs(it);
   cellsOf(it, parts.cells);
   return h('div.summary', parts.own, charts, details(it), parts.cells, parts.metadataSection, h('h2', 'Latest events'), events(it, 8));
 }

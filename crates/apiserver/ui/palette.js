@@ -54,6 +54,7 @@ function staticEntries(frame) {
   const pages = [
     ['Overview', '#/'],
     ['All workloads', '#/workloads'],
+    ['Network map', '#/network'],
     ['All kinds', '#/kinds'],
   ];
   return [

@@ -1,11 +1,10 @@
 // The pod-specific part of an object's page: its containers and their resource usage.
 
-import { Chart } from './chart.js';
-import { h, put, state } from './dom.js';
+import { h, state } from './dom.js';
 import { href, permissions, findKind } from './kinds.js';
 import { containersOf } from './logs.js';
-import { metricsError, sample, usage } from './metrics.js';
-import { ago, amount, bytes, cores, level } from './format.js';
+import { sample, usage } from './metrics.js';
+import { ago, bytes, cores, level } from './format.js';
 
 /** Returns a container's state as `[level, label, detail]`. */
 function stateOf(status) {
@@ -95,30 +94,9 @@ export function containers(pod, uses) {
   );
 }
 
-/** Renders the CPU and memory charts. Calls `onSample` with each container's usage, for `containers`. */
-export function graphs(pod, onSample, signal) {
-  const total = (name) => {
-    const all = (pod.spec.containers || []).map((container) => container.resources?.limits?.[name]);
-    return all.every(Boolean) ? all.reduce((sum, one) => sum + amount(one), 0) : undefined;
-  };
-  const [cpu, memory] = [new Chart('CPU', cores, total('cpu')), new Chart('Memory', bytes, total('memory'))];
-  const section = h('div.charts', cpu.element, memory.element);
-  const { namespace, name } = pod.metadata;
-  const draw = (found, error) => {
-    const all = (found?.containers || []).map((one) => [one.name, usage(one.usage)]);
-    if (!all.length) {
-      if (!cpu.points.length) put(section, h('p.quiet', metricsError(error)));
-      return;
-    }
-    if (!cpu.element.isConnected) put(section, cpu.element, memory.element);
-    cpu.add(all.reduce((sum, [, use]) => sum + use.cpu, 0));
-    memory.add(all.reduce((sum, [, use]) => sum + use.memory, 0));
-    onSample(new Map(all));
-  };
-  permissions(namespace).then((allowed) => {
-    if (allowed('get', { group: 'metrics.k8s.io', resource: 'pods' }, { name }))
-      sample(`namespaces/${namespace}/pods/${name}`, draw, signal);
-    else put(section, h('p.quiet', metricsError({ code: 403 })));
-  });
-  return section;
+/** Polls the current usage of a pod's containers, if the user may read it. Calls `onSample` with the map that `containers` takes. */
+export async function followUsage({ metadata: { namespace, name } }, onSample, signal) {
+  if (!(await permissions(namespace))('get', { group: 'metrics.k8s.io', resource: 'pods' }, { name })) return;
+  const call = (found) => onSample(new Map((found?.containers || []).map((one) => [one.name, usage(one.usage)])));
+  sample(`namespaces/${namespace}/pods/${name}`, call, signal);
 }

@@ -2,7 +2,7 @@
 
 use monitoring_state_metrics::KINDS;
 
-use super::permissions::{EVENTS, LOGS, NODE_METRICS, POD_METRICS, Permission};
+use super::permissions::{EVENTS, LOGS, NODE_METRICS, NODES, POD_METRICS, Permission};
 
 /// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -10,6 +10,7 @@ pub(crate) enum Endpoint {
     Logs,
     Events,
     StateMetrics,
+    Network,
     LokiTail,
     Loki,
     Prometheus,
@@ -20,6 +21,7 @@ const ROUTES: &[(&str, Endpoint)] = &[
     ("/mesh/v1/logs", Endpoint::Logs),
     ("/mesh/v1/events", Endpoint::Events),
     ("/mesh/v1/state-metrics", Endpoint::StateMetrics),
+    ("/mesh/v1/network", Endpoint::Network),
     ("/mesh/loki/api/v1/tail", Endpoint::LokiTail),
     ("/mesh/loki/api/v1/", Endpoint::Loki),
     ("/mesh/prometheus/api/v1/", Endpoint::Prometheus),
@@ -32,6 +34,7 @@ impl Endpoint {
             Self::Logs | Self::LokiTail => vec![LOGS],
             Self::Events => vec![EVENTS],
             Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
+            Self::Network => vec![NODES],
             Self::Loki => vec![LOGS, EVENTS],
             Self::Prometheus => vec![POD_METRICS, NODE_METRICS],
         }

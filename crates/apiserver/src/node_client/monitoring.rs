@@ -51,6 +51,9 @@ pub trait MonitoringBackend: Send + Sync + 'static {
     /// Returns all members.
     fn nodes(&self) -> Vec<Node>;
 
+    /// Returns the members and the paths between them, as JSON.
+    async fn network_map(&self) -> Bytes;
+
     /// Queries a node and returns the parts of its response. An error ends the stream.
     async fn query(
         &self,

@@ -29,6 +29,10 @@ impl MonitoringBackend for FakeNode {
         vec![Node { name: "n1".to_owned(), unreachable_for: None }]
     }
 
+    async fn network_map(&self) -> Bytes {
+        Bytes::from_static(br#"{"members":[]}"#)
+    }
+
     async fn query(
         &self,
         _: &str,
@@ -111,6 +115,15 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
             }
         }
     }
+}
+
+#[tokio::test]
+async fn network_map_needs_a_cluster_wide_permission() {
+    let cluster = Cluster::new().await;
+    cluster.server.set_monitoring_backend(Arc::new(FakeNode::default()));
+    let ((_, mut user), mut admin) = (tenant(&cluster, "a").await, cluster.admin(Protocol::H2).await);
+    check(&mut user, http_request("GET /mesh/v1/network"), 403, "cannot list resource").await;
+    check(&mut admin, http_request("GET /mesh/v1/network"), 200, r#"{"members":[]}"#).await;
 }
 
 #[tokio::test]

@@ -47,6 +47,23 @@ def signs_in(browser, address):
     assert browser.run(f"{foreign}.length") == 0
 
 
+def shows_the_network_map(browser):
+    browser.click("Network map", "nav")
+    browser.shows("1 member at 1 site")
+    browser.click("node-1", ".map")
+    browser.shows("node-1: voter and leader at site default")
+
+
+def shows_the_history_of_the_node(browser):
+    browser.click("node-1", ".about")
+    # The node records its first sample when it starts. CPU and network are rates, which need a second one.
+    browser.until("document.querySelector('[aria-label=Memory] .line')")
+    axis = "document.querySelector('.chart .axis').innerText"
+    hour = browser.run(axis)
+    browser.click("7d", ".history")
+    browser.until(f"{axis}.length > {len(hour) + 10}")
+
+
 def finds_the_pod(browser, pod):
     browser.click("Pods", "nav")
     browser.until(f"document.querySelector('.grid').innerText.includes({json.dumps(pod)})")
@@ -95,6 +112,8 @@ def main(address, pod):
     browser = Browser()
     try:
         signs_in(browser, address)
+        shows_the_network_map(browser)
+        shows_the_history_of_the_node(browser)
         finds_the_pod(browser, pod)
         reads_its_log(browser)
         runs_a_command(browser)
