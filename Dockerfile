@@ -32,6 +32,6 @@ COPY packaging/docker/containerd.toml /etc/containerd/config.toml
 
 # The node's data, and containerd's layers, which cannot be stored on the container's own overlay filesystem.
 VOLUME ["/var/lib/mesh", "/var/lib/containerd"]
-EXPOSE 6443/tcp 7443/udp 7444/udp
+EXPOSE 6443/tcp 7443/udp 7444/udp 7443/tcp 7444/tcp
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/local/bin/node.sh"]

@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+mod addresses;
 pub(crate) mod api_probe;
 mod backup;
 pub(crate) mod client;
 mod credentials;
 pub(crate) mod images;
+mod paths;
 pub(crate) mod ping;
 mod pod_ranges;
 mod raft;
@@ -156,6 +158,8 @@ pub(crate) enum Request {
         /// Probe only this node.
         only_here: bool,
     },
+    /// Pings the reachable members, and returns the path to each by name.
+    ProbePaths,
     /// Transfers Raft leadership.
     MoveLeader {
         /// The new leader's name or ID. Defaults to the most up-to-date voter.

@@ -13,6 +13,7 @@ mod packages;
 mod pods;
 pub(crate) mod pre;
 mod program;
+mod reachability;
 mod resources;
 pub(crate) mod summary;
 mod sync;
@@ -66,7 +67,8 @@ pub(crate) struct Check<F> {
 }
 
 /// The checks for a running node, in output order.
-const GROUPS: &[&[Check<Diagnostics>]] = &[consensus::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS];
+const GROUPS: &[&[Check<Diagnostics>]] =
+    &[consensus::CHECKS, reachability::CHECKS, api::CHECKS, pods::CHECKS, resources::CHECKS];
 
 /// Runs all checks for a running node.
 pub(crate) fn running(diagnostics: &Diagnostics) -> Vec<Finding> {

@@ -26,6 +26,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 
+use super::addresses::AddressView;
 use super::ping;
 use crate::telemetry::chain;
 
@@ -62,20 +63,25 @@ pub(crate) struct ApiFailure {
 
 /// Probes this node and, unless `only_here`, every reachable member. Returns within `limit`.
 ///
-/// Members that are unreachable anyway are reported by other checks, and would only use up the time.
+/// Members that are unreachable anyway are reported by other checks, and would only use up the time. Members whose
+/// API address works only at another site are skipped too.
 pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration) -> ApiProbes {
     let (context, deadline) = (node.context(), Instant::now() + limit);
     let live = node.live().borrow().clone();
     let mut members = ping::members(context);
-    let should_probe = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
-    members.retain(|member| member.id == context.id() || should_probe(member));
     members.sort_by_key(|member| (member.id != context.id(), member.role != Role::Voter));
     let tls = verifying_client(context).await.unwrap_or_else(tls_insecure::client);
-    let probe_one = |member: Member| {
-        let tls = tls.clone();
-        async move { (member.name, probe(tls, member.api_addresses.first().copied()).await) }.boxed()
+    let view = AddressView::of(context.id(), &members);
+    let should_probe = |member: &Member| !only_here && live.contains(&member.id) && !has_private_api(member);
+    let probe_one = |member: &Member| {
+        let address = view.as_ref()?.api_address(member);
+        let is_at_other_site = address.is_none() && !member.api_addresses.is_empty();
+        let (name, tls) = (member.name.clone(), tls.clone());
+        let is_probed = member.id == context.id() || should_probe(member) && !is_at_other_site;
+        is_probed.then(|| async move { (name, probe(tls, address).await) }.boxed())
     };
-    collect(members.into_iter().map(probe_one).collect(), deadline).await
+    let probes = members.iter().filter_map(probe_one).collect();
+    collect(probes, deadline).await
 }
 
 async fn collect(probes: Vec<BoxFuture<'static, (String, Result<()>)>>, deadline: Instant) -> ApiProbes {

@@ -7,9 +7,9 @@ use actors::context::Context;
 use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
 use actors::pki::{dashboard_token, revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
-use membership::{Member, Role};
 use serde_json::{Value, json};
 
+use super::addresses::AddressView;
 use super::ping;
 use super::secrets::voter_secrets;
 
@@ -42,13 +42,12 @@ pub(super) async fn kubeconfig(context: &Context, server: Option<String>, holder
     Ok(json!(secrets.kubeconfig(&server, &others, &holder, now)?))
 }
 
-/// Returns the names and API URLs of other members. Voters come first, because they serve requests without forwarding.
+/// Returns the names and API URLs of other members, the most useful first.
 fn others(context: &Context) -> Vec<(String, String)> {
-    let mut members = ping::members(context);
-    members.retain(|member| member.id != context.id());
-    members.sort_by_key(|member| (member.role != Role::Voter, member.name.clone()));
-    let server = |member: Member| Some((member.name, format!("https://{}", member.api_addresses.first()?)));
-    members.into_iter().filter_map(server).take(OTHER_SERVERS_MAX).collect()
+    let members = ping::members(context);
+    let servers = AddressView::of(context.id(), &members).map(|view| view.api_servers()).unwrap_or_default();
+    let server = |(name, address): (&str, _)| (name.to_owned(), format!("https://{address}"));
+    servers.into_iter().take(OTHER_SERVERS_MAX).map(server).collect()
 }
 
 /// Returns this node's API URL.

@@ -1,12 +1,15 @@
 //! The server side of `mesh ping`: probes a member's control endpoint and pod endpoint.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use actors::context::Context;
-use actors::membership::ping;
+use actors::membership::{paths, ping};
+use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow, bail};
-use membership::Member;
+use membership::{Member, NodeId};
+use net_cluster::router::Path;
 use net_pod::pod::overlay_address;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +32,24 @@ pub(crate) struct PingResult {
     /// The index of the last log entry that the member applied.
     #[serde(default)]
     pub(crate) applied: Option<u64>,
+    /// The member's site, if it differs from this node's.
+    #[serde(default)]
+    pub(crate) other_site: Option<String>,
+    /// The path of control traffic. `None` if the member is dialed at its recorded address.
+    #[serde(default)]
+    pub(crate) control_path: Option<PingPath>,
+    /// The path of pod traffic. `None` if the member is dialed at its recorded address.
+    #[serde(default)]
+    pub(crate) pods_path: Option<PingPath>,
+}
+
+/// The path that a ping took.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PingPath {
+    /// The router's entry.
+    pub(crate) path: Path,
+    /// Its description.
+    pub(crate) summary: PathSummary,
 }
 
 /// The round-trip time in microseconds, or an error message.
@@ -41,7 +62,21 @@ pub(crate) async fn ping(context: &Context, name: &str, limit: Duration) -> Resu
         let names: Vec<_> = members.iter().map(|member| member.name.as_str()).collect();
         bail!("member {name:?} not found; the members are {}", names.join(", "));
     };
-    Ok(ping_member(context, member, limit).await)
+    let result = ping_member(context, member, limit).await;
+    let find = |id| members.iter().find(|member| member.id == id);
+    let Some(own) = find(context.id()) else { return Ok(result) };
+    // The pings have created the entries, if the member needs any.
+    let describe = |mut entries: BTreeMap<NodeId, Path>| {
+        let path = entries.remove(&member.id)?;
+        Some(PingPath { summary: PathSummary::of(own, member, &path, find), path })
+    };
+    let pods = tokio::time::timeout(limit, paths::pods(context)).await.unwrap_or_default();
+    Ok(PingResult {
+        other_site: (member.site() != own.site()).then(|| member.site().to_owned()),
+        control_path: describe(paths::control(context)),
+        pods_path: describe(pods),
+        ..result
+    })
 }
 
 /// Returns all members in this node's membership feed.
@@ -78,9 +113,13 @@ pub(crate) async fn ping_member(context: &Context, member: &Member, limit: Durat
         applied: reply.as_ref().ok().and_then(|reply| reply.applied),
         control: reply.map(|reply| micros(reply.round_trip)),
         pods,
+        other_site: None,
+        control_path: None,
+        pods_path: None,
     }
 }
 
-fn micros(period: Duration) -> u64 {
+/// Converts a duration for [`RoundTrip`].
+pub(super) fn micros(period: Duration) -> u64 {
     u64::try_from(period.as_micros()).unwrap_or(u64::MAX)
 }

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::secrets::voter_secrets;
-use super::{AdminResponse, Down, Request, backup, credentials, images, ping, pod_ranges, raft, status, tokens};
+use super::{AdminResponse, Down, Request, backup, credentials, images, paths, ping, pod_ranges, raft, status, tokens};
 
 /// Maximum request size in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -109,6 +109,7 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
         Request::CreateToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, false).await,
         Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
+        Request::ProbePaths => Ok(json!(paths::probe(context).await)),
         Request::ListTokens => tokens::list(context).await,
         Request::RevokeToken { id } => tokens::revoke(context, &id).await,
         Request::PodRanges => pod_ranges::list(context).await,

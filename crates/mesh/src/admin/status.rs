@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use actors::Node;
 use actors::context::Context;
+use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, anyhow};
-use membership::{NodeId, Role, features, member};
+use membership::reachability::Reachability;
+use membership::{Member, NodeId, Role, features, member, sites};
 use net_pod::dataplane::{DataplaneCommand, Report};
 use serde::{Deserialize, Serialize};
 use store::Storage;
@@ -14,6 +16,7 @@ use supervisor::Observation;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::api_probe::{ApiProbes, probe_members};
+use super::{paths, ping};
 use crate::telemetry::chain;
 
 /// How long containerd may take to respond. Short, because health checks wait for the status.
@@ -41,7 +44,7 @@ pub(crate) struct Status {
     /// The active feature level. Older releases do not report it.
     #[serde(default)]
     pub(crate) feature_level: Option<u32>,
-    /// The highest feature level that this node's release supports.
+    /// The feature level that the cluster has once every member runs this node's release.
     #[serde(default)]
     pub(crate) newest_feature_level: Option<u32>,
     /// The index of the last log entry applied on this node.
@@ -77,6 +80,25 @@ pub(crate) struct MemberStatus {
     pub(crate) addresses: Vec<SocketAddr>,
     /// The member's pod CIDRs.
     pub(crate) pod_ranges: Vec<String>,
+    /// The member's site. Empty if the node runs an older release.
+    #[serde(default)]
+    pub(crate) site: String,
+    /// Whether and where other members can dial the member.
+    #[serde(default)]
+    pub(crate) reachability: Reachability,
+    /// Whether the member relays for members that cannot be dialed.
+    #[serde(default)]
+    pub(crate) relay: bool,
+    /// This node's control path to the member. `None` for this node, and if there is no path at the moment.
+    #[serde(default)]
+    pub(crate) path: Option<PathSummary>,
+}
+
+impl MemberStatus {
+    /// Returns whether other members cannot dial this one.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.reachability.barrier.is_some()
+    }
 }
 
 /// The status of this node's data plane process.
@@ -90,6 +112,11 @@ pub(crate) enum DataplaneStatus {
 }
 
 impl Status {
+    /// Returns whether the cluster is more than one plain network, so that sites and paths are worth showing.
+    pub(crate) fn spans_sites(&self) -> bool {
+        self.members.iter().any(|member| member.is_closed() || member.site != self.members[0].site)
+    }
+
     /// Returns the number of reachable members.
     pub(crate) fn reachable_count(&self) -> usize {
         self.members.iter().filter(|member| member.reachable).count()
@@ -137,6 +164,9 @@ async fn now(node: &Node) -> Result<Status> {
     let peers = context.peers.load();
     let mut members: Vec<_> = peers.iter().collect();
     members.sort_by(|one, other| one.name.cmp(&other.name));
+    let records = ping::members(context);
+    let record = |id| records.binary_search_by_key(&id, |member| member.id).ok().map(|at| &records[at]);
+    let mut paths = paths::summarize(context.id(), &records, &actors::membership::paths::control(context));
     let members = members.into_iter().map(|peer| MemberStatus {
         name: peer.name.clone(),
         id: peer.id,
@@ -145,6 +175,10 @@ async fn now(node: &Node) -> Result<Status> {
         lag: raft.followers.iter().find(|follower| follower.id == peer.id).map(|follower| follower.lag),
         addresses: peer.addresses.clone(),
         pod_ranges: ranges(peer.id).iter().map(ToString::to_string).collect(),
+        site: record(peer.id).map_or(sites::DEFAULT, Member::site).to_owned(),
+        reachability: record(peer.id).map(|member| member.reachability.clone()).unwrap_or_default(),
+        relay: record(peer.id).is_some_and(Member::is_relay),
+        path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
     let observe = |observation: &Observation| serde_json::to_value(observation).unwrap_or_default();
     Ok(Status {
@@ -156,7 +190,7 @@ async fn now(node: &Node) -> Result<Status> {
         term: raft.term,
         // A node with a copy of the Raft log sees a new level there before it reaches the feed.
         feature_level: feature_level(context).max(Some(features::level(&view))),
-        newest_feature_level: Some(features::NEWEST),
+        newest_feature_level: feature_level(context).max(Some(features::AUTOMATIC)),
         applied: raft.last_applied,
         members: members.collect(),
         dataplane: dataplane(context).await,

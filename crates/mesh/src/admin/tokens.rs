@@ -9,6 +9,8 @@ use net_cluster::Token;
 use serde_json::{Value, json};
 use store::{Guard, Op};
 
+use super::addresses::AddressView;
+use super::ping;
 use super::secrets::voter_secrets;
 
 /// Creates a join token and returns the `mesh join` command line. With `worker`, the joining node may never vote.
@@ -30,7 +32,11 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
     let key = keys::token(&record.id);
     let written = context.write(vec![Guard::Absent(key.clone())], vec![member::put(key, &record)]).await;
     written.map_err(|error| anyhow!(error))?;
-    let address = context.config.addresses().first().map(ToString::to_string).unwrap_or_default();
+    let members = ping::members(context);
+    let is_live = |id| context.liveness.unreachable_for(id).is_none();
+    let outside = AddressView::of(context.id(), &members).and_then(|view| view.join_address(is_live));
+    let address = outside.or(context.config.addresses().first().copied());
+    let address = address.map(|address| address.to_string()).unwrap_or_default();
     Ok(json!(format!("mesh join {address} --token {token}")))
 }
 

@@ -9,7 +9,7 @@ use net_pod::services::GATEWAY_PORT;
 use serde::{Deserialize, Serialize};
 
 use super::program::output_of;
-use super::{CheckResult, fail, ok};
+use super::{CheckResult, fail, ok, warn};
 
 /// The predefined firewalld services that open a port that Mesh uses.
 const SERVICES: [(&str, &str); 3] = [("http", "80/tcp"), ("https", "443/tcp"), ("kube-apiserver", "6443/tcp")];
@@ -36,6 +36,9 @@ pub(crate) struct Firewall {
     /// The ports that Ingresses and Gateways use.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     ingress: Vec<String>,
+    /// The TCP ports on which this node relays for networks that block UDP.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    relay: Vec<String>,
 }
 
 impl Firewall {
@@ -58,7 +61,7 @@ impl Firewall {
         let ports =
             [udp(config.listen.port()), udp(config.pods_listen.port()), format!("{}/tcp", config.api_listen.port())];
         let pods = if !config.pods { &[] } else { pods };
-        Some(Self { keeper, admits, ports, pods: pods.to_vec(), ingress: Vec::new() })
+        Some(Self { keeper, admits, ports, pods: pods.to_vec(), ingress: Vec::new(), relay: Vec::new() })
     }
 
     /// Also requires the TCP ports of Ingresses and Gateways. `has_dedicated` is set if a Gateway has its own address.
@@ -66,6 +69,11 @@ impl Firewall {
         // Traffic to a dedicated address is translated with DNAT, which firewalld always accepts.
         let translated = (has_dedicated && self.keeper == FirewallManager::Ufw).then_some(GATEWAY_PORT);
         Self { ingress: ports.into_iter().chain(translated).map(|port| format!("{port}/tcp")).collect(), ..self }
+    }
+
+    /// Also requires the TCP ports of a relay.
+    pub(crate) fn with_relay(self, ports: impl IntoIterator<Item = u16>) -> Self {
+        Self { relay: ports.into_iter().map(|port| format!("{port}/tcp")).collect(), ..self }
     }
 
     /// Evaluates the `firewall` check.
@@ -78,14 +86,20 @@ impl Firewall {
         if missing.is_empty() {
             return ok(format!("{name} allows node and pod traffic"));
         }
-        let blocks_cluster = !Self { ingress: Vec::new(), ..self.clone() }.missing().is_empty();
+        let without_relay = Self { relay: Vec::new(), ..self.clone() };
+        if without_relay.missing().is_empty() {
+            let message =
+                format!("{name} blocks this relay's TCP ports, which members need if their network blocks UDP");
+            return warn(message, missing.join("; "));
+        }
+        let blocks_cluster = !Self { ingress: Vec::new(), ..without_relay }.missing().is_empty();
         let traffic = if blocks_cluster { "node or pod" } else { "Ingress or Gateway" };
         fail(format!("{name} blocks {traffic} traffic"), missing.join("; "))
     }
 
     /// Returns the commands that add the missing rules.
     fn missing(&self) -> Vec<String> {
-        let ports = self.ports.iter().chain(&self.ingress).filter(|port| !self.allows_port(port));
+        let ports = self.ports.iter().chain(&self.ingress).chain(&self.relay).filter(|port| !self.allows_port(port));
         let pods = self.pods.iter().filter(|range| !self.admits.contains(&range.to_string()));
         match self.keeper {
             FirewallManager::Ufw => {
@@ -135,11 +149,13 @@ fn open_ports(zone: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::check::State;
 
     fn check(keeper: FirewallManager, admits: &str, expect: &[&str]) {
         let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
         let pods = vec!["10.42.0.0/16".parse().expect("a range")];
-        let firewall = Firewall { keeper, admits: admits.to_owned(), ports, pods, ingress: Vec::new() };
+        let firewall =
+            Firewall { keeper, admits: admits.to_owned(), ports, pods, ingress: Vec::new(), relay: Vec::new() };
         assert_eq!(firewall.missing(), expect, "{admits}");
     }
 
@@ -168,6 +184,20 @@ mod tests {
     }
 
     #[test]
+    fn warns_about_blocked_relay_ports() {
+        let evaluate = |admits: &str| {
+            let (keeper, admits) = (FirewallManager::Ufw, admits.to_owned());
+            let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
+            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new(), relay: Vec::new() };
+            let result = firewall.with_relay([7443, 7444]).evaluate().expect("a result");
+            (result.state, result.suggested_fix)
+        };
+        assert_eq!(evaluate("7443 7444 6443"), (State::Ok, String::new()));
+        assert_eq!(evaluate("7443,7444/udp 6443"), (State::Warn, "ufw allow 7443/tcp; ufw allow 7444/tcp".into()));
+        assert_eq!(evaluate("7443 6443"), (State::Fail, "ufw allow 7444/udp; ufw allow 7444/tcp".into()));
+    }
+
+    #[test]
     fn reports_blocked_ingress_ports() {
         let evaluate = |target: &str, services: &str| {
             let zone = format!(
@@ -176,7 +206,7 @@ mod tests {
             );
             let ports = ["7443/udp", "7444/udp", "6443/tcp"].map(str::to_owned);
             let (keeper, admits) = (FirewallManager::Firewalld, open_ports(&zone));
-            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new() };
+            let firewall = Firewall { keeper, admits, ports, pods: Vec::new(), ingress: Vec::new(), relay: Vec::new() };
             firewall.with_ingress([80, 443], true).evaluate().expect("a result")
         };
         let blocked = evaluate("default", "http kube-apiserver ssh");

@@ -77,7 +77,17 @@ pub(crate) async fn firewall(context: &Context) -> Option<Firewall> {
     let (config, ranges) = (context.config.clone(), ranges.unwrap_or_default());
     let firewall = spawn_blocking(move || Firewall::detect(&config, &ranges)).await.ok().flatten()?;
     let (ports, has_dedicated) = if context.config.pods { context.ingress_ports() } else { Default::default() };
-    Some(firewall.with_ingress(ports, has_dedicated))
+    Some(firewall.with_ingress(ports, has_dedicated).with_relay(relay_ports(context)))
+}
+
+/// Returns the TCP ports on which this node relays, or none if no member needs it as a relay.
+fn relay_ports(context: &Context) -> Vec<u16> {
+    let (members, config) = (ping::members(context), &context.config);
+    let is_relay = members.iter().any(|member| member.id == context.id() && member.is_relay());
+    if !is_relay || !members.iter().any(Member::is_closed) {
+        return Vec::new();
+    }
+    std::iter::once(config.listen.port()).chain(config.pods.then_some(config.pods_listen.port())).collect()
 }
 
 /// Returns a ping for each other member. They are boxed because a borrowing closure would make the enclosing future

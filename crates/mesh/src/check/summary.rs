@@ -4,7 +4,7 @@
 use membership::Role;
 
 use super::machine::Machine;
-use super::{Check, CheckResult, Finding, State, api, consensus, evaluate_all, pods, resources, warn};
+use super::{Check, CheckResult, Finding, State, api, consensus, evaluate_all, pods, reachability, resources, warn};
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
 
@@ -27,6 +27,11 @@ const CHECKS: &[Check<HealthInput>] = &[
     },
     Check { name: "voters", evaluate: |input| consensus::voters(&input.status) },
     Check { name: "members", evaluate: |input| non_voters(&input.status) },
+    // One relay is enough for a healthy cluster, so only `mesh check` warns about it.
+    Check {
+        name: "relays",
+        evaluate: |input| reachability::relays(&input.status).filter(|result| result.state == State::Fail),
+    },
     Check { name: "dataplane", evaluate: |input| pods::dataplane(&input.status) },
     Check { name: "containerd", evaluate: |input| pods::containerd_down(input.status.containerd_down.as_ref()?) },
     Check { name: "disk space", evaluate: |input| resources::space(&input.machine) },

@@ -91,6 +91,46 @@ fn detects_each_defect() {
 }
 
 #[test]
+fn names_the_kind_of_nat_and_counts_relays() {
+    use State::{Fail, Ok, Warn};
+    // Each member is described by its barrier, or as an open one. The first is this node.
+    let evaluate = |kinds: [&str; 3]| {
+        let mut diagnostics = healthy();
+        for (member, kind) in diagnostics["status"]["members"].as_array_mut().unwrap().iter_mut().zip(kinds) {
+            member["relay"] = ["relay", "down", "mapped"].contains(&kind).into();
+            member["heard"] = (kind != "down").into();
+            member["reachability"] = match kind {
+                "relay" | "down" => json!({}),
+                "disabled" => json!({ "noRelay": true }),
+                "mapped" => json!({ "public": ["203.0.113.1:7443"] }),
+                barrier => json!({ "barrier": barrier }),
+            };
+        }
+        evaluate_all(reachability::CHECKS, &serde_json::from_value(diagnostics).expect("diagnostics"))
+    };
+    assert_eq!(evaluate(["relay"; 3]), [], "a plain network needs neither check");
+    for (kinds, name, state, text) in [
+        (["nat", "relay", "relay"], "nat", Ok, "behind a NAT; direct"),
+        (["nat", "nat", "relay"], "nat", Ok, "whether it is strict"),
+        (["firewall", "relay", "relay"], "nat", Ok, "behind a firewall"),
+        (["strictNat", "relay", "relay"], "nat", Warn, "strict NAT"),
+        (["udpBlocked", "relay", "relay"], "nat", Warn, "blocks UDP"),
+        (["mapped", "relay", "relay"], "nat", Ok, "maps 203.0.113.1:7443"),
+        (["relay", "nat", "relay"], "nat", Ok, "none"),
+        (["nat", "relay", "relay"], "relays", Ok, "2 relays"),
+        (["nat", "nat", "relay"], "relays", Warn, "node-3 is their only relay"),
+        (["nat", "down", "relay"], "relays", Warn, "start mesh on node-2"),
+        (["nat", "nat", "down"], "relays", Fail, "start mesh on node-3"),
+        (["nat", "nat", "disabled"], "relays", Fail, "relay.enabled to true on node-3"),
+        (["nat", "nat", "strictNat"], "relays", Fail, "no member can be dialed"),
+    ] {
+        let result = evaluate(kinds).into_iter().find(|one| one.name == name).expect("a result").result;
+        let printed = format!("{} {}", result.message, result.suggested_fix);
+        assert!(result.state == state && printed.contains(text), "{kinds:?}: {result:?}");
+    }
+}
+
+#[test]
 fn skips_checks_that_do_not_apply_to_the_node() {
     let mut diagnostics = healthy();
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {

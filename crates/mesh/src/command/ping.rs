@@ -1,13 +1,15 @@
-//! `mesh ping NODE`: measures the round-trip time to a member's control and pod endpoints.
+//! `mesh ping NODE`: measures the round-trip time to a member's control and pod endpoints, and shows their paths.
 
 use std::time::Duration;
 
+use actors::monitoring::network_map::{PathKind, PathSummary};
 use anyhow::{Result, bail};
+use net_cluster::router::Path;
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
-use crate::admin::ping::{PingResult, RoundTrip};
+use crate::admin::ping::{PingPath, PingResult, RoundTrip};
 use crate::admin::{Request, client};
 use crate::chaos::random::interruption;
 use crate::cli::ClientArgs;
@@ -21,12 +23,24 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 struct Tally {
     sent: u32,
     micros: Vec<u64>,
+    /// The path of the latest probe.
+    #[serde(skip)]
+    path: Option<PingPath>,
 }
 
 impl Tally {
     fn count(&mut self, round_trip: &RoundTrip) {
         self.sent += 1;
         self.micros.extend(round_trip.as_ref().ok());
+    }
+
+    fn router_path(&self) -> Option<&Path> {
+        self.path.as_ref().map(|latest| &latest.path)
+    }
+
+    /// Says why the latest path is not direct.
+    fn reason(&self, endpoint: &str) -> Option<String> {
+        Some(format!("{endpoint:7}  not direct: {}", self.path.as_ref()?.summary.reason.as_ref()?))
     }
 
     /// Formats a summary in the style of ping(8).
@@ -41,8 +55,19 @@ impl Tally {
     }
 }
 
-fn millis(micros: u64) -> String {
+/// Formats microseconds as milliseconds, without a unit.
+pub(super) fn millis(micros: u64) -> String {
     format!("{:.2}", micros as f64 / 1000.0)
+}
+
+/// Names a path: `direct`, `TCP`, `via NAME` or `down`.
+pub(super) fn path_name(path: &PathSummary) -> String {
+    match path.via {
+        PathKind::Direct => "direct".to_owned(),
+        PathKind::Tcp => "TCP".to_owned(),
+        PathKind::Down => "down".to_owned(),
+        PathKind::Relay => format!("via {}", path.relay.as_deref().unwrap_or("a relay")),
+    }
 }
 
 /// Pings for `count` rounds or until interrupted. Fails if an endpoint never replied.
@@ -65,6 +90,7 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, clie
             if is_table {
                 println!("{}", line(round, &result));
             }
+            (control.path, pods.path) = (result.control_path, result.pods_path);
         }
         anyhow::Ok(())
     };
@@ -75,43 +101,86 @@ pub(crate) async fn run(node: &str, count: Option<u32>, interval: Duration, clie
     print_summary(node, &control, &pods, client_args.output)
 }
 
+/// Returns whether either endpoint is reached through the router rather than at its recorded address.
+fn is_routed(result: &PingResult) -> bool {
+    result.control_path.is_some() || result.pods_path.is_some()
+}
+
 fn head(result: &PingResult) -> String {
+    let site = result.other_site.as_ref().map_or(String::new(), |site| format!(" at site {site}"));
+    // The recorded addresses say nothing about a routed path, and each line names it.
+    if is_routed(result) {
+        let pods =
+            result.pods_address.map_or("no pod endpoint".into(), |(_, inner)| format!("overlay address {inner}"));
+        return format!("PING {}{site}: {pods}", result.name);
+    }
     let control = result.control_address.map_or("an unknown address".into(), |address| address.to_string());
     let pods = result
         .pods_address
         .map_or("no pod endpoint".into(), |(address, inner)| format!("pods at {address} (overlay address {inner})"));
-    format!("PING {}: control at {control}, {pods}; both direct", result.name)
+    format!("PING {}{site}: control at {control}, {pods}; both direct", result.name)
 }
 
 fn line(round: u32, result: &PingResult) -> String {
-    let word = |round_trip: &RoundTrip| match round_trip {
-        Ok(micros) => format!("{} ms", millis(*micros)),
-        Err(why) => why.clone(),
+    let word = |round_trip: &RoundTrip, path: &Option<PingPath>| {
+        let time = round_trip.as_ref().map_or_else(String::clone, |micros| format!("{} ms", millis(*micros)));
+        match path {
+            Some(path) => format!("{time} ({})", path_name(&path.summary)),
+            None if is_routed(result) && round_trip.is_ok() => format!("{time} (direct)"),
+            None => time,
+        }
     };
-    let pods = result.pods.as_ref().map_or(String::new(), |pods| format!("   pods {}", word(pods)));
-    format!("seq={round}   control {}{pods}", word(&result.control))
+    let pods = result.pods.as_ref().map_or(String::new(), |pods| format!("   pods {}", word(pods, &result.pods_path)));
+    format!("seq={round}   control {}{pods}", word(&result.control, &result.control_path))
 }
 
 fn print_summary(node: &str, control: &Tally, pods: &Tally, output: Output) -> Result<()> {
     let probed: Vec<_> =
         [("control", control), ("pods", pods)].into_iter().filter(|(_, tally)| tally.sent > 0).collect();
-    let lines: Vec<_> = probed.iter().map(|(endpoint, tally)| tally.line(endpoint)).collect();
-    let json = json!({ "name": node, "control": control, "pods": Some(pods).filter(|pods| pods.sent > 0) });
+    let mut lines: Vec<_> = probed.iter().map(|(endpoint, tally)| tally.line(endpoint)).collect();
+    lines.extend(probed.iter().filter_map(|(endpoint, tally)| tally.reason(endpoint)));
+    let json = json!({
+        "name": node,
+        "control": control,
+        "pods": Some(pods).filter(|pods| pods.sent > 0),
+        "controlPath": control.router_path(),
+        "podsPath": pods.router_path(),
+    });
     output.print(&json, format_args!("--- {node} ---\n{}", lines.join("\n")))?;
     let unreachable: Vec<_> =
         probed.iter().filter(|(_, tally)| tally.micros.is_empty()).map(|(name, _)| *name).collect();
     if !unreachable.is_empty() {
-        bail!(
-            "no reply from {node} ({}): check that it is running and that UDP ports 7443 and 7444 are open",
-            unreachable.join(", ")
-        );
+        let cause = match control.path.is_some() || pods.path.is_some() {
+            true => "that `mesh check` finds a relay",
+            false => "that UDP ports 7443 and 7444 are open",
+        };
+        bail!("no reply from {node} ({}): check that it is running and {cause}", unreachable.join(", "));
     }
     Ok(())
 }
 
 #[cfg(test)]
 mod tests {
+    use net_cluster::router::Via;
+
     use super::*;
+
+    #[test]
+    fn names_paths_only_if_they_are_routed() {
+        let plain =
+            json!({ "name": "n", "controlAddress": "10.0.0.2:7443", "control": { "Ok": 300 }, "pods": { "Ok": 400 } });
+        let mut result: PingResult = serde_json::from_value(plain).unwrap();
+        assert_eq!(head(&result), "PING n: control at 10.0.0.2:7443, no pod endpoint; both direct");
+        assert_eq!(line(1, &result), "seq=1   control 0.30 ms   pods 0.40 ms");
+        let path = Path { via: Via::Relay(membership::NodeId(1)), round_trip: None, punch_failed: true };
+        let (relay, reason) = (Some("r".to_owned()), Some("why".to_owned()));
+        let summary = PathSummary { via: PathKind::Relay, relay, reason, round_trip_micros: None };
+        (result.pods_path, result.other_site) = (Some(PingPath { path, summary }), Some("home".to_owned()));
+        assert_eq!(head(&result), "PING n at site home: no pod endpoint");
+        assert_eq!(line(1, &result), "seq=1   control 0.30 ms (direct)   pods 0.40 ms (via r)");
+        let tally = Tally { path: result.pods_path, ..Tally::default() };
+        assert_eq!(tally.reason("pods").unwrap(), "pods     not direct: why");
+    }
 
     #[test]
     fn summary_counts_losses_and_fails_on_unreachable_endpoint() {
@@ -120,7 +189,7 @@ mod tests {
             tally.count(&round_trip);
         }
         assert_eq!(tally.line("pods"), "pods     4 sent, 3 received, 25 % lost, min/avg/max 0.10/0.30/0.50 ms");
-        let unreachable = Tally { sent: 2, micros: Vec::new() };
+        let unreachable = Tally { sent: 2, ..Tally::default() };
         assert_eq!(unreachable.line("control"), "control  2 sent, 0 received, 100 % lost");
         assert!(print_summary("n", &tally, &Tally::default(), Output::Table).is_ok());
         assert!(print_summary("n", &tally, &unreachable, Output::Json).unwrap_err().to_string().contains("(pods)"));

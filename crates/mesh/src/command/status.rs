@@ -1,19 +1,26 @@
 //! `mesh status`: a one-screen summary of the node and the cluster, with suggested fixes for any problems.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
+use actors::monitoring::network_map::PathSummary;
 use anyhow::{Result, bail};
 use serde::Serialize;
 
+use super::ping::{millis, path_name};
 use crate::admin::api_probe::ApiProbes;
-use crate::admin::status::{DataplaneStatus, Status};
+use crate::admin::status::{DataplaneStatus, MemberStatus, Status};
 use crate::admin::{Request, client};
 use crate::check::Finding;
 use crate::check::machine::Machine;
 use crate::check::summary::{HealthInput, problems};
 use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};
-use crate::text::table;
+use crate::text::{printable, table};
+
+/// Maximum number of indirect paths that are explained below the table.
+const REASONS_MAX: usize = 10;
 
 /// The output of `-o json`.
 #[derive(Serialize)]
@@ -28,7 +35,7 @@ struct StatusOutput<'a> {
 pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<()> {
     let at = &client_args.at;
     let request = Request::Status { wait_seconds: wait };
-    let status: Status = match wait {
+    let mut status: Status = match wait {
         Some(seconds) => {
             if !client::running(&at.data_dir).await? {
                 eprintln!("mesh is not running at {}; waiting up to {seconds} s for it", at.data_dir.display());
@@ -39,11 +46,16 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<(
     };
     // Health checks run `--wait` every few seconds on every node, so it must not cost a request to each member.
     let only_here = wait.is_some();
-    let api = match status.why_not_ready {
+    let is_ready = status.why_not_ready.is_none();
+    let api = async {
         // The `api` check reports a missing result.
-        None => client::call(&at.data_dir, &Request::ProbeApi { only_here }).await.ok(),
-        Some(_) => None,
+        if is_ready { client::call(&at.data_dir, &Request::ProbeApi { only_here }).await.ok() } else { None }
     };
+    let paths = async { if only_here { Ok(()) } else { measure_paths(&at.data_dir, &mut status).await } };
+    let (api, measured) = tokio::join!(api, paths);
+    if let Err(error) = measured {
+        eprintln!("failed to measure the paths: {error:#}");
+    }
     let input = HealthInput { status, api, machine: Machine::read(&at.data_dir) };
     let (problems, status) = (problems(&input), &input.status);
     client_args.output.print(
@@ -54,6 +66,17 @@ pub(crate) async fn run(wait: Option<u64>, client_args: &ClientArgs) -> Result<(
         (Some(seconds), Some(why)) => bail!("not ready after {seconds} s: {why}"),
         _ => Ok(()),
     }
+}
+
+/// Replaces the paths that the node already knew with measured ones. Does nothing on a plain network.
+async fn measure_paths(data_dir: &Path, status: &mut Status) -> Result<()> {
+    if status.spans_sites() {
+        let mut measured: BTreeMap<String, PathSummary> = client::call(data_dir, &Request::ProbePaths).await?;
+        for member in &mut status.members {
+            member.path = measured.remove(&member.name).or(member.path.take());
+        }
+    }
+    Ok(())
 }
 
 fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
@@ -84,17 +107,42 @@ fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
         ),
         format!("Health   {health}; run `mesh check` for details"),
     ];
+    let below = if problems.is_empty() { String::new() } else { format!("\n\n{}", super::check::render(problems)) };
+    format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
+}
+
+fn render_members(status: &Status) -> String {
+    let spans_sites = status.spans_sites();
     let rows = status.members.iter().map(|member| {
         let lag = member.lag.map_or(String::new(), |lag| lag.to_string());
         let reachable = if member.reachable { "yes" } else { "no" };
         let address = member.addresses.first().map(ToString::to_string).unwrap_or_default();
         let pods: Vec<_> = member.pod_ranges.iter().map(ToString::to_string).collect();
         let role = format!("{:?}", member.role).to_lowercase();
-        vec![member.name.clone(), role, reachable.into(), lag, address, pods.join(","), member.id.to_string()]
+        let mut row =
+            vec![member.name.clone(), role, reachable.into(), lag, address, pods.join(","), member.id.to_string()];
+        if spans_sites {
+            let without_path = if member.reachable && member.id != status.id { "idle" } else { "-" };
+            let round_trip = member.path.as_ref().and_then(|path| path.round_trip_micros);
+            row.push(printable(&member.site));
+            row.push(member.path.as_ref().map_or(without_path.into(), path_name));
+            row.push(round_trip.map_or("-".into(), |micros| format!("{} ms", millis(micros))));
+        }
+        row
     });
-    let members = table(&["NAME", "ROLE", "REACHABLE", "LAG", "ADDRESS", "PODS", "ID"], rows);
-    let below = if problems.is_empty() { String::new() } else { format!("\n\n{}", super::check::render(problems)) };
-    format!("{}\n\n{members}{below}", head.join("\n"))
+    let mut header = vec!["NAME", "ROLE", "REACHABLE", "LAG", "ADDRESS", "PODS", "ID"];
+    header.extend(["SITE", "PATH", "RTT"].into_iter().filter(|_| spans_sites));
+    table(&header, rows)
+}
+
+/// Explains the paths that are not direct. Empty if there are none.
+fn render_reasons(members: &[MemberStatus]) -> String {
+    let reason =
+        |member: &MemberStatus| Some(format!("\n  {}: {}", member.name, member.path.as_ref()?.reason.as_ref()?));
+    let reasons: Vec<_> = members.iter().filter_map(reason).collect();
+    let (shown, rest) = reasons.split_at(reasons.len().min(REASONS_MAX));
+    let more = if rest.is_empty() { String::new() } else { format!("\n  and {} more; see `-o json`", rest.len()) };
+    if shown.is_empty() { String::new() } else { format!("\n\nNot direct:{}{more}", shown.concat()) }
 }
 
 fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
@@ -108,4 +156,45 @@ fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
         "data plane up{stale}, {} of {} peers reachable, {} Services{errors}",
         state.peers_reached, state.peers, state.services
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// Renders the status of `n0`, in a cluster whose members have these sites and paths.
+    fn rendered(members: &[(&str, Value)]) -> String {
+        let member = |(at, (site, path)): (usize, &(&str, Value))| {
+            json!({
+                "name": format!("n{at}"), "id": format!("{at:016x}"), "role": "voter", "heard": true, "addresses": [],
+                "podRanges": [], "site": site, "path": path,
+            })
+        };
+        let members: Vec<_> = members.iter().enumerate().map(member).collect();
+        let status = json!({
+            "name": "n0", "id": members[0]["id"], "cluster": "c", "term": 1, "applied": 1, "members": members, "actors": [],
+        });
+        let text = render(&serde_json::from_value(status).unwrap(), &[], false);
+        text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
+    }
+
+    #[test]
+    fn shows_sites_and_paths_only_beyond_a_plain_network() {
+        let direct = json!({ "via": "direct", "roundTripMicros": 300 });
+        let plain = rendered(&[("a", Value::Null), ("a", direct.clone())]);
+        assert!(plain.contains("PODS ID\n") && !plain.contains("direct"), "{plain}");
+        let relayed = json!({ "via": "relay", "relay": "n1", "roundTripMicros": 41_500, "reason": "a strict NAT" });
+        let spread = rendered(&[("a", Value::Null), ("a", direct), ("b", relayed), ("c", Value::Null)]);
+        for expected in [
+            "ID SITE PATH RTT\n",
+            "0 a - -\n",
+            "1 a direct 0.30 ms\n",
+            "2 b via n1 41.50 ms\n",
+            "3 c idle -\n\nNot direct:\nn2: a strict NAT\n",
+        ] {
+            assert!(spread.contains(expected), "{expected:?} in {spread}");
+        }
+    }
 }
