@@ -6,12 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use net_cluster::router::Via;
 use nix::sys::signal::Signal;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::compose::Compose;
 use super::node::{NodeHandle, SiteHandle};
+use crate::admin::ping::PingResult;
 use crate::admin::status::Status;
 use crate::admin::{Request, client};
 use crate::dev::{Component, Sandbox, processes};
@@ -177,9 +178,9 @@ impl Target {
         members.retain(|member| member.name != node && member.reachable);
         for member in members.iter().filter(|member| peer.is_none_or(|peer| peer == member.name)) {
             let request = Request::Ping { node: member.name.clone(), limit_millis: PING_TIMEOUT_MILLIS };
-            let ping: Value = self.call(node, &request).await?;
-            let id = ["podsPath", "controlPath"].into_iter().find_map(|path| ping[path]["via"]["relay"].as_str());
-            if let Some(relay) = members.iter().find(|member| Some(member.id.to_string().as_str()) == id) {
+            let ping: PingResult = self.call(node, &request).await?;
+            let mut paths = [ping.pods_path, ping.control_path].into_iter().flatten();
+            if let Some(relay) = paths.find_map(|used| members.iter().find(|one| used.path.via == Via::Relay(one.id))) {
                 return Ok(relay.name.clone());
             }
         }
