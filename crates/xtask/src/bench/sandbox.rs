@@ -44,7 +44,7 @@ impl Sandbox {
         system::install(PACKAGES)?;
         let sandbox = Self { mesh: mesh.into(), name, dir: dir.into(), archive: dir.join("busybox.tar") };
         sandbox.down()?;
-        sandbox.dev(&[&["up"], flags].concat())?;
+        sandbox.dev(&[&["up"], flags].concat()).or_else(|error| sandbox.down().and(Err(error)))?;
         Image::busybox(IMAGE)?.write(&sandbox.archive)?;
         for node in 1..=sandbox.nodes()? {
             sandbox.on(node, &["image", "import", &sandbox.archive.to_string_lossy()])?;
