@@ -212,6 +212,13 @@ impl Pod {
         if has_null(object) { Self::deserialize(without_nulls(object)) } else { Self::deserialize(object) }
     }
 
+    /// Returns whether a ResourceClaim provides this extended resource to the pod, instead of a device plugin.
+    #[must_use]
+    pub fn has_claim_for(&self, resource: &str) -> bool {
+        let mappings = api::kinds::read::items(&self.status, "/extendedResourceClaimStatus/requestMappings");
+        resource.contains('/') && mappings.iter().any(|mapping| mapping["resourceName"] == resource)
+    }
+
     /// Returns the init, main and ephemeral containers, in that order.
     pub fn all_containers(&self) -> impl Iterator<Item = (Kind, &Container)> {
         let spec = &self.spec;

@@ -148,7 +148,8 @@ impl DeviceManager {
     /// Fails if too few devices are available or the plugin returns an error.
     pub async fn allocate(&self, kubelet: &KubeletContext, pod: &Pod, spec: &mut ContainerSpec) -> Result<(), String> {
         let Some((_, container)) = pod.container(&spec.name) else { return Ok(()) };
-        let requested = self.requested(container);
+        let mut requested = self.requested(container);
+        requested.retain(|(resource, _)| !pod.has_claim_for(resource));
         if requested.is_empty() {
             return Ok(());
         }

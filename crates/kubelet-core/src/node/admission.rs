@@ -104,9 +104,10 @@ fn pressure(pod: &Pod, node: &Value) -> Option<PodFailure> {
     (active != [MEMORY] || !is_tolerated()).then(|| rejection(eviction::REASON, message))
 }
 
-/// Returns a pod's requests including overhead, in billionths of a unit.
+/// Returns a pod's requests including overhead, in billionths of a unit. Resources from a ResourceClaim are left out.
 fn requests(pod: &Pod) -> BTreeMap<String, i128> {
-    total::requests(pod).into_iter().map(|(name, amount)| (name, amount.nanos())).collect()
+    let from_node = total::requests(pod).into_iter().filter(|(name, _)| !pod.has_claim_for(name));
+    from_node.map(|(name, amount)| (name, amount.nanos())).collect()
 }
 
 /// A resource of which the node has too little for a pod.

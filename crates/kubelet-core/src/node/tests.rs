@@ -34,6 +34,17 @@ fn check(spec: Value, others: &[Value], expect: Result<(), (&str, &str)>) {
 }
 
 #[test]
+fn admits_extended_resource_from_claim_after_device_plugin_is_removed() {
+    let mut node = node();
+    node["status"]["allocatable"]["example.com/gpu"] = json!("0");
+    let mut pod = pod(json!({"containers": [{"name": "c", "resources": {"requests": {"example.com/gpu": "1"}}}]}));
+    assert_eq!(admit(&pod, &[], &node).unwrap_err().reason, "OutOfexample.com/gpu");
+    let mapping = json!({"containerName": "c", "resourceName": "example.com/gpu", "requestName": "r"});
+    pod.status = json!({"extendedResourceClaimStatus": {"requestMappings": [mapping]}});
+    assert!(admit(&pod, &[], &node).is_ok());
+}
+
+#[test]
 fn rejects_pods_that_exceed_allocatable() {
     check(requesting("1", "512Mi"), &[requesting("1", "512Mi")], Ok(()));
     let cpu = "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000";
