@@ -18,7 +18,7 @@ pub use kubelet::node_shutdown::OVERRIDE as LOGIND;
 use kubelet::node_status::{CloudSettings, Registration};
 use kubelet::{Membership, Running, Setup};
 use net_cluster::NodeId;
-use net_pod::pod::is_family_supported;
+use net_pod::pod::{is_family_supported, overlay_address};
 use supervisor::ActorSystem;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -148,12 +148,22 @@ fn membership(context: &Context, feed: &Feed) -> Option<Membership> {
     // keep the old `status.hostIP`.
     let known =
         crate::membership::addresses::current(context, feed)?.control.iter().map(|address| address.ip()).collect();
+    let pod_ranges: Vec<_> =
+        member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect();
+    let is_private = feed.layout().hides(member);
+    let addresses = match is_private {
+        true => pod_ranges.iter().filter_map(|range| overlay_address(*range)).collect(),
+        false => context.config.node_addresses(known, &cluster.pod_ranges),
+    };
     let registration = Registration {
         id: member.id.to_string(),
         labels: member.labels.clone(),
         zone: member.zone.clone(),
-        pod_ranges: member.pod_ranges.iter().filter(|range| is_family_supported(range.addr())).copied().collect(),
-        addresses: context.config.node_addresses(known, &cluster.pod_ranges),
+        pod_ranges,
+        addresses,
+        site: feed.measured_site(member).unwrap_or_default().to_owned(),
+        is_private,
+        external_addresses: member.reachability.public.iter().map(|address| address.ip()).collect(),
         cloud: CloudSettings {
             is_external: !context.config.cloud_provider.is_empty(),
             provider_id: context.config.provider_id.clone(),
