@@ -103,11 +103,14 @@ impl AsyncUdpSocket for HandshakeSocket {
         meta: &mut [RecvMeta],
     ) -> Poll<io::Result<usize>> {
         let Some(handshakes) = self.0.upgrade() else { return Poll::Pending };
-        let Some((packet, from)) = ready!(handshakes.arrived.lock().poll_recv(context)) else { return Poll::Pending };
-        let Some(buffer) = buffers[0].get_mut(..packet.len()) else { return Poll::Ready(Ok(0)) };
-        buffer.copy_from_slice(&packet);
-        meta[0] = from;
-        Poll::Ready(Ok(1))
+        let mut packets = Vec::new();
+        ready!(handshakes.arrived.lock().poll_recv_many(context, &mut packets, buffers.len().min(meta.len())));
+        for ((packet, from), (buffer, meta)) in packets.iter().zip(buffers.iter_mut().zip(meta)) {
+            let len = packet.len().min(buffer.len());
+            buffer[..len].copy_from_slice(&packet[..len]);
+            *meta = RecvMeta { len, ..*from };
+        }
+        Poll::Ready(Ok(packets.len()))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

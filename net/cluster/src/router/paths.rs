@@ -28,6 +28,9 @@ const MISSES: u32 = 5;
 /// the peer's NAT.
 const LEARNED_MISSES: u32 = 7;
 
+/// The same for a TCP connection, about ten seconds. Its probes are delayed rather than lost, and a new one is costly.
+const TCP_MISSES: u32 = 12;
+
 /// How long a late response can still revive a learned path, as when a saturated uplink drains.
 const LINGER: Duration = Duration::from_secs(3);
 
@@ -113,7 +116,8 @@ impl Candidate {
     }
 
     fn is_exhausted(&self) -> bool {
-        !self.is_standing && self.misses >= LEARNED_MISSES
+        let limit = if matches!(self.route.via, Via::Tcp(_)) { TCP_MISSES } else { LEARNED_MISSES };
+        !self.is_standing && self.misses >= limit
     }
 
     /// Returns when the next probe is due, or when an exhausted path is dropped.
@@ -130,7 +134,7 @@ impl Candidate {
 
     fn probe(&mut self, now: Instant) -> [u8; 8] {
         let nonce = rand::random();
-        if self.probes.len() > LEARNED_MISSES as usize {
+        if self.probes.len() > TCP_MISSES as usize {
             self.probes.pop_front();
         }
         self.probes.push_back((nonce, now));

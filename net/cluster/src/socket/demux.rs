@@ -15,6 +15,10 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use crate::cipher::is_quic;
 use crate::router::{Router, is_virtual};
 
+/// Batches from TCP connections that one poll handles. On a busy runtime, quinn yields after every poll, so this must
+/// be comparable to what one system call returns over UDP.
+const BATCHES_PER_POLL: usize = 64;
+
 /// Handles a non-QUIC datagram and its source. Must not block.
 type OtherHandler = Box<dyn Fn(&[u8], SocketAddr) + Send + Sync>;
 
@@ -107,10 +111,16 @@ impl AsyncUdpSocket for DemuxSocket {
             return Poll::Ready(Ok(count));
         }
         let enqueue = &mut |datagrams: &mut [u8], meta| self.enqueue(datagrams, meta);
-        let batch = self.router.poll_batch(context).map(|batch| self.router.receive_batch(batch, enqueue));
+        let mut batches = 0;
+        while batches < BATCHES_PER_POLL
+            && let Poll::Ready(batch) = self.router.poll_batch(context)
+        {
+            self.router.receive_batch(batch, enqueue);
+            batches += 1;
+        }
         let Poll::Ready(count) = self.socket.poll_recv(context, buffers, meta)? else {
             // Quinn polls again after any `Ready`.
-            return batch.map(|()| Ok(0));
+            return if batches > 0 { Poll::Ready(Ok(0)) } else { Poll::Pending };
         };
         for (buffer, meta) in buffers.iter_mut().zip(meta).take(count) {
             let buffer = &mut buffer[..meta.len];
