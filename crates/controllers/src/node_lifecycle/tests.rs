@@ -125,7 +125,8 @@ fn pods_of_a_site_that_is_cut_off_are_evicted_late() {
     let world = |seconds| {
         let mut member = member(Some(seconds));
         member.outage = member.outage.map(|outage| Outage { is_site_cut_off: true, ..outage });
-        World::default().member(member).with(&NODE, "", "a", node("Unknown")).with(&POD, "n", "p", pod())
+        let node = json!({ "status": { "conditions": conditions::unknown(&node("True"), NOW) } });
+        World::default().member(member).with(&NODE, "", "a", node).with(&POD, "n", "p", pod())
     };
     let evicts = |world: &World| world.planned(&CONTROLLER, &Key::new("", "a")).concat().contains("NoExecute");
     assert_eq!(
