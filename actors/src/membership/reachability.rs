@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use membership::reachability::Reachability;
-use membership::{Member, NodeId};
+use membership::{Member, NodeId, features};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -33,15 +33,16 @@ struct Measured<T> {
     is_complete: bool,
 }
 
-/// The inputs whose change makes a new check worthwhile: this node's record, and the members that it would ask.
-type Inputs = (Vec<SocketAddr>, Reachability, Vec<NodeId>, Vec<(NodeId, String)>);
+/// The inputs whose change makes a new check worthwhile: this node's record, the members that it would ask, and the
+/// feature level.
+type Inputs = (Vec<SocketAddr>, Reachability, Vec<NodeId>, Vec<(NodeId, String)>, u32);
 
 fn inputs(context: &Context, feed: &Feed) -> Option<Inputs> {
     let own = feed.member(context.id())?;
     let checkers = barrier::checkers(context, feed, own).iter().map(|member| member.id).collect();
     let anchors =
         site::anchors(context, feed, own).iter().map(|member| (member.id, member.site().to_owned())).collect();
-    Some((own.addresses.clone(), own.reachability.clone(), checkers, anchors))
+    Some((own.addresses.clone(), own.reachability.clone(), checkers, anchors, feed.feature_level))
 }
 
 /// Runs until it is dropped.
@@ -78,7 +79,9 @@ pub(crate) async fn run(context: Arc<Context>) {
 async fn check(context: &Context, feed: &Feed, own: &Member) -> Result<bool, supervisor::Error> {
     let (dialed, site) = tokio::join!(barrier::measure(context, feed, own), site::measure(context, feed, own));
     let (barrier, public) = dialed.value;
-    let measured = Reachability { barrier, public, no_relay: !context.config.relay.enabled, site: site.value };
+    // Nothing is relayed below that level, and recording the setting would activate it.
+    let no_relay = !context.config.relay.enabled && feed.feature_level >= features::RELAYS;
+    let measured = Reachability { barrier, public, no_relay, site: site.value };
     if measured != own.reachability && !own.leaving {
         record::request(context, &measured).await?;
         info!(from = ?own.reachability, to = ?measured, "recorded how this node is connected");

@@ -70,7 +70,7 @@ pub fn choose(own: &Member, members: &[&Member], distances: &BTreeMap<NodeId, Di
     if is_far_from_own_site { name_for(own) } else { current.clone() }
 }
 
-/// Returns the members without a zone that are older than `own`, oldest first. A member with a zone measures nobody.
+/// Returns the members without a zone that are older than `own`, oldest first. A member with a zone has none.
 fn older<'a>(own: &Member, members: &[&'a Member]) -> Vec<&'a Member> {
     let is_older =
         |member: &&Member| own.zone.is_empty() && member.zone.is_empty() && member.age_rank() < own.age_rank();

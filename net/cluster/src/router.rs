@@ -80,9 +80,25 @@ pub struct Path {
     /// How datagrams get there.
     pub via: Via,
     /// The round trip, or `None` if the path has stopped working and there is no other.
+    #[serde(rename = "roundTripMicros", with = "micros")]
     pub round_trip: Option<Duration>,
     /// Whether hole punching was tried and found no direct path.
     pub punch_failed: bool,
+}
+
+/// Serializes an optional duration as a number of microseconds.
+mod micros {
+    use std::time::Duration;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(time: &Option<Duration>, serializer: S) -> Result<S::Ok, S::Error> {
+        time.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)).serialize(serializer)
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
+        Ok(Option::deserialize(deserializer)?.map(Duration::from_micros))
+    }
 }
 
 /// The router of one endpoint. It runs until [`Router::stop`].
@@ -176,7 +192,7 @@ impl Router {
             return on_link.chain(self.link(peer).map(|link| link.address)).collect();
         }
         let mut addresses: Vec<SocketAddr> = known.collect();
-        // A peer that has set up a link knows of a barrier that this node has not heard of yet.
+        // A peer that has set up a link knows of a barrier that this node has not learned of yet.
         let links = self.links.load();
         addresses.extend(links.by_peer.get(&peer).filter(|link| link.route.load().is_some()).map(|link| link.address));
         addresses
