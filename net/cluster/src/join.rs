@@ -71,7 +71,7 @@ struct Entry {
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// No member responded.
-    #[error("no member responds ({reason}): check that mesh is running there and that its port is open for UDP or TCP")]
+    #[error("no member responds ({reason}): check that mesh is running there and that its UDP port is open")]
     Unreachable {
         /// The addresses that were tried.
         addresses: Vec<SocketAddr>,
