@@ -11,7 +11,7 @@ use net_cluster::Protocol;
 use net_cluster::gossip::{Gossip, GossipConfig};
 use net_cluster::pipe::{PipeListener, PipeServer};
 use parking_lot::Mutex;
-use store::{Scope, Storage};
+use store::{Freshness, Scope, Storage};
 use supervisor::{ActorSystem, Handle, Observation};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -254,9 +254,15 @@ async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handl
         };
         if let Some(mut changes) = changes {
             actors.iter().for_each(|actor| actor.refresh(()));
-            while let Some(Ok(_)) = changes.next().await {
+            while let Some(Ok(mut batch)) = changes.next().await {
                 // Drain the pending batches. A watch that has ended reports that again on the next poll.
-                while let Some(Some(Ok(_))) = changes.next().now_or_never() {}
+                while let Some(Some(Ok(next))) = changes.next().now_or_never() {
+                    batch = next;
+                }
+                // Watches are notified before views are updated. An actor that ran now could miss the change.
+                if let Some(event) = batch.last() {
+                    let _ = context.raft.read(Freshness::AtLeast(event.revision)).await;
+                }
                 actors.iter().for_each(|actor| actor.refresh(()));
                 tokio::time::sleep(context.scan_pause()).await;
             }
