@@ -18,7 +18,13 @@ struct Names {
 /// Checks the request of the user `requester`. The error is the message of the request's condition `Failed`.
 pub(super) fn check(view: &View, requester: &str, request: &Request) -> Result<(), String> {
     let members = member::members(view).into_iter().map(|member| Names {
-        addresses: member.addresses.iter().chain(&member.api_addresses).chain(&member.reachability.public).map(|one| one.ip().to_canonical()).collect(),
+        addresses: member
+            .addresses
+            .iter()
+            .chain(&member.api_addresses)
+            .chain(&member.reachability.public)
+            .map(|one| one.ip().to_canonical())
+            .collect(),
         is_worker: member.voter == VoterPreference::Barred,
         name: member.name,
     });
