@@ -11,6 +11,7 @@ use net_cluster::calls::{
     SET_REACHABILITY, SETTINGS, TAKE_KEY, WHOSE,
 };
 use net_cluster::gossip::LastContact;
+use net_cluster::hints::exchange;
 use net_cluster::seal::SealKey;
 use net_cluster::{Caller, Channel, Method, Serve};
 use supervisor::Error;
@@ -24,7 +25,7 @@ use crate::kubelet::{images, streams};
 use crate::membership::addresses::record;
 use crate::membership::feed_server::MembershipFeed;
 use crate::membership::settings::update_settings;
-use crate::membership::{failure_detector, heartbeats, ping, reachability, removal};
+use crate::membership::{api_access, failure_detector, heartbeats, ping, reachability, removal};
 use crate::monitoring::{history, network_map};
 use crate::pki::secrets::Secrets;
 use crate::pki::{certificate, cluster_key, rotation};
@@ -74,78 +75,31 @@ impl Serve for Rpc {
         if api_client::Server::serves(method) {
             return self.api.serve(caller, method, channel);
         }
-        if streams::METHODS.contains(&method.0) {
-            return Box::pin(async move {
-                if let Err(error) = streams::serve(&self.context.streams, method, channel).await {
-                    debug!(?caller, ?method, %error, "stream failed");
-                }
-            });
-        }
-        if [FIND_IMAGE, IMAGE_PART].contains(&method) {
-            return Box::pin(async move {
-                if let Err(error) = images::serve(&self.context, method, channel).await {
-                    debug!(?caller, ?method, %error, "failed to serve an image");
-                }
-            });
-        }
-        if let (true, Caller::Member(id, _)) = (crate::images::METHODS.contains(&method), caller) {
-            return Box::pin(async move {
-                if let Err(error) = crate::images::serve(&self.context, id, method, channel).await {
-                    debug!(?caller, ?method, %error, "failed to serve an image request");
-                }
-            });
-        }
-        if method == PATHS {
-            return Box::pin(async move {
-                if let Err(error) = network_map::serve(&self.context, channel).await {
-                    debug!(?caller, %error, "failed to report paths");
-                }
-            });
-        }
-        if method == RECORDS {
-            return Box::pin(async move {
-                if let Err(error) = history::serve(&self.context, channel).await {
-                    debug!(?caller, %error, "failed to serve a monitoring query");
-                }
-            });
-        }
-        if let (HEARTBEAT, Caller::Member(id, _)) = (method, caller) {
-            return Box::pin(async move {
-                if let Err(error) = heartbeats::serve(&self.context, &self.last_contact, id, channel).await {
-                    debug!(?caller, %error, "heartbeats ended");
-                }
-            });
-        }
-        if let (HINTS, Caller::Member(id, _)) = (method, caller) {
-            return Box::pin(async move {
-                if let Err(error) = net_cluster::hints::exchange::serve(&self.context.endpoint, id, channel).await {
-                    debug!(?caller, %error, "failed to exchange address hints");
-                }
-            });
-        }
-        if method == API_UNREACHABLE {
-            return Box::pin(async move { crate::membership::api_access::serve(&self.context, caller, channel).await });
-        }
-        if method == ROUTES {
-            return Box::pin(async move {
-                if let Err(error) = routes::serve(&self.context, caller, channel).await {
-                    debug!(?caller, %error, "the route stream ended");
-                }
-            });
-        }
-        if method == REMOVE_VOLUME {
-            return Box::pin(async move {
-                if let Err(error) = local_volumes::serve(&self.context, channel).await {
-                    debug!(?caller, %error, "failed to remove a volume");
-                }
-            });
-        }
-        if !UNARY_METHODS.contains(&method) {
-            return self.raft.clone().serve(caller, method, channel);
-        }
+        // The caller table admits only members to this protocol.
+        let Caller::Member(id, _) = caller else { return Box::pin(async {}) };
+        let context = self.context.clone();
+        // Each handler is boxed separately, so that a call allocates only its own state.
+        let handler: BoxFuture<'static, Result<(), Error>> = match method {
+            FIND_IMAGE | IMAGE_PART => Box::pin(async move { images::serve(&context, method, channel).await }),
+            PATHS => Box::pin(async move { network_map::serve(&context, channel).await }),
+            RECORDS => Box::pin(async move { history::serve(&context, channel).await }),
+            HEARTBEAT => Box::pin(async move { heartbeats::serve(&context, &self.last_contact, id, channel).await }),
+            HINTS => Box::pin(async move { Ok(exchange::serve(&context.endpoint, id, channel).await?) }),
+            API_UNREACHABLE => return Box::pin(async move { api_access::serve(&context, caller, channel).await }),
+            ROUTES => Box::pin(async move { routes::serve(&context, caller, channel).await }),
+            REMOVE_VOLUME => Box::pin(async move { local_volumes::serve(&context, channel).await }),
+            _ if streams::METHODS.contains(&method.0) => {
+                Box::pin(async move { streams::serve(&context.streams, method, channel).await })
+            }
+            _ if crate::images::METHODS.contains(&method) => {
+                Box::pin(async move { crate::images::serve(&context, id, method, channel).await })
+            }
+            _ if UNARY_METHODS.contains(&method) => Box::pin(async move { self.handle(caller, method, channel).await }),
+            _ => return self.raft.clone().serve(caller, method, channel),
+        };
         Box::pin(async move {
-            if let Err(error) = self.handle(caller, method, channel).await {
-                debug!(?caller, ?method, %error, "failed to handle a request");
+            if let Err(error) = handler.await {
+                debug!(?caller, ?method, %error, "failed to handle a call");
             }
         })
     }
