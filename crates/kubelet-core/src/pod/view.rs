@@ -49,7 +49,7 @@ pub(crate) struct View<'a> {
     /// The first attempt after the last restart of all containers.
     since: u32,
     /// Whether all containers are about to restart.
-    restarting: bool,
+    pub(crate) restarting: bool,
 }
 
 impl<'a> View<'a> {
@@ -160,6 +160,11 @@ impl<'a> View<'a> {
     /// Returns whether an earlier attempt was stopped because another container triggered a restart of all.
     pub(crate) fn was_restarted_by_other(&self, one: &observed::Container, exit: &Exit) -> bool {
         one.attempt < self.since && !self.restarts_all(exit)
+    }
+
+    /// Returns whether a restart of all containers ended an earlier attempt.
+    pub(crate) fn was_restarted_with_all(&self) -> bool {
+        self.since > 0
     }
 
     /// Returns whether the startup probe has succeeded and the postStart hook has finished.

@@ -24,7 +24,9 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
     let mut status = Map::new();
     status.insert("name".into(), view.name().into());
     status.insert("restartCount".into(), restarts(run, view).into());
-    let last = last.or_else(|| prior.and_then(|prior| prior.get("lastState")).cloned());
+    let reported = prior.and_then(|prior| prior.get("lastState")).filter(|last| last.get("terminated").is_some());
+    // A restart of all containers removes one that was created but not started, so it leaves no exit to report.
+    let last = last.or_else(|| reported.cloned()).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state));
     status.insert("lastState".into(), last.unwrap_or_else(|| json!({})));
     status.insert("ready".into(), view.ready(&run.input, &run.history).into());
     if view.kind != Kind::Ephemeral {
@@ -108,7 +110,7 @@ fn states(run: &PlanRun<'_>, view: &View<'_>) -> (Value, Option<Value>) {
             }
         }
         (AttemptState::Lost, _) => {
-            let lost_state = lost_state();
+            let lost_state = if view.restarting { restarted_by_other_state() } else { lost_state() };
             let again = run.history.ending.is_none() && view.restarts(run.input.pod, EXIT_LOST);
             if again { (waiting(run, reason), Some(lost_state)) } else { (lost_state, None) }
         }

@@ -14,7 +14,13 @@ spec:
   containers:
     - name: work
       image: mesh.test/busybox:1
-      command: [sh, -c, "echo round $ROUND ${MISSING-none}; [ $ROUND = 2 ] || exit 42; exec sleep 1000"]
+      # Waits for the other container, because one that does not exist yet is not restarted.
+      command:
+        - sh
+        - -c
+        - echo round $ROUND ${MISSING-none}; until [ -e /data/started ]; do sleep 0.1; done;
+          [ $ROUND = 2 ] || exit 42; exec sleep 1000
+      volumeMounts: [{ name: data, mountPath: /data }]
       env:
         - { name: ROUND, valueFrom: { fileKeyRef: { volumeName: data, path: round.env, key: ROUND } } }
         - { name: MISSING, valueFrom: { fileKeyRef: { volumeName: data, path: none.env, key: A, optional: true } } }
@@ -22,7 +28,8 @@ spec:
       restartPolicyRules: [{ action: RestartAllContainers, exitCodes: { operator: In, values: [42] } }]
     - name: beside
       image: mesh.test/busybox:1
-      command: [sleep, "1000"]
+      command: [sh, -c, "touch /data/started; exec sleep 1000"]
+      volumeMounts: [{ name: data, mountPath: /data }]
 ---
 apiVersion: v1
 kind: Pod

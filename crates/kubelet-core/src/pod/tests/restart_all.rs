@@ -65,6 +65,26 @@ fn restarts_all_containers_in_order_in_same_sandbox() {
 }
 
 #[test]
+fn restarted_container_has_a_last_state_even_if_it_never_started() {
+    let mut never_started = 0;
+    for seed in 1..=50 {
+        let mut spec = spec(&[container("a"), container("b")]);
+        spec["containers"][0]["restartPolicyRules"] = json!([rule("RestartAllContainers", "In", 42)]);
+        let script = |name: &str, attempt| if (name, attempt) == ("a", 0) { Behavior::Exit(0, 42) } else { Behavior::Serve };
+        let mut world = World::new(spec, script);
+        (world.seed, world.exits_between_steps) = (Some(seed), true);
+        world.run_to(10);
+        let other = &world.status()["containerStatuses"][1];
+        let restarted = other["restartCount"] == 1;
+        let reason = if restarted { json!("RestartingAllContainers") } else { Value::Null };
+        assert_eq!(other["lastState"]["terminated"]["reason"], reason, "seed {seed}: {other}");
+        let starts = world.steps.iter().filter(|step| step.ends_with("StartContainer")).count();
+        never_started += usize::from(restarted && starts == 3);
+    }
+    assert!(never_started > 0, "no seed removed the container before it started");
+}
+
+#[test]
 fn first_matching_rule_wins() {
     let check = |rules: &[Value], expect: [&str; 2], phase: &str| {
         let mut world = World::new(pod(rules), script);

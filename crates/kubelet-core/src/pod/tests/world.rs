@@ -75,6 +75,8 @@ pub(super) struct World {
     flights: Vec<RunningSequence>,
     /// Seed for interleaving the sequences at random. `None` runs them one after another.
     pub(super) seed: Option<u64>,
+    /// Whether a container's exit is observed while other steps are still in flight.
+    pub(super) exits_between_steps: bool,
 }
 
 /// A step sequence in flight.
@@ -128,6 +130,7 @@ impl World {
             planned: 0,
             flights: Vec::new(),
             seed: None,
+            exits_between_steps: false,
         }
     }
 
@@ -192,6 +195,9 @@ impl World {
             self.start_sequences(plan.sequences);
             if !self.flights.is_empty() {
                 self.act();
+                if self.exits_between_steps {
+                    self.apply_exits();
+                }
                 continue;
             }
             if wrote {
