@@ -26,7 +26,8 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
     status.insert("restartCount".into(), restarts(run, view).into());
     let reported = prior.and_then(|prior| prior.get("lastState")).filter(|last| last.get("terminated").is_some());
     // A restart of all containers removes one that was created but not started, so it leaves no exit to report.
-    let last = last.or_else(|| reported.cloned()).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state));
+    let last =
+        last.or_else(|| reported.cloned()).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state));
     status.insert("lastState".into(), last.unwrap_or_else(|| json!({})));
     status.insert("ready".into(), view.ready(&run.input, &run.history).into());
     if view.kind != Kind::Ephemeral {

@@ -70,7 +70,8 @@ fn restarted_container_has_a_last_state_even_if_it_never_started() {
     for seed in 1..=50 {
         let mut spec = spec(&[container("a"), container("b")]);
         spec["containers"][0]["restartPolicyRules"] = json!([rule("RestartAllContainers", "In", 42)]);
-        let script = |name: &str, attempt| if (name, attempt) == ("a", 0) { Behavior::Exit(0, 42) } else { Behavior::Serve };
+        let script =
+            |name: &str, attempt| if (name, attempt) == ("a", 0) { Behavior::Exit(0, 42) } else { Behavior::Serve };
         let mut world = World::new(spec, script);
         (world.seed, world.exits_between_steps) = (Some(seed), true);
         world.run_to(10);
