@@ -63,6 +63,13 @@ pub struct Labels {
 }
 
 impl Requirement {
+    fn single_value(&self) -> Option<&str> {
+        match (self.operator, self.values.as_slice()) {
+            (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some(value),
+            _ => None,
+        }
+    }
+
     /// Creates a validated requirement.
     ///
     /// # Errors
@@ -215,14 +222,16 @@ impl Labels {
         &self.requirements
     }
 
+    /// Returns the labels that every selected object has, by which an index can find them.
+    #[must_use]
+    pub fn required_labels(&self) -> Vec<(&str, &str)> {
+        self.requirements.iter().filter_map(|one| Some((one.key.as_str(), one.single_value()?))).collect()
+    }
+
     /// Returns the single value that the selector requires for a label, if any.
     #[must_use]
     pub fn exact(&self, key: &str) -> Option<&str> {
-        let requirement = self.requirements.iter().find(|requirement| requirement.key == key)?;
-        match (requirement.operator, requirement.values.as_slice()) {
-            (Operator::Equals | Operator::DoubleEquals | Operator::In, [value]) => Some(value),
-            _ => None,
-        }
+        self.requirements.iter().find(|requirement| requirement.key == key)?.single_value()
     }
 }
 

@@ -11,13 +11,15 @@ use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 
 use crate::window::record_weight;
-use crate::{Command, Event, Incarnation, Key, Op, Record, Revision, Window};
+use crate::{Command, Event, Incarnation, Key, Op, Pairs, Record, Revision, Window};
 
 /// The maps that commands change, at one revision.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Tree {
     pub(crate) records: OrdMap<Key, Arc<Record>>,
     pub(crate) index: OrdSet<IndexEntry>,
+    /// Like `index`, for the records' labels.
+    pub(crate) labels: OrdSet<IndexEntry>,
     pub(crate) claims: OrdMap<Key, Arc<str>>,
     pub(crate) counters: OrdMap<Key, i64>,
     pub(crate) flags: OrdMap<Key, Arc<str>>,
@@ -53,7 +55,7 @@ impl Comparable<IndexEntry> for IndexProbe<'_> {
 }
 
 impl Tree {
-    /// Inserts, replaces or removes one record, and updates the index.
+    /// Inserts, replaces or removes one record, and updates the indexes.
     pub(crate) fn set(&mut self, key: &Key, record: Option<Arc<Record>>) {
         let old = match &record {
             Some(new) => self.records.insert(new.key.clone(), new.clone()),
@@ -61,27 +63,27 @@ impl Tree {
         };
         let (old, new) = (old.as_deref(), record.as_deref());
         self.bytes = self.bytes + new.map_or(0, Record::weight) - old.map_or(0, Record::weight);
-        if old.map(|old| &old.indexes) != new.map(|new| &new.indexes) {
-            self.reindex(old, new);
-        }
-    }
-
-    fn reindex(&mut self, old: Option<&Record>, new: Option<&Record>) {
-        for entry in old.into_iter().flat_map(index_entries) {
-            self.index.remove(&entry);
-        }
-        for entry in new.into_iter().flat_map(index_entries) {
-            self.index.insert(entry);
-        }
+        reindex(&mut self.index, [old, new], |record| &record.indexes);
+        reindex(&mut self.labels, [old, new], |record| &record.labels);
     }
 }
 
-fn index_entries(record: &Record) -> impl Iterator<Item = IndexEntry> {
-    record.indexes.iter().map(|(name, value)| IndexEntry {
+/// Replaces the entries of a record's old pairs with those of its new ones.
+fn reindex(index: &mut OrdSet<IndexEntry>, [old, new]: [Option<&Record>; 2], pairs: fn(&Record) -> &Pairs) {
+    if old.map(pairs) == new.map(pairs) {
+        return;
+    }
+    let entry = |record: &Record, (name, value): &(Arc<str>, Arc<str>)| IndexEntry {
         name: name.clone(),
         value: value.clone(),
         key: record.key.clone(),
-    })
+    };
+    if let Some(old) = old {
+        pairs(old).iter().for_each(|pair| drop(index.remove(&entry(old, pair))));
+    }
+    if let Some(new) = new {
+        index.extend(pairs(new).iter().map(|pair| entry(new, pair)));
+    }
 }
 
 /// An immutable view of the whole state at one revision. Cheap to hold and to clone.
@@ -154,6 +156,38 @@ impl View {
         entries
             .take_while(move |entry| &*entry.name == name && &*entry.value == value && entry.key.starts_with(prefix))
             .filter_map(|entry| self.0.records.get(&entry.key))
+    }
+
+    /// Like [`View::range`], limited to the records that have all these labels. The cost follows the rarest label.
+    pub fn by_labels<'a>(
+        &'a self,
+        labels: Vec<(&'a str, &'a str)>,
+        prefix: &'a str,
+        after: Option<&'a str>,
+    ) -> Box<dyn Iterator<Item = &'a Arc<Record>> + 'a> {
+        if labels.is_empty() {
+            return Box::new(self.range(prefix, after));
+        }
+        let mut from = after.filter(|after| *after >= prefix).map_or(Bound::Included(prefix), Bound::Excluded);
+        // Each label in turn skips ahead to its next key, until all have stopped at the same one.
+        let next = move || {
+            let mut agreeing = 0;
+            for (name, value) in labels.iter().cycle() {
+                let start = from.map(|key| IndexProbe(name, value, key));
+                let entry = self.0.labels.range((start, Bound::Unbounded)).next()?;
+                if (&*entry.name, &*entry.value) != (*name, *value) || !entry.key.starts_with(prefix) {
+                    break;
+                }
+                agreeing = if from == Bound::Included(&*entry.key) { agreeing + 1 } else { 1 };
+                from = Bound::Included(&*entry.key);
+                if agreeing == labels.len() {
+                    from = Bound::Excluded(&*entry.key);
+                    return self.get(&entry.key);
+                }
+            }
+            None
+        };
+        Box::new(std::iter::from_fn(next))
     }
 
     /// Iterates in key order over the records that differ from an earlier view, as old and new. The cost is

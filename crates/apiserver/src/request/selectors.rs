@@ -28,6 +28,11 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Returns the labels that every selected object has.
+    pub(crate) fn required_labels(&self) -> Vec<(&str, &str)> {
+        self.labels.as_ref().map(Labels::required_labels).unwrap_or_default()
+    }
+
     /// Parses `labelSelector` and `fieldSelector`. A field selector may narrow the scope to one name or namespace.
     ///
     /// # Errors

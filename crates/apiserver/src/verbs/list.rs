@@ -128,7 +128,7 @@ fn page(view: &View, selection: &Selection, limit: usize, position: Option<&Cont
     Items { revision, records, continue_token: if more { next.token() } else { String::new() }, remaining }
 }
 
-/// Returns the records in the scope in key order, using its index if it has one.
+/// Returns the records in the scope in key order, using its index or the selected labels.
 fn candidates<'a>(
     view: &'a View,
     selection: &'a Selection,
@@ -140,6 +140,6 @@ fn candidates<'a>(
             Box::new(view.get(&scope.prefix).into_iter().filter(move |_| after.is_none()))
         }
         Some((name, value)) => Box::new(view.by_index_under(name, value, &scope.prefix, after)),
-        None => Box::new(view.range(&scope.prefix, after)),
+        None => view.by_labels(selection.required_labels(), &scope.prefix, after),
     }
 }

@@ -152,6 +152,30 @@ fn views_page_through_ranges_and_indexes() {
 }
 
 #[test]
+fn label_index_finds_what_a_scan_finds() {
+    const LABELS: [(&str, &str); 4] = [("a", "1"), ("ab", ""), ("b", "1"), ("c", "2")];
+    let subset =
+        |bits: usize| LABELS.into_iter().enumerate().filter(move |(at, _)| bits >> at & 1 == 1).map(|(_, one)| one);
+    let key = |number: usize| format!("/{}/{:02}", ["a", "b", "c"][number % 3], number % 40);
+    let mut state = State::default();
+    for step in 1..=200_usize {
+        let mut op = put(&key(step * 7), "");
+        if let Op::Put { labels, .. } = &mut op {
+            labels.extend(subset(step * step / 3).map(|(name, value)| (name.into(), value.into())));
+        }
+        apply(&mut state, &command(step as u128, vec![], vec![op, Op::Delete(key(step * 11 + 1).into())]));
+        let (view, wanted) = (state.view(), subset(step).collect::<Vec<_>>());
+        let has = |record: &&Arc<crate::Record>| {
+            wanted.iter().all(|label| record.labels.iter().any(|(name, value)| (&**name, &**value) == *label))
+        };
+        for (prefix, after) in [("", None), ("/b/", None), ("/b/", Some("/a")), ("/b/", Some("/b/19")), ("/d/", None)] {
+            let found: Vec<_> = view.by_labels(wanted.clone(), prefix, after).collect();
+            assert_eq!(found, view.range(prefix, after).filter(has).collect::<Vec<_>>(), "{wanted:?} in {prefix}");
+        }
+    }
+}
+
+#[test]
 fn growth_predicts_size_change() {
     let view = before().view();
     let removed = -(view.get("/a/x").unwrap().weight() as i64);
