@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::managed::{self, Entry, Operation, Set, Writer, fields_of, walk};
 use crate::meta;
-use crate::schema::{Kind, Node};
+use crate::schema::Node;
 use crate::status::{Cause, Status};
 use crate::type_info::Type;
 
@@ -30,8 +30,8 @@ const CONFLICTS_SHOWN: usize = 1_000;
 /// With `force`, takes ownership of conflicting fields from other managers.
 ///
 /// # Errors
-/// 400 if the configuration contains `managedFields`, and 409 on conflicts. As upstream, 500 for a duplicate item in a
-/// set or keyed list.
+/// 400 if the configuration contains `managedFields`, and 409 on conflicts. As upstream, 500 for a list item whose key is
+/// duplicated or missing.
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
@@ -43,8 +43,8 @@ pub fn apply(
     if !meta::managed_fields(config).is_empty() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
-    if let Some(at) = merge::find_duplicate(config, node) {
-        let message = format!("failed to create typed patch object: {at}: duplicate entries for key");
+    if let Some((at, why)) = merge::find_ambiguous_item(config, node) {
+        let message = format!("failed to create typed patch object: {at}: {why}");
         return Err(Status::failure(500, "", message, None));
     }
     let entries = live.and_then(managed::decode).unwrap_or_default();
@@ -187,11 +187,6 @@ fn describe(entry: &Entry) -> String {
         (Operation::Update, "") => format!("{who} using {version}"),
         (Operation::Update, time) => format!("{who} using {version} at {time}"),
     }
-}
-
-/// Returns whether a node is merged per item or per field, rather than atomically.
-pub(crate) const fn is_granular(node: Node) -> bool {
-    !matches!(node.kind, Kind::Leaf(_))
 }
 
 #[cfg(test)]

@@ -77,6 +77,8 @@ pub fn remove(status: &mut Value, kind: &str) {
 /// Validates `status.conditions` as standard `metav1.Condition`s.
 pub(crate) fn validate(object: &Value, errors: &mut Errors) {
     const STATUSES: &[&str] = &["False", "True", "Unknown"];
+    const REASON_MAX: usize = 1024;
+    const MESSAGE_MAX: usize = 32 * 1024;
     const REASON_RULE: &str = "a condition reason must start with alphabetic character, optionally followed by a string \
                                of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
     let status = Path::new("status");
@@ -91,6 +93,14 @@ pub(crate) fn validate(object: &Value, errors: &mut Errors) {
         crate::names::qualified_name(kind).into_iter().for_each(|why| errors.invalid(&at.child("type"), kind, why));
         if !STATUSES.contains(&status) {
             errors.not_supported(&at.child("status"), status, STATUSES);
+        }
+        if let Some(negative) = condition["observedGeneration"].as_i64().filter(|number| *number < 0) {
+            errors.invalid(&at.child("observedGeneration"), negative, "must be greater than or equal to zero");
+        }
+        for (field, max) in [("reason", REASON_MAX), ("message", MESSAGE_MAX)] {
+            if text(&condition[field], "").len() > max {
+                errors.too_long(&at.child(field), max);
+            }
         }
         if condition["lastTransitionTime"].is_null() {
             errors.required(&at.child("lastTransitionTime"), "");

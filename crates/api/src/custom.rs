@@ -314,12 +314,7 @@ impl Kind {
         if let Some(old) = old {
             crate::expression::keep_stored_valid(errors, |stored| (self.hooks.validate)(old, stored));
         }
-        let (mut found, mut stored) = (Errors::new(), Errors::new());
-        (self.hooks.validate_ratcheted)(object, &mut found);
-        if let Some(old) = old.filter(|_| !found.is_empty()) {
-            (self.hooks.validate_ratcheted)(old, &mut stored);
-        }
-        errors.0.extend(found.0.into_iter().filter(|error| !stored.0.contains(error)));
+        errors.ratchet(self.hooks.validate_ratcheted, object, old);
     }
 
     /// Returns the cells of the object's Table row.

@@ -304,6 +304,17 @@ impl Errors {
         self.push(Kind::Internal, path, None, detail);
     }
 
+    /// Runs a check on `new`, and ignores the errors that `old` has too. A stored object that breaks a newer rule can
+    /// therefore still be updated.
+    pub fn ratchet(&mut self, check: fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
+        let (mut found, mut stored) = (Self::new(), Self::new());
+        check(new, &mut found);
+        if let Some(old) = old.filter(|_| !found.is_empty()) {
+            check(old, &mut stored);
+        }
+        self.0.extend(found.0.into_iter().filter(|error| !stored.0.contains(error)));
+    }
+
     /// Converts the errors to `details.causes`. Duplicates are kept, as upstream does.
     #[must_use]
     pub fn causes(&self) -> Vec<Cause> {

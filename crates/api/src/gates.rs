@@ -56,9 +56,12 @@ fn has_disabled_name(value: &Value) -> bool {
 fn remove(object: &mut Value, ty: &'static Type, owner: &str, field: &str) -> bool {
     let Value::Object(map) = object else { return false };
     let mut found = ty.name == owner && map.remove(field).is_some();
-    for (name, value) in map {
-        found |= ty.field(name).is_some_and(|child| remove_within(value, child.shape, owner, field));
-    }
+    map.retain(|name, value| {
+        let removed = ty.field(name).is_some_and(|child| remove_within(value, child.shape, owner, field));
+        found |= removed;
+        // As upstream, a lifecycle that had only the disabled field is dropped with it.
+        !(removed && name == "lifecycle" && value.as_object().is_some_and(serde_json::Map::is_empty))
+    });
     found
 }
 
@@ -92,8 +95,9 @@ mod tests {
 
     #[test]
     fn drops_a_field_unless_the_stored_object_uses_it() {
-        let pod = |lifecycle: Value| json!({ "spec": { "nodeSelector": { "stopSignal": "a" }, "containers": [{ "lifecycle": lifecycle }] } });
-        let (with, without) = (pod(json!({ "stopSignal": "SIGINT" })), pod(json!({})));
+        let pod =
+            |container: Value| json!({ "spec": { "nodeSelector": { "stopSignal": "a" }, "containers": [container] } });
+        let (with, without) = (pod(json!({ "lifecycle": { "stopSignal": "SIGINT" } })), pod(json!({})));
         for (old, expected) in [(None, &without), (Some(&without), &without), (Some(&with), &with)] {
             let mut object = with.clone();
             drop_disabled(&POD, &mut object, old);

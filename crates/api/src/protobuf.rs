@@ -45,6 +45,7 @@ const KEEP_EMPTY: &[(&str, &[&str])] = &[
     ("io.k8s.api.autoscaling.v2.HPAScalingRules", &["selectPolicy"]),
     ("io.k8s.api.batch.v1.CronJobSpec", &["timeZone"]),
     ("io.k8s.api.batch.v1.JobSpec", &["completionMode", "managedBy", "podReplacementPolicy"]),
+    ("io.k8s.api.batch.v1.JobStatus", &["failedIndexes"]),
     ("io.k8s.api.coordination.v1.LeaseSpec", &["holderIdentity"]),
     ("io.k8s.api.core.v1.AppArmorProfile", &["localhostProfile"]),
     ("io.k8s.api.core.v1.Container", &["restartPolicy"]),
@@ -76,10 +77,18 @@ const KEEP_EMPTY: &[(&str, &[&str])] = &[
     ("io.k8s.api.networking.v1.IngressClassParametersReference", &["apiGroup", "namespace", "scope"]),
     ("io.k8s.api.networking.v1.NetworkPolicyPort", &["protocol"]),
     ("io.k8s.api.policy.v1.PodDisruptionBudgetSpec", &["unhealthyPodEvictionPolicy"]),
+    ("io.k8s.api.resource.v1.Device", &["nodeName"]),
+    ("io.k8s.api.resource.v1.DeviceAttribute", &["string", "version"]),
     ("io.k8s.api.resource.v1.DeviceClassSpec", &["extendedResourceName"]),
+    ("io.k8s.api.resource.v1.ResourceSliceSpec", &["nodeName"]),
     ("io.k8s.api.scheduling.v1.PriorityClass", &["preemptionPolicy"]),
     ("io.k8s.api.storage.v1.CSIDriverSpec", &["fsGroupPolicy"]),
     ("io.k8s.api.storage.v1.StorageClass", &["volumeBindingMode"]),
+    (
+        "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinitionVersion",
+        &["deprecationWarning"],
+    ),
+    (SCHEMA, &["$ref", "x-kubernetes-list-type", "x-kubernetes-map-type"]),
 ];
 
 /// Optional numbers and bools that Go always sends in protobuf and omits from JSON if zero, as type and field.

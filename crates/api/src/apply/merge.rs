@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Map, Value};
 
-use super::is_granular;
 use crate::managed::walk::{element, group};
 use crate::schema::{Kind, Node};
 
@@ -77,23 +76,32 @@ fn single<'a>(items: &BTreeMap<String, Vec<&'a Value>>, element: &str) -> Option
     items.get(element).and_then(|items| items.first()).copied()
 }
 
-/// Returns the path of the first duplicate list item in a configuration. The path is built only if there is one.
-pub(super) fn find_duplicate(config: &Value, node: Node) -> Option<String> {
-    if !is_granular(node) {
-        return None;
-    }
+/// Finds the first list item in a configuration that has no identity of its own. Returns its path and what is wrong.
+pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String, &'static str)> {
     match config {
-        Value::Object(map) => map
-            .iter()
-            .find_map(|(name, value)| find_duplicate(value, node.child(name)).map(|below| format!(".{name}{below}"))),
+        Value::Object(map) => map.iter().find_map(|(name, value)| {
+            find_ambiguous_item(value, node.child(name)).map(|(below, why)| (format!(".{name}{below}"), why))
+        }),
         Value::Array(items) => {
-            let mut seen = BTreeSet::new();
+            let (mut seen, has_keys) = (BTreeSet::new(), matches!(node.kind, Kind::Set(_) | Kind::Keyed(..)));
             items.iter().enumerate().find_map(|(index, item)| {
                 let name = element(item, index, node);
-                let below = if seen.insert(name.clone()) { find_duplicate(item, node.item())? } else { String::new() };
-                Some(format!("[{}]{below}", name.split_once(':').map_or("", |(_, rest)| rest)))
+                let (below, why) = if name.starts_with("i:") && has_optional_keys(node) {
+                    (String::new(), "associative list with keys has an element that omits all key fields")
+                } else if has_keys && !seen.insert(name.clone()) {
+                    (String::new(), "duplicate entries for key")
+                } else {
+                    find_ambiguous_item(item, node.item())?
+                };
+                Some((format!("[{}]{below}", name.split_once(':').map_or("", |(_, rest)| rest)), why))
             })
         }
         _ => None,
     }
+}
+
+/// Returns whether a list's items are identified by optional fields. Validation reports a missing required field.
+fn has_optional_keys(node: Node) -> bool {
+    let Kind::Keyed(shape, names) = node.kind else { return false };
+    !names.iter().filter_map(|name| shape.object()?.field(name)).any(|field| field.required)
 }

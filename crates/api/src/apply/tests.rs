@@ -124,6 +124,17 @@ fn lists_merge_item_by_item() {
 }
 
 #[test]
+fn every_list_item_needs_a_key_of_its_own() {
+    let code = |kind: &str, config: Value| {
+        super::apply(None, &config, ty(kind), &by("a"), false).err().map(|error| error.code)
+    };
+    assert_eq!(code("ServiceAccount", json!({"secrets": [{}]})), Some(500));
+    assert_eq!(code("Pod", pod(&json!([{"image": "1"}]))), None, "validation reports the missing name");
+    let mounts = json!([{"mountPath": "/a"}, {"mountPath": "/a"}]);
+    assert_eq!(code("Pod", json!({"status": {"containerStatuses": [{"volumeMounts": mounts}]}})), Some(500));
+}
+
+#[test]
 fn omitted_items_keep_fields_of_other_managers() {
     let mut live = pod(&json!([{"name": "a", "image": "1"}]));
     managed::update(None, &mut live, ty("Pod"), &by("editor"));

@@ -23,6 +23,8 @@ const APPROVAL: &str = "api-approved.kubernetes.io";
 
 const SPEC: Path<'static> = Path::new("spec");
 
+const NAMES: [&str; 4] = ["plural", "singular", "kind", "listKind"];
+
 /// Validates a CRD.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     let (group, plural) = (text(definition, "/spec/group"), text(definition, "/spec/names/plural"));
@@ -36,7 +38,11 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
         "Cluster" | "Namespaced" => {}
         other => errors.not_supported(&SPEC.child("scope"), other, &["Cluster", "Namespaced"]),
     }
-    check_names(definition, errors);
+    let path = SPEC.child("names");
+    for field in NAMES.into_iter().filter(|field| text(&definition["spec"]["names"][field], "").is_empty()) {
+        errors.required(&path.child(field), "");
+    }
+    check_names(&definition["spec"]["names"], &path, errors);
     if is_true(definition, "/spec/preserveUnknownFields") {
         let why =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
@@ -68,20 +74,18 @@ fn check_group(definition: &Value, group: &str, errors: &mut Errors) {
     }
 }
 
-fn check_names(definition: &Value, errors: &mut Errors) {
-    let path = SPEC.child("names");
-    for field in ["plural", "singular", "kind", "listKind"] {
-        let name = text(definition, &format!("/spec/names/{field}"));
-        let wrong = names::dns1035_label(&name.to_lowercase());
-        if name.is_empty() {
-            errors.required(&path.child(field), "");
-        } else if !wrong.is_empty() || (field != "kind" && field != "listKind" && name != name.to_lowercase()) {
-            let mixed = if field.ends_with("ind") { "may have mixed case, but should otherwise match: " } else { "" };
-            errors.invalid(&path.child(field), name, format!("{mixed}{}", names::dns1035_label(name).join(",")));
+/// Validates the syntax of the names that are set.
+fn check_names(all: &Value, path: &Path<'_>, errors: &mut Errors) {
+    for field in NAMES {
+        let (name, is_kind) = (text(&all[field], ""), matches!(field, "kind" | "listKind"));
+        let wrong = names::dns1035_label(&if is_kind { name.to_lowercase() } else { name.to_owned() });
+        if !name.is_empty() && !wrong.is_empty() {
+            let mixed = if is_kind { "may have mixed case, but should otherwise match: " } else { "" };
+            errors.invalid(&path.child(field), name, format!("{mixed}{}", wrong.join(",")));
         }
     }
     for field in ["shortNames", "categories"] {
-        for (index, name) in items(definition, &format!("/spec/names/{field}")).iter().enumerate() {
+        for (index, name) in items(&all[field], "").iter().enumerate() {
             let name = name.as_str().unwrap_or_default();
             let wrong = names::dns1035_label(name);
             if !wrong.is_empty() {
@@ -89,8 +93,8 @@ fn check_names(definition: &Value, errors: &mut Errors) {
             }
         }
     }
-    let kind = text(definition, "/spec/names/kind");
-    if !kind.is_empty() && kind == text(definition, "/spec/names/listKind") {
+    let kind = text(all, "/kind");
+    if !kind.is_empty() && kind == text(all, "/listKind") {
         errors.invalid(&path.child("listKind"), kind, "kind and listKind may not be the same");
     }
 }
@@ -108,7 +112,13 @@ fn check_versions(definition: &Value, errors: &mut Errors) {
     for (index, stored) in items(definition, "/status/storedVersions").iter().enumerate() {
         if !known.contains(stored.as_str().unwrap_or_default()) {
             let path = Path::new("status");
-            errors.invalid(&path.child("storedVersions").index(index), stored.clone(), "must appear in spec.versions");
+            let name = stored.as_str().unwrap_or_default();
+            let why = format!(
+                "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions \
+                 until a storage migration ensures no data remains persisted in {name} and removes {name} from \
+                 status.storedVersions"
+            );
+            errors.invalid(&path.child("storedVersions").index(index), name, why);
         }
     }
 }

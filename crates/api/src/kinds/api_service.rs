@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::port::check_number;
-use super::read::{carry_over, is_true, text};
-use super::workload::{count, prepare_update, status};
+use super::read::{carry_over, is_true, items, text};
+use super::workload::{STATUS, count, prepare_update, status};
 use super::{Column, Ctx, Hooks, Kind, NameRule, Storage};
 use crate::field::{Errors, Path};
 use crate::{condition, meta, names};
@@ -41,7 +41,15 @@ pub static API_SERVICE: Kind = Kind {
         Column::text("Available", "Whether the API is available.", 0, |one, _| available(one).into()),
         AGE,
     ],
-    hooks: Hooks { default, prepare_create, prepare_update, validate, unconditional_update: false, ..Hooks::NONE },
+    hooks: Hooks {
+        default,
+        prepare_create,
+        prepare_update,
+        validate,
+        validate_ratcheted: validate_status,
+        unconditional_update: false,
+        ..Hooks::NONE
+    },
     ..Kind::STORED
 };
 
@@ -121,6 +129,16 @@ fn validate(one: &Value, errors: &mut Errors) {
                 let why = "local APIServices may not have insecureSkipTLSVerify";
                 errors.invalid(&SPEC.child("insecureSkipTLSVerify"), true, why);
             }
+        }
+    }
+}
+
+fn validate_status(one: &Value, errors: &mut Errors) {
+    const STATUSES: &[&str] = &["True", "False", "Unknown"];
+    for (index, condition) in items(one, "/status/conditions").iter().enumerate() {
+        let status = text(condition, "/status");
+        if !STATUSES.contains(&status) {
+            errors.not_supported(&STATUS.child("conditions").index(index).child("status"), status, STATUSES);
         }
     }
 }

@@ -48,6 +48,7 @@ pub static FLOW_SCHEMA: Kind = Kind {
             validate::schema(schema, errors);
             check_mandatory(schema, defaults::schema(meta::name(schema)), errors);
         },
+        validate_ratcheted: validate::status,
         ..Hooks::NONE
     },
     ..Kind::STORED
@@ -97,6 +98,7 @@ pub static PRIORITY_LEVEL_CONFIGURATION: Kind = Kind {
             let expected = defaults::level(meta::name(level)).filter(|_| meta::name(level) != defaults::EXEMPT);
             check_mandatory(level, expected, errors);
         },
+        validate_ratcheted: validate::status,
         ..Hooks::NONE
     },
     ..Kind::STORED

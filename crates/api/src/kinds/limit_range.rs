@@ -9,8 +9,9 @@ use serde_json::Value;
 use super::pod::validate::primitives::qualified;
 use super::pod::validate::resources::{self, NameCheck};
 use super::read::{child, entries, items, text};
-use super::{ALL_VERBS, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns};
+use super::{ALL_VERBS, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, columns};
 use crate::field::{Errors, Path};
+use crate::meta;
 use crate::quantity::Quantity;
 
 /// Core v1 LimitRange.
@@ -32,13 +33,20 @@ pub static LIMIT_RANGE: Kind = Kind {
     fields: &[],
     indexes: OWNER_INDEXES,
     columns: columns::DEFAULT,
-    hooks: Hooks { default, validate, create_on_update: true, ..Hooks::NONE },
+    hooks: Hooks { default, prepare_create, validate, create_on_update: true, ..Hooks::NONE },
 };
 
 const TYPES: &[&str] = &["Pod", "Container", "PersistentVolumeClaim"];
 
 /// The fields of a limit item that hold resource lists.
 const PARTS: [&str; 5] = ["max", "min", "default", "defaultRequest", "maxLimitRequestRatio"];
+
+/// A LimitRange is the one kind that needs no name.
+fn prepare_create(range: &mut Value, _: &Ctx) {
+    if meta::name(range).is_empty() {
+        meta::set_name(range, meta::uid(range).to_owned());
+    }
+}
 
 /// For containers, `default` defaults to `max`, and `defaultRequest` to `default` or else `min`.
 fn default(range: &mut Value) {

@@ -294,3 +294,49 @@ fn columns_match_upstream() {
         ["Name", "Reference", "Targets", "MinPods", "MaxPods", "Replicas", "Age"].map(|name| (name, "string"));
     check(&horizontal_pod_autoscaler::HORIZONTAL_POD_AUTOSCALER, &scalers);
 }
+
+/// Decodes an object as the API server does, and returns the fields that validation rejects.
+fn rejected_fields(kind: &Kind, mut object: Value) -> Vec<String> {
+    kind.conform(&mut object).expect("the object has the right types");
+    kind.default(&mut object);
+    let mut errors = Errors::new();
+    kind.validate(&object, None, &mut errors);
+    errors.0.into_iter().map(|error| error.field).collect()
+}
+
+#[test]
+fn validates_status_written_by_other_controllers() {
+    let conditions = |condition: Value| json!({ "conditions": [condition] });
+    let standard = json!({ "type": "A", "status": "True", "lastTransitionTime": "2001-02-03T04:05:06Z" });
+    let warning = json!({ "typeChecking": { "expressionWarnings": [{ "fieldRef": " ", "warning": "w" }] } });
+    let (policy, crd) =
+        (&admission_policy::VALIDATING_ADMISSION_POLICY, &custom_resource_definition::CUSTOM_RESOURCE_DEFINITION);
+    let rows = [
+        (&api_service::API_SERVICE, conditions(json!({ "type": "A", "status": "Yes" })), "conditions[0].status"),
+        (&flow_control::FLOW_SCHEMA, conditions(json!({ "status": "True" })), "conditions[0].type"),
+        (&flow_control::PRIORITY_LEVEL_CONFIGURATION, conditions(json!({})), "conditions[0].type"),
+        (policy, conditions(standard), "conditions[0].reason"),
+        (policy, warning, "typeChecking.expressionWarnings[0].fieldRef"),
+        (crd, json!({ "acceptedNames": { "kind": "", "plural": "Tabs" } }), "acceptedNames.plural"),
+    ];
+    for (kind, status, field) in rows {
+        let mut found = rejected_fields(kind, json!({ "status": status }));
+        found.retain(|field| field.starts_with("status"));
+        assert_eq!(found, [format!("status.{field}")], "{}", kind.kind);
+    }
+}
+
+#[test]
+fn device_attribute_may_be_an_empty_string() {
+    let pool = json!({ "name": "p", "generation": 1, "resourceSliceCount": 1 });
+    let devices = json!([{ "name": "d", "attributes": { "serial": { "string": "" } } }]);
+    let slice = json!({ "spec": { "driver": "a.example.com", "pool": pool, "allNodes": true, "devices": devices } });
+    assert_eq!(rejected_fields(&resource_slice::RESOURCE_SLICE, slice), [""; 0]);
+}
+
+#[test]
+fn limit_range_without_a_name_is_named_after_its_uid() {
+    let mut range = json!({ "metadata": { "uid": "u" } });
+    (limit_range::LIMIT_RANGE.hooks.prepare_create)(&mut range, &Ctx { now: Timestamp::UNIX_EPOCH });
+    assert_eq!(meta::name(&range), "u");
+}

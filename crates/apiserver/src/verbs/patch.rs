@@ -64,8 +64,9 @@ fn patched(
     if options.validation == Mode::Warn {
         request.warnings.add(field_errors);
     }
+    // A strategic patch is applied to a typed object, whose type it cannot change.
     for field in ["apiVersion", "kind"] {
-        if new.get(field).is_none() && new.is_object() {
+        if (new.get(field).is_none() || request.body_type == BodyType::StrategicPatch) && new.is_object() {
             new[field] = old[field].clone();
         }
     }
@@ -75,7 +76,8 @@ fn patched(
         return Err(ApiError::bad_request(why));
     }
     if meta::api_version(&new) != meta::api_version(old) || meta::kind(&new) != meta::kind(old) {
-        return Err(ApiError::bad_request("a patch may not change apiVersion or kind"));
+        let why = DecodeError::Type("a patch may not change apiVersion or kind".to_owned());
+        return Err(invalid_patch(shown(&new), &why));
     }
     decode::check_name_and_namespace(target, &mut new)?;
     Ok(new)

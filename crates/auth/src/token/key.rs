@@ -49,7 +49,7 @@ pub enum KeyError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VerifyError {
     /// The token is not a JWT from this issuer.
-    #[error("not a service account token of this cluster")]
+    #[error("invalid bearer token")]
     Other,
     /// The signature or the claims are invalid.
     #[error("service account token is invalid")]

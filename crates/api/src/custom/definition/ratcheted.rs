@@ -32,6 +32,7 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
             schema(root, &at, errors);
         }
     }
+    super::check_names(&definition["status"]["acceptedNames"], &Path::new("status").child("acceptedNames"), errors);
 }
 
 fn columns(version: &Value, at: &Path<'_>, errors: &mut Errors) {
@@ -53,6 +54,9 @@ fn schema(value: &Value, at: &Path<'_>, errors: &mut Errors) {
     }
     if let Some(map_type) = value[MAP_TYPE].as_str().filter(|map_type| !MAP_TYPES.contains(map_type)) {
         errors.not_supported(&at.child(MAP_TYPE), map_type, MAP_TYPES);
+    }
+    if value["x-kubernetes-list-type"] == "" {
+        errors.not_supported(&at.child("x-kubernetes-list-type"), "", &["atomic", "set", "map"]);
     }
     if value["x-kubernetes-list-type"].is_string() && !matches!(text(value, "/type"), "array" | "") {
         errors.invalid(

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::kinds::read::{items, text};
+use crate::kinds::workload::STATUS;
 use crate::names;
 
 /// Validates a policy or a binding.
@@ -20,6 +21,18 @@ pub(super) fn check(object: &Value, errors: &mut Errors) {
             }
         }
     }
+    status(object, errors);
+}
+
+fn status(policy: &Value, errors: &mut Errors) {
+    let path = STATUS.child("typeChecking");
+    let list = path.child("expressionWarnings");
+    for (index, warning) in items(policy, "/status/typeChecking/expressionWarnings").iter().enumerate() {
+        for field in ["warning", "fieldRef"].into_iter().filter(|field| text(&warning[field], "").trim().is_empty()) {
+            errors.required(&list.index(index).child(field), "");
+        }
+    }
+    crate::condition::validate(policy, errors);
 }
 
 /// Checks the syntax of the fields that are set.

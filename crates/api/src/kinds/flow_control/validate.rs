@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::super::read::{is_true, items, text};
-use super::super::workload::count;
+use super::super::workload::{STATUS, count};
 use super::defaults::EXEMPT;
 use crate::field::{Errors, Path};
 use crate::{meta, names};
@@ -18,6 +18,20 @@ const QUEUES_MAX: i64 = 10_000_000;
 const HASH_BITS: f64 = 60.0;
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
+
+/// Validates the status of a FlowSchema or a priority level.
+pub(super) fn status(object: &Value, errors: &mut Errors) {
+    let (list, mut seen) = (STATUS.child("conditions"), std::collections::BTreeSet::new());
+    for (index, condition) in items(object, "/status/conditions").iter().enumerate() {
+        let (name, at) = (text(condition, "/type"), list.index(index));
+        if !seen.insert(name) {
+            errors.duplicate(&at.child("type"), name);
+        }
+        if name.is_empty() {
+            errors.required(&at.child("type"), "");
+        }
+    }
+}
 
 /// Validates a FlowSchema.
 pub(super) fn schema(schema: &Value, errors: &mut Errors) {

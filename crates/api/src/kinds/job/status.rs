@@ -11,7 +11,7 @@ use super::super::read::{is_true, items, text};
 use super::super::workload::{STATUS, count, not_negative};
 use super::{has_condition, indexes, is_finished, is_indexed};
 use crate::field::{Errors, Kind};
-use crate::meta;
+use crate::{condition, meta};
 
 const COUNTS: &[&str] = &["active", "succeeded", "failed", "ready", "terminating"];
 
@@ -77,6 +77,13 @@ impl StatusUpdate<'_> {
         if (self.flips("Complete") || self.flips("FailureTarget")) && complete && other("FailureTarget") {
             wrong_conditions("cannot set Complete=True and FailureTarget=true conditions", errors);
         }
+        if (self.flips("Failed") || self.changes("failedIndexes")) && other("Failed") && !other("FailureTarget") {
+            wrong_conditions("cannot set Failed=True condition without the FailureTarget=true condition", errors);
+        }
+        if (self.flips("Complete") || self.flips("SuccessCriteriaMet")) && complete && !other("SuccessCriteriaMet") {
+            let why = "cannot set Complete=True condition without the SuccessCriteriaMet=true condition";
+            wrong_conditions(why, errors);
+        }
     }
 
     fn times(&self, errors: &mut Errors) {
@@ -95,7 +102,7 @@ impl StatusUpdate<'_> {
             let time = |field: &str| meta::parse_time(text(self.new, field));
             let (start, ended) = (time("/status/startTime"), time("/status/completionTime"));
             if ended.zip(start).is_some_and(|(ended, start)| ended < start) {
-                errors.invalid(&at, end, "completionTime cannot be set before startTime");
+                errors.invalid(&at, end, "must be equal to or after `startTime`");
             }
         }
     }
@@ -107,13 +114,22 @@ impl StatusUpdate<'_> {
         if (turns || self.changes("active")) && active > 0 && finished {
             errors.invalid(&STATUS.child("active"), active, "active>0 is invalid for finished job");
         }
-        if (turns || self.changes("startTime")) && self.value("startTime").is_null() && finished {
+        let (ready, terminating) = (count(self.new, "/status/ready"), count(self.new, "/status/terminating"));
+        if (self.changes("ready") || self.changes("active")) && ready > active.max(0) {
+            errors.invalid(&STATUS.child("ready"), ready, "cannot set more ready pods than active");
+        }
+        if (turns || self.changes("terminating")) && terminating > 0 && finished {
+            errors.invalid(&STATUS.child("terminating"), terminating, "terminating>0 is invalid for finished job");
+        }
+        // A suspended Job without completions finishes before it starts.
+        let must_start = !is_true(self.new, "/spec/suspend") || self.new["spec"]["completions"] != 0;
+        if (turns || self.changes("startTime")) && self.value("startTime").is_null() && finished && must_start {
             errors.required(&STATUS.child("startTime"), "startTime is required for finished job");
         }
         let uncounted = self.value("uncountedTerminatedPods");
         let some = ["/succeeded", "/failed"].iter().any(|list| !items(&uncounted, list).is_empty());
         if (turns || self.changes("uncountedTerminatedPods")) && finished && some {
-            let why = "uncountedTerminatedPods needs to be empty for finished job";
+            let why = "must be empty for finished job";
             errors.invalid(&STATUS.child("uncountedTerminatedPods"), uncounted, why);
         }
     }
@@ -181,10 +197,13 @@ impl StatusUpdate<'_> {
         let had = |field: &str| self.old.pointer(&format!("/status/{field}")).is_some_and(Value::is_string);
         let end = self.value("completionTime");
         if had("completionTime") && !end.is_null() && self.changes("completionTime") {
-            errors.invalid(&STATUS.child("completionTime"), end, "completionTime cannot be mutated");
+            errors.invalid(&STATUS.child("completionTime"), end, "field is immutable");
         }
-        if had("startTime") && self.changes("startTime") && !is_true(self.new, "/spec/suspend") {
-            errors.required(&STATUS.child("startTime"), "startTime cannot be removed for unsuspended job");
+        let resumes = has_condition(self.old, "Suspended")
+            && condition::of(self.new, "Suspended").is_some_and(|one| one["status"] == "False");
+        if had("startTime") && self.changes("startTime") && !is_true(self.new, "/spec/suspend") && !resumes {
+            let why = "field is immutable for unsuspended job once set";
+            errors.invalid(&STATUS.child("startTime"), self.value("startTime"), why);
         }
         if lost("SuccessCriteriaMet") {
             wrong_conditions("cannot disable the SuccessCriteriaMet=True condition", errors);

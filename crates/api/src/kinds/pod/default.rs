@@ -243,16 +243,14 @@ fn host_ports(container: &mut Object) {
 /// Keeps `podIP` and `hostIP` consistent with `podIPs` and `hostIPs`.
 fn status(pod: &mut Value) {
     let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
-    for (single, list) in [("podIP", "podIPs"), ("hostIP", "hostIPs")] {
-        let one = status.get(single).and_then(Value::as_str).filter(|one| !one.is_empty()).map(str::to_owned);
-        let first = status.get(list).and_then(|list| list.pointer("/0/ip")).and_then(Value::as_str).map(str::to_owned);
-        match (one, first) {
-            (Some(one), first) if first.as_ref() != Some(&one) && (single == "podIP" || first.is_none()) => {
-                status.insert(list.to_owned(), json!([{ "ip": one }]));
-            }
-            (None, Some(first)) if single == "podIP" => _ = status.insert(single.to_owned(), first.into()),
-            _ => {}
+    let single = status.get("podIP").and_then(Value::as_str).filter(|one| !one.is_empty()).map(str::to_owned);
+    let first = status.get("podIPs").and_then(|list| list[0]["ip"].as_str()).map(str::to_owned);
+    match (single, first) {
+        (Some(single), first) if first.as_ref() != Some(&single) => {
+            status.insert("podIPs".to_owned(), json!([{ "ip": single }]));
         }
+        (None, Some(first)) => _ = status.insert("podIP".to_owned(), first.into()),
+        _ => {}
     }
 }
 

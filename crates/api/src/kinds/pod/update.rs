@@ -12,6 +12,7 @@ use super::validate;
 use crate::field::{Errors, Path};
 use crate::{gotext, meta};
 
+mod reported;
 mod resize;
 mod status;
 

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::spec::{Names, names_of, reference, request_refs};
 use crate::field::{Errors, Path};
-use crate::kinds::device::{LIST_MAX, binding, bounded, configs, distinct, label, pool, raw, tolerations};
+use crate::kinds::device::{LIST_MAX, binding, bounded, configs, distinct, label, pool, raw};
 use crate::kinds::pod::validate::remote::driver;
 use crate::kinds::pod::validate::scheduling::node_selector;
 use crate::kinds::read::{items, text};
@@ -102,6 +102,11 @@ fn device_id(of: &Value, path: &Path<'_>, errors: &mut Errors) {
     label(text(of, "/device"), &path.child("device"), errors);
 }
 
+fn is_uuid(text: &str) -> bool {
+    let is_hex = |group: &str| group.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) && text.split('-').all(is_hex)
+}
+
 fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut Errors) {
     let devices = path.child("devices");
     let results = devices.child("results");
@@ -111,7 +116,9 @@ fn allocation(allocation: &Value, known: &Names, path: &Path<'_>, errors: &mut E
         reference(text(one, "/request"), known, &path.child("request"), errors);
         device_id(one, &path, errors);
         binding(one, &path, errors);
-        tolerations(items(one, "/tolerations"), &path.child("tolerations"), errors);
+        if let Some(share) = one["shareID"].as_str().filter(|share| !is_uuid(share)) {
+            errors.invalid(&path.child("shareID"), share, "must be a UUID in lowercase, with hyphens");
+        }
     }
     let (list, all) = (devices.child("config"), items(allocation, "/devices/config"));
     // Configurations come from both the classes and the claim.

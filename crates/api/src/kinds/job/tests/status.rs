@@ -24,6 +24,7 @@ fn terminal_state_is_irreversible() {
         json!({}),
         json!({ "conditions": conditions(&["Complete"]) }),
         &[
+            "status.conditions: Invalid value: cannot set Complete=True condition without the SuccessCriteriaMet=true condition",
             "status.completionTime: Required value: completionTime is required for Complete jobs",
             "status.startTime: Required value: startTime is required for finished job",
         ],
@@ -37,14 +38,14 @@ fn terminal_state_is_irreversible() {
             "status.conditions: Invalid value: cannot disable the SuccessCriteriaMet=True condition",
         ],
     );
-    let failed = json!({ "startTime": AT, "active": 1, "uncountedTerminatedPods": { "failed": ["a"] }, "conditions": conditions(&["Failed"]) });
+    let failed = json!({ "startTime": AT, "active": 1, "uncountedTerminatedPods": { "failed": ["a"] }, "conditions": conditions(&["FailureTarget", "Failed"]) });
     check(
         json!({}),
         json!({ "startTime": AT }),
         failed,
         &[
             "status.active: Invalid value: 1: active>0 is invalid for finished job",
-            r#"status.uncountedTerminatedPods: Invalid value: {"failed":["a"]}: uncountedTerminatedPods needs to be empty for finished job"#,
+            r#"status.uncountedTerminatedPods: Invalid value: {"failed":["a"]}: must be empty for finished job"#,
         ],
     );
     check(
@@ -60,9 +61,30 @@ fn terminal_state_is_irreversible() {
         json!({}),
         json!({ "startTime": AT }),
         json!({}),
-        &["status.startTime: Required value: startTime cannot be removed for unsuspended job"],
+        &["status.startTime: Invalid value: null: field is immutable for unsuspended job once set"],
     );
     check(json!({ "suspend": true }), json!({ "startTime": AT }), json!({}), &[]);
+}
+
+#[test]
+fn counts_and_conditions_must_agree() {
+    let ready = "status.ready: Invalid value: 2: cannot set more ready pods than active";
+    check(json!({}), json!({}), json!({ "active": 1, "ready": 2 }), &[ready]);
+    check(
+        json!({}),
+        json!({}),
+        json!({ "startTime": AT, "terminating": 1, "conditions": conditions(&["Failed"]) }),
+        &[
+            "status.conditions: Invalid value: cannot set Failed=True condition without the FailureTarget=true condition",
+            "status.terminating: Invalid value: 1: terminating>0 is invalid for finished job",
+        ],
+    );
+}
+
+#[test]
+fn resuming_may_reset_the_start_time() {
+    let status = |suspended: &str, at: &str| json!({ "startTime": at, "conditions": [{ "type": "Suspended", "status": suspended }] });
+    check(json!({}), status("True", AT), status("False", "2030-01-01T00:00:00Z"), &[]);
 }
 
 #[test]

@@ -26,7 +26,11 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
     conditions(new, errors);
     let nominated = text(new, "/status/nominatedNodeName");
     if !nominated.is_empty() && nominated != text(old, "/status/nominatedNodeName") {
-        validate::subdomain(nominated, &STATUS.child("nominatedNodeName"), errors);
+        let path = STATUS.child("nominatedNodeName");
+        validate::subdomain(nominated, &path, errors);
+        if !text(old, "/spec/nodeName").is_empty() {
+            errors.forbidden(&path, "may not be set on pods that are already bound to a node");
+        }
     }
     let class = text(new, "/status/qosClass");
     if class != text(old, "/status/qosClass") {
@@ -36,12 +40,11 @@ pub(super) fn check(new: &Value, old: &Value, errors: &mut Errors) {
         restarts(new, old, list, policy.unwrap_or(text(old, "/spec/restartPolicy")), errors);
     }
     addresses(new, errors);
+    errors.ratchet(super::reported::check, new, Some(old));
 }
 
-/// Upstream reports these errors under `metadata`.
 fn conditions(new: &Value, errors: &mut Errors) {
-    let path = Path::new("metadata");
-    let path = path.child("conditions");
+    let path = STATUS.child("conditions");
     for (index, condition) in items(new, "/status/conditions").iter().enumerate() {
         let name = text(condition, "/type");
         if !SYSTEM.contains(&name) {

@@ -123,6 +123,46 @@ fn status_cannot_regress() {
 }
 
 #[test]
+fn status_must_match_the_spec() {
+    let resources = json!({ "limits": { "a.io/gpu": "1" }, "claims": [{ "name": "c", "request": "r" }] });
+    let containers = json!([{ "name": "a", "image": "i", "resources": resources }]);
+    let spec = json!({ "nodeName": "n", "containers": containers, "resourceClaims": [{ "name": "c" }] });
+    let device = |name: &str, health: &str| {
+        let devices = json!([{ "name": name, "resources": [{ "resourceID": "1", "health": health }] }]);
+        json!([{ "name": "a", "allocatedResourcesStatus": devices }])
+    };
+    let mapping = |container: &str, resource: &str| {
+        let mappings = json!([{ "containerName": container, "resourceName": resource, "requestName": "r" }]);
+        json!({ "resourceClaimName": "c", "requestMappings": mappings })
+    };
+    let rows = [
+        ("containerStatuses", device("a.io/gpu", "Healthy"), ""),
+        ("containerStatuses", device("claim:c/r", "Unknown"), ""),
+        ("containerStatuses", device("claim:c", "Healthy"), "[0].allocatedResourcesStatus[0].name"),
+        ("containerStatuses", device("a.io/nic", "Healthy"), "[0].allocatedResourcesStatus[0].name"),
+        ("containerStatuses", device("a.io/gpu", ""), "[0].allocatedResourcesStatus[0].resources[0].health"),
+        ("ephemeralContainerStatuses", device("a.io/gpu", "Healthy"), "[0].allocatedResourcesStatus"),
+        ("initContainerStatuses", json!([{ "user": { "linux": { "uid": 0, "gid": -1 } } }]), "[0].user.linux.gid"),
+        ("resourceClaimStatuses", json!([{ "name": "c", "resourceClaimName": "d" }]), ""),
+        ("resourceClaimStatuses", json!([{ "name": "other" }]), "[0].name"),
+        ("resourceClaimStatuses", json!([{ "name": "c" }, { "name": "c" }]), "[1].name"),
+        ("extendedResourceClaimStatus", mapping("a", "a.io/gpu"), ""),
+        ("extendedResourceClaimStatus", mapping("b", "a.io/gpu"), ".requestMappings[0].containerName"),
+        ("extendedResourceClaimStatus", mapping("a", "a.io/nic"), ".requestMappings[0].resourceName"),
+        ("conditions", json!([{ "type": "Ready", "observedGeneration": -1 }]), "[0].observedGeneration"),
+    ];
+    for (field, value, wrong) in rows {
+        let (old, new) = (pod(&json!({ "spec": spec })), pod(&json!({ "spec": spec, "status": { field: value } })));
+        let found: Vec<_> =
+            errors("status", &new, &old).iter().map(|one| one.split(": ").next().unwrap().to_owned()).collect();
+        assert_eq!(found, Vec::from_iter((!wrong.is_empty()).then(|| format!("status.{field}{wrong}"))), "{value}");
+        assert_eq!(errors("status", &new, &new), [""; 0], "a stored error does not block updates: {value}");
+    }
+    let bound = "status.nominatedNodeName: Forbidden: may not be set on pods that are already bound to a node";
+    check("status", json!({ "spec": spec }), json!({ "status": { "nominatedNodeName": "m" } }), &[bound]);
+}
+
+#[test]
 fn ephemeral_containers_can_only_be_added() {
     let with = |list: Value| json!({ "spec": { "ephemeralContainers": list } });
     let one = json!({ "name": "e", "image": "i" });

@@ -17,7 +17,7 @@ pub(super) fn all(messages: Vec<String>, value: &str, path: &Path<'_>, errors: &
 }
 
 /// Validates an RFC 1123 label.
-pub(super) fn label(value: &str, path: &Path<'_>, errors: &mut Errors) {
+pub(in super::super) fn label(value: &str, path: &Path<'_>, errors: &mut Errors) {
     all(names::dns1123_label(value), value, path, errors);
 }
 
@@ -69,7 +69,7 @@ pub(super) fn within(value: i64, (low, high): (i64, i64), path: &Path<'_>, error
 }
 
 /// Validates a user or group ID.
-pub(super) fn id(value: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
+pub(in super::super) fn id(value: Option<&Value>, path: &Path<'_>, errors: &mut Errors) {
     if let Some(number) = value.and_then(Value::as_i64) {
         within(number, (0, ID_MAX), path, errors);
     }
