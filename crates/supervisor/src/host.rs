@@ -45,6 +45,11 @@ pub trait Work: Send + Sync + 'static {
     /// Reconciles one key. It is level-triggered and may be called at any time, any number of times.
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>>;
 
+    /// Returns the number of a key's group. Groups take turns, so that one with many keys does not delay the others.
+    fn group(_key: &Self::Key) -> u64 {
+        0
+    }
+
     /// Returns how many keys may run concurrently.
     fn workers(&self) -> usize {
         1
@@ -62,6 +67,10 @@ impl<W: Work> Work for Arc<W> {
 
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>> {
         W::run(self, key)
+    }
+
+    fn group(key: &Self::Key) -> u64 {
+        W::group(key)
     }
 
     fn workers(&self) -> usize {
@@ -134,6 +143,8 @@ pub enum Urgency {
     Backlog,
     /// Normal queue order.
     Soon,
+    /// Ahead of the other keys in its group.
+    Urgent,
 }
 
 /// The handle for sending to a host. It is cheap to clone.
@@ -217,7 +228,7 @@ impl<W: Work> Host<W> {
             factory: Box::new(factory),
             work: None,
             inbox: actor_inbox,
-            queue: Queue::default(),
+            queue: Queue::grouped_by(W::group),
             running: BTreeMap::new(),
             timer: None,
             metrics: QueueMetrics::default(),
@@ -243,6 +254,7 @@ impl<W: Work> Host<W> {
         let arrived = std::mem::take(&mut *self.inbox.lock());
         for (key, urgency) in arrived {
             match urgency {
+                Urgency::Urgent => self.queue.add_urgent(key, now),
                 Urgency::Soon => self.queue.add(key, now),
                 Urgency::Backlog => self.queue.add_to_backlog(key),
             };

@@ -1,8 +1,10 @@
 //! A work queue of keys, with deduplication, retry backoff, quarantine of keys that panic, and a low-priority backlog.
+//! Keys belong to groups, which take turns.
 //!
 //! It is deterministic: time is a [`Duration`] since the queue's start, and the jitter is an argument.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 use std::time::Duration;
 
 /// Maximum queued keys. Further keys are dropped, and the periodic resync recovers them.
@@ -20,12 +22,20 @@ const PANICS_ALLOWED: u32 = 3;
 /// The duration of a quarantine. The object may be fixed meanwhile, or an overloaded machine may recover.
 const QUARANTINE: Duration = Duration::from_secs(60);
 
+/// An urgent key overtakes the keys of its group that have waited for less than this, so none waits indefinitely.
+const HEAD_START: Duration = Duration::from_secs(60);
+
 /// Keys and the times at which they are due.
 #[derive(Debug)]
 pub struct Queue<K> {
     due: BTreeMap<K, Duration>,
-    /// The same entries ordered by time.
+    /// The keys that are not yet known to be due, ordered by time.
     order: BTreeSet<(Duration, K)>,
+    /// The other keys, ordered by group and then by when they should run.
+    ready: BTreeMap<u64, BTreeSet<(Duration, K)>>,
+    group_of: fn(&K) -> u64,
+    /// The group whose turn it was last.
+    last_group: u64,
     /// Low-priority keys. They get every second turn while other keys are due.
     backlog: BTreeSet<K>,
     is_backlogs_turn: bool,
@@ -37,9 +47,19 @@ pub struct Queue<K> {
 
 impl<K> Default for Queue<K> {
     fn default() -> Self {
+        Self::grouped_by(|_| 0)
+    }
+}
+
+impl<K> Queue<K> {
+    /// Creates a queue in which the groups that `group_of` numbers take turns.
+    pub fn grouped_by(group_of: fn(&K) -> u64) -> Self {
         Self {
             due: BTreeMap::new(),
             order: BTreeSet::new(),
+            ready: BTreeMap::new(),
+            group_of,
+            last_group: 0,
             backlog: BTreeSet::new(),
             is_backlogs_turn: false,
             failures: BTreeMap::new(),
@@ -55,13 +75,24 @@ impl<K: Ord + Clone> Queue<K> {
         let at = self.quarantined.get(&key).map_or(at, |until| at.max(*until));
         match self.due.get(&key).copied() {
             Some(due) if due <= at => return true,
-            Some(due) => drop(self.order.remove(&(due, key.clone()))),
+            Some(_) => self.forget_due(&key),
             None if self.due.len() >= CAPACITY => return false,
             None => {}
         }
         self.due.insert(key.clone(), at);
         self.order.insert((at, key));
         true
+    }
+
+    /// Queues a key ahead of the others in its group, unless it is quarantined. Returns false if the queue is full.
+    pub fn add_urgent(&mut self, key: K, now: Duration) -> bool {
+        let is_added = self.add(key.clone(), now);
+        if let Some(due) = self.due.get(&key).copied().filter(|due| *due <= now) {
+            self.forget_due(&key);
+            self.due.insert(key.clone(), due);
+            self.ready.entry((self.group_of)(&key)).or_default().insert((due, key));
+        }
+        is_added
     }
 
     /// Adds a key to the backlog. Returns false if the backlog is full.
@@ -73,7 +104,7 @@ impl<K: Ord + Clone> Queue<K> {
         fits
     }
 
-    /// Takes the earliest due key, or one from the backlog.
+    /// Takes the earliest due key of the next group, or one from the backlog.
     pub fn take(&mut self, now: Duration) -> Option<K> {
         self.take_with_due_time(now).map(|(key, _)| key)
     }
@@ -92,7 +123,14 @@ impl<K: Ord + Clone> Queue<K> {
     }
 
     fn take_due(&mut self, now: Duration) -> Option<K> {
-        (self.next_due()? <= now).then(|| self.order.pop_first()).flatten().map(|(_, key)| key)
+        while self.order.first().is_some_and(|(due, _)| *due <= now) {
+            let (due, key) = self.order.pop_first()?;
+            self.ready.entry((self.group_of)(&key)).or_default().insert((due + HEAD_START, key));
+        }
+        let later = self.ready.range((Bound::Excluded(self.last_group), Bound::Unbounded));
+        let (group, keys) = later.chain(&self.ready).next()?;
+        self.last_group = *group;
+        keys.first().map(|(_, key)| key.clone())
     }
 
     /// Takes a backlog key. A quarantined one is skipped, because it is already queued for the end of its quarantine.
@@ -102,14 +140,23 @@ impl<K: Ord + Clone> Queue<K> {
     }
 
     fn forget_due(&mut self, key: &K) {
-        if let Some((key, due)) = self.due.remove_entry(key) {
-            self.order.remove(&(due, key));
+        let Some((key, due)) = self.due.remove_entry(key) else { return };
+        let (group, mut entry) = ((self.group_of)(&key), (due, key));
+        self.order.remove(&entry);
+        if let Some(keys) = self.ready.get_mut(&group) {
+            keys.remove(&entry);
+            entry.0 += HEAD_START;
+            keys.remove(&entry);
+            if keys.is_empty() {
+                self.ready.remove(&group);
+            }
         }
     }
 
-    /// Returns when the next key is due.
+    /// Returns when the next key is due, which is in the past if one is ready.
     pub fn next_due(&self) -> Option<Duration> {
-        self.order.first().map(|(due, _)| *due)
+        let ready = self.ready.values().find_map(|keys| self.due.get(&keys.first()?.1));
+        ready.or_else(|| self.order.first().map(|(due, _)| due)).copied()
     }
 
     /// Clears a key's failure state after a successful run.
@@ -151,7 +198,7 @@ impl<K: Ord + Clone> Queue<K> {
 
     /// Returns the number of keys that are due or in the backlog.
     pub fn depth(&self, now: Duration) -> usize {
-        let due = self.order.iter().take_while(|(due, _)| *due <= now);
+        let due = self.order.iter().take_while(|(due, _)| *due <= now).chain(self.ready.values().flatten());
         due.filter(|(_, key)| !self.backlog.contains(key)).count() + self.backlog.len()
     }
 
@@ -203,6 +250,28 @@ mod tests {
         let taken: Vec<_> = std::iter::from_fn(|| queue.take(ms(5))).collect();
         assert_eq!(taken, ["new", "b1", "both", "b2", "b3", "b4", "later"]);
         assert_eq!((queue.len(), queue.take(QUARANTINE)), (1, Some("aside")));
+    }
+
+    #[test]
+    fn groups_take_turns() {
+        let mut queue = Queue::<&str>::grouped_by(|key| key.as_bytes()[0].into());
+        assert!((0..).zip(["a1", "a2", "a3", "a4", "b1", "c1", "b2"]).all(|(at, key)| queue.add(key, ms(at))));
+        let taken: Vec<_> = std::iter::from_fn(|| queue.take(ms(9))).collect();
+        assert_eq!(taken, ["a1", "b1", "c1", "a2", "b2", "a3", "a4"]);
+        assert_eq!((queue.len(), queue.next_due()), (0, None));
+    }
+
+    #[test]
+    fn urgent_key_overtakes_all_but_the_oldest() {
+        let (mut queue, now) = (Queue::default(), HEAD_START + ms(10));
+        (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("quarantined", now, 0.5));
+        assert!(queue.add("first", ms(0)) && queue.add("old", ms(1)) && queue.add("plain", now - ms(2)));
+        assert!(queue.add("promoted", now - ms(1)));
+        assert_eq!(queue.take(now), Some("first"));
+        assert!(["new", "promoted", "quarantined"].into_iter().all(|key| queue.add_urgent(key, now)));
+        assert!(queue.add("new", now) && queue.depth(now) == 4);
+        let taken: Vec<_> = std::iter::from_fn(|| queue.take(now)).collect();
+        assert_eq!(taken, ["old", "promoted", "new", "plain"]);
     }
 
     #[test]
