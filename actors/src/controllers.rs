@@ -23,6 +23,7 @@ mod feed;
 pub mod local_volumes;
 mod resync;
 mod run;
+mod selector_index;
 pub(crate) mod snapshot;
 
 pub use feed::{Feed, feed_rules};

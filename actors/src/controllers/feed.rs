@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api::meta;
 use apiserver::object;
-use controllers::Watch;
+use controllers::{Change, Object, Watch};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::SelectAll;
@@ -155,13 +156,22 @@ impl Queues {
         // Look up the old object before the new one replaces it in the cache.
         let former = old.and_then(|old| self.objects.cached(old)).map_or_else(OnceCell::new, OnceCell::from);
         let change = ObjectChange { kind, key, old, new, objects: &self.objects, catalog, former, view };
+        let is_urgent = urgency == Urgency::Soon && changes_workload_spec(&change);
         for (controller, handle) in &self.controllers {
             let watches = controller.watches.iter().filter(|watch| watch.kinds.includes(kind));
             for key in watches.flat_map(|watch| keys(watch, &change, controller.name)) {
-                handle.refresh_with(key, urgency);
+                let is_own = *key.name == *change.name();
+                handle.refresh_with(key, if is_urgent && is_own { Urgency::Urgent } else { urgency });
             }
         }
     }
+}
+
+/// Returns whether a workload was created or its spec changed. A user is probably waiting for that, so it goes ahead
+/// of the workloads whose pods changed.
+fn changes_workload_spec(change: &ObjectChange<'_>) -> bool {
+    let generation = |object: Option<Object>| object.map(|object| meta::generation(&object));
+    matches!(change.kind.group, "apps" | "batch") && generation(change.after()) > generation(change.before())
 }
 
 /// Maps a change to keys. A panic skips only this change, so that it does not block other objects.

@@ -2,6 +2,7 @@
 //! executes it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -99,7 +100,7 @@ impl Runner {
 
     fn client(&self, term: u64) -> Result<Client, Error> {
         let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        Ok(serving.server.client().as_user(self.user(), MANAGER).fenced(term))
+        Ok(serving.server.client().as_user(self.user(), MANAGER).fenced(term).without_replies())
     }
 
     fn user(&self) -> User {
@@ -163,6 +164,10 @@ impl Work for Runner {
 
     fn run(&self, key: Key) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(self.reconcile(key))
+    }
+
+    fn group(key: &Key) -> u64 {
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(&key.namespace)
     }
 
     fn workers(&self) -> usize {

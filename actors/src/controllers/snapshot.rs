@@ -1,6 +1,7 @@
 //! Presents stored records to reconcilers, as a [`Snapshot`] or an [`ObjectChange`].
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,10 +14,14 @@ use parking_lot::Mutex;
 use store::{RecentCache, Record, Revision, View};
 
 use super::cluster_state;
+use super::selector_index::SelectorIndex;
 use crate::context::Context;
 
 /// How long an unused object stays in the cache.
 const CACHE_TTL: Duration = Duration::from_secs(10);
+
+/// How long an unused selector index is kept. It holds on to the view that it reflects.
+const INDEX_TTL: Duration = Duration::from_secs(120);
 
 /// Cached cluster state and the conditions under which it is valid.
 #[derive(Clone, Debug)]
@@ -28,10 +33,12 @@ struct CachedClusterState {
     cluster: Arc<Cluster>,
 }
 
-/// Cache of recently decoded objects and of the cluster state.
+/// Cache of recently decoded objects, of selector indexes and of the cluster state.
 #[derive(Debug)]
 pub(crate) struct ObjectCache {
     objects: Mutex<RecentCache<store::Key, (Revision, Object)>>,
+    /// By the plural of their kind, each with the time of its last use.
+    selectors: Mutex<BTreeMap<&'static str, (Instant, SelectorIndex)>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
 }
 
@@ -39,7 +46,11 @@ impl ObjectCache {
     /// Creates a cache for objects of up to `capacity` stored bytes in total. Decoded objects take about five times as
     /// much memory.
     pub(crate) fn new(capacity: usize) -> Self {
-        Self { objects: Mutex::new(RecentCache::new(capacity, CACHE_TTL)), cluster_state: Mutex::default() }
+        Self {
+            objects: Mutex::new(RecentCache::new(capacity, CACHE_TTL)),
+            selectors: Mutex::default(),
+            cluster_state: Mutex::default(),
+        }
     }
 
     /// Caches the cluster state read from `view` in `term`.
@@ -78,6 +89,7 @@ impl ObjectCache {
     /// Evicts unused objects. Call it periodically.
     pub(super) fn evict(&self) {
         self.objects.lock().expire(Instant::now());
+        self.selectors.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
     }
 }
 
@@ -115,12 +127,8 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn labelled<'a>(&'a self, kind: &'a Kind, namespace: &'a str, labels: &'a [(&'a str, &'a str)]) -> Vec<Object> {
-        let has = |record: &Record, (key, value): &(&str, &str)| {
-            record.labels.iter().any(|(name, text)| **name == **key && **text == **value)
-        };
         let prefix = object::prefix(kind, namespace);
-        let found = self.view.range(&prefix, None).filter(|record| labels.iter().all(|label| has(record, label)));
-        found.map(|record| self.objects.get(record)).collect()
+        self.view.by_labels(labels.to_vec(), &prefix, None).map(|record| self.objects.get(record)).collect()
     }
 
     fn selected(&self, kind: &Kind, field: &str, value: &str) -> Vec<Object> {
@@ -212,6 +220,21 @@ impl Change for ObjectChange<'_> {
     fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
         let prefix = object::prefix(kind, self.key.namespace);
         self.view.range(&prefix, None).map(|record| self.objects.get(record)).collect()
+    }
+
+    fn get_in_namespace(&self, kind: &'static Kind, name: &str) -> Option<Object> {
+        self.view.get(&object::key(kind, self.key.namespace, name)).map(|record| self.objects.get(record))
+    }
+
+    fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
+        let (now, mut indexes) = (Instant::now(), self.objects.selectors.lock());
+        let (used, index) = indexes.entry(kind.plural).or_insert_with(|| (now, SelectorIndex::new(kind, self.view)));
+        *used = now;
+        index.advance(self.view);
+        let labels = self.old.into_iter().chain(self.new).flat_map(|record| &record.labels);
+        let found = index.candidates(&object::prefix(kind, self.key.namespace), labels);
+        drop(indexes);
+        found.iter().map(|record| self.objects.get(record)).collect()
     }
 
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object> {

@@ -28,6 +28,7 @@ pub struct Client {
     user: Arc<User>,
     agent: String,
     term: Option<u64>,
+    decodes_replies: bool,
 }
 
 /// The patch format.
@@ -35,7 +36,7 @@ pub use crate::request::BodyType as PatchType;
 
 impl Client {
     pub(crate) fn new(shared: Arc<ServerState>) -> Self {
-        Self { shared, user: Arc::new(User::anonymous()), agent: "mesh".into(), term: None }
+        Self { shared, user: Arc::new(User::anonymous()), agent: "mesh".into(), term: None, decodes_replies: true }
     }
 
     /// Returns a client that acts as `user`. `agent` is the field manager of its writes.
@@ -48,6 +49,12 @@ impl Client {
     #[must_use]
     pub fn fenced(&self, term: u64) -> Self {
         Self { term: Some(term), ..self.clone() }
+    }
+
+    /// Returns a client whose writes return null instead of the stored object, which saves decoding it.
+    #[must_use]
+    pub fn without_replies(self) -> Self {
+        Self { decodes_replies: false, ..self }
     }
 
     /// Gets an object.
@@ -213,6 +220,7 @@ impl Client {
     ) -> Result<Value, ApiError> {
         let kind = target.kind;
         match self.run(verb, target, query, body, body_type).await? {
+            Payload::Object(_) if verb != Verb::Get && !self.decodes_replies => Ok(Value::Null),
             Payload::Object(Object::Stored(record)) => Ok(object::served(kind, &record)),
             Payload::Object(Object::Served(value)) => Ok(value),
             other => Err(unexpected(&other)),

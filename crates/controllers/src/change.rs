@@ -38,6 +38,17 @@ pub trait Change {
     /// Lists objects of `kind` in the changed object's namespace, as of this change or later.
     fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object>;
 
+    /// Returns an object of `kind` in the changed object's namespace, as of this change or later.
+    fn get_in_namespace(&self, kind: &'static Kind, name: &str) -> Option<Object> {
+        self.list_in_namespace(kind).into_iter().find(|object| api::meta::name(object) == name)
+    }
+
+    /// Like [`Change::list_in_namespace`], but may omit objects whose `spec.selector` matches neither the old nor the
+    /// new labels of the changed object.
+    fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
+        self.list_in_namespace(kind)
+    }
+
     /// Looks up objects by one of the [`Kind::indexes`], as of this change or later.
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object>;
 }

@@ -83,8 +83,7 @@ fn adopt_orphan(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
 }
 
 fn sync_deployment(view: &dyn View, deployment: Object, now: Timestamp) -> Plan {
-    let selector = selector(&deployment);
-    let adopted = adopt_all(view, &REPLICA_SET, &deployment, |set| selector.matches(&labels(set)));
+    let adopted = adopt_all(view, &REPLICA_SET, &deployment, |_| true);
     if !adopted.is_empty() {
         return Plan { actions: adopted, wake_at: None };
     }

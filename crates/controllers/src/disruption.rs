@@ -11,6 +11,7 @@ use api::kinds::read::{entries, items, text};
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::replication_controller::REPLICATION_CONTROLLER;
 use api::kinds::stateful_set::STATEFUL_SET;
+use api::kinds::workload::selector;
 use api::{condition, meta};
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value, json};
@@ -58,7 +59,7 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     if old.as_deref().map(relevant_state) == new.as_deref().map(relevant_state) {
         return;
     }
-    for budget in change.list_in_namespace(&POD_DISRUPTION_BUDGET) {
+    for budget in change.selecting(&POD_DISRUPTION_BUDGET) {
         if [&old, &new].into_iter().flatten().any(|pod| selects(&budget, pod)) {
             keys.push(Key::new(change.namespace(), meta::name(&budget)));
         }
@@ -85,7 +86,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         return view.get(&POD, &key.namespace, name).map(|pod| clear_stale_target(&pod, now)).unwrap_or_default();
     }
     let Some(budget) = view.get(&POD_DISRUPTION_BUDGET, &key.namespace, &key.name) else { return Plan::default() };
-    let pods: Vec<Object> = view.list(&POD, &key.namespace).filter(|pod| selects(&budget, pod)).collect();
+    let pods = view.matching(&POD, &key.namespace, &selector(&budget));
     let mut plan = Plan::default();
     let mut events = Vec::new();
     let status = match ExpectedPods::of(view, &budget, &pods) {

@@ -9,6 +9,7 @@
 //! The other submodules are `state` (the Job and its pods), `verdict` (whether it has finished), `policy` (failure and
 //! success policies), `backoff` and `pods` (creation and deletion). Jobs managed by another controller are ignored.
 
+use api::kinds::OWNER_INDEX;
 use api::kinds::job::{JOB, MANAGER, TRACKING, is_finished};
 use api::kinds::pod::POD;
 use api::kinds::read::{is_true, text};
@@ -53,8 +54,10 @@ const BURST: usize = 500;
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
     if let Some(old) = change.before().filter(|_| change.removed()) {
-        let left =
-            change.list_in_namespace(&POD).into_iter().filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
+        let left = change
+            .by_index(&POD, OWNER_INDEX, meta::uid(&old))
+            .into_iter()
+            .filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
         keys.extend(left.map(|pod| orphan_key(change.namespace(), meta::name(&pod))));
     }
 }
@@ -156,8 +159,7 @@ fn claim(view: &dyn View, job: &Value, all: &[Object]) -> Vec<Action> {
     // `status.ready` is set once a Job has been reconciled, so this scan runs only for new Jobs.
     if !is_deleting && job.pointer("/status/ready").is_none() {
         let free = |pod: &Object| meta::controller_of(pod).is_none() && !meta::is_being_deleted(pod);
-        let mine = |pod: &Object| free(pod) && pod_selector.matches(&labels(pod));
-        let orphans = view.list(&POD, meta::namespace(job)).filter(mine);
+        let orphans = view.matching(&POD, meta::namespace(job), &pod_selector).into_iter().filter(free);
         actions.extend(orphans.map(|pod| adopt_pod(&pod, job)));
     }
     actions.truncate(BURST);

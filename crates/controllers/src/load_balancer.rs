@@ -95,10 +95,8 @@ fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     };
     let Some(slice) = after.as_ref().or(before.as_ref()).filter(|_| ready(&before) != ready(&after)) else { return };
     let name = meta::label(slice, SERVICE_NAME).unwrap_or_default();
-    let concerns = |service: &Object| {
-        meta::name(service) == name && ownership::is_load_balancer(service) && AddressRequest::of(service).is_local
-    };
-    if change.list_in_namespace(&SERVICE).iter().any(concerns) {
+    let concerns = |service: &Object| ownership::is_load_balancer(service) && AddressRequest::of(service).is_local;
+    if change.get_in_namespace(&SERVICE, name).iter().any(concerns) {
         keys.push(addresses());
     }
 }

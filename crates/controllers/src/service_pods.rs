@@ -25,7 +25,7 @@ pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     let concerns = |service: &Object| {
         fields::has_selector(service) && [&before, &after].into_iter().flatten().any(|pod| selects(service, pod))
     };
-    let found = change.list_in_namespace(&SERVICE).into_iter().filter(concerns);
+    let found = change.selecting(&SERVICE).into_iter().filter(concerns);
     keys.extend(found.map(|service| Key::new(meta::namespace(&service), meta::name(&service))));
 }
 

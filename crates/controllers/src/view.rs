@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api::selector::Labels;
 use ingress_routes::gateway::GatewayEvaluator;
 use jiff::Timestamp;
 use serde_json::Value;
@@ -75,6 +76,13 @@ pub trait View {
     fn labelled<'a>(&'a self, kind: &'a Kind, namespace: &'a str, labels: &'a [(&'a str, &'a str)]) -> Vec<Object> {
         let fits = |object: &Object| labels.iter().all(|(key, value)| api::meta::label(object, key) == Some(value));
         self.list(kind, namespace).filter(fits).collect()
+    }
+
+    /// Lists the objects in a namespace that a label selector matches.
+    fn matching(&self, kind: &Kind, namespace: &str, selector: &Labels) -> Vec<Object> {
+        let mut found = self.labelled(kind, namespace, &selector.required_labels());
+        found.retain(|object| selector.matches(&api::meta::labels(object).collect::<Vec<_>>()));
+        found
     }
 
     /// Lists the objects in all namespaces that match a field selector. Implementations can skip decoding the others.

@@ -84,11 +84,9 @@ impl Adoption {
 
     /// Adopts the matching pods and revisions for a new owner.
     fn adopted(&self, view: &dyn View, owner: &Value) -> Vec<Action> {
-        let selector = selector(owner);
-        let pod = |pod: &Object| is_active(pod) && (self.fits)(owner, pod) && selector.matches(&labels(pod));
-        let mut actions = adopt_all(view, &POD, owner, pod);
+        let mut actions = adopt_all(view, &POD, owner, |pod| is_active(pod) && (self.fits)(owner, pod));
         if self.keeps_revisions {
-            actions.extend(adopt_all(view, &CONTROLLER_REVISION, owner, |one| selector.matches(&labels(one))));
+            actions.extend(adopt_all(view, &CONTROLLER_REVISION, owner, |_| true));
         }
         actions
     }
@@ -119,7 +117,7 @@ fn is_new(owner: &Value) -> bool {
     count(owner, "/status/observedGeneration") == 0
 }
 
-/// Adopts the orphans that `mine` accepts, if the owner is new. This must finish first, because a status write marks
+/// Adopts the selected orphans that `mine` accepts, if the owner is new. This must finish first, because a status write marks
 /// the scan as done even if an adoption lost a race.
 pub(crate) fn adopt_all(
     view: &dyn View,
@@ -131,7 +129,8 @@ pub(crate) fn adopt_all(
         return Vec::new();
     }
     let free = |one: &Object| meta::controller_of(one).is_none() && !meta::is_being_deleted(one);
-    let orphans = view.list(kind, meta::namespace(owner)).filter(|one| free(one) && mine(one));
+    let orphans =
+        view.matching(kind, meta::namespace(owner), &selector(owner)).into_iter().filter(|one| free(one) && mine(one));
     orphans.map(|one| adopt(kind, &one, owner)).collect()
 }
 
