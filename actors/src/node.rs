@@ -2,23 +2,22 @@
 
 mod actors;
 pub mod rpc;
+mod wake;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use net_cluster::Protocol;
 use net_cluster::gossip::{Gossip, GossipConfig};
 use net_cluster::pipe::{PipeListener, PipeServer};
 use parking_lot::Mutex;
-use store::{Freshness, Scope, Storage};
 use supervisor::{ActorSystem, Handle, Observation};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio_stream::StreamExt;
 use tracing::{info, warn};
 
 use self::actors::Trigger;
+use self::wake::{refresh_on, refresh_on_state};
 use crate::api::listener::ApiPort;
 use crate::boot::{self, Booted, chaos};
 pub use crate::boot::{Origin, StartError, StartMode};
@@ -34,9 +33,6 @@ use crate::{api, controllers, kubelet};
 /// Interval between gossip rounds. At three rounds per second, gossip dominated an idle node's CPU time. Failures are
 /// detected faster by other means.
 const GOSSIP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// Delay before reopening a watch that ended.
-const REWATCH_PAUSE: Duration = Duration::from_secs(1);
 
 /// A running node. Dropping it aborts its tasks; [`Node::stop`] shuts it down gracefully.
 pub struct Node {
@@ -233,45 +229,4 @@ fn start_gossip(context: &Context) -> Result<Gossip, StartError> {
         voters_only: heartbeats::enabled(context),
     };
     Ok(Gossip::start(config, Arc::new(context.endpoint.clone()), context.peers.clone()))
-}
-
-/// Wakes the actors whenever the channel's value changes.
-async fn refresh_on<T: Send + Sync + 'static>(mut changes: watch::Receiver<T>, actors: Vec<Handle<()>>) {
-    while changes.changed().await.is_ok() {
-        changes.mark_unchanged();
-        actors.iter().for_each(|actor| actor.refresh(()));
-    }
-}
-
-/// Wakes the actors whenever the state in `scope` changes.
-async fn refresh_on_state(context: Arc<Context>, scope: Scope, actors: Vec<Handle<()>>) {
-    let mut leadership = context.raft.leadership();
-    loop {
-        actors.iter().for_each(|actor| actor.refresh(()));
-        let changes = match context.view().await {
-            Ok(view) => context.raft.watch(scope.clone(), view.revision()).ok(),
-            Err(_) => None,
-        };
-        if let Some(mut changes) = changes {
-            actors.iter().for_each(|actor| actor.refresh(()));
-            while let Some(Ok(mut batch)) = changes.next().await {
-                // Drain the pending batches. A watch that has ended reports that again on the next poll.
-                while let Some(Some(Ok(next))) = changes.next().now_or_never() {
-                    batch = next;
-                }
-                // Watches are notified before views are updated. An actor that ran now could miss the change.
-                if let Some(event) = batch.last() {
-                    let _ = context.raft.read(Freshness::AtLeast(event.revision)).await;
-                }
-                actors.iter().for_each(|actor| actor.refresh(()));
-                tokio::time::sleep(context.scan_pause()).await;
-            }
-        }
-        tokio::time::sleep(REWATCH_PAUSE).await;
-        // Without a leader the state cannot change and watches end every few seconds. On most nodes that is permanent,
-        // so wait for a leader.
-        if leadership.wait_for(|now| now.leader.is_some()).await.is_err() {
-            return;
-        }
-    }
 }
