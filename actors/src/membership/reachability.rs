@@ -71,7 +71,12 @@ pub(crate) async fn run(context: Arc<Context>) {
                 }
             }
         };
-        let _ = timeout(wait, changed).await;
+        // An open node whose links use TCP has lost UDP. Its pods are unreachable until its record says so.
+        let is_open = feed.member(context.id()).is_some_and(|own| !own.is_closed());
+        tokio::select! {
+            _ = timeout(wait, changed) => {}
+            () = context.endpoint.router().moved_to_tcp(), if is_open => sleep(PAUSE).await,
+        }
     }
 }
 

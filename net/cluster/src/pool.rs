@@ -298,7 +298,8 @@ async fn connect_member(
     let mut next_start = Instant::now();
     loop {
         let recorded = table.load().get(member).map(|peer| peer.addresses.clone()).unwrap_or_default();
-        for address in router.addresses(member, &recorded, &hints.of(member)) {
+        let addresses = router.addresses(member, &recorded, &hints.of(member));
+        for address in addresses.into_iter().chain(router.last_resort(member)) {
             if tried.len() < ATTEMPTS_MAX && !tried.contains(&address) {
                 tried.push(address);
                 let start = next_start.max(Instant::now());

@@ -5,7 +5,7 @@
 //! overlay each have their own router.
 //!
 //! A *link* holds the keys and paths of one peer. It comes up with the first datagram and goes idle when neither end
-//! uses it. Between two open members, and on a shared LAN, the router is not involved at all.
+//! uses it. Between two open members, and on a shared LAN, the router is involved only if plain UDP fails.
 
 mod address;
 pub(crate) mod fuzz;
@@ -45,7 +45,7 @@ use serde::{Deserialize, Serialize};
 pub use tcp::Batch;
 use tcp::Streams;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 pub use topology::{Topology, is_on_link};
 
 use crate::driver::Driver;
@@ -113,6 +113,7 @@ pub struct Router {
     topology: ArcSwap<Topology>,
     topology_changed: watch::Sender<()>,
     links: ArcSwap<Links>,
+    moved_to_tcp: Notify,
     /// Serializes updates of `links`.
     updating: Mutex<()>,
     handshakes: Arc<Handshakes>,
@@ -146,6 +147,7 @@ impl Router {
             topology: ArcSwap::default(),
             topology_changed: watch::Sender::default(),
             links: ArcSwap::default(),
+            moved_to_tcp: Notify::new(),
             updating: Mutex::default(),
             handshakes: Handshakes::new(router.clone()),
             streams: Streams::new(),
@@ -196,6 +198,17 @@ impl Router {
         let links = self.links.load();
         addresses.extend(links.by_peer.get(&peer).filter(|link| link.route.load().is_some()).map(|link| link.address));
         addresses
+    }
+
+    /// Returns the address at which to dial a relay if it does not respond over plain UDP. That link falls back to TCP,
+    /// which lets an open node that has lost UDP record that it is now closed.
+    pub(crate) fn last_resort(self: &Arc<Self>, peer: NodeId) -> Option<SocketAddr> {
+        self.topology.load().relays.contains_key(&peer).then(|| self.link(peer)).flatten().map(|link| link.address)
+    }
+
+    /// Waits until a link has moved to TCP. A move since the last call counts too.
+    pub async fn moved_to_tcp(&self) {
+        self.moved_to_tcp.notified().await;
     }
 
     /// Returns whether a NAT or a firewall may lie between this node and a member.

@@ -183,6 +183,9 @@ impl Router {
         if let Some(route) = active.filter(|route| link.route.load().as_deref() != Some(route)) {
             link.route.store(Some(Arc::new(route)));
             info!(peer = %link.peer, via = ?self.shown(route.via), "the path to a member changed");
+            if matches!(route.via, Via::Tcp(_)) {
+                self.moved_to_tcp.notify_one();
+            }
         }
         if state.is_adjacent(now) {
             (state.punch, state.indirect_since) = Default::default();

@@ -171,3 +171,22 @@ async fn uses_tcp_if_udp_gets_no_response() {
     Conversation::open(&nodes[2], &nodes[1]).await.until(|_| true).await;
     Conversation::open(&nodes[0], &nodes[1]).await.until(|path| matches!(path.via, Via::Tcp(_))).await;
 }
+
+#[tokio::test]
+async fn open_member_that_loses_udp_reaches_a_relay_over_tcp() {
+    let ca = authority();
+    let nodes = [(); 2].map(|()| Node::start(&ca));
+    let [relay, caller] = &nodes;
+    relay.endpoint.router().listen(Audience::Members);
+    relay.endpoint.serve(Protocol::Rpc, Arc::new(Echo));
+    let blocked = TcpOnly::start(relay.address).await;
+    let unreachable = crate::Peer { addresses: Vec::new(), ..caller.peer(Role::Voter) };
+    relay.peers.replace(vec![relay.peer(Role::Voter), unreachable], &[]);
+    let through_tcp = crate::Peer { addresses: vec![blocked.address], ..relay.peer(Role::Voter) };
+    caller.peers.replace(vec![through_tcp, caller.peer(Role::Voter)], &[]);
+    nodes.iter().for_each(|node| node.endpoint.router().set_topology(topology(&nodes, &[false, false])));
+    // This dial brings the link up. On a busy machine it may time out first.
+    let _ = caller.call(relay.id(), Protocol::Rpc, 1).await;
+    with_timeout(caller.endpoint.router().moved_to_tcp()).await;
+    Conversation::open(caller, relay).await.until(|path| path.via == Via::Tcp(blocked.address)).await;
+}
