@@ -1,5 +1,6 @@
 //! Measures a cluster whose nodes are behind NATs, using `mesh dev up --sites`. Each benchmark has its own cluster.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 use std::thread::sleep;
@@ -126,11 +127,11 @@ pub(crate) fn join(lab: &mut Lab) -> Result<Measurement> {
     })
 }
 
-/// Measures the time from a new home node being ready until its pod traffic to another home is direct. A TCP connection
-/// is open meanwhile, and must survive.
+/// Measures how long the pod traffic of a new home node goes through a relay before its path to another home is
+/// direct. A TCP connection is open meanwhile, and must survive.
 pub(crate) fn direct(lab: &mut Lab) -> Result<Measurement> {
-    let (mut sites, mut began_relayed) = ("public,home".to_owned(), 0);
-    on_sites(lab, &[&sites.clone()], |sandbox| {
+    let mut sites = "public,home".to_owned();
+    on_sites(lab, &[&sites.clone(), "--site-delay=75ms"], |sandbox| {
         let address = eventually(QUORUM_LIMIT, || {
             let path = r#"-o=jsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
             let address = sandbox.kubectl(&["get", "node", "node-2", path])?;
@@ -140,23 +141,36 @@ pub(crate) fn direct(lab: &mut Lab) -> Result<Measurement> {
         let measured = repeat(lab.repeats, || {
             let _server = Server::start(&sandbox.namespace(2))?;
             add_site(sandbox, &mut sites, "home")?;
-            let (started, node) = (Instant::now(), sandbox.nodes()?);
-            let mut client = inside(&sandbox.namespace(node));
-            client.args(["timeout", "60", "iperf3", "-c", &address, "-t5", "-b5M"]);
-            std::thread::scope(|scope| {
-                let transfer = scope.spawn(|| output_of(&mut client));
-                began_relayed += u32::from(eventually(QUORUM_LIMIT, || is_relayed(sandbox, [node, 2]))?);
-                wait_for_path(sandbox, [node, 2], false)?;
-                let took = started.elapsed();
-                transfer.join().ok().context("the client's thread panicked")?.context("the connection broke")?;
-                Ok(vec![(took, 0)])
-            })
+            let node = sandbox.nodes()?;
+            let transfer = ["timeout", "60", "iperf3", "-c", &address, "-t5", "-b5M"];
+            output_of(inside(&sandbox.namespace(node)).args(transfer)).context("the connection broke")?;
+            wait_for_path(sandbox, [node, 2], false)?;
+            let times = relayed_times(&std::fs::read_to_string(sandbox.data_dir(node).join("dataplane.log"))?);
+            ensure!(!times.is_empty(), "no path of node-{node} began on a relay");
+            Ok(times.into_iter().map(|time| (time, 0)).collect())
         })?;
-        Ok(Measurement {
-            note: format!("{}, {began_relayed} seen relayed; no connection broke", measured.note),
-            ..measured
-        })
+        Ok(Measurement { note: format!("{}; no connection broke", measured.note), ..measured })
     })
+}
+
+/// Returns how long each path in a data plane's log was relayed before it became direct.
+fn relayed_times(log: &str) -> Vec<Duration> {
+    const DAY_SECONDS: f64 = 86_400.0;
+    let change = |line: &str| {
+        let clock = line.split_once('T')?.1.split_once('Z')?.0;
+        let time = clock.split(':').try_fold(0.0, |total, part| Some(total * 60.0 + part.parse::<f64>().ok()?))?;
+        let (peer, via) = line.split_once("the path to a member changed peer=")?.1.split_once(" via=")?;
+        Some((time, peer.to_owned(), via.starts_with("Relay")))
+    };
+    let (mut relayed_since, mut times) = (BTreeMap::new(), Vec::new());
+    for (time, peer, is_relayed) in log.lines().filter_map(change) {
+        if is_relayed {
+            relayed_since.entry(peer).or_insert(time);
+        } else if let Some(since) = relayed_since.remove(&peer) {
+            times.push(Duration::from_secs_f64((time - since).rem_euclid(DAY_SECONDS)));
+        }
+    }
+    times
 }
 
 /// Measures how long relayed pod traffic stops when its relay loses power.
@@ -236,8 +250,11 @@ fn longest_pause(replies: impl Iterator<Item = f64>, mut last: f64, mut since: f
 }
 
 /// Measures one TCP connection through a relay, alternating with one on a direct path between two NATs.
+/// The relay's rate limit is lifted, because it would be what is measured otherwise.
 pub(crate) fn throughput(lab: &mut Lab) -> Result<Measurement> {
-    on_sites(lab, &[TWO_PAIRS], |sandbox| {
+    let config = lab.programs.dir.join("unlimited-relay.yaml");
+    std::fs::write(&config, "relay:\n  maxMegabitsPerMember: 100000\n")?;
+    on_sites(lab, &[TWO_PAIRS, "--config", &config.to_string_lossy()], |sandbox| {
         deploy(sandbox)?;
         let mut rounds = [Vec::new(), Vec::new()];
         for _ in 0..traffic::ROUNDS {
@@ -283,6 +300,18 @@ pub(crate) fn elections(lab: &mut Lab) -> Result<Measurement> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn finds_how_long_paths_were_relayed() {
+        let line = |at: &str, rest: &str| format!("2026-01-01T{at}Z  INFO a: the path to a member changed {rest}\n");
+        let log = [
+            line("23:59:58.000000", "peer=01 via=Direct(198.18.1.11:7444)"),
+            line("23:59:59.500000", "peer=02 via=Relay(01)"),
+            line("23:59:59.750000", "peer=03 via=Relay(01)"),
+            line("00:00:00.250000", "peer=02 via=Direct(198.18.2.2:7444)"),
+        ];
+        assert_eq!(relayed_times(&log.concat()), [Duration::from_millis(750)]);
+    }
 
     #[test]
     fn finds_the_longest_pause_between_replies() {

@@ -82,7 +82,7 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     unreferenced("net-lossy", "pod to pod at 1 % loss", TRAFFIC, |lab| traffic::on(lab, NetworkPath::Lossy)),
     unreferenced("nat-pairs", "working pairs of 7 network kinds", ["of 49", MILLISECONDS], nat::pairs),
     time("nat-join", "join from behind a NAT, to ready", None, nat::join),
-    time("nat-direct", "ready to direct path between homes", None, nat::direct),
+    time("nat-direct", "relayed to direct, between homes", None, nat::direct),
     time("nat-relay-death", "relay killed to traffic restored", None, nat::relay_death),
     time("nat-reset", "NAT reset to traffic restored", None, nat::reset),
     unreferenced("nat-throughput", "pod to pod through a relay, TCP", TRAFFIC, nat::throughput),

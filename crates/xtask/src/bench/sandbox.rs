@@ -54,8 +54,12 @@ impl Sandbox {
 
     /// Runs a `mesh` command on a node.
     pub(crate) fn on(&self, node: usize, arguments: &[&str]) -> Result<String> {
-        let data_dir = Path::new(DEV_DIR).join(self.name).join(format!("node-{node}")).join("data");
-        output_of(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(data_dir))
+        output_of(Command::new(&self.mesh).args(arguments).arg("--data-dir").arg(self.data_dir(node)))
+    }
+
+    /// Returns a node's data directory.
+    pub(crate) fn data_dir(&self, node: usize) -> PathBuf {
+        Path::new(DEV_DIR).join(self.name).join(format!("node-{node}")).join("data")
     }
 
     /// Stops the nodes and removes all their data.
