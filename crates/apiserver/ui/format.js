@@ -1,4 +1,5 @@
 // Formats and classifies numbers, times and statuses.
+// @ts-check
 
 /** Formats an age as kubectl does: `5s`, `3m`, `2h10m` or `4d`. */
 export function ago(time, now = Date.now()) {
@@ -18,7 +19,7 @@ export function ago(time, now = Date.now()) {
 /** Parses such an age into seconds, for sorting. */
 export const seconds = (text) =>
   [...String(text).matchAll(/(\d+)([smhdy])/g)].reduce(
-    (sum, [, number, unit]) => sum + number * { s: 1, m: 60, h: 3600, d: 86400, y: 31536000 }[unit],
+    (sum, [, number, unit]) => sum + Number(number) * { s: 1, m: 60, h: 3600, d: 86400, y: 31536000 }[unit],
     0,
   );
 

@@ -1,4 +1,5 @@
 // CPU, memory and network graphs of a node or pod, from the metric history that the nodes store.
+// @ts-check
 
 import { json, poll, query } from './api.js';
 import { Chart } from './chart.js';

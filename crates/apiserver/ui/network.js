@@ -1,4 +1,5 @@
 // The network page: a map of the sites and their members, and a table of the paths between them.
+// @ts-check
 
 import { json, poll } from './api.js';
 import { button, h, put, state } from './dom.js';

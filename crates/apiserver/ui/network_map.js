@@ -1,6 +1,7 @@
 // Draws sites as cards in two columns, and the paths between sites as links between the cards.
 //
 // All paths of one kind between two sites make one link, so the number of members does not affect the number of lines.
+// @ts-check
 
 import { h, put, state, svg } from './dom.js';
 import { compare, count, milliseconds } from './format.js';
@@ -40,7 +41,7 @@ export function legend() {
 
 /** Returns the sites in two columns: those with a member that others can dial, and the rest. */
 function columnsOf(members) {
-  const sorted = members.toSorted((a, b) => (b.role === 'voter') - (a.role === 'voter') || compare(a.name, b.name));
+  const sorted = members.toSorted((a, b) => Number(b.role === 'voter') - Number(a.role === 'voter') || compare(a.name, b.name));
   const sites = [...Map.groupBy(sorted, (member) => member.site)].sort(([a], [b]) => compare(a, b));
   const isOpen = ([, all]) => all.some((member) => !member.barrier);
   const [open, closed] = [sites.filter(isOpen), sites.filter((site) => !isOpen(site))];
@@ -50,7 +51,7 @@ function columnsOf(members) {
 /** Groups the paths between different sites into links of `{ sites, via, label }`. */
 function linksOf(members, paths) {
   const siteOf = new Map(members.map(({ name, site }) => [name, site]));
-  const ends = ({ from, to }) => [siteOf.get(from), siteOf.get(to)].sort();
+  const ends = ({ from, to }) => /** @type {[string, string]} */ ([siteOf.get(from), siteOf.get(to)].sort());
   const crossing = paths.filter(({ from, to }) => siteOf.get(from) !== siteOf.get(to));
   return [...Map.groupBy(crossing, (path) => JSON.stringify([ends(path), path.via])).values()].map((all) => {
     const [{ via }] = all;
@@ -123,7 +124,7 @@ export class NetworkMap {
       return this.cards.get(site);
     };
     this.cards.clear();
-    columnsOf(members).forEach((sites, side) => put(this.columns[side], sites.map(card)));
+    for (const [side, sites] of columnsOf(members).entries()) put(this.columns[side], sites.map(card));
   }
 
   /** Returns each link's curve. The ends at one edge of a card are spread along it, in an order that avoids crossings. */
@@ -135,7 +136,7 @@ export class NetworkMap {
       const isArc = this.isArc(link);
       const other = ({ sites }) => boxes.get(sites.find((one) => one !== site)).top;
       // Arcs nest: those that go up leave first, the nearest of them on top.
-      const order = (a, b) => (isArc ? (other(a) > box.top) - (other(b) > box.top) || other(b) - other(a) : other(a) - other(b));
+      const order = (a, b) => (isArc ? Number(other(a) > box.top) - Number(other(b) > box.top) || other(b) - other(a) : other(a) - other(b));
       const all = this.links.filter((one) => one.sites.includes(site) && this.isArc(one) === isArc).sort(order);
       const x = this.columns[0].contains(this.cards.get(site)) === isArc ? box.left : box.right;
       return [x - left, box.top - top + (box.height * (all.indexOf(link) + 1)) / (all.length + 1)];
@@ -161,7 +162,7 @@ export class NetworkMap {
     /** Places a label where it overlaps no other. If there is no such place, the link has only its tooltip. */
     const label = (text, curve) => {
       const half = (text.length * CHARACTER_WIDTH) / 2;
-      const inside = ([x, y]) => ({ x: Math.min(Math.max(x, half), width - half), y, half });
+      const inside = (/** @type {number[]} */ [x, y]) => ({ x: Math.min(Math.max(x, half), width - half), y, half });
       const places = LABEL_POSITIONS.map((t) => inside(pointAt(curve, t)));
       const isFree = ({ x, y }) => taken.every((one) => Math.abs(one.x - x) > one.half + half || Math.abs(one.y - y) > LABEL_HEIGHT);
       const place = places.find(isFree);

@@ -23,6 +23,7 @@ const CHECKS: &[Step] = &[
     Step { name: "codegen", run: || codegen::run(&Workspace::load(Features::All)?, true) },
     Step { name: "format", run: || run(&mut cargo(&["fmt", "--all", "--check"])) },
     Step { name: "shell", run: shellcheck },
+    Step { name: "javascript", run: javascript },
     Step { name: "clippy", run: || run(cargo(CLIPPY).args(["--", "-D", "warnings"])) },
     Step { name: "docs", run: docs },
     Step { name: "licences and advisories", run: deny },
@@ -39,6 +40,10 @@ const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", 
 
 /// The shell scripts that are linted.
 const SCRIPTS: &[&str] = &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh"];
+
+/// The dashboard's modules. Those that contain [`CHECKED`] are linted and type-checked.
+const DASHBOARD: &str = "crates/apiserver/ui";
+const CHECKED: &str = "// @ts-check";
 
 /// Runs all checks, even after a failure, and prints a summary.
 ///
@@ -82,6 +87,21 @@ fn shellcheck() -> Result<()> {
         return prerequisites::skip("the shell check needs shellcheck");
     }
     run(Command::new("shellcheck").args(SCRIPTS).current_dir(Workspace::load(Features::Default)?.root))
+}
+
+fn javascript() -> Result<()> {
+    if find("biome").is_none() || find("tsc").is_none() {
+        return prerequisites::skip("the JavaScript check needs biome and tsc");
+    }
+    let mut modules = Vec::new();
+    for entry in std::fs::read_dir(Workspace::load(Features::Default)?.root.join(DASHBOARD))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|end| end == "js") && std::fs::read_to_string(&path)?.contains(CHECKED) {
+            modules.push(path);
+        }
+    }
+    run(Command::new("biome").args(["lint", "--error-on-warnings"]).args(&modules))?;
+    run(Command::new("tsc").args(["--allowJs", "--noEmit", "--target", "es2024", "--module", "es2022"]).args(&modules))
 }
 
 fn docs() -> Result<()> {
