@@ -194,10 +194,24 @@ impl DraManager {
         self.records.lock().values().find(is_it).is_some_and(|one| one.is_ready)
     }
 
+    /// A force-deleted pod may still use the devices of an earlier claim with this name, which the scheduler has
+    /// already given to the new one.
+    fn check_no_predecessor(&self, claim: &Value) -> Result<(), String> {
+        let (namespace, name, records) = (meta::namespace(claim), meta::name(claim), self.records.lock());
+        let is_predecessor = |(_, one): &(&Uid, &Record)| one.namespace == namespace && one.name == name;
+        match records.iter().find(is_predecessor).filter(|_| !records.contains_key(meta::uid(claim))) {
+            Some((uid, _)) => Err(format!(
+                "old ResourceClaim with same name {name} and different UID {uid} still exists (previous pod force-deleted?!)"
+            )),
+            None => Ok(()),
+        }
+    }
+
     async fn prepare_one(&self, claim: &Value, pod: &str) -> Result<(), String> {
         let uid = meta::uid(claim);
         let claim_lock = self.claim_lock(uid);
         let _guard = claim_lock.lock().await;
+        self.check_no_predecessor(claim)?;
         let results = items(claim, "/status/allocation/devices/results");
         let drivers: BTreeSet<String> = results.iter().map(|one| text(one, "/driver").to_owned()).collect();
         let mut resolved = Vec::new();
@@ -390,6 +404,22 @@ mod tests {
     fn device(name: &str, requests: &[&str]) -> Device {
         let requests = requests.iter().map(|one| (*one).to_owned()).collect();
         Device { device: name.into(), requests, ..Device::default() }
+    }
+
+    #[test]
+    fn recreated_claim_waits_until_the_old_one_is_unprepared() {
+        let dir = tempfile::tempdir().unwrap();
+        let claims = DraManager::new(dir.path().join("claims.json"));
+        let old = Record { namespace: "n".into(), name: "gpu".into(), ..Record::default() };
+        claims.update(|records| records.insert("old".into(), old)).unwrap();
+        let may_prepare = |namespace: &str, uid: &str| {
+            claims
+                .check_no_predecessor(&json!({ "metadata": { "namespace": namespace, "name": "gpu", "uid": uid } }))
+                .is_ok()
+        };
+        assert_eq!([may_prepare("n", "new"), may_prepare("n", "old"), may_prepare("m", "new")], [false, true, true]);
+        claims.update(BTreeMap::clear).unwrap();
+        assert!(may_prepare("n", "new"));
     }
 
     #[test]
