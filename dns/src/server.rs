@@ -129,9 +129,10 @@ impl Server {
         let mut sockets = Vec::new();
         for address in &config.listen {
             let error = |source| StartError::Bind { address: *address, source };
-            let udp = listen::udp(*address).map_err(error)?;
-            let own = udp.local_addr().map_err(error)?;
-            sockets.push((own, udp, listen::tcp(own).map_err(error)?));
+            // For port 0, TCP picks the number, because closed connections hold many TCP ports.
+            let tcp = listen::tcp(*address).map_err(error)?;
+            let own = tcp.local_addr().map_err(error)?;
+            sockets.push((own, listen::udp(own).map_err(error)?, tcp));
         }
         let addresses: Vec<SocketAddr> = sockets.iter().map(|(own, ..)| *own).collect();
         let metrics = Metrics::default();

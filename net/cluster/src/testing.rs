@@ -1,6 +1,6 @@
 //! Test nodes on loopback, with real sockets, real QUIC and one CA.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -33,6 +33,17 @@ pub(crate) fn certificate(ca: &Ca, identity: &Identity, issued: SystemTime) -> V
     ca.issue_for(&profile, identity.key(), issued, year).unwrap()
 }
 
+/// Binds one port number for TCP and UDP, as a relay needs. A free UDP port is not enough: another test's closed
+/// connection may still hold the TCP port.
+fn bind_both(any_port: SocketAddr) -> (TcpListener, UdpSocket) {
+    loop {
+        let listener = TcpListener::bind(any_port).unwrap();
+        if let Ok(udp) = UdpSocket::bind(listener.local_addr().unwrap()) {
+            return (listener, udp);
+        }
+    }
+}
+
 pub(crate) struct Node {
     pub(crate) identity: Arc<Identity>,
     pub(crate) endpoint: Endpoint,
@@ -57,7 +68,7 @@ impl Node {
             authority: ca.certificate().to_vec(),
             peers: peers.clone(),
         };
-        let socket = bind(address, "--listen").unwrap();
+        let socket = if address.port() == 0 { bind_both(address).1 } else { bind(address, "--listen").unwrap() };
         let endpoint = Endpoint::start(config, socket).unwrap();
         let address = endpoint.local_address().unwrap();
         Self { identity, endpoint, peers, address }
@@ -116,18 +127,15 @@ pub(crate) fn introduce(nodes: &[&Node], removed: &[Removed]) {
 /// A loopback port that forwards TCP and ignores UDP.
 pub(crate) struct TcpOnly {
     pub(crate) address: SocketAddr,
-    _udp: std::net::UdpSocket,
+    _udp: UdpSocket,
     _task: tokio::task::JoinSet<()>,
 }
 
 impl TcpOnly {
-    pub(crate) async fn start(to: SocketAddr) -> Self {
-        let (listener, udp) = loop {
-            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            if let Ok(udp) = std::net::UdpSocket::bind(listener.local_addr().unwrap()) {
-                break (listener, udp);
-            }
-        };
+    pub(crate) fn start(to: SocketAddr) -> Self {
+        let (listener, udp) = bind_both("127.0.0.1:0".parse().unwrap());
+        listener.set_nonblocking(true).unwrap();
+        let listener = tokio::net::TcpListener::from_std(listener).unwrap();
         let (address, mut task) = (listener.local_addr().unwrap(), tokio::task::JoinSet::new());
         task.spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {

@@ -275,7 +275,7 @@ async fn joins_over_tcp_if_udp_gets_no_response() {
     let lab = lab(vec![]);
     lab.server.endpoint.router().listen(crate::router::Audience::Joiners);
     // A port that forwards TCP to the member and swallows UDP.
-    let blocked = crate::testing::TcpOnly::start(lab.server.address).await;
+    let blocked = crate::testing::TcpOnly::start(lab.server.address);
     let (request, addresses) = (request(&lab.token), [blocked.address]);
     let joined =
         with_timeout(join(&lab.joiner, &lab.token, &addresses, request, SystemTime::now(), lab.timeout)).await.unwrap();

@@ -149,7 +149,7 @@ async fn uses_tcp_if_udp_gets_no_response() {
     let ca = authority();
     let nodes = [(); 3].map(|()| Node::start(&ca));
     nodes[0].endpoint.router().listen(Audience::Members);
-    let blocked = TcpOnly::start(nodes[0].address).await;
+    let blocked = TcpOnly::start(nodes[0].address);
     for (index, node) in nodes.iter().enumerate() {
         // Only the relay has an address, and the second member reaches it only over TCP.
         let address = if index == 1 { blocked.address } else { nodes[0].address };
@@ -179,7 +179,7 @@ async fn open_member_that_loses_udp_reaches_a_relay_over_tcp() {
     let [relay, caller] = &nodes;
     relay.endpoint.router().listen(Audience::Members);
     relay.endpoint.serve(Protocol::Rpc, Arc::new(Echo));
-    let blocked = TcpOnly::start(relay.address).await;
+    let blocked = TcpOnly::start(relay.address);
     let unreachable = crate::Peer { addresses: Vec::new(), ..caller.peer(Role::Voter) };
     relay.peers.replace(vec![relay.peer(Role::Voter), unreachable], &[]);
     let through_tcp = crate::Peer { addresses: vec![blocked.address], ..relay.peer(Role::Voter) };
