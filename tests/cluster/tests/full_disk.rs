@@ -19,6 +19,10 @@ const TRIES: usize = 100;
 /// The size of one object's value in bytes. A ConfigMap can hold 1 MiB.
 const VALUE: usize = 900 << 10;
 
+/// With this many objects, a second copy of the state does not fit, so no snapshot can free space. Before that, a write
+/// is rejected only while a compaction is running.
+const BEYOND_COMPACTION: usize = SMALL as usize / 2 / VALUE + 1;
+
 #[test]
 fn full_disk_rejects_only_writes() {
     let root = tempfile::tempdir().unwrap();
@@ -67,10 +71,14 @@ const LAST: &str = "create configmap last -n default --from-literal=a=b";
 /// Creates large objects until one fails, then a small one that must be definitely rejected.
 fn fill(kubectl: &Kubectl) -> Result<Filled> {
     let value = "x".repeat(VALUE);
-    for number in 0..TRIES {
-        let object =
-            format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: large-{number}}}\ndata: {{v: {value}}}\n");
-        let ended = kubectl.run("create -n default -f -", &object)?;
+    let object =
+        |number| format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: large-{number}}}\ndata: {{v: {value}}}\n");
+    for number in 0..BEYOND_COMPACTION {
+        let apply = || kubectl.prints("apply --server-side -n default -f -", &object(number), &["applied"]);
+        eventually("a write that fits after a compaction", Duration::from_secs(60), apply)?;
+    }
+    for number in BEYOND_COMPACTION..TRIES {
+        let ended = kubectl.run("create -n default -f -", &object(number))?;
         if ended.code != Some(0) {
             let in_doubt = !ended.stderr.contains("InsufficientStorage");
             println!("    rejected: {}", ended.stderr.trim());
