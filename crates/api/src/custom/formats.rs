@@ -9,12 +9,12 @@ use crate::names;
 /// A check of a string.
 type Check = fn(&str) -> bool;
 
-/// The string formats, without hyphens. Card numbers, ISBNs, SSNs and `rgbcolor` are recognized but not checked.
+/// The string formats, without hyphens.
 pub(super) const STRINGS: &[(&str, Check)] = &[
     ("bsonobjectid", |text| text.len() == 24 && is_hex(text)),
     ("byte", is_base64),
     ("cidr", is_cidr),
-    ("creditcard", |_| true),
+    ("creditcard", is_card_number),
     ("date", is_date),
     ("datetime", is_date_time),
     ("duration", is_duration),
@@ -25,15 +25,15 @@ pub(super) const STRINGS: &[(&str, Check)] = &[
     ("hostname", is_hostname),
     ("ipv4", |text| is_ipv4(text) || (text.contains('.') && is_ipv6(text))),
     ("ipv6", is_ipv6),
-    ("isbn", |_| true),
-    ("isbn10", |_| true),
-    ("isbn13", |_| true),
+    ("isbn", |text| is_isbn10(text) || is_isbn13(text)),
+    ("isbn10", is_isbn10),
+    ("isbn13", is_isbn13),
     ("k8slongname", |text| names::dns1123_subdomain(text).is_empty()),
     ("k8sshortname", |text| names::dns1123_label(text).is_empty()),
     ("mac", is_mac),
     ("password", |_| true),
-    ("rgbcolor", |_| true),
-    ("ssn", |_| true),
+    ("rgbcolor", is_rgb_color),
+    ("ssn", |text| has_layout(&text.replace(' ', "-"), "000-00-0000")),
     ("uri", is_uri),
     ("uuid", |text| uuid_version(text).is_some()),
     ("uuid3", |text| matches!(uuid_version(text), Some((b'3', _)))),
@@ -159,6 +159,45 @@ fn is_uri(text: &str) -> bool {
     (text == "*" || text.starts_with('/') || has_scheme) && !text.contains(|c: char| c.is_ascii_control())
 }
 
+/// Accepts a number of a known issuer and length that passes the Luhn check. Other characters are ignored.
+fn is_card_number(text: &str) -> bool {
+    let digits: Vec<u32> = text.chars().filter_map(|c| c.to_digit(10)).collect();
+    let is_issued = matches!(
+        (digits.len(), digits.as_slice()),
+        (13 | 16, [4, ..])
+            | (14, [3, 0, 0..=5, ..] | [3, 6 | 8, ..])
+            | (15, [3, 4 | 7, ..] | [2, 1, 3, 1, ..] | [1, 8, 0, 0, ..])
+            | (16, [5, 1..=5, ..] | [6, 0, 1, 1, ..] | [3 | 6, 5, ..])
+    );
+    let weighted = || digits.iter().rev().zip([1, 2].into_iter().cycle()).map(|(digit, weight)| digit * weight);
+    is_issued && weighted().map(|value| value / 10 + value % 10).sum::<u32>().is_multiple_of(10)
+}
+
+/// Removes the spaces and hyphens between the groups of an ISBN.
+fn ungrouped(text: &str) -> String {
+    text.replace(|c: char| c == '-' || c.is_ascii_whitespace(), "")
+}
+
+fn is_isbn10(text: &str) -> bool {
+    let isbn = ungrouped(text);
+    let weighted = isbn.chars().zip(1..).map(|(c, weight)| c.to_digit(10).unwrap_or(10) * weight);
+    ["0000000000", "000000000X"].iter().any(|layout| has_layout(&isbn, layout))
+        && weighted.sum::<u32>().is_multiple_of(11)
+}
+
+fn is_isbn13(text: &str) -> bool {
+    let isbn = ungrouped(text);
+    let weighted = isbn.chars().filter_map(|c| c.to_digit(10)).zip([1, 3].into_iter().cycle());
+    has_layout(&isbn, "0000000000000") && weighted.map(|(digit, weight)| digit * weight).sum::<u32>().is_multiple_of(10)
+}
+
+/// Accepts `rgb(0, 128, 255)`, without signs or leading zeros.
+fn is_rgb_color(text: &str) -> bool {
+    let is_channel = |part: &str| part.parse::<u8>().is_ok_and(|value| value.to_string() == part);
+    let channels = text.strip_prefix("rgb(").and_then(|rest| rest.strip_suffix(')')).unwrap_or_default();
+    channels.split(',').count() == 3 && channels.split(',').map(str::trim_ascii).all(is_channel)
+}
+
 /// Returns a UUID's version digit, and whether it has the standard variant. Each hyphen is optional.
 fn uuid_version(text: &str) -> Option<(u8, bool)> {
     let (mut rest, mut first) = (text, [0; 5]);
@@ -184,6 +223,11 @@ mod tests {
                 &["192.0.2.0/24", "192.0.02.0/024", "2001:db8::/64"],
                 &["192.0.2.0", "192.0.2.0/33", "192.0.2.0/+1"],
             ),
+            (
+                "creditcard",
+                &["4111 1111 1111 1111", "3782-822463-10005", "30569309025904", "3530111333300000"],
+                &["", "4111111111111112", "0000000000000000", "411111111111116"],
+            ),
             ("date", &["2001-02-03"], &["20010203", "2001-02-30", "2001-02-03T04:05:06Z"]),
             (
                 "date-time",
@@ -200,6 +244,9 @@ mod tests {
             ),
             ("ipv4", &["192.0.2.1", "192.0.02.001", "::ffff:192.0.2.1"], &["192.0.2", "192.0.2.256", "::1"]),
             ("ipv6", &["::1"], &["192.0.2.1", "fe80::1%a"]),
+            ("isbn", &["0-306-40615-2", "978 0306406157"], &["", "030640615"]),
+            ("isbn10", &["080442957X"], &["0306406153", "080442957x", "9780306406157"]),
+            ("isbn13", &["978-0-306-40615-7"], &["9780306406158", "0306406152"]),
             ("k8s-long-name", &["a.b"], &["A"]),
             ("k8s-short-name", &["a-b"], &["a.b"]),
             (
@@ -213,6 +260,8 @@ mod tests {
                 ],
                 &["", "00:00:5e-00-53-01", "00:00"],
             ),
+            ("rgbcolor", &["rgb(0,128, 255 )"], &["rgb(0,0)", "rgb(0,0,256)", "rgb(0,0,01)", "RGB(0,0,0)"]),
+            ("ssn", &["000-12-3456", "000 12-3456"], &["000123456", "000-12-345"]),
             (
                 "uri",
                 &["https://example.com/a b", "/a", "mailto:a", "a:", "*"],
