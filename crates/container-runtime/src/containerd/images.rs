@@ -9,6 +9,7 @@ use containerd_client::services::v1::images_client::ImagesClient;
 use containerd_client::services::v1::{
     DeleteImageRequest, GetImageRequest, Image as Named, ListImagesRequest, ReadContentRequest, UpdateImageRequest,
 };
+use containerd_client::types::Descriptor;
 use prost_types::FieldMask;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -134,10 +135,7 @@ impl Containerd {
 
     /// Records the digest that a tag has in its registry.
     pub(super) async fn set_tag_digest(&self, full_ref: &str, digest: &str) -> Result<(), RuntimeError> {
-        let labels = HashMap::from([(labels::TAG_DIGEST.to_owned(), digest.to_owned())]);
-        let image = Some(Named { name: full_ref.to_owned(), labels, ..Named::default() });
-        let paths = vec![format!("labels.{}", labels::TAG_DIGEST)];
-        let update = UpdateImageRequest { image, update_mask: Some(FieldMask { paths }), ..Default::default() };
+        let update = label_update(full_ref, labels::TAG_DIGEST, digest);
         let result = ImagesClient::new(self.channel()).update(self.request(update)).await;
         result.map(|_| ()).map_err(self.call_error("label an image"))
     }
@@ -211,9 +209,26 @@ fn image_config(run: ExecConfig) -> ImageConfig {
     }
 }
 
+/// Returns the request that sets one label of an image.
+fn label_update(full_ref: &str, key: &str, value: &str) -> UpdateImageRequest {
+    let labels = HashMap::from([(key.to_owned(), value.to_owned())]);
+    // The mask excludes the target, but containerd 2 panics if there is none.
+    let target = Some(Descriptor::default());
+    let image = Some(Named { name: full_ref.to_owned(), labels, target, ..Named::default() });
+    let update_mask = Some(FieldMask { paths: vec![format!("labels.{key}")] });
+    UpdateImageRequest { image, update_mask, ..Default::default() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn label_update_has_a_target_that_its_mask_excludes() {
+        let update = label_update("example.com/app:1", "key", "value");
+        assert!(update.image.unwrap().target.is_some());
+        assert_eq!(update.update_mask.unwrap().paths, ["labels.key"]);
+    }
 
     fn check(reference: &str, expect: Option<&str>) {
         assert_eq!(full(reference).ok().as_deref(), expect, "{reference}");

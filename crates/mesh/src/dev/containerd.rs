@@ -24,12 +24,19 @@ pub(super) fn remove_shim_sockets(state: &Path) {
     let tasks = state.join("io.containerd.runtime.v2.task");
     let bundles = dirs(&tasks).into_iter().flat_map(|namespace| dirs(&namespace));
     for bundle in bundles {
-        let address = fs::read_to_string(bundle.join("address")).unwrap_or_default();
-        if let Some(socket) = address.trim().strip_prefix("unix://") {
+        if let Some(socket) = shim_address(&bundle).unwrap_or_default().trim().strip_prefix("unix://") {
             // The socket may already be gone.
             let _ = fs::remove_file(socket);
         }
     }
+}
+
+/// Reads a shim's address from `bootstrap.json` (containerd 2) or `address` (containerd 1).
+fn shim_address(bundle: &Path) -> Option<String> {
+    let Ok(json) = fs::read(bundle.join("bootstrap.json")) else {
+        return fs::read_to_string(bundle.join("address")).ok();
+    };
+    serde_json::from_slice::<serde_json::Value>(&json).ok()?["address"].as_str().map(str::to_owned)
 }
 
 fn dirs(path: &Path) -> Vec<std::path::PathBuf> {
