@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use membership::voters::{Placement, Quorum, Step, plan};
+use membership::voters::{Placement, Quorum, Step, plan, successor};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
 use net_cluster::{Dial, Protocol, calls};
 use parking_lot::Mutex;
@@ -64,6 +64,11 @@ impl Voters {
         let quorum = quorum(&status, self.context.config.voter_placement);
         let dead = self.dead(&members);
         let Some(step) = plan(&members, &quorum, &dead, self.context.config.max_voters) else {
+            if let Some(successor) = successor(&quorum, &dead) {
+                info!(%successor, "transferring leadership, because this node is no longer a voter");
+                self.context.raft.transfer_leader(successor).await?;
+                return Ok(Next::After(Duration::ZERO));
+            }
             self.raise_features(&view, &members, term).await?;
             self.fold_former(&view, term).await?;
             self.complete_ranges(&view, &members, term).await?;

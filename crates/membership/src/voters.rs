@@ -158,6 +158,13 @@ pub fn plan(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, max: u
     set_roles(members, quorum)
 }
 
+/// Returns the voter that should take over from a leader that has become a standby. Raft lets such a leader continue,
+/// so under [`Placement::OneSite`] every write would still pass through another site.
+pub fn successor(quorum: &Quorum, dead: &BTreeSet<NodeId>) -> Option<NodeId> {
+    let is_demoted = !quorum.voters.contains(&quorum.leader?);
+    quorum.voters.difference(dead).copied().find(|id| is_demoted && quorum.caught_up.contains(id))
+}
+
 /// Returns whether a majority of `voters` is alive. A joint change needs both majorities (Raft, section 6), so changing
 /// to a mostly dead set would block writes. A leaving member therefore keeps its vote until another can take it.
 fn has_live_majority(voters: &BTreeSet<NodeId>, dead: &BTreeSet<NodeId>) -> bool {
@@ -209,7 +216,10 @@ fn desired_voters(members: &[Member], quorum: &Quorum, dead: &BTreeSet<NodeId>, 
     let eligible: Vec<&Member> = members.iter().filter(is_eligible).collect();
     // Three voters that reach each other directly are better than five that depend on a relay.
     let well_connected = eligible.iter().filter(|member| !member.is_poorly_connected()).count();
-    let size = largest_odd(quorum_size(staying, max).min(eligible.len()).min(well_connected.max(3)));
+    // Likewise, three voters in the home site are better than five that span sites.
+    let home = home_site(&eligible, quorum);
+    let at_home = eligible.iter().filter(|member| home.is_none_or(|home| home == member.site())).count();
+    let size = largest_odd(quorum_size(staying, max).min(eligible.len()).min(well_connected.min(at_home).max(3)));
     choose_best(eligible, size, quorum, dead)
 }
 

@@ -270,3 +270,27 @@ fn places_voters_by_site_and_connection() {
     assert_eq!(desired_voters(&members, &state, &ids(&[]), 3), ids(&[2, 3, 4]));
     assert_eq!(desired_voters(&members, &state, &ids(&[3]), 3), ids(&[1, 2, 4]), "another site fills in");
 }
+
+#[test]
+fn one_site_has_no_voters_elsewhere_if_it_has_three_members() {
+    // The first member is the leader, and is not at the home site.
+    for (at_home, expect) in [(2, &[1, 2, 3][..]), (3, &[2, 3, 4]), (4, &[2, 3, 4]), (5, &[2, 3, 4, 5, 6])] {
+        let mut members: Vec<_> = (1..=7).map(|id| member(id, Role::Worker)).collect();
+        for (at, member) in members.iter_mut().enumerate() {
+            member.reachability.site = if (1..=at_home).contains(&at) { "home".into() } else { format!("site-{at}") };
+        }
+        let mut state = Quorum { placement: Placement::OneSite, ..quorum(&[1], &[]) };
+        settle(&mut members, &mut state, &ids(&[]));
+        assert_eq!(state.voters, ids(expect), "{at_home} members at home");
+    }
+}
+
+#[test]
+fn demoted_leader_is_succeeded_by_a_live_voter_with_the_log() {
+    let mut state = Quorum { caught_up: ids(&[1, 2, 3, 4]), ..quorum(&[2, 3, 4], &[1]) };
+    assert_eq!(successor(&state, &ids(&[])), None);
+    state.leader = Some(NodeId(1));
+    assert_eq!(successor(&state, &ids(&[])), Some(NodeId(2)));
+    state.caught_up.remove(&NodeId(3));
+    assert_eq!(successor(&state, &ids(&[2])), Some(NodeId(4)));
+}
