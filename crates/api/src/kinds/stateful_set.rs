@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
-use super::workload::{self, CONTAINERS, IMAGES, count, fill, scale};
+use super::workload::{self, CONTAINERS, IMAGES, count, fill, percent, scale};
 use super::{
     ALL_VERBS, Column, Ctx, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource, persistent_volume_claim,
 };
@@ -68,6 +68,8 @@ const COLUMNS: &[Column] = &[
 /// Default `revisionHistoryLimit`.
 const HISTORY: i64 = 10;
 
+const MAX_UNAVAILABLE: &str = "/spec/updateStrategy/rollingUpdate/maxUnavailable";
+
 fn default(object: &mut Value) {
     fill(object, "podManagementPolicy", "OrderedReady");
     fill(object, "replicas", 1);
@@ -118,8 +120,24 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
     workload::prepare_create(object, json!({ "availableReplicas": 0, "replicas": 0 }));
 }
 
+/// Returns `maxUnavailable` if it is a positive number or a percentage from 1% to 100%.
+///
+/// Other values are ignored rather than rejected. Kubernetes drops the field without validating it, because its feature
+/// gate is off, so manifests with any value work there.
+#[must_use]
+pub fn max_unavailable(set: &Value) -> Option<&Value> {
+    set.pointer(MAX_UNAVAILABLE).filter(|most| {
+        let number = percent::plain(most);
+        number > 0 && (most.is_number() || number <= 100)
+    })
+}
+
 fn warnings(object: &Value) -> Vec<String> {
     let mut messages = workload::warnings(object);
+    if object.pointer(MAX_UNAVAILABLE).is_some() && max_unavailable(object).is_none() {
+        let why = "ignored, because it is not a positive number or a percentage from 1% to 100%";
+        messages.push(format!("spec.updateStrategy.rollingUpdate.maxUnavailable: {why}"));
+    }
     let list = workload::SPEC.child("volumeClaimTemplates");
     for (index, claim) in items(object, "/spec/volumeClaimTemplates").iter().enumerate() {
         if let Some(spec) = claim.get("spec") {

@@ -6,6 +6,7 @@
 
 use api::kinds::pod::{POD, is_terminal};
 use api::kinds::read::text;
+use api::kinds::stateful_set::max_unavailable;
 use api::kinds::workload::{count, percent};
 use api::meta;
 use jiff::{SignedDuration, Timestamp};
@@ -219,11 +220,9 @@ impl Set<'_> {
     fn roll(&self, slots: &[Slot]) -> Vec<Action> {
         let partition = usize::try_from(count(self.set, "/spec/updateStrategy/rollingUpdate/partition"));
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
-        match self.set.pointer("/spec/updateStrategy/rollingUpdate/maxUnavailable") {
-            Some(most) if !most.is_null() => {
-                self.roll_several(slots, percent::of(most, self.desired_replicas(), false).max(1))
-            }
-            _ => self.roll_one(slots).into_iter().collect(),
+        match max_unavailable(self.set) {
+            Some(most) => self.roll_several(slots, percent::of(most, self.desired_replicas(), false).max(1)),
+            None => self.roll_one(slots).into_iter().collect(),
         }
     }
 

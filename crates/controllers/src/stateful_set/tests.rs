@@ -193,6 +193,7 @@ fn updates_from_highest_ordinal() {
     check(json!({ "updateStrategy": { "type": "OnDelete" } }), "", "a:1 a:1 a:1");
     check(rolling(json!({ "maxUnavailable": 2 })), "-web-2 -web-1, +web-1, +web-2, -web-0, +web-0", "a:2 a:2 a:2");
     check(rolling(json!({ "maxUnavailable": "10%" })), all, "a:2 a:2 a:2");
+    check(rolling(json!({ "maxUnavailable": "200%" })), all, "a:2 a:2 a:2");
 }
 
 #[test]

@@ -54,16 +54,25 @@ fn validates_with_upstream_messages() {
 }
 
 #[test]
+fn invalid_max_unavailable_is_ignored_with_a_warning() {
+    let valid = [json!(1), json!(200), json!("100%")].map(|most| (most, true));
+    let invalid = [json!(0), json!(-1), json!("0%"), json!("101%"), json!("1"), json!("")].map(|most| (most, false));
+    for (most, is_valid) in valid.into_iter().chain(invalid) {
+        let change = json!({ "updateStrategy": { "rollingUpdate": { "maxUnavailable": most } } });
+        let set = created(KIND, &change);
+        check(KIND, change, &[]);
+        assert_eq!(max_unavailable(&set), is_valid.then_some(&most));
+        assert_eq!(warnings(&set).iter().any(|text| text.contains("maxUnavailable: ignored")), !is_valid, "{most}");
+    }
+}
+
+#[test]
 fn validates_update_strategies() {
     let rolling = |kind: &str, rolling: Value| json!({ "updateStrategy": { "type": kind, "rollingUpdate": rolling } });
     let at = "spec.updateStrategy";
     check(KIND, rolling("RollingUpdate", json!({ "partition": 2, "maxUnavailable": "50%" })), &[]);
     let part = format!("{at}.rollingUpdate.partition: Invalid value: -1: must be greater than or equal to 0");
     check(KIND, rolling("RollingUpdate", json!({ "partition": -1 })), &[&part]);
-    let zero = format!("{at}.rollingUpdate.maxUnavailable: Invalid value: 0: cannot be 0");
-    check(KIND, rolling("RollingUpdate", json!({ "maxUnavailable": 0 })), &[&zero]);
-    let above = format!("{at}.rollingUpdate.maxUnavailable: Invalid value: \"200%\": must not be greater than 100%");
-    check(KIND, rolling("RollingUpdate", json!({ "maxUnavailable": "200%" })), &[&above]);
     let only = format!(
         "{at}.rollingUpdate: Invalid value: {{\"partition\":1}}: only allowed for updateStrategy 'RollingUpdate'"
     );

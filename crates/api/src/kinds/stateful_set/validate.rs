@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::super::persistent_volume_claim;
 use super::super::read::{items, text};
-use super::super::workload::{self, SPEC, SelectorMessages, not_negative, percent};
+use super::super::workload::{self, SPEC, SelectorMessages, not_negative};
 use crate::field::Errors;
 use crate::{meta, names};
 
@@ -64,23 +64,10 @@ fn validate_strategy(object: &Value, errors: &mut Errors) {
             let why = "only allowed for updateStrategy 'RollingUpdate'";
             errors.invalid(&at.child("rollingUpdate"), rolling.clone(), why);
         }
-        ("RollingUpdate", Some(rolling)) => validate_rolling(object, rolling, errors),
+        ("RollingUpdate", Some(_)) => not_negative(object, &at.child("rollingUpdate"), "partition", errors),
         ("OnDelete" | "RollingUpdate", None) => {}
         _ => errors.invalid(&at, strategy.clone(), "must be 'RollingUpdate' or 'OnDelete'"),
     }
-}
-
-fn validate_rolling(object: &Value, rolling: &Value, errors: &mut Errors) {
-    let strategy = SPEC.child("updateStrategy");
-    let at = strategy.child("rollingUpdate");
-    not_negative(object, &at, "partition", errors);
-    let Some(most) = rolling.get("maxUnavailable").filter(|most| !most.is_null()) else { return };
-    let at = at.child("maxUnavailable");
-    percent::validate(most, &at, errors);
-    if percent::plain(most) == 0 {
-        errors.invalid(&at, most.clone(), "cannot be 0");
-    }
-    percent::validate_at_most_100(most, &at, errors);
 }
 
 fn validate_claims(object: &Value, errors: &mut Errors) {
