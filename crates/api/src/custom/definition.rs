@@ -109,6 +109,11 @@ fn check_versions(definition: &Value, errors: &mut Errors) {
         errors.invalid(&path, Value::from(versions), "must contain unique version names");
     }
     version::check_all(versions, errors);
+}
+
+/// Checks that every version in which objects may be stored is still defined.
+fn check_stored_versions(definition: &Value, errors: &mut Errors) {
+    let known: BTreeSet<&str> = items(definition, "/spec/versions").iter().map(|one| text(one, "/name")).collect();
     for (index, stored) in items(definition, "/status/storedVersions").iter().enumerate() {
         if !known.contains(stored.as_str().unwrap_or_default()) {
             let path = Path::new("status");
@@ -165,4 +170,5 @@ pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
         let parent = if pointer.contains("/names/") { &names } else { &SPEC };
         errors.invalid(&parent.child(path), text(new, pointer), WHY);
     }
+    check_stored_versions(new, errors);
 }

@@ -49,6 +49,8 @@ pub static CUSTOM_RESOURCE_DEFINITION: Kind = Kind {
         validate: definition::check,
         validate_ratcheted: definition::ratcheted::check,
         validate_update: definition::check_update,
+        // As upstream, a status update may list any stored versions. The next update of the spec checks them.
+        validate_subresource: Some(|_, _, _, _| {}),
         warnings: definition::warnings::of,
         warns_on_update: definition::warnings::has_new,
         cleanup: definition::FINALIZER,
@@ -103,9 +105,13 @@ fn prepare_create(definition: &mut Value, _: &Ctx) {
     workload::prepare_create(definition, status);
 }
 
-/// Adds the storage version to `status.storedVersions`. Earlier versions stay listed until a client removes them.
 fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
+    record_stored_version(new);
+}
+
+/// Adds the storage version to `status.storedVersions`. Earlier versions stay listed until a client removes them.
+fn record_stored_version(new: &mut Value) {
     let Some(stored) = stored_version(new).map(Value::from) else { return };
     if items(new, "/status/storedVersions").contains(&stored) {
         return;
@@ -119,4 +125,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
 
 fn only_status(new: &mut Value, old: &Value) {
     super::read::carry_over(new, old, "spec");
+    if items(new, "/status/storedVersions").is_empty() {
+        record_stored_version(new);
+    }
 }

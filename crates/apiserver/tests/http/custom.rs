@@ -71,3 +71,20 @@ async fn each_version_uses_its_own_schema() {
     check(&mut admin, http_request(&format!("GET {}", at("v2", "/first"))), 200, of_two).await;
     check(&mut admin, http_request(&format!("GET {}", at("v2", ""))), 200, of_two).await;
 }
+
+#[tokio::test]
+async fn stored_versions_are_defaulted_in_the_status_and_checked_with_the_spec() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let schema = json!({ "openAPIV3Schema": { "type": "object" } });
+    define(&mut admin, json!([{ "name": "v1", "served": true, "storage": true, "schema": schema }])).await;
+    let patch = |subresource: &str, body: Value| {
+        let request = http_request(&format!("PATCH {DEFINITIONS}/notes.example.com{subresource}"));
+        request.json(&body).with("content-type", "application/merge-patch+json")
+    };
+    let stored = |versions: Value| patch("/status", json!({ "status": { "storedVersions": versions } }));
+    check(&mut admin, stored(Value::Null), 200, r#""storedVersions":["v1"]"#).await;
+    check(&mut admin, stored(json!(["v0"])), 200, r#""storedVersions":["v0"]"#).await;
+    let rename = json!({ "spec": { "names": { "shortNames": ["n"] } } });
+    check(&mut admin, patch("", rename), 422, "v0 was previously a storage version").await;
+}
