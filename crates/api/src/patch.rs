@@ -100,7 +100,9 @@ pub fn strategic_parsed(object: &mut Value, patch: &Value, ty: &'static Type) ->
 
 /// Like [`merge`], for a patch from [`parse`].
 pub fn merge_parsed(object: &mut Value, patch: &Value) {
-    json_patch::merge(object, patch);
+    let mut patch = patch.clone();
+    quirk::prune_nulls_in_lists(&mut patch, false);
+    json_patch::merge(object, &patch);
 }
 
 fn strategic_status(error: &StrategicError) -> Status {
@@ -217,6 +219,13 @@ mod tests {
         check_json(&json!([{"op": "replace", "path": "/a/b/2", "value": 3}]), Err(422));
         check_json(&json!([{"op": "copy", "from": "/a/c", "path": "/d"}]), Ok(json!({"a": {"b": [1, 2]}, "d": null})));
         check_json(&json!([{"op": "move", "from": "/a/c", "path": "/d"}]), Err(422));
+    }
+
+    #[test]
+    fn merge_patch_drops_null_fields_but_not_null_items_in_lists() {
+        let mut object = json!({"a": {"b": [1], "c": 1}});
+        merge(&mut object, br#"{"a": {"b": [null, {"x": null, "y": {"z": null}}], "c": null}}"#).unwrap();
+        assert_eq!(object, json!({"a": {"b": [null, {"y": {}}]}}));
     }
 
     fn value() -> impl Strategy<Value = Value> {

@@ -1,12 +1,24 @@
-//! Extensions to RFC 6902 that upstream's JSON Patch accepts and clients rely on.
+//! Deviations from the RFCs that upstream's JSON Patch and merge patch have, and that clients rely on.
 //!
-//! They are negative indexes, testing that a field is absent (`{"op": "test", "path": "/metadata/finalizers", "value":
-//! null}`), and `replace` of a missing field, which Vault uses to label its pods. See
+//! JSON Patch allows negative indexes, testing that a field is absent (`{"op": "test", "path":
+//! "/metadata/finalizers", "value": null}`), and `replace` of a missing field, which Vault uses to label its pods. See
 //! <https://github.com/evanphx/json-patch/blob/v4.12.0/README.md>, the library that upstream uses.
 
 use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, PatchOperation};
 use serde_json::Value;
+
+/// Removes the null fields of objects inside a merge patch's lists. RFC 7386 would store them.
+pub(super) fn prune_nulls_in_lists(patch: &mut Value, in_list: bool) {
+    match patch {
+        Value::Array(items) => items.iter_mut().for_each(|item| prune_nulls_in_lists(item, true)),
+        Value::Object(fields) => fields.retain(|_, value| {
+            prune_nulls_in_lists(value, in_list);
+            !(in_list && value.is_null())
+        }),
+        _ => {}
+    }
+}
 
 /// Returns whether the operation is a `test` for null on a field that is absent or null.
 pub(super) fn tests_absence(object: &Value, operation: &PatchOperation) -> bool {
