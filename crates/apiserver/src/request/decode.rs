@@ -231,6 +231,19 @@ pub fn check_name_and_namespace(target: &Target, object: &mut Value) -> Result<(
     Ok(())
 }
 
+/// Checks that an updated object has a name.
+///
+/// # Errors
+/// 400 if it has none.
+pub(crate) fn require_name(target: &Target, object: &Value) -> Result<(), ApiError> {
+    if meta::name(object).is_empty() {
+        let url = &target.name;
+        let why = format!("the name of the object ({url} based on URL) was undeterminable: name must be provided");
+        return Err(ApiError::bad_request(why));
+    }
+    Ok(())
+}
+
 /// Groups whose objects may have finalizers with any name, like custom resources.
 const LENIENT: [&str; 3] = ["admissionregistration.k8s.io", "apiextensions.k8s.io", "apiregistration.k8s.io"];
 

@@ -70,11 +70,7 @@ fn patched(
             new[field] = old[field].clone();
         }
     }
-    if meta::name(&new).is_empty() {
-        let why =
-            format!("the name of the object ({} based on URL) was undeterminable: name must be provided", target.name);
-        return Err(ApiError::bad_request(why));
-    }
+    decode::require_name(target, &new)?;
     if meta::api_version(&new) != meta::api_version(old) || meta::kind(&new) != meta::kind(old) {
         let why = DecodeError::Type("a patch may not change apiVersion or kind".to_owned());
         return Err(invalid_patch(shown(&new), &why));

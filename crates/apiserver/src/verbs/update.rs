@@ -26,6 +26,7 @@ use crate::{object, service_allocation};
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(&request, "UpdateOptions")?;
     let mut object = decode::object(&request, options.validation)?;
+    decode::require_name(&request.target, &object)?;
     decode::check_name_and_namespace(&request.target, &mut object)?;
     let change = |_: &Value| Ok(object.clone());
     if !request.target.kind.hooks.create_on_update || request.target.sub.is_some() {

@@ -49,6 +49,7 @@ async fn returns_expected_response_for_each_request() {
             (at("PATCH").json(&map(&name)), 415, "the body of the request was in an unknown format"),
             (post("b").with("content-type", "application/cbor"), 415, "application/vnd.kubernetes.protobuf"),
             (at("PUT").json(&json!({ "metadata": { "name": "other" } })), 400, "does not match the name on the URL"),
+            (at("PUT").json(&json!({ "data": { "k": "v" } })), 400, "name must be provided"),
             (at("POST").json(&map(&name)), 405, refused),
             (http_request("PUT /api/v1/namespaces/default/configmaps").json(&map("x")), 405, refused),
             (http_request("POST /version"), 404, absent),
