@@ -94,6 +94,14 @@ mod tests {
     }
 
     #[test]
+    fn drops_a_lifecycle_with_an_empty_stop_signal() {
+        let mut pod = json!({ "spec": { "containers": [{ "lifecycle": { "stopSignal": "" } }] } });
+        POD.conform(&mut pod).unwrap();
+        drop_disabled(&POD, &mut pod, None);
+        assert_eq!(pod["spec"]["containers"], json!([{}]));
+    }
+
+    #[test]
     fn drops_a_field_unless_the_stored_object_uses_it() {
         let pod =
             |container: Value| json!({ "spec": { "nodeSelector": { "stopSignal": "a" }, "containers": [container] } });

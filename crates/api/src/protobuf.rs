@@ -52,6 +52,7 @@ const KEEP_EMPTY: &[(&str, &[&str])] = &[
     ("io.k8s.api.core.v1.EndpointAddress", &["nodeName"]),
     ("io.k8s.api.core.v1.EndpointPort", &["appProtocol"]),
     ("io.k8s.api.core.v1.HostPathVolumeSource", &["type"]),
+    ("io.k8s.api.core.v1.Lifecycle", &["stopSignal"]),
     ("io.k8s.api.core.v1.PersistentVolumeClaimSpec", &["storageClassName", "volumeAttributesClassName", "volumeMode"]),
     ("io.k8s.api.core.v1.PersistentVolumeSpec", &["volumeAttributesClassName", "volumeMode"]),
     (

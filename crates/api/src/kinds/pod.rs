@@ -175,11 +175,11 @@ const GATED: Condition<'static> = Condition {
     observed_generation: 0,
 };
 
-fn prepare_create(pod: &mut Value, _: &Ctx) {
+fn prepare_create(pod: &mut Value, ctx: &Ctx) {
     let class = qos::class(pod);
     pod["status"] = json!({ "phase": "Pending", "qosClass": class });
     if !super::read::items(pod, "/spec/schedulingGates").is_empty() {
-        pod["status"]["conditions"] = json!([GATED.to_json()]);
+        crate::condition::set_in(pod, GATED.to_json(), ctx.now);
     }
     app_armor::convert_annotations(pod);
     label_keys::merge(pod);

@@ -208,6 +208,14 @@ fn binds_only_unassigned_pod() {
     check(gated, "pod p has non-empty .spec.schedulingGates");
 }
 
+#[test]
+fn gated_pod_is_created_with_a_timestamped_condition() {
+    let mut pod = json!({ "metadata": { "name": "p" }, "spec": { "schedulingGates": [{ "name": "g" }] } });
+    prepare_create(&mut pod, &Ctx { now: jiff::Timestamp::UNIX_EPOCH });
+    let gated = &pod["status"]["conditions"][0];
+    assert_eq!([&gated["reason"], &gated["lastTransitionTime"]], ["SchedulingGated", "1970-01-01T00:00:00Z"]);
+}
+
 /// Asserts a pod's Ready, Status and Restarts cells at a fixed time.
 fn printed(pod: Value, expect: [&str; 3]) {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().expect("a time");
