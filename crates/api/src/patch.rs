@@ -62,7 +62,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
 /// # Errors
 /// 400 if the patch is not a JSON object.
 pub fn merge(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
-    json_patch::merge(object, &parse(patch)?.0);
+    merge_parsed(object, &parse(patch)?.0);
     Ok(())
 }
 
