@@ -1,7 +1,9 @@
 //! The gRPC client of one device plugin, and the devices that it advertises.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::fs::DirBuilder;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use container_runtime::{ContainerSpec, HostDevice, Mount};
@@ -167,6 +169,7 @@ fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Resu
     // Variables from the pod spec take precedence.
     env.retain(|(name, _)| !spec.env.0.iter().any(|(own, _)| own == name));
     spec.env.0.extend(env);
+    response.mounts.iter().try_for_each(|one| create_if_missing(Path::new(&one.source)))?;
     let mounts = response.mounts.into_iter().map(|one| Mount {
         source: one.source.into(),
         target: one.target.into(),
@@ -184,4 +187,31 @@ fn apply_response(response: ContainerResponse, spec: &mut ContainerSpec) -> Resu
     let annotated = annotated.flat_map(|(_, names)| names.split(',')).map(|name| name.trim().to_owned());
     let names: BTreeSet<String> = response.cdi.into_iter().map(|one| one.name).chain(annotated).collect();
     cdi::inject_devices(&names, cdi::DIRS, spec)
+}
+
+/// Creates a mount's missing host path as a directory, as containerd's CRI plugin does.
+fn create_if_missing(path: &Path) -> Result<(), String> {
+    if path.exists() {
+        return Ok(());
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o755).create(path);
+    created.map_err(|error| format!("cannot create the device plugin's host path {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::devices::wire;
+
+    #[test]
+    fn missing_host_path_becomes_a_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, missing) = (dir.path().join("file"), dir.path().join("a/b"));
+        std::fs::write(&file, "").unwrap();
+        let mount = |path: &PathBuf| wire::Mount { source: path.display().to_string(), ..wire::Mount::default() };
+        let response = ContainerResponse { mounts: [&file, &missing].map(mount).into(), ..Default::default() };
+        let mut spec = ContainerSpec::default();
+        apply_response(response, &mut spec).unwrap();
+        assert_eq!((spec.mounts.len(), file.is_file(), missing.is_dir()), (2, true, true));
+    }
 }
