@@ -2,7 +2,7 @@
 //! and executes the plans.
 //!
 //! Every node hosts each controller, and drops its keys while the node is not the leader. On the leader a [`Feed`]
-//! enqueues the keys of changed objects, and all other keys at a lower priority. Becoming the leader and starting are
+//! enqueues the keys of changed cache, and all other keys at a lower priority. Becoming the leader and starting are
 //! therefore the same code path. A deposed leader's writes are rejected because they carry its term.
 
 use std::sync::Arc;
@@ -28,33 +28,29 @@ pub(crate) mod snapshot;
 
 pub use feed::{Feed, feed_rules};
 use run::Runner;
-use snapshot::ObjectCache;
+use snapshot::SnapshotCache;
 
 /// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
-
-/// Capacity of the decoded object cache. It fits a Deployment of a few thousand pods, which several controllers read
-/// whenever one pod changes.
-const DECODED_BYTES: usize = 16 << 20;
 
 /// The controllers' work queues.
 #[derive(Clone, Debug)]
 pub struct Queues {
     controllers: Vec<(&'static Controller, Handle<Key>)>,
-    objects: Arc<ObjectCache>,
+    cache: Arc<SnapshotCache>,
 }
 
 impl Queues {
     /// Starts an actor for each controller.
     pub fn start(system: &ActorSystem, context: &Arc<Context>) -> Self {
-        let objects = Arc::new(ObjectCache::new(DECODED_BYTES));
+        let cache = Arc::new(SnapshotCache::default());
         let host = |controller: &'static Controller| {
             let rules = Rules { name: controller.name, deadline: DEADLINE, resync: None };
-            let (context, objects) = (context.clone(), objects.clone());
-            let handle = system.host(rules, move || Runner::new(controller, context.clone(), objects.clone()));
+            let (context, cache) = (context.clone(), cache.clone());
+            let handle = system.host(rules, move || Runner::new(controller, context.clone(), cache.clone()));
             (controller, handle)
         };
-        Self { controllers: CONTROLLERS.iter().map(host).collect(), objects }
+        Self { controllers: CONTROLLERS.iter().map(host).collect(), cache }
     }
 
     /// Enqueues one key for a controller.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::dns::{Change, Object, Server, ServerConfig, SharedZone, Upstream, Zone};
+use api_json::Value;
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
 use net_pod::services::host_routes;
-use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::{info, warn};

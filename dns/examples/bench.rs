@@ -6,10 +6,10 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
+use api_json::json;
 use dns::{Change, Object, Server, ServerConfig, Upstream};
 use hickory_proto::op::{Message, Query};
 use hickory_proto::rr::{Name, RecordType};
-use serde_json::json;
 use tokio::net::UdpSocket;
 
 /// Services in the zone, the cluster size targeted by the first release.

@@ -130,14 +130,14 @@ fn config(dir: &Path, number: usize) -> Config {
 }
 
 /// Reports how long the nodes took to join and their traffic since they started.
-fn report(nodes: &[Node], began: Instant) -> serde_json::Value {
+fn report(nodes: &[Node], began: Instant) -> api_json::Value {
     let mut bytes: BTreeMap<String, u64> = BTreeMap::new();
     for (protocol, count) in nodes.iter().flat_map(|node| node.context().endpoint.traffic()) {
         *bytes.entry(format!("{protocol:?}").to_lowercase()).or_default() += count;
     }
     let reachable: Vec<usize> = nodes.iter().map(|node| node.live().borrow().len()).collect();
     let known: Vec<usize> = nodes.iter().map(|node| node.context().peers.load().iter().count()).collect();
-    serde_json::json!({
+    api_json::json!({
         "nodes": nodes.len(),
         "seconds": began.elapsed().as_secs_f64(),
         "bytes": bytes,

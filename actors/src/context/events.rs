@@ -5,11 +5,11 @@ use std::sync::Arc;
 use api::kinds::event::CORE_EVENT;
 use api::meta;
 use api_client::events::Sink;
+use api_json::Value;
 use apiserver::ApiError;
 use apiserver::client::PatchType;
 use async_trait::async_trait;
 use auth::User;
-use serde_json::Value;
 
 use crate::context::Context;
 
@@ -35,7 +35,7 @@ impl LeaderSink {
         let (Some(term), Some(serving)) = (self.context.leading(), serving) else {
             return Err(ApiError::unavailable("this node is not the leader"));
         };
-        Ok(serving.server.client().as_user(self.user.clone(), self.manager).fenced(term))
+        Ok(serving.server.client().as_user(self.user.clone(), self.manager).fenced(term).without_replies())
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use api::address::nth;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::service_cidr::{self, SERVICE_CIDR};
+use api_json::Value;
 use apiserver::object;
 use controllers::load_balancer::settings::{self, Settings};
 use ipnet::IpNet;
@@ -16,7 +17,6 @@ use membership::reachability::Layout;
 use membership::trust::{self, Authorities, Rotation};
 use membership::{Member, NodeId, features, former, keys, member, ranges};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use store::{Event, Revision, Scope};
 
 /// Seconds before a new key starts to sign tokens, so that every API server has loaded it first.

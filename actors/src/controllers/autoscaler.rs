@@ -17,6 +17,7 @@ use api::kinds::workload::{count, scale};
 use api::meta;
 use api::selector::Labels;
 use api_client::events::{self, Recorder};
+use api_json::Value;
 use apiserver::{ApiError, Client, object};
 use auth::User;
 use controllers::Object;
@@ -26,7 +27,6 @@ use controllers::horizontal_pod_autoscaler::{
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, StreamExt, stream};
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::{Key, Record, Revision, Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::Instant;

@@ -91,7 +91,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
         let term = context.leading();
         let now = Arc::new(of(&view, context));
         // Cache it before returning: the next round may enqueue keys before it runs this loop again.
-        queues.objects.set_cluster_state(term, &view, now.clone());
+        queues.cache.set_cluster_state(term, &view, now.clone());
         if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
             return Ok(());
         }

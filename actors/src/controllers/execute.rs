@@ -3,11 +3,11 @@
 use api::kinds::secret::SECRET;
 use api::meta;
 use api_client::events::{self, Recorder};
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
 use controllers::{Action, Event, Patch, Preconditions, Propagation, Target};
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::controllers::local_volumes;
@@ -55,6 +55,9 @@ pub(super) struct Executor<'a> {
 /// # Errors
 /// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
+    if actions.is_empty() {
+        return Ok(());
+    }
     let pending = stream::iter(actions).map(|action| one(executor, action));
     let results: Vec<Result<(), Failure>> = pending.buffer_unordered(CONCURRENCY).collect().await;
     let failures = results.into_iter().filter_map(Result::err);

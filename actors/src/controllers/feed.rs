@@ -50,7 +50,7 @@ impl Feed {
     }
 
     fn refresh(&self) {
-        self.queues.objects.evict();
+        self.queues.cache.evict();
         let mut feeding = self.feeding.lock();
         let Some(term) = self.context.leading() else {
             *feeding = None;
@@ -153,9 +153,8 @@ impl Queues {
     ) {
         let Some(subject) = new.or(old) else { return };
         let Some(key) = api::key::parse(&subject.key) else { return };
-        // Look up the old object before the new one replaces it in the cache.
-        let former = old.and_then(|old| self.objects.cached(old)).map_or_else(OnceCell::new, OnceCell::from);
-        let change = ObjectChange { kind, key, old, new, objects: &self.objects, catalog, former, view };
+        let (former, current) = (OnceCell::new(), OnceCell::new());
+        let change = ObjectChange { kind, key, old, new, cache: &self.cache, catalog, former, current, view };
         let is_urgent = urgency == Urgency::Soon && changes_workload_spec(&change);
         for (controller, handle) in &self.controllers {
             let watches = controller.watches.iter().filter(|watch| watch.kinds.includes(kind));

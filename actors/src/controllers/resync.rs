@@ -80,7 +80,7 @@ mod tests {
     use std::cell::RefCell;
 
     use api::kinds::node::NODE;
-    use serde_json::json;
+    use api_json::json;
     use store::{Command, Entry, Op, RequestId, State};
     use tokio::time::Instant;
 

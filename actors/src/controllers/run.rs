@@ -18,7 +18,7 @@ use supervisor::{Error, Next, Work};
 use tokio::time::Instant;
 
 use super::execute::{self, Executor, Failure};
-use super::snapshot::{ObjectCache, Snapshot};
+use super::snapshot::{Snapshot, SnapshotCache};
 use crate::context::Context;
 use crate::context::events::LeaderSink;
 
@@ -46,7 +46,7 @@ const WORKERS: usize = 8;
 pub(super) struct Runner {
     controller: &'static Controller,
     context: Arc<Context>,
-    objects: Arc<ObjectCache>,
+    cache: Arc<SnapshotCache>,
     /// Keys with a write whose outcome is unknown.
     unsettled: Mutex<BTreeSet<Key>>,
     /// The API error that rejected each key's last plan.
@@ -58,11 +58,11 @@ pub(super) struct Runner {
 }
 
 impl Runner {
-    pub(super) fn new(controller: &'static Controller, context: Arc<Context>, objects: Arc<ObjectCache>) -> Self {
+    pub(super) fn new(controller: &'static Controller, context: Arc<Context>, cache: Arc<SnapshotCache>) -> Self {
         Self {
             controller,
             context,
-            objects,
+            cache,
             unsettled: Mutex::default(),
             rejections: Mutex::default(),
             cooldowns: Mutex::default(),
@@ -125,7 +125,7 @@ impl Runner {
     fn decide(&self, view: View, key: &Key, now: Timestamp) -> Plan {
         let refused = self.rejections.lock().get(key).cloned();
         let began = Instant::now();
-        let snapshot = Snapshot::new(view, &self.context, &self.objects, refused);
+        let snapshot = Snapshot::new(view, &self.context, &self.cache, refused);
         let plan = (self.controller.reconcile)(&snapshot, key, now);
         let took = began.elapsed();
         if took > SLOW_THRESHOLD {

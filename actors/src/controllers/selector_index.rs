@@ -84,7 +84,7 @@ impl SelectorIndex {
 mod tests {
     use api::kinds::pod_disruption_budget::POD_DISRUPTION_BUDGET as BUDGET;
     use api::kinds::service::SERVICE;
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
     use store::memory::MemoryStorage;
     use store::{Command, Op};
 

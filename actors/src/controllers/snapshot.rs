@@ -11,14 +11,11 @@ use apiserver::object;
 use controllers::{Change, Cluster, Object};
 use membership::member;
 use parking_lot::Mutex;
-use store::{RecentCache, Record, Revision, View};
+use store::{Record, Revision, View};
 
 use super::cluster_state;
 use super::selector_index::SelectorIndex;
 use crate::context::Context;
-
-/// How long an unused object stays in the cache.
-const CACHE_TTL: Duration = Duration::from_secs(10);
 
 /// How long an unused selector index is kept. It holds on to the view that it reflects.
 const INDEX_TTL: Duration = Duration::from_secs(120);
@@ -33,26 +30,15 @@ struct CachedClusterState {
     cluster: Arc<Cluster>,
 }
 
-/// Cache of recently decoded objects, of selector indexes and of the cluster state.
-#[derive(Debug)]
-pub(crate) struct ObjectCache {
-    objects: Mutex<RecentCache<store::Key, (Revision, Object)>>,
+/// Cache of selector indexes and of the cluster state.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotCache {
     /// By the plural of their kind, each with the time of its last use.
     selectors: Mutex<BTreeMap<&'static str, (Instant, SelectorIndex)>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
 }
 
-impl ObjectCache {
-    /// Creates a cache for objects of up to `capacity` stored bytes in total. Decoded objects take about five times as
-    /// much memory.
-    pub(crate) fn new(capacity: usize) -> Self {
-        Self {
-            objects: Mutex::new(RecentCache::new(capacity, CACHE_TTL)),
-            selectors: Mutex::default(),
-            cluster_state: Mutex::default(),
-        }
-    }
-
+impl SnapshotCache {
     /// Caches the cluster state read from `view` in `term`.
     pub(super) fn set_cluster_state(&self, term: Option<u64>, view: &View, cluster: Arc<Cluster>) {
         *self.cluster_state.lock() = Some(CachedClusterState { term, revision: view.revision(), cluster });
@@ -69,48 +55,35 @@ impl ObjectCache {
         known.map_or_else(|| Arc::new(cluster_state::of(view, context)), |cached| cached.cluster)
     }
 
-    fn get(&self, record: &Record) -> Object {
-        self.cached(record).unwrap_or_else(|| self.decode(record))
-    }
-
-    /// Returns a record's object if it is cached.
-    pub(super) fn cached(&self, record: &Record) -> Option<Object> {
-        let (at, object) = self.objects.lock().get(Instant::now(), &record.key)?;
-        (at == record.modified).then_some(object)
-    }
-
-    fn decode(&self, record: &Record) -> Object {
-        let object = Arc::new(object::decode(record));
-        let known = (record.modified, object.clone());
-        self.objects.lock().put(record.key.clone(), known, record.body.rendered_bound());
-        object
-    }
-
-    /// Evicts unused objects. Call it periodically.
+    /// Evicts unused indexes and decoded objects. Call it periodically.
     pub(super) fn evict(&self) {
-        self.objects.lock().expire(Instant::now());
+        object::expire_cache();
         self.selectors.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
     }
+}
+
+fn decode(record: &Record) -> Object {
+    Arc::new(object::decode_and_cache(record))
 }
 
 /// One view of the store.
 pub(crate) struct Snapshot<'a> {
     view: View,
     context: &'a Context,
-    objects: &'a ObjectCache,
+    cache: &'a SnapshotCache,
     cluster: OnceCell<Arc<Cluster>>,
     catalog: Arc<Catalog>,
     refused: Option<String>,
 }
 
 impl<'a> Snapshot<'a> {
-    pub(crate) fn new(view: View, context: &'a Context, objects: &'a ObjectCache, refused: Option<String>) -> Self {
-        Self { view, context, objects, cluster: OnceCell::new(), catalog: catalog(context), refused }
+    pub(crate) fn new(view: View, context: &'a Context, cache: &'a SnapshotCache, refused: Option<String>) -> Self {
+        Self { view, context, cache, cluster: OnceCell::new(), catalog: catalog(context), refused }
     }
+}
 
-    fn lazily<'s>(&'s self, records: Vec<Arc<Record>>) -> Box<dyn Iterator<Item = Object> + 's> {
-        Box::new(records.into_iter().map(|record| self.objects.get(&record)))
-    }
+fn lazily(records: Vec<Arc<Record>>) -> Box<dyn Iterator<Item = Object>> {
+    Box::new(records.into_iter().map(|record| decode(&record)))
 }
 
 impl controllers::View for Snapshot<'_> {
@@ -119,31 +92,31 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn get(&self, kind: &Kind, namespace: &str, name: &str) -> Option<Object> {
-        self.view.get(&object::key(kind, namespace, name)).map(|record| self.objects.get(record))
+        self.view.get(&object::key(kind, namespace, name)).map(|record| decode(record))
     }
 
     fn list<'a>(&'a self, kind: &'a Kind, namespace: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
-        self.lazily(self.view.range(&object::prefix(kind, namespace), None).cloned().collect())
+        lazily(self.view.range(&object::prefix(kind, namespace), None).cloned().collect())
     }
 
     fn labelled<'a>(&'a self, kind: &'a Kind, namespace: &'a str, labels: &'a [(&'a str, &'a str)]) -> Vec<Object> {
         let prefix = object::prefix(kind, namespace);
-        self.view.by_labels(labels.to_vec(), &prefix, None).map(|record| self.objects.get(record)).collect()
+        self.view.by_labels(labels.to_vec(), &prefix, None).map(|record| decode(record)).collect()
     }
 
     fn selected(&self, kind: &Kind, field: &str, value: &str) -> Vec<Object> {
         let prefix = object::prefix(kind, "");
         let has = |record: &&Arc<Record>| record.fields.iter().any(|(name, text)| **name == *field && **text == *value);
-        self.view.range(&prefix, None).filter(has).map(|record| self.objects.get(record)).collect()
+        self.view.range(&prefix, None).filter(has).map(|record| decode(record)).collect()
     }
 
     fn by_owner<'a>(&'a self, uid: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
-        Box::new(self.view.by_index(OWNER_INDEX, uid).map(|record| self.objects.get(record)))
+        Box::new(self.view.by_index(OWNER_INDEX, uid).map(|record| decode(record)))
     }
 
     fn by_index<'a>(&'a self, kind: &'a Kind, index: &'a str, value: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
         let prefix = object::prefix(kind, "");
-        self.lazily(self.view.by_index_under(index, value, &prefix, None).cloned().collect())
+        lazily(self.view.by_index_under(index, value, &prefix, None).cloned().collect())
     }
 
     fn catalog(&self) -> &Catalog {
@@ -151,7 +124,7 @@ impl controllers::View for Snapshot<'_> {
     }
 
     fn cluster(&self) -> &Cluster {
-        self.cluster.get_or_init(|| self.objects.cluster_state(&self.view, self.context))
+        self.cluster.get_or_init(|| self.cache.cluster_state(&self.view, self.context))
     }
 
     fn gateway_evaluator(&self) -> ingress_routes::gateway::GatewayEvaluator {
@@ -175,9 +148,10 @@ pub(super) struct ObjectChange<'a> {
     pub(super) key: api::key::Parts<'a>,
     pub(super) old: Option<&'a Record>,
     pub(super) new: Option<&'a Record>,
-    pub(super) objects: &'a ObjectCache,
+    pub(super) cache: &'a SnapshotCache,
     pub(super) catalog: &'a Catalog,
     pub(super) former: OnceCell<Object>,
+    pub(super) current: OnceCell<Object>,
     /// Includes the change, and possibly later ones.
     pub(super) view: &'a View,
 }
@@ -205,7 +179,8 @@ impl Change for ObjectChange<'_> {
     }
 
     fn after(&self) -> Option<Object> {
-        self.new.map(|new| self.objects.get(new))
+        let new = self.new?;
+        Some(self.current.get_or_init(|| decode(new)).clone())
     }
 
     fn may_have(&self, field: &str) -> bool {
@@ -219,26 +194,26 @@ impl Change for ObjectChange<'_> {
 
     fn list_in_namespace(&self, kind: &'static Kind) -> Vec<Object> {
         let prefix = object::prefix(kind, self.key.namespace);
-        self.view.range(&prefix, None).map(|record| self.objects.get(record)).collect()
+        self.view.range(&prefix, None).map(|record| decode(record)).collect()
     }
 
     fn get_in_namespace(&self, kind: &'static Kind, name: &str) -> Option<Object> {
-        self.view.get(&object::key(kind, self.key.namespace, name)).map(|record| self.objects.get(record))
+        self.view.get(&object::key(kind, self.key.namespace, name)).map(|record| decode(record))
     }
 
     fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
-        let (now, mut indexes) = (Instant::now(), self.objects.selectors.lock());
+        let (now, mut indexes) = (Instant::now(), self.cache.selectors.lock());
         let (used, index) = indexes.entry(kind.plural).or_insert_with(|| (now, SelectorIndex::new(kind, self.view)));
         *used = now;
         index.advance(self.view);
         let labels = self.old.into_iter().chain(self.new).flat_map(|record| &record.labels);
         let found = index.candidates(&object::prefix(kind, self.key.namespace), labels);
         drop(indexes);
-        found.iter().map(|record| self.objects.get(record)).collect()
+        found.iter().map(|record| decode(record)).collect()
     }
 
     fn by_index(&self, kind: &'static Kind, index: &str, value: &str) -> Vec<Object> {
         let prefix = object::prefix(kind, "");
-        self.view.by_index_under(index, value, &prefix, None).map(|record| self.objects.get(record)).collect()
+        self.view.by_index_under(index, value, &prefix, None).map(|record| decode(record)).collect()
     }
 }

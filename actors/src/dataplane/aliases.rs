@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use api_json::{Value, json};
 use membership::NodeId;
-use serde_json::{Value, json};
 
 use crate::context::feed::Feed;
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use ::api::kinds::{self, Kind};
 use api_client::informer::{Changes, Key};
 use api_client::{Api, ApiIdentity, Informer, Object};
+use api_json::Value;
 use controllers::load_balancer::EXCLUDED;
 use futures::future::BoxFuture;
 use kubelet::KubeletContext;
@@ -20,7 +21,6 @@ use net_pod::dataplane::{DataplaneCommand, DataplaneNode, DataplanePeer, ObjectK
 use net_pod::pod::{is_family_supported, pod_mtu};
 use net_pod::services::Pools;
 use parking_lot::Mutex;
-use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::{info, warn};

@@ -2,8 +2,8 @@
 
 use api::kinds::read::{is_true, items, text};
 use api::meta;
+use api_json::Value;
 use net_pod::services::{HostPort, HostPorts, Protocol};
-use serde_json::Value;
 
 /// Returns the host ports of a running pod, or `None` if it has none. A host-network pod is returned without addresses:
 /// nothing is forwarded to it, but its ports are reserved.
@@ -35,7 +35,7 @@ fn port(port: &Value) -> Option<HostPort> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use ::api::kinds::{self, Kind};
 use api_client::{ApiIdentity, Informer};
+use api_json::Value;
 use net_pod::services::{ObjectKey, Service, Slice};
 use network_policy::{ClusterPolicy, Pod, Policy};
-use serde_json::Value;
 use supervisor::Error;
 use tokio::time::timeout;
 pub use trace::{ConnectionTrace, Step, TracePath};

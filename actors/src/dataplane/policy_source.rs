@@ -304,8 +304,8 @@ pub(crate) fn cluster_dns(addresses: &[IpAddr]) -> (Key, Pod) {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use net_pod::policies::{Member, PodRules};
-    use serde_json::json;
 
     use super::*;
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use api::kinds::namespace::NAMESPACE;
 use api::status::{GroupResource, Status};
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::node_client::images::{GROUP, ImageBackend, RESOURCE, Tag};
 use async_trait::async_trait;
@@ -21,7 +22,6 @@ use membership::Role;
 use net_cluster::calls::{COPY_BLOBS, MISSING_BLOBS};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use store::{Freshness, Guard, Op, Storage, View};
 use tracing::info;
 

@@ -11,12 +11,12 @@ use api::kinds::pod::POD;
 use api::kinds::read::items;
 use api::meta;
 use api_client::Api;
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::client::PatchType;
 use filter::{Verdict, classify};
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 mod filter;
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use api::condition;
 use api::kinds::node::NODE;
 use api_client::{Api, ClusterBackend};
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::client::{Client, PatchType};
 use auth::User;
 use membership::Role;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::membership::drain::{self, Options, Pass};

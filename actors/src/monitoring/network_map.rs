@@ -293,7 +293,7 @@ async fn ping_sites(context: &Context, members: &Members) -> Vec<(NodeId, Path)>
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -304,7 +304,7 @@ mod tests {
                 "id": NodeId(id), "name": format!("n{id}"), "key": "00".repeat(32), "role": "worker", "addresses": [],
                 "apiAddresses": [], "reachability": reachability,
             });
-            Arc::new(serde_json::from_value::<Member>(record).unwrap())
+            Arc::new(api_json::from_value::<Member>(record).unwrap())
         };
         let all: Vec<_> = reachabilities.iter().zip(1..).map(member).collect();
         Members { live: all.iter().map(|member| member.id).collect(), all }
@@ -329,7 +329,7 @@ mod tests {
         let members =
             members(&[json!({}), json!({ "barrier": "nat", "site": "a" }), json!({ "barrier": "strictNat" })]);
         let reports = BTreeMap::from([(NodeId(2), vec![relayed(3), relayed(9)])]);
-        let mut map = serde_json::to_value(members.map(Some(NodeId(1)), reports)).unwrap();
+        let mut map = api_json::to_value(members.map(Some(NodeId(1)), reports)).unwrap();
         assert!(map["paths"][0]["reason"].take().is_string());
         let path = json!({
             "from": "n2", "to": "n3", "traffic": "pods", "via": "relay", "relay": "n1", "roundTripMicros": 40_000,

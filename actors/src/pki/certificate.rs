@@ -6,13 +6,13 @@
 
 use std::time::Duration;
 
+use api_json::Value;
 use auth::certificate::Revoked;
 use membership::{NodeId, VoterPreference, member, trust};
 use net_cluster::ca::{Ca, CaKind, Profile, San, csr, csr_fingerprint};
 use net_cluster::{Dial, KeyPairP256, Method, Protocol, calls, key};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::info;

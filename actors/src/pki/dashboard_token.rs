@@ -6,10 +6,10 @@
 use api::kinds::Kind;
 use api::kinds::rbac::CLUSTER_ROLE_BINDING;
 use api::kinds::service_account::SERVICE_ACCOUNT;
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::client::Client;
 use auth::User;
-use serde_json::{Value, json};
 
 use crate::context::Context;
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use api::kinds::pod::POD;
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use apiserver::credentials::client_certificates::CredentialUsage;
 use apiserver::object;
 use auth::token::Signer;
@@ -21,7 +22,6 @@ use membership::{NodeId, features, keys, member, token, trust};
 use net_cluster::seal::SealKey;
 use net_cluster::{Dial, Protocol, calls};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use store::{Guard, Op, View};
 use supervisor::Error;
 use tokio::time::{Instant, sleep, timeout};
@@ -289,7 +289,7 @@ fn unchanged_at(view: &View, key: &str) -> Guard {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

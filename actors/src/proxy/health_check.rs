@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
+use api_json::{Value, json};
 use http::{HeaderValue, Response, StatusCode};
 use ingress_proxy::bind_shared;
 use jiff::{SignedDuration, Timestamp};
 use net_pod::services::ObjectKey;
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tracing::warn;

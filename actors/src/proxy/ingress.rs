@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_json::Value;
 use backends::Backends;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,7 +19,6 @@ use ipnet::IpNet;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
-use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
 use tracing::warn;

@@ -8,9 +8,9 @@ use api::kinds::pod::POD;
 use api::kinds::read::items;
 use api::kinds::resource_claim::{FINALIZER, RESOURCE_CLAIM};
 use api::meta;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use scheduler::Grant;
-use serde_json::{Value, json};
 use supervisor::Error;
 use tracing::debug;
 

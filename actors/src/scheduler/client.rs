@@ -8,11 +8,11 @@ use api::kinds::pod::{self, Condition, POD};
 use api::kinds::read;
 use api::meta;
 use api_client::events::{self, Event, Recorder};
+use api_json::{Value, json};
 use apiserver::Client;
 use apiserver::client::PatchType;
 use auth::User;
 use scheduler::Pod;
-use serde_json::{Value, json};
 use supervisor::Error;
 use tracing::debug;
 

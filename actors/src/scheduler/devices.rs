@@ -1,7 +1,7 @@
 //! The [`Round`] methods for dynamic resource allocation: ResourceSlices, DeviceClasses and ResourceClaims.
 
+use api_json::Value;
 use scheduler::Grant;
-use serde_json::Value;
 use supervisor::Error;
 
 use super::round::{Round, WriteResult};

@@ -10,8 +10,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_json::Value;
 use scheduler::Pod;
-use serde_json::Value;
 
 /// Initial backoff. It doubles with each failure, as upstream.
 const BACKOFF_INITIAL: Duration = Duration::from_secs(1);
@@ -220,7 +220,7 @@ impl Entry {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -103,8 +103,8 @@ impl Reservations {
 mod tests {
     use std::sync::Arc;
 
+    use api_json::Value;
     use scheduler::Pod;
-    use serde_json::Value;
 
     use super::*;
 

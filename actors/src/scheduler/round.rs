@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::meta;
+use api_json::Value;
 use apiserver::object;
 use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, Preemption, Unschedulable, place, preempt};
-use serde_json::Value;
 use supervisor::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};

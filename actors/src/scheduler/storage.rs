@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use api::kinds::persistent_volume_claim::SELECTED_NODE;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use scheduler::{Choice, reaches};
-use serde_json::Value;
 use supervisor::Error;
 
 use super::reserved::Reservation;

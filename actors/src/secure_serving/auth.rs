@@ -10,13 +10,13 @@ use api::kinds::access_review::SUBJECT_ACCESS_REVIEW;
 use api::kinds::read::{is_true, text};
 use api::kinds::token::TOKEN_REVIEW;
 use api_client::Api;
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::http::body::ReplyBody;
 use apiserver::http::origin;
 use http::{Method, Request, Response, StatusCode, header};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::context::Context;

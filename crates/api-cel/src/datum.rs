@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use api_json::Value as Json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value as Json;
 
 use crate::authorizer::{AccessCheck, AuthorizeFn, Authorizer};
 use crate::library::{Quantity, Semver, Timestamp, parse_schema_duration};

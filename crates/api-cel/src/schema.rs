@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::names;
 use crate::types::{Fields, Type};

@@ -4,7 +4,7 @@ mod limits;
 
 use std::sync::Arc;
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::authorizer::AccessCheck;

@@ -10,6 +10,7 @@ use api::kinds::Kind;
 use api_client::Api;
 use api_client::backend::ClusterBackend;
 use api_client::server::Server;
+use api_json::Value;
 use apiserver::{ApiServer, Client, Config, Secrets};
 use auth::User;
 use auth::certificate::Revoked;
@@ -18,7 +19,6 @@ use net_cluster::ca::{Ca, CaKind, Profile};
 use net_cluster::{Caller, Channel, Dial, DialError, KeyPairP256, Method, NodeId, Protocol, Role};
 use parking_lot::Mutex;
 use rustls_pki_types::PrivatePkcs8KeyDer;
-use serde_json::Value;
 use store::{MemoryStorage, State};
 
 /// A cluster with one store.

@@ -8,7 +8,7 @@ use api::meta;
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_common::request::Verb;
-use serde_json::Value;
+use api_json::Value;
 use tracing::debug;
 
 use super::backend::{Backend, EventStream};

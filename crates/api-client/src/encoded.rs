@@ -54,7 +54,7 @@ impl EventCache {
 #[cfg(test)]
 mod tests {
     use api::kinds::node::NODE;
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

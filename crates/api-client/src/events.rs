@@ -8,9 +8,9 @@ use api::kinds::event::CORE_EVENT;
 use api::meta;
 use api_common::ApiError;
 use api_common::client::PatchType;
+use api_json::{Value, json};
 use async_trait::async_trait;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 use crate::Api;
@@ -53,7 +53,7 @@ pub struct Recorder {
     queue: mpsc::Sender<Event>,
 }
 
-/// The destination of Events.
+/// The destination of Events. The replies are not read, so they may be null.
 #[async_trait]
 pub trait Sink: Send + Sync + 'static {
     /// Creates an Event.

@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use api::kinds::Kind;
+use api_json::Value;
 use futures::StreamExt;
 use parking_lot::{Mutex, RwLock};
-use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tracing::{debug, warn};

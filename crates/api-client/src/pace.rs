@@ -51,7 +51,7 @@ pub(super) fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
 mod tests {
     use api::kinds::node::NODE;
     use api_common::object;
-    use serde_json::json;
+    use api_json::json;
     use store::Revision;
 
     use super::*;

@@ -4,7 +4,7 @@
 //! for the node that runs it. Every node also watches all EndpointSlices, half of which (ownership and pod names) a
 //! proxy does not need. No component reads managed fields.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::wire::ApiIdentity;
 
@@ -52,9 +52,9 @@ fn keep(value: &mut Value, fields: &[Field]) {
         Value::Object(object) if !fields.is_empty() => {
             let mut filtered = Map::new();
             for Field(name, parts) in fields {
-                if let Some(mut part) = object.remove(*name) {
+                if let Some(mut part) = object.remove(name) {
                     keep(&mut part, parts);
-                    filtered.insert((*name).to_owned(), part);
+                    filtered.insert(*name, part);
                 }
             }
             *object = filtered;
@@ -65,7 +65,7 @@ fn keep(value: &mut Value, fields: &[Field]) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

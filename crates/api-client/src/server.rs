@@ -121,7 +121,7 @@ impl Server {
     }
 }
 
-fn reply(result: Result<serde_json::Value, ApiError>) -> Reply {
+fn reply(result: Result<api_json::Value, ApiError>) -> Reply {
     match result {
         Ok(object) => Reply::Done(object),
         Err(error) => Reply::Refused(error.status),
@@ -204,7 +204,7 @@ fn frames(events: &[Bytes]) -> Vec<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -7,9 +7,9 @@ use api::status::Status;
 use api_common::ApiError;
 use api_common::client::PatchType;
 use api_common::request::Verb;
+use api_json::Value;
 use auth::User;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::object::Object;
 
@@ -253,7 +253,7 @@ impl TryFrom<Request> for Call {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -12,8 +12,8 @@ use api::kinds::pod::POD;
 use api::kinds::secret::SECRET;
 use api_client::{Api, ApiIdentity, Informer};
 use api_client_testing::{Cluster, FakeVoters};
+use api_json::{Value, json};
 use futures::StreamExt;
-use serde_json::{Value, json};
 use tokio::time::timeout;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

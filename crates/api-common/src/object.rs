@@ -3,9 +3,16 @@
 use std::sync::Arc;
 
 use api::kinds::{Kind, read};
+use api_json::{Map, Value};
 use bytes::Bytes;
-use serde_json::{Map, Value};
 use store::{Body, Key, Op, Pairs, Record, Revision};
+
+mod cache;
+
+pub use cache::{expire_cache, note_deletion};
+
+/// The initial size of the buffer for encoding, which fits most objects.
+const ENCODE_BYTES: usize = 16 << 10;
 
 /// Returns an object's key, in the layout of [`api::key`]. All versions of a kind share it.
 ///
@@ -46,7 +53,7 @@ pub fn name_of(key: &str) -> &str {
 /// Encodes an object as canonical JSON, split where the digits of the `resourceVersion` go.
 #[must_use]
 pub fn encode(object: &Value) -> Body {
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(ENCODE_BYTES);
     let mut split = None;
     out.push(b'{');
     for (name, value) in object.as_object().into_iter().flatten() {
@@ -54,17 +61,17 @@ pub fn encode(object: &Value) -> Body {
         write_name(&mut out, name);
         match (name.as_str(), value) {
             ("metadata", Value::Object(metadata)) => split = Some(write_metadata(&mut out, metadata)),
-            _ => write(&mut out, value),
+            _ => value.write_json(&mut out),
         }
     }
     out.push(b'}');
-    let all = Bytes::from(out);
+    let all = Bytes::copy_from_slice(&out);
     let split = split.unwrap_or(all.len());
     Body { head: all.slice(..split), tail: all.slice(split..) }
 }
 
 /// Writes metadata with an empty `resourceVersion`, and returns the offset for its digits.
-fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
+fn write_metadata(out: &mut Vec<u8>, metadata: &Map) -> usize {
     const NAME: &str = "resourceVersion";
     let mut split = None;
     out.push(b'{');
@@ -74,7 +81,7 @@ fn write_metadata(out: &mut Vec<u8>, metadata: &Map<String, Value>) -> usize {
         }
         separate(out);
         write_name(out, name);
-        write(out, value);
+        value.write_json(out);
     }
     let split = split.unwrap_or_else(|| write_version(out));
     out.push(b'}');
@@ -96,12 +103,8 @@ fn separate(out: &mut Vec<u8>) {
 }
 
 fn write_name(out: &mut Vec<u8>, name: &str) {
-    serde_json::to_writer(&mut *out, name).expect("a string is always JSON");
+    api_json::write_string(out, name);
     out.push(b':');
-}
-
-fn write(out: &mut Vec<u8>, value: &Value) {
-    serde_json::to_writer(out, value).expect("a Value is always JSON");
 }
 
 /// Decodes a record's stored object and sets its `resourceVersion`.
@@ -119,6 +122,24 @@ pub fn decode(record: &Record) -> Value {
 /// See [`decode`].
 #[must_use]
 pub fn decode_at(record: &Record, revision: Revision) -> Value {
+    cache::get(&record.key, &record.body, revision).unwrap_or_else(|| parse(record, revision))
+}
+
+/// Like [`decode`], and caches the object because it will be read again. Scans use [`decode`], so that they do not
+/// displace the objects in use.
+///
+/// # Panics
+/// See [`decode`].
+#[must_use]
+pub fn decode_and_cache(record: &Record) -> Value {
+    cache::get(&record.key, &record.body, record.modified).unwrap_or_else(|| {
+        let object = parse(record, record.modified);
+        cache::put(&record.key, &record.body, &object, Some(record.modified));
+        object
+    })
+}
+
+fn parse(record: &Record, revision: Revision) -> Value {
     api::bounds::parse_stored(&record.body.render(revision)).expect("records are written as JSON")
 }
 
@@ -133,14 +154,12 @@ pub fn served(kind: &Kind, record: &Record) -> Value {
 /// Returns the operation that stores an object, which must be in its stored form.
 #[must_use]
 pub fn put(kind: &'static Kind, key: Key, object: &Value) -> Op {
-    let kind = kind.stored();
-    Op::Put {
-        key,
-        body: encode(object),
-        labels: labels(object),
-        fields: fields(kind, object),
-        indexes: indexes(kind, object),
+    let (kind, body) = (kind.stored(), encode(object));
+    // An object with a status has a controller, which reads each revision.
+    if kind.subresource("status").is_some() || cache::contains(&key) {
+        cache::put(&key, &body, object, None);
     }
+    Op::Put { key, body, labels: labels(object), fields: fields(kind, object), indexes: indexes(kind, object) }
 }
 
 /// Returns the record that a [`put`] creates at a revision.
@@ -181,12 +200,45 @@ fn indexes(kind: &'static Kind, object: &Value) -> Pairs {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api::kinds::pod::POD;
+    use api_json::json;
 
     use super::*;
 
     fn check(object: Value, expect: &str) {
         assert_eq!(encode(&object).render(Revision(7)), expect);
+    }
+
+    fn stored(object: &Value, revision: u64) -> Arc<Record> {
+        let key = key(&POD, "ns", api::meta::name(object));
+        record(put(&POD, key, object), None, Revision(revision)).unwrap()
+    }
+
+    fn shares_spec(a: &Value, b: &Value) -> bool {
+        a["spec"].as_object().unwrap().is_same(b["spec"].as_object().unwrap())
+    }
+
+    #[test]
+    fn written_object_is_read_without_parsing() {
+        let pod = json!({"metadata": {"name": "shared", "resourceVersion": "1"}, "spec": {"nodeName": "a"}});
+        let record = stored(&pod, 2);
+        for revision in [Revision(2), Revision(9), Revision(2)] {
+            let decoded = decode_at(&record, revision);
+            assert_eq!(decoded, parse(&record, revision));
+            assert!(shares_spec(&decoded, &pod));
+        }
+    }
+
+    /// Rejected writes, dry runs and other stores in the process all leave entries with the same key and revision.
+    #[test]
+    fn cache_never_returns_another_write() {
+        let pod = |node: u8| json!({"metadata": {"name": "raced"}, "spec": {"nodeName": node.to_string()}});
+        let records: Vec<Arc<Record>> = (0..9).map(|node| stored(&pod(node), 5)).collect();
+        for record in records.iter().chain(records.iter().rev()) {
+            assert_eq!(decode(record), parse(record, Revision(5)));
+            assert_eq!(decode_and_cache(record), parse(record, Revision(5)));
+            assert!(shares_spec(&decode(record), &decode(record)));
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 use api::field::Errors;
 use api::kinds::Kind;
 use api::status::{Cause, Details, GroupResource, Status};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::{ReadError, WatchError, WriteError};
 
 /// The `Retry-After` value, in seconds.
@@ -213,7 +213,7 @@ impl ApiError {
     /// Returns the Status as JSON.
     #[must_use]
     pub fn to_json(&self) -> Value {
-        let mut status = serde_json::to_value(&self.status).unwrap_or_default();
+        let mut status = api_json::to_value(&self.status).unwrap_or_default();
         if let Some(token) = &self.continue_token {
             status["metadata"] = json!({ "continue": token });
         }

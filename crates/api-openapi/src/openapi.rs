@@ -14,7 +14,7 @@ mod operations;
 mod parameters;
 
 use api::custom::Custom;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::schemas;
 
@@ -132,7 +132,7 @@ pub fn index(documents: impl IntoIterator<Item = (String, String)>) -> Value {
         let url = json!({ "serverRelativeURL": format!("/openapi/v3/{path}?hash={hash}") });
         (path, url)
     });
-    json!({ "paths": entries.collect::<Map<_, _>>() })
+    json!({ "paths": entries.collect::<Map>() })
 }
 
 /// Returns the path of a group version, such as `api/v1` or `apis/apps/v1`.
@@ -165,11 +165,11 @@ impl From<&'static api::kinds::Kind> for Resource {
     }
 }
 
-fn paths(resources: &[Resource], dialect: Dialect) -> Map<String, Value> {
+fn paths(resources: &[Resource], dialect: Dialect) -> Map {
     resources.iter().flat_map(|resource| operations::paths(resource, dialect)).collect()
 }
 
-fn definitions(resources: &[Resource], dialect: Dialect) -> Map<String, Value> {
+fn definitions(resources: &[Resource], dialect: Dialect) -> Map {
     let own = resources.iter().map(|one| (one.group, one.version, one.kind));
     let bodies = resources.iter().flat_map(|one| one.subresources.iter().map(|sub| sub.body));
     let rows = own.chain(bodies).filter_map(|(group, version, kind)| schemas::find(group, version, kind));

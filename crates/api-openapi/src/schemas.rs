@@ -2,6 +2,7 @@
 //!
 //! Unstable versions are omitted. `openapi::enrich` adds the Kubernetes extensions.
 
+use api_json::{Map, Value};
 use k8s_openapi::Resource;
 use k8s_openapi::api::admissionregistration::v1 as admission;
 use k8s_openapi::api::apps::v1 as apps;
@@ -27,7 +28,6 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1 as meta;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1 as apiregistration;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, SchemaGenerator};
-use serde_json::{Map, Value};
 
 /// A kind that has a schema.
 #[derive(Debug)]
@@ -133,7 +133,7 @@ pub(crate) fn find(group: &str, version: &str, kind: &str) -> Option<&'static Sc
 
 /// Returns the schemas of these kinds by type name, with all types that they reference and those that every document
 /// needs (`Status`, `DeleteOptions`, `ListMeta`, `ObjectMeta`). References start with `ref_prefix`.
-pub(crate) fn definitions<'a>(kinds: impl Iterator<Item = &'a SchemaEntry>, ref_prefix: &str) -> Map<String, Value> {
+pub(crate) fn definitions<'a>(kinds: impl Iterator<Item = &'a SchemaEntry>, ref_prefix: &str) -> Map {
     let settings = SchemaSettings::draft07().with(|settings| {
         settings.definitions_path = ref_prefix.trim_start_matches('#').trim_end_matches('/').to_owned().into();
         settings.transforms.clear();
@@ -149,7 +149,7 @@ pub(crate) fn definitions<'a>(kinds: impl Iterator<Item = &'a SchemaEntry>, ref_
         add(&mut generator);
     }
     kinds.for_each(|row| (row.add)(&mut generator));
-    generator.take_definitions(false)
+    generator.take_definitions(false).into_iter().map(|(name, schema)| (name, Value::from(schema))).collect()
 }
 
 #[cfg(test)]

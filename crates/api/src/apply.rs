@@ -10,7 +10,7 @@
     reason = "an error ends the request and is moved only once, so boxing gains nothing"
 )]
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::managed::{self, Entry, Operation, Set, Writer, fields_of, walk};
 use crate::meta;

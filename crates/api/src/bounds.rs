@@ -2,9 +2,10 @@
 
 use std::borrow::Cow;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
+use crate::memo::Size;
 
 /// Deepest nesting of a request body or a stored object. `serde_json` stops at 128 levels, which leaves room for the
 /// envelopes of lists, Tables, watch events and reviews.
@@ -61,26 +62,13 @@ pub(crate) fn steps(value: &Value) -> usize {
 /// Levels of nested objects and lists; 0 for a scalar.
 #[must_use]
 pub fn depth(value: &Value) -> usize {
-    count_read();
-    match value {
-        Value::Array(items) => 1 + items.iter().map(depth).max().unwrap_or(0),
-        Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
-        _ => 0,
-    }
-}
-
-fn list_objects(value: &Value) -> usize {
-    match value {
-        Value::Array(items) => items.iter().map(|item| usize::from(item.is_object()) + list_objects(item)).sum(),
-        Value::Object(fields) => fields.values().map(list_objects).sum(),
-        _ => 0,
-    }
+    Size::of(value).depth
 }
 
 /// Checks [`LIST_OBJECTS_MAX`]. A stored object that is over the limit can still be updated if it does not grow.
 pub fn check_lists(new: &Value, old: Option<&Value>, errors: &mut Errors) {
-    let count = list_objects(new);
-    if count > LIST_OBJECTS_MAX && old.is_none_or(|old| count > list_objects(old)) {
+    let count = Size::of(new).list_objects;
+    if count > LIST_OBJECTS_MAX && old.is_none_or(|old| count > Size::of(old).list_objects) {
         let why = format!("lists may hold at most {LIST_OBJECTS_MAX} objects in total, found {count}");
         errors.forbidden(&Path::new(""), why);
     }

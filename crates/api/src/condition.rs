@@ -3,8 +3,8 @@
 //! See
 //! <https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md#typical-status-properties>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::field::{Errors, Path};
 use crate::kinds::read::{child, items, text};

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::field::Errors;
 use crate::kinds::read::{is_true, items, text};
@@ -301,11 +301,21 @@ impl Kind {
             Some(custom) => _ = prune::default(object, &custom.schema),
             None => _ = type_info::ty(self.type_name).map(|ty| default::apply(object, ty)),
         }
+        // Hooks ask for mutable access, which copies a shared spec even if they change nothing.
+        let spec = object.get("spec").filter(|spec| spec.is_object()).cloned();
         (self.hooks.default)(object);
+        if let Some(spec) = spec.filter(|spec| object["spec"] == *spec) {
+            object["spec"] = spec;
+        }
     }
 
     /// Validates an object. `old` is the stored object on update. Common metadata is validated elsewhere.
     pub fn validate(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
+        let is_same = |old: &Value, part: &&str| object.pointer(part) == old.pointer(part);
+        let validated = self.hooks.validated_parts;
+        if old.is_some_and(|old| !validated.is_empty() && validated.iter().all(|part| is_same(old, part))) {
+            return;
+        }
         if let Some(custom) = self.hooks.custom {
             values::check(object, old, &custom.schema, None, &values::budget(), errors);
             rules::check(object, old, &custom.schema, errors);

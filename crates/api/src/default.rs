@@ -2,51 +2,76 @@
 //!
 //! Defaults that depend on other fields are in each kind's `default` hook.
 
-use serde_json::Value;
+use std::convert::Infallible;
 
+use api_json::{Map, Value};
+
+use crate::memo::{Pass, changed_items};
 use crate::quantity::Quantity;
 use crate::schema::{Kind, Node};
 use crate::type_info::{Shape, Type};
 
 /// Applies declared defaults throughout an object. Idempotent. The parser bounds the recursion depth.
 pub fn apply(object: &mut Value, ty: &'static Type) {
-    fill(object, Node::root(ty));
+    if let Some(filled) = fill(object, Node::root(ty)) {
+        *object = filled;
+    }
 }
 
-fn fill(value: &mut Value, node: Node) {
-    if let (Some(ty), Value::Object(map)) = (node.ty(), &mut *value) {
-        for field in &ty.fields {
-            let absent = map.get(field.name).is_none_or(Value::is_null);
-            if let Some(value) = field.value_when_absent().filter(|_| absent) {
-                map.insert(field.name.to_owned(), value);
-            }
+/// Returns the value with its defaults, or `None` if it has them already.
+fn fill(value: &Value, node: Node) -> Option<Value> {
+    match (value, node.kind) {
+        (_, Kind::Leaf(None | Some(Shape::FieldsV1)) | Kind::Map(Shape::Json | Shape::String)) => None,
+        (Value::Object(map), _) => fill_object(map, node).map(Value::Object),
+        (Value::Array(items), _) => {
+            let Ok(changed) = changed_items::<Infallible>(items, |_, item| Ok(fill(item, node.item())));
+            changed
+        }
+        _ => None,
+    }
+}
+
+fn fill_object(map: &Map, node: Node) -> Option<Map> {
+    let ty = node.ty();
+    if ty.is_some_and(|ty| Pass::Defaulted.is_done(map, ty)) {
+        return None;
+    }
+    let mut result = map.clone();
+    for (name, value) in map.iter().filter(|(_, value)| !value.is_null()) {
+        let changed = match node.kind {
+            Kind::Map(Shape::Quantity) => round(value),
+            _ if value.is_object() || value.is_array() => fill(value, node.child(name)),
+            _ => None,
+        };
+        if let Some(changed) = changed {
+            result.insert(name, changed);
         }
     }
-    match value {
-        Value::Object(map) if matches!(node.kind, Kind::Map(Shape::Quantity)) => map.values_mut().for_each(round),
-        Value::Object(map) => map.iter_mut().for_each(|(name, value)| fill(value, node.child(name))),
-        Value::Array(items) => items.iter_mut().for_each(|item| fill(item, node.item())),
-        _ => {}
+    if let Some(ty) = ty {
+        let defaulted = ty.fields.iter().filter(|field| field.default.is_some() || field.by_value);
+        for field in defaulted.filter(|field| map.get(field.name).is_none_or(Value::is_null)) {
+            if let Some(value) = field.value_when_absent() {
+                result.insert(field.name, fill(&value, node.child(field.name)).unwrap_or(value));
+            }
+        }
+        Pass::Defaulted.record(&result, ty);
     }
+    (!result.is_same(map)).then_some(result)
 }
 
 /// A quantity finer than a milli-unit contains one of these characters. Most contain none and need no parsing.
 const SUB_MILLI_CHARS: &[char] = &['u', 'n', '.', 'e', 'E'];
 
-/// Rounds a quantity to milli-units. An invalid quantity is left for validation to reject.
-fn round(amount: &mut Value) {
-    let Some(text) = amount.as_str().filter(|text| text.contains(SUB_MILLI_CHARS)) else { return };
-    if let Ok(quantity) = text.parse::<Quantity>() {
-        let rounded = quantity.rounded_to_milli().to_string();
-        if rounded != text {
-            *amount = rounded.into();
-        }
-    }
+/// Rounds a quantity to milli-units, or returns `None` for no change. An invalid one is left for validation to reject.
+fn round(amount: &Value) -> Option<Value> {
+    let text = amount.as_str().filter(|text| text.contains(SUB_MILLI_CHARS))?;
+    let rounded = text.parse::<Quantity>().ok()?.rounded_to_milli().to_string();
+    (rounded != text).then(|| rounded.into())
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api_cel::types::Fields;
 use api_cel::{Checked, Extension, Rule, Type, names};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Error, Errors, Path};
 use crate::kinds::read::text;

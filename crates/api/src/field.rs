@@ -7,8 +7,8 @@
 use std::collections::HashSet;
 use std::fmt;
 
+use api_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use crate::gotext;
 
@@ -342,7 +342,7 @@ fn plural(count: usize, word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -2,9 +2,10 @@
 //!
 //! See <https://kubernetes.io/docs/reference/command-line-tools-reference/feature-gates/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::kinds::Kind;
+use crate::memo::Fact;
 use crate::type_info::{self, Shape, Type};
 
 /// The disabled fields, as type and field.
@@ -44,8 +45,14 @@ pub fn drop_disabled(kind: &Kind, object: &mut Value, old: Option<&Value>) {
 fn has_disabled_name(value: &Value) -> bool {
     let is_disabled = |name: &str| DISABLED.iter().any(|(_, field)| *field == name);
     match value {
+        Value::Object(map) if Fact::NothingDisabled.holds(map) => false,
         Value::Object(map) => {
-            map.iter().any(|(name, value)| name != "metadata" && (is_disabled(name) || has_disabled_name(value)))
+            let found =
+                map.iter().any(|(name, value)| name != "metadata" && (is_disabled(name) || has_disabled_name(value)));
+            if !found {
+                Fact::NothingDisabled.record(map);
+            }
+            found
         }
         Value::Array(items) => items.iter().any(has_disabled_name),
         _ => false,
@@ -60,7 +67,7 @@ fn remove(object: &mut Value, ty: &'static Type, owner: &str, field: &str) -> bo
         let removed = ty.field(name).is_some_and(|child| remove_within(value, child.shape, owner, field));
         found |= removed;
         // As upstream, a lifecycle that had only the disabled field is dropped with it.
-        !(removed && name == "lifecycle" && value.as_object().is_some_and(serde_json::Map::is_empty))
+        !(removed && name == "lifecycle" && value.as_object().is_some_and(api_json::Map::is_empty))
     });
     found
 }
@@ -81,7 +88,7 @@ fn remove_within(value: &mut Value, shape: Shape, owner: &str, field: &str) -> b
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::kinds::pod::POD;

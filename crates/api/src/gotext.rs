@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use serde_json::Value;
+use api_json::Value;
 
 /// Quotes a string as Go's `%q` does.
 #[must_use]

@@ -8,8 +8,8 @@
 //! [API
 //! conventions](https://github.com/kubernetes/community/blob/master/contributors/devel/sig-architecture/api-conventions.md).
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::custom::Custom;
 use crate::field::Errors;
@@ -228,6 +228,9 @@ pub struct Hooks {
     /// Validates rules that earlier releases did not enforce. An error that the stored object has too is ignored, so
     /// that the object can still be updated.
     pub validate_ratcheted: fn(&Value, &mut Errors),
+    /// Pointers to all mutable fields that `validate` and `validate_ratcheted` read. An update that changes none of
+    /// them skips both. If this is empty, they always run.
+    pub validated_parts: &'static [&'static str],
     /// `(new, old)`: validates an update, in addition to `validate`.
     pub validate_update: fn(&Value, &Value, &mut Errors),
     /// `(subresource, new, old)`: replaces `validate_update` for subresource updates, if set.
@@ -265,6 +268,7 @@ impl Hooks {
         stamp: |_, _, _| {},
         validate: |_, _| {},
         validate_ratcheted: |_, _| {},
+        validated_parts: &[],
         validate_update: |_, _, _| {},
         validate_subresource: None,
         warnings: |_| Vec::new(),
@@ -375,6 +379,9 @@ impl SelectableField {
         found.into_iter().find(|text| !text.is_empty()).unwrap_or_else(|| self.default.to_owned())
     }
 }
+
+/// The [`Hooks::validated_parts`] of pods and workloads.
+const SPEC_AND_LABELS: &[&str] = &["/spec", "/metadata/labels", "/metadata/annotations"];
 
 /// Verbs of a kind that is stored and can be deleted as a collection.
 pub const ALL_VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];

@@ -17,6 +17,7 @@ pub mod kinds;
 pub mod limits;
 pub mod managed;
 pub mod matcher;
+mod memo;
 pub mod meta;
 pub mod names;
 pub mod object_meta;

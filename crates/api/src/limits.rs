@@ -5,7 +5,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::kinds::pod::amounts;
 use crate::kinds::read::{child, entries, items, text};
@@ -41,7 +41,7 @@ pub fn fill(range: &Value, pod: &mut Value) {
     if !summary.is_empty()
         && let Some(annotations) = child(&mut pod["metadata"], "annotations")
     {
-        annotations.insert(ANNOTATION.into(), format!("LimitRanger plugin set: {}", summary.join("; ")).into());
+        annotations.insert(ANNOTATION, format!("LimitRanger plugin set: {}", summary.join("; ")).into());
     }
 }
 
@@ -167,7 +167,7 @@ fn ratio(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

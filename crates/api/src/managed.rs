@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::meta;
 use crate::schema::Node;
@@ -142,9 +142,9 @@ fn encode_entry(entry: &Entry) -> Value {
         Operation::Update => "Update",
     };
     let mut map = Map::new();
-    map.insert("fieldsType".to_owned(), json!("FieldsV1"));
-    map.insert("fieldsV1".to_owned(), entry.fields.to_json());
-    map.insert("operation".to_owned(), json!(operation));
+    map.insert("fieldsType", json!("FieldsV1"));
+    map.insert("fieldsV1", entry.fields.to_json());
+    map.insert("operation", json!(operation));
     let texts = [
         ("manager", &entry.manager),
         ("apiVersion", &entry.api_version),
@@ -152,7 +152,7 @@ fn encode_entry(entry: &Entry) -> Value {
         ("subresource", &entry.subresource),
     ];
     for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-        map.insert(name.to_owned(), json!(text));
+        map.insert(name, json!(text));
     }
     Value::Object(map)
 }

@@ -2,17 +2,17 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/common-definitions/object-meta/>.
 
+use api_json::{Map, Value};
 use jiff::Timestamp;
-use serde_json::{Map, Value};
 
 /// Returns `metadata`, or `None` if it is absent or not an object.
 #[must_use]
-pub fn get(object: &Value) -> Option<&Map<String, Value>> {
+pub fn get(object: &Value) -> Option<&Map> {
     object.get("metadata")?.as_object()
 }
 
 /// Returns `metadata`, creating it if it is absent or not an object. Returns `None` if `object` is not an object.
-pub fn get_mut(object: &mut Value) -> Option<&mut Map<String, Value>> {
+pub fn get_mut(object: &mut Value) -> Option<&mut Map> {
     let metadata = object.as_object_mut()?.entry("metadata").or_insert_with(|| Value::Object(Map::new()));
     if !metadata.is_object() {
         *metadata = Value::Object(Map::new());
@@ -28,20 +28,17 @@ pub fn text<'a>(object: &'a Value, field: &str) -> &'a str {
 
 /// Sets a string field of `metadata`; the empty string removes it.
 pub fn set_text(object: &mut Value, field: &str, text: impl Into<String>) {
-    let text = text.into();
-    let Some(metadata) = get_mut(object) else { return };
-    if text.is_empty() {
-        metadata.remove(field);
-    } else {
-        metadata.insert(field.to_owned(), Value::String(text));
-    }
+    set(object, field, Some(text.into()).filter(|text| !text.is_empty()).map(Value::String));
 }
 
 /// Sets or (with `None`) removes a field of `metadata`.
 pub fn set(object: &mut Value, field: &str, value: Option<Value>) {
+    if get(object).is_some_and(|metadata| metadata.get(field) == value.as_ref()) {
+        return;
+    }
     let Some(metadata) = get_mut(object) else { return };
     match value {
-        Some(value) => _ = metadata.insert(field.to_owned(), value),
+        Some(value) => _ = metadata.insert(field, value),
         None => _ = metadata.remove(field),
     }
 }
@@ -176,7 +173,7 @@ pub fn parse_time(text: &str) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::field::{Errors, Path};
 use crate::{gotext, meta, names};
@@ -104,7 +104,7 @@ pub fn check_field_manager(manager: &str, path: &Path<'_>, errors: &mut Errors) 
 }
 
 /// Validates a label map, as in metadata, pod templates and `matchLabels`.
-pub fn check_labels(labels: Option<&Map<String, Value>>, path: &Path<'_>, errors: &mut Errors) {
+pub fn check_labels(labels: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
     for (key, value) in labels.into_iter().flatten() {
         names::qualified_name(key).into_iter().for_each(|message| errors.invalid(path, key.as_str(), message));
         let value = value.as_str().unwrap_or_default();
@@ -113,7 +113,7 @@ pub fn check_labels(labels: Option<&Map<String, Value>>, path: &Path<'_>, errors
 }
 
 /// Validates an annotation map.
-pub fn check_annotations(annotations: Option<&Map<String, Value>>, path: &Path<'_>, errors: &mut Errors) {
+pub fn check_annotations(annotations: Option<&Map>, path: &Path<'_>, errors: &mut Errors) {
     let mut bytes = 0;
     for (key, value) in annotations.into_iter().flatten() {
         bytes += key.len() + value.as_str().map_or(0, str::len);
@@ -243,7 +243,7 @@ fn immutable(field: &str, new: Value, old: Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -8,11 +8,12 @@
     reason = "an error ends the request and is moved only once, so boxing gains nothing"
 )]
 
+mod operations;
 mod quirk;
 
+use api_json::Value;
 use json_patch::PatchOperation;
 use json_patch::jsonptr::Pointer;
-use serde_json::Value;
 
 use crate::bounds::{self, Budget, DEPTH_MAX, OverBudget, depth};
 use crate::status::{Details, Status};
@@ -42,7 +43,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
         return Err(Status::failure(413, "RequestEntityTooLarge", message, None));
     }
     let patch: json_patch::Patch =
-        serde_json::from_value(patch).map_err(|error| Status::bad_request(error.to_string()))?;
+        api_json::from_value(patch).map_err(|error| Status::bad_request(error.to_string()))?;
     let mut result = object.clone();
     let (mut copied, mut budget) = (0, Budget::new());
     for operation in patch.0 {
@@ -50,7 +51,7 @@ pub fn json(object: &mut Value, patch: &[u8]) -> Result<(), Status> {
             let operation = quirk::allow_missing(&result, quirk::resolve_negative_indexes(&result, operation));
             budget.charge(cost(&result, &operation)).map_err(too_costly)?;
             check_growth(&result, &operation, &mut copied)?;
-            json_patch::patch_unsafe(&mut result, &[operation]).map_err(|_| unprocessable())?;
+            operations::apply(&mut result, operation).ok_or_else(unprocessable)?;
         }
     }
     *object = result;
@@ -102,7 +103,7 @@ pub fn strategic_parsed(object: &mut Value, patch: &Value, ty: &'static Type) ->
 pub fn merge_parsed(object: &mut Value, patch: &Value) {
     let mut patch = patch.clone();
     quirk::prune_nulls_in_lists(&mut patch, false);
-    json_patch::merge(object, &patch);
+    operations::merge(object, &patch);
 }
 
 fn strategic_status(error: &StrategicError) -> Status {
@@ -124,8 +125,8 @@ fn unprocessable() -> Status {
 fn check_growth(object: &Value, operation: &PatchOperation, copied: &mut usize) -> Result<(), Status> {
     let steps = operation.path().tokens().count();
     let added = match operation {
-        PatchOperation::Add(add) => depth(&add.value),
-        PatchOperation::Replace(replace) => depth(&replace.value),
+        PatchOperation::Add(add) => depth(&add.value.clone().into()),
+        PatchOperation::Replace(replace) => depth(&replace.value.clone().into()),
         PatchOperation::Move(moved) if moved.path.count() <= moved.from.count() => return Ok(()),
         PatchOperation::Move(moved) => object.pointer(moved.from.as_str()).map_or(0, depth),
         PatchOperation::Copy(from) => {
@@ -172,8 +173,8 @@ fn too_costly(error: OverBudget) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use proptest::prelude::*;
-    use serde_json::json;
 
     use super::*;
 

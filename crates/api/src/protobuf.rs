@@ -16,10 +16,10 @@ mod envelope;
 mod wire;
 mod zeros;
 
+use api_json::Value;
 pub use decode::{DecodeError, decode};
 pub use encode::message;
 pub use envelope::{TAIL, encode, envelope, frame, list, partial, push_item};
-use serde_json::Value;
 
 use crate::type_info::{Field, Shape, Type};
 

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
-use serde_json::Value;
+use api_json::Value;
 
 /// Nano-units per unit. A nano-unit is the smallest step of a quantity.
 const NANO: i128 = 1_000_000_000;

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use api_json::{Map, Value, json};
 use jiff::{Span, Timestamp};
-use serde_json::{Map, Value, json};
 
 use crate::kinds::Kind;
 use crate::kinds::config_map::CONFIG_MAP;
@@ -323,8 +323,7 @@ fn counted(quota: &Value, mut used: Amounts, more: &Amounts) -> Value {
 /// Converts amounts to the JSON of a quota status.
 #[must_use]
 pub fn to_json(amounts: &Amounts) -> Value {
-    let fields: Map<String, Value> =
-        amounts.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect();
+    let fields: Map = amounts.iter().map(|(name, amount)| (name.clone(), json!(amount.to_string()))).collect();
     fields.into()
 }
 

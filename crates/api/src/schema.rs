@@ -5,7 +5,7 @@
 
 use std::sync::LazyLock;
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::type_info::{Field, ListKind, Patch, Shape, Type};
 

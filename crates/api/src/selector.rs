@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::names;

@@ -308,7 +308,7 @@ fn is_zero(value: &u32) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::field::Path;
@@ -353,7 +353,7 @@ mod tests {
                 "reason": "FieldValueRequired", "field": "metadata.name",
                 "message": "Required value: name or generateName is required"}]},
         });
-        assert_eq!(serde_json::to_value(&status).unwrap(), expect);
-        assert_eq!(serde_json::from_value::<Status>(expect).unwrap(), status);
+        assert_eq!(api_json::to_value(&status).unwrap(), expect);
+        assert_eq!(api_json::from_value::<Status>(expect).unwrap(), status);
     }
 }

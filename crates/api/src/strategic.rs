@@ -6,13 +6,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::bounds::{self, Budget, OverBudget};
 use crate::schema::Node;
 use crate::type_info::Type;
 
-type Object = Map<String, Value>;
+type Object = Map;
 
 /// The index of the first list item with each identity.
 type Positions = HashMap<Value, usize>;
@@ -169,7 +169,7 @@ fn merge_ordered(
         (Some(old), Some(new)) if child.patch.merges() => merge_list(old, new, child, budget)?,
         (Some(_), Some(new)) => new,
     };
-    original.insert(field.to_owned(), Value::Array(arrange(merged, &positions(&order, key), &live, key)?));
+    original.insert(field, Value::Array(arrange(merged, &positions(&order, key), &live, key)?));
     Ok(())
 }
 

@@ -8,8 +8,9 @@
 //! Defaults are in [`crate::default`]. See
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
+use crate::memo::{Pass, changed_items};
 use crate::quantity::Quantity;
 use crate::status::Status;
 use crate::type_info::{Field, Shape, Type};
@@ -106,9 +107,9 @@ pub fn conform_config(value: &mut Value, ty: Option<&'static Type>) -> Result<Ve
 }
 
 fn conform_root(value: &mut Value, ty: Option<&'static Type>, keeps_zeros: bool) -> Result<Vec<String>, DecodeError> {
-    let mut walk = Walk { path: Vec::new(), owner: String::new(), warnings: Vec::new(), keeps_zeros };
+    let mut walk = Walk { base: &[], warnings: Vec::new(), keeps_zeros };
     match (ty, &mut *value) {
-        (Some(ty), Value::Object(map)) => walk.object(map, ty)?,
+        (Some(ty), Value::Object(map)) => walk.root(map, ty)?,
         (None, Value::Object(_)) => {}
         (ty, other) => {
             let target = ty.map_or_else(|| "map[string]interface {}".to_owned(), go_name);
@@ -128,124 +129,151 @@ pub(crate) fn conform_within(
     ty: Option<&'static Type>,
     path: &[String],
 ) -> Result<Vec<String>, DecodeError> {
-    let path = path.iter().map(|step| crate::bounds::abbreviate(step).into_owned()).collect();
-    let mut walk = Walk { path, owner: String::new(), warnings: Vec::new(), keeps_zeros: false };
+    let mut walk = Walk { base: path, warnings: Vec::new(), keeps_zeros: false };
     if let (Some(ty), Value::Object(map)) = (ty, value) {
-        walk.object(map, ty)?;
+        walk.root(map, ty)?;
     }
     Ok(walk.warnings)
 }
 
-/// The state of the traversal. `path` has list indexes as `[0]`, and `owner` is the enclosing struct's name.
-struct Walk {
-    path: Vec<String>,
-    owner: String,
+/// The state of the traversal. Its methods return the normalized value, or `None` if nothing changes.
+struct Walk<'a> {
+    /// The path at which the traversal starts.
+    base: &'a [String],
     warnings: Vec<String>,
     keeps_zeros: bool,
 }
 
-impl Walk {
-    fn object(&mut self, map: &mut Map<String, Value>, ty: &'static Type) -> Result<(), DecodeError> {
-        let outer = std::mem::replace(&mut self.owner, short_name(ty).to_owned());
-        let names: Vec<String> = map.keys().cloned().collect();
-        for name in names {
-            self.path.push(name);
-            let name = self.path.last().map_or("", String::as_str);
-            match ty.field(name) {
-                None => {
-                    map.remove(name);
-                    self.warn_unknown();
-                }
-                Some(field) => self.field(map, ty, field)?,
-            }
-            self.path.pop();
+/// A position in the traversal.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    parent: Option<&'a Place<'a>>,
+    step: Step<'a>,
+    /// The enclosing struct.
+    owner: &'static Type,
+}
+
+#[derive(Clone, Copy)]
+enum Step<'a> {
+    Name(&'a str),
+    Index(usize),
+}
+
+impl<'a> Place<'a> {
+    const fn child(&'a self, step: Step<'a>) -> Self {
+        Self { parent: Some(self), step, owner: self.owner }
+    }
+}
+
+impl Walk<'_> {
+    fn root(&mut self, map: &mut Map, ty: &'static Type) -> Result<(), DecodeError> {
+        if let Some(changed) = self.object(map, ty, None)? {
+            *map = changed;
         }
-        self.owner = outer;
         Ok(())
     }
 
-    fn field(
-        &mut self,
-        map: &mut Map<String, Value>,
-        ty: &'static Type,
-        field: &'static Field,
-    ) -> Result<(), DecodeError> {
-        let Some(mut value) = map.remove(field.name) else { return Ok(()) };
-        if !value.is_null() {
-            self.value(&mut value, field.shape)?;
+    fn object(&mut self, map: &Map, ty: &'static Type, parent: Option<&Place<'_>>) -> Result<Option<Map>, DecodeError> {
+        if Pass::Conformed.is_done(map, ty) {
+            return Ok(None);
         }
-        let empty = match &value {
+        let mut result = map.clone();
+        for (name, value) in map {
+            let place = Place { parent, step: Step::Name(name), owner: ty };
+            let Some(field) = ty.field(name) else {
+                result.remove(name);
+                self.warn_unknown(&place);
+                continue;
+            };
+            let changed = if value.is_null() { None } else { self.value(value, field.shape, &place)? };
+            if self.is_omitted(ty, field, changed.as_ref().unwrap_or(value)) {
+                result.remove(name);
+            } else if let Some(changed) = changed {
+                result.insert(name, changed);
+            }
+        }
+        if !self.keeps_zeros {
+            Pass::Conformed.record(&result, ty);
+        }
+        Ok((!result.is_same(map)).then_some(result))
+    }
+
+    fn is_omitted(&self, ty: &Type, field: &Field, value: &Value) -> bool {
+        match value {
             Value::Null => true,
             Value::String(text) if field.shape == Shape::Time => text == ZERO_TIME,
             // An empty name, UID or resource version is not a request to clear it.
-            _ if self.keeps_zeros && (value.is_object() || value.is_array() || self.owner != "ObjectMeta") => false,
+            _ if self.keeps_zeros && (value.is_object() || value.is_array() || short_name(ty) != "ObjectMeta") => false,
             Value::Array(items) => items.is_empty() && !field.required,
             Value::Object(map) => map.is_empty() && !field.required && matches!(field.shape, Shape::Map(_)),
             other => protobuf::is_absent(ty, field, other),
-        };
-        if !empty {
-            map.insert(field.name.to_owned(), value);
         }
-        Ok(())
     }
 
-    fn value(&mut self, value: &mut Value, shape: Shape) -> Result<(), DecodeError> {
-        match (shape, &mut *value) {
-            (Shape::Ref(id), Value::Object(map)) => return self.object(map, id.get()),
-            (Shape::Map(element), Value::Object(map)) => return self.map(map, *element),
-            (Shape::List(element), Value::Array(items)) => return self.list(items, *element),
-            (Shape::Time | Shape::MicroTime, Value::String(text)) => *text = time(text, shape)?,
-            (Shape::Quantity, Value::String(_) | Value::Number(_)) => {
-                let quantity = Quantity::from_json(value).map_err(|error| DecodeError::Type(error.to_string()))?;
-                *value = Value::String(quantity.to_string());
+    fn value(&mut self, value: &Value, shape: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
+        let text = match (shape, value) {
+            (Shape::Ref(id), Value::Object(map)) => {
+                return Ok(self.object(map, id.get(), Some(place))?.map(Value::Object));
             }
-            (Shape::Bytes, Value::String(text)) => normalize_base64(text)?,
-            (_, value) if fits(shape, value) => {}
-            (_, value) => return Err(self.mismatch(value, shape)),
-        }
-        Ok(())
+            (Shape::Map(element), Value::Object(map)) => return self.map(map, *element, place),
+            (Shape::List(element), Value::Array(items)) => {
+                return changed_items(items, |at, item| self.element(item, *element, &place.child(Step::Index(at))));
+            }
+            (Shape::Time | Shape::MicroTime, Value::String(text)) => time(text, shape)?,
+            (Shape::Quantity, Value::String(_) | Value::Number(_)) => {
+                Quantity::from_json(value).map_err(|error| DecodeError::Type(error.to_string()))?.to_string()
+            }
+            (Shape::Bytes, Value::String(text)) => return Ok(normalize_base64(text)?.map(Value::String)),
+            _ if fits(shape, value) => return Ok(None),
+            _ => return Err(self.mismatch(value, shape, place)),
+        };
+        Ok((*value != text).then(|| text.into()))
     }
 
-    fn map(&mut self, map: &mut Map<String, Value>, element: Shape) -> Result<(), DecodeError> {
-        for (key, value) in map.iter_mut() {
-            self.path.push(key.clone());
-            self.element(value, element)?;
-            self.path.pop();
+    fn map(&mut self, map: &Map, element: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
+        let mut result = map.clone();
+        for (key, value) in map {
+            if let Some(changed) = self.element(value, element, &place.child(Step::Name(key)))? {
+                result.insert(key, changed);
+            }
         }
-        Ok(())
-    }
-
-    fn list(&mut self, items: &mut [Value], element: Shape) -> Result<(), DecodeError> {
-        for (index, item) in items.iter_mut().enumerate() {
-            self.path.push(format!("[{index}]"));
-            self.element(item, element)?;
-            self.path.pop();
-        }
-        Ok(())
+        Ok((!result.is_same(map)).then_some(Value::Object(result)))
     }
 
     /// A null in a list or map is the zero value.
-    fn element(&mut self, value: &mut Value, shape: Shape) -> Result<(), DecodeError> {
-        if value.is_null() {
-            *value = zero(shape);
-            return Ok(());
+    fn element(&mut self, value: &Value, shape: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
+        match value {
+            Value::Null => Ok(Some(zero(shape)).filter(|zero| !zero.is_null())),
+            _ => self.value(value, shape, place),
         }
-        self.value(value, shape)
     }
 
-    fn warn_unknown(&mut self) {
+    /// Returns the steps to a place, with list indexes as `[0]`.
+    fn path(&self, place: &Place<'_>) -> Vec<String> {
+        let steps = std::iter::successors(Some(place), |place| place.parent).map(|place| match place.step {
+            Step::Name(name) => name.to_owned(),
+            Step::Index(index) => format!("[{index}]"),
+        });
+        let base = self.base.iter().rev().map(|step| crate::bounds::abbreviate(step).into_owned());
+        let mut path: Vec<String> = steps.chain(base).collect();
+        path.reverse();
+        path
+    }
+
+    fn warn_unknown(&mut self, place: &Place<'_>) {
         if self.warnings.len() < FIELD_WARNINGS_MAX {
-            self.warnings.push(read::unknown(&self.path));
+            self.warnings.push(read::unknown(&self.path(place)));
         }
     }
 
-    fn mismatch(&self, value: &Value, shape: Shape) -> DecodeError {
-        let fields: Vec<&str> = self.path.iter().filter(|step| !step.starts_with('[')).map(String::as_str).collect();
+    fn mismatch(&self, value: &Value, shape: Shape, place: &Place<'_>) -> DecodeError {
+        let mut fields = self.path(place);
+        fields.retain(|step| !step.starts_with('['));
         let found = match value {
             Value::Number(number) if matches!(shape, Shape::Int32 | Shape::Int64) => format!("number {number}"),
             other => json_kind(other).to_owned(),
         };
-        let (owner, fields, target) = (&self.owner, fields.join("."), go_type(shape));
+        let (owner, fields, target) = (short_name(place.owner), fields.join("."), go_type(shape));
         DecodeError::Type(format!(
             "json: cannot unmarshal {found} into Go struct field {owner}.{fields} of type {target}"
         ))
@@ -295,20 +323,17 @@ fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
     }
 }
 
-/// Like Go, accepts line breaks and non-zero trailing bits, and removes them.
-fn normalize_base64(text: &mut String) -> Result<(), DecodeError> {
+/// Like Go, accepts line breaks and non-zero trailing bits, and removes them. Returns `None` if there are none.
+fn normalize_base64(text: &str) -> Result<Option<String>, DecodeError> {
     use base64::engine::general_purpose::{GeneralPurpose, PAD, STANDARD};
     use base64::{DecodeError as Base64Error, Engine as _};
     const LENIENT: GeneralPurpose =
         GeneralPurpose::new(&base64::alphabet::STANDARD, PAD.with_decode_allow_trailing_bits(true));
-    if STANDARD.decode(&*text).is_ok() {
-        return Ok(());
+    if STANDARD.decode(text).is_ok() {
+        return Ok(None);
     }
     let at = match LENIENT.decode(text.replace(['\r', '\n'], "")) {
-        Ok(bytes) => {
-            *text = STANDARD.encode(bytes);
-            return Ok(());
-        }
+        Ok(bytes) => return Ok(Some(STANDARD.encode(bytes))),
         Err(Base64Error::InvalidByte(at, _) | Base64Error::InvalidLastSymbol(at, _)) => at,
         Err(Base64Error::InvalidLength(_) | Base64Error::InvalidPadding) => text.len() / 4 * 4,
     };

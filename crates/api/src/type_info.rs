@@ -12,9 +12,10 @@
 //! versions. [`crate::custom`] builds the types of custom kinds.
 
 use std::fmt;
+use std::num::NonZeroU16;
 use std::sync::OnceLock;
 
-use serde_json::Value;
+use api_json::Value;
 
 mod by_value;
 mod parse;
@@ -35,6 +36,8 @@ pub struct Type {
     pub fields: Box<[Field]>,
     /// Indexes into `fields` of the protobuf fields, in wire order. Fields of one embedded message are adjacent.
     numbered: Box<[u16]>,
+    /// Identifies a built-in type within this process.
+    pub(crate) number: Option<NonZeroU16>,
 }
 
 /// A field of a built-in type.
@@ -192,7 +195,14 @@ impl Type {
     /// Creates a type for a CRD. It is never freed.
     pub(crate) fn custom(name: &'static str, mut fields: Vec<Field>, atomic: bool) -> &'static Self {
         fields.sort_unstable_by_key(|field| field.name);
-        Box::leak(Box::new(Self { name, kind: None, atomic, fields: fields.into(), numbered: Box::default() }))
+        Box::leak(Box::new(Self {
+            name,
+            kind: None,
+            atomic,
+            fields: fields.into(),
+            numbered: Box::default(),
+            number: None,
+        }))
     }
 
     /// Looks up a field by its JSON name.
@@ -236,7 +246,7 @@ impl Field {
     pub fn value_when_absent(&self) -> Option<Value> {
         // These defaults are zero values of non-pointer fields, which Go omits when encoding.
         let default = self.default_value().filter(|_| !["minReadySeconds", "name"].contains(&self.name));
-        default.or_else(|| self.by_value.then(|| Value::Object(serde_json::Map::new())))
+        default.or_else(|| self.by_value.then(|| Value::Object(api_json::Map::new())))
     }
 
     /// Returns whether the field is newer than our protobuf definitions, so that protobuf encoding would drop it.

@@ -5,7 +5,7 @@
 //!
 //! See <https://yaml.org/spec/1.1/> and, for merge keys, <https://yaml.org/type/merge.html>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::gotext::quote;
 use crate::strict::FIELD_WARNINGS_MAX;
@@ -131,7 +131,7 @@ impl Converter<'_> {
     }
 
     /// Adds a mapping's entries in order. As upstream, a merge after a key overrides that key.
-    fn fill(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
+    fn fill(&mut self, map: &mut Map, at: usize, expected: Expected) -> Result<(), String> {
         let Node::Mapping(entries) = self.tree.node(at) else { return Err(WANT_MAP.to_owned()) };
         for (key, value) in entries {
             if self.tree.is_merge(*key) {
@@ -150,14 +150,14 @@ impl Converter<'_> {
     }
 
     /// Merges a mapping, an alias of one, or a list of these in which earlier items take precedence.
-    fn merge(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
+    fn merge(&mut self, map: &mut Map, at: usize, expected: Expected) -> Result<(), String> {
         match self.tree.node(at) {
             Node::Sequence(items) => items.iter().rev().try_for_each(|item| self.merge_one(map, *item, expected)),
             _ => self.merge_one(map, at, expected),
         }
     }
 
-    fn merge_one(&mut self, map: &mut Map<String, Value>, at: usize, expected: Expected) -> Result<(), String> {
+    fn merge_one(&mut self, map: &mut Map, at: usize, expected: Expected) -> Result<(), String> {
         self.depth += 1;
         self.count(at)?;
         match self.tree.node(at) {

@@ -4,7 +4,7 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/>.
 
 use api::kinds::Kind;
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 use tracing::trace;
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use api::kinds::read::{is_true, items, text};
 use api::kinds::workload::count;
 use api::status::Status;
+use api_json::Value;
 use auth::User;
 use bytes::Bytes;
 use http::{Request, header};
 use http_body_util::Full;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::egress::dial::unreachable;

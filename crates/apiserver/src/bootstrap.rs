@@ -19,10 +19,10 @@ use api::kinds::service_cidr::SERVICE_CIDR;
 use api::kinds::storage_class::{self, STORAGE_CLASS};
 use api::kinds::{self, GROUPS, Kind, rbac};
 use api::meta;
+use api_json::{Value, json};
 use auth::User;
 use auth::bootstrap::Change;
 use futures::future::try_join_all;
-use serde_json::{Value, json};
 
 use crate::client::{Client, PatchType};
 use crate::credentials::secrets::FrontProxy;

@@ -6,16 +6,15 @@ mod local;
 use std::sync::Arc;
 
 use api::kinds::Kind;
+use api_json::Value;
 use auth::attributes::RequestInfo;
-use bytes::Bytes;
-use serde_json::Value;
 
 use crate::http::query::{Query, decode};
 use crate::request::admission_warnings::AdmissionWarnings;
 use crate::request::conversions::Conversions;
 use crate::request::route::{self, Target, Verb};
 use crate::request::warnings::Warnings;
-use crate::request::{BodyType, ChangeStream, Items, Object, Payload, Request, User};
+use crate::request::{Body, BodyType, ChangeStream, Items, Object, Payload, Request, User};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::verbs::pipeline;
@@ -62,7 +61,7 @@ impl Client {
     /// # Errors
     /// The API error.
     pub async fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Result<Value, ApiError> {
-        self.object(Verb::Get, Target::new(kind, namespace, name), Vec::new(), Bytes::new(), BodyType::Json).await
+        self.object(Verb::Get, Target::new(kind, namespace, name), Vec::new(), Body::empty(), BodyType::Json).await
     }
 
     /// Gets a subresource, such as `scale`.
@@ -77,7 +76,7 @@ impl Client {
         subresource: &str,
     ) -> Result<Value, ApiError> {
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
-        self.object(Verb::Get, target, Vec::new(), Bytes::new(), BodyType::Json).await
+        self.object(Verb::Get, target, Vec::new(), Body::empty(), BodyType::Json).await
     }
 
     /// Gets a path of `metrics.k8s.io` or of an aggregated API.
@@ -116,7 +115,7 @@ impl Client {
         parameters: &[(&str, &str)],
     ) -> Result<Items, ApiError> {
         match self
-            .run(Verb::List, Target::new(kind, namespace, ""), owned(parameters), Bytes::new(), BodyType::Json)
+            .run(Verb::List, Target::new(kind, namespace, ""), owned(parameters), Body::empty(), BodyType::Json)
             .await?
         {
             Payload::List(items) => Ok(items),
@@ -135,7 +134,7 @@ impl Client {
         parameters: &[(&str, &str)],
     ) -> Result<Box<dyn ChangeStream>, ApiError> {
         match self
-            .run(Verb::Watch, Target::new(kind, namespace, ""), owned(parameters), Bytes::new(), BodyType::Json)
+            .run(Verb::Watch, Target::new(kind, namespace, ""), owned(parameters), Body::empty(), BodyType::Json)
             .await?
         {
             Payload::Watch(feed) => Ok(feed),
@@ -148,7 +147,7 @@ impl Client {
     /// # Errors
     /// The API error.
     pub async fn create(&self, kind: &'static Kind, namespace: &str, object: &Value) -> Result<Value, ApiError> {
-        let body = Bytes::from(object.to_string());
+        let body = Body::Decoded(object.clone());
         self.object(Verb::Create, Target::new(kind, namespace, ""), Vec::new(), body, BodyType::Json).await
     }
 
@@ -165,7 +164,7 @@ impl Client {
         body: &Value,
     ) -> Result<Value, ApiError> {
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
-        self.object(Verb::Create, target, Vec::new(), Bytes::from(body.to_string()), BodyType::Json).await
+        self.object(Verb::Create, target, Vec::new(), Body::Decoded(body.clone()), BodyType::Json).await
     }
 
     /// Replaces an object or a subresource such as `status`.
@@ -175,7 +174,7 @@ impl Client {
     pub async fn update(&self, kind: &'static Kind, subresource: &str, object: &Value) -> Result<Value, ApiError> {
         let (namespace, name) = (api::meta::namespace(object), api::meta::name(object));
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
-        self.object(Verb::Update, target, Vec::new(), Bytes::from(object.to_string()), BodyType::Json).await
+        self.object(Verb::Update, target, Vec::new(), Body::Decoded(object.clone()), BodyType::Json).await
     }
 
     /// Patches an object or a subresource such as `status`.
@@ -192,7 +191,7 @@ impl Client {
         patch_type: PatchType,
     ) -> Result<Value, ApiError> {
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
-        self.object(Verb::Patch, target, Vec::new(), Bytes::from(patch.to_string()), patch_type).await
+        self.object(Verb::Patch, target, Vec::new(), Body::Decoded(patch.clone()), patch_type).await
     }
 
     /// Deletes an object. `options` is a `DeleteOptions` or null.
@@ -206,7 +205,7 @@ impl Client {
         name: &str,
         options: &Value,
     ) -> Result<Value, ApiError> {
-        let body = if options.is_null() { Bytes::new() } else { Bytes::from(options.to_string()) };
+        let body = if options.is_null() { Body::empty() } else { Body::Decoded(options.clone()) };
         self.object(Verb::Delete, Target::new(kind, namespace, name), Vec::new(), body, BodyType::Json).await
     }
 
@@ -215,7 +214,7 @@ impl Client {
         verb: Verb,
         target: Target,
         query: Vec<(String, String)>,
-        body: Bytes,
+        body: Body,
         body_type: BodyType,
     ) -> Result<Value, ApiError> {
         let kind = target.kind;
@@ -232,7 +231,7 @@ impl Client {
         verb: Verb,
         target: Target,
         query: Vec<(String, String)>,
-        body: Bytes,
+        body: Body,
         body_type: BodyType,
     ) -> Result<Payload, ApiError> {
         let conversions = Conversions::of(target.kind);

@@ -10,9 +10,9 @@ use api::kinds::Kind;
 use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Value, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
 use store::{Freshness, Record};
 
 use crate::egress::{ExternalServer, TlsOptions};

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use api_json::{Value, json};
 use http::{Method, Response};
-use serde_json::{Value, json};
 
 use crate::http::accept::Encoding;
 use crate::http::body::ReplyBody;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use api::kinds::read::text;
+use api_json::Value;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
@@ -14,7 +15,6 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use serde_json::Value;
 use tls_compat::BundleVerifier;
 use tokio::net::TcpStream;
 use tokio::time::timeout;

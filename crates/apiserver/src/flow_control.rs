@@ -43,7 +43,7 @@ impl FlowControl {
         flow
     }
 
-    pub(crate) fn set(&self, schemas: impl Iterator<Item = serde_json::Value>, levels: &[serde_json::Value]) {
+    pub(crate) fn set(&self, schemas: impl Iterator<Item = api_json::Value>, levels: &[api_json::Value]) {
         let mut schemas: Vec<_> = schemas.map(|schema| Arc::new(FlowSchema::read(&schema, levels))).collect();
         schemas.sort_by(|one, other| (one.precedence, &one.name).cmp(&(other.precedence, &other.name)));
         self.schemas.store(Arc::new(schemas));

@@ -200,7 +200,7 @@ async fn object(
         verb,
         target,
         query,
-        body,
+        body: request::Body::Encoded(body),
         body_type,
         user_agent,
         term,

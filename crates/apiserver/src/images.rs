@@ -4,13 +4,13 @@
 use std::io;
 
 use api::status::Status;
+use api_json::{Value, json};
 use auth::Attributes;
 use auth::attributes::RequestInfo;
 use futures::{StreamExt, TryStreamExt};
 use http::{Method, Response, header};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::{Value, json};
 
 use crate::authorizer;
 use crate::credentials::client_certificates::RequestLifetime;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 pub use api_common::request::{BodyType, Change, ChangeStream, Items};
+use api_json::Value;
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::Value;
 use store::Record;
 
 use self::admission_warnings::AdmissionWarnings;
@@ -43,7 +43,7 @@ pub struct Request {
     /// The query parameters.
     pub query: Query,
     /// The request body, which may be empty.
-    pub body: Bytes,
+    pub body: Body,
     /// The media type of the body.
     pub body_type: BodyType,
     /// The client's user agent, which provides the default field manager.
@@ -60,6 +60,31 @@ pub struct Request {
     pub lifetime: RequestLifetime,
     /// The webhook conversions for this request.
     pub conversions: Conversions,
+}
+
+/// The body of a request.
+#[derive(Clone, Debug)]
+pub enum Body {
+    /// Bytes from the network.
+    Encoded(Bytes),
+    /// JSON from a client in this process.
+    Decoded(Value),
+}
+
+impl Body {
+    /// Returns an empty body.
+    #[must_use]
+    pub const fn empty() -> Self {
+        Self::Encoded(Bytes::new())
+    }
+
+    /// Returns the body as a client would have sent it.
+    pub fn to_bytes(&self) -> Bytes {
+        match self {
+            Self::Encoded(bytes) => bytes.clone(),
+            Self::Decoded(value) => value.to_string().into(),
+        }
+    }
 }
 
 /// An object in a reply.

@@ -12,10 +12,10 @@ use api::kinds::Kind;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::status::{GroupResource, Status};
+use api_json::{Value, json};
 use auth::attributes::RequestInfo;
 use http::Response;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use store::{Freshness, Record};
 
 use crate::http::accept::Format;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use api::catalog::Catalog;
-use serde_json::Value;
+use api_json::Value;
 use store::{Freshness, Storage};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};

@@ -15,8 +15,8 @@ use api::kinds::Kind;
 use api::kinds::ip_address::IP_ADDRESS;
 use api::kinds::service::{SERVICE, families, fields};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use store::{Guard, Op, View};
 
 use crate::object;

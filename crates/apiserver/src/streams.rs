@@ -24,11 +24,10 @@ mod websocket;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use api_json::{Value, json};
 use http::Response;
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
-use serde_json::{Value, json};
 
 use crate::admission::webhooks;
 use crate::credentials::client_certificates::RequestLifetime;
@@ -105,7 +104,7 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
         verb: req.verb,
         target: req.target.clone(),
         query: req.head.query.clone(),
-        body: Bytes::new(),
+        body: crate::request::Body::empty(),
         body_type: BodyType::default(),
         user_agent: String::new(),
         term: None,

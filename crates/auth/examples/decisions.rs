@@ -3,11 +3,11 @@
 
 use std::time::{Duration, Instant};
 
+use api_json::json;
 use auth::bootstrap::desired;
 use auth::rbac::RbacIndex;
 use auth::token::{Reference, Signer, TokenCache, read_request};
 use auth::{Attributes, Authorizer, User};
-use serde_json::json;
 
 const ROUNDS: u32 = 20_000;
 

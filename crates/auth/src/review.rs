@@ -5,7 +5,7 @@
 
 use api::field::{Errors, Path};
 use api::kinds::read::{entries, items, text};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::rbac::RbacIndex;
 use crate::{Attributes, Authorizer, AuthzResult, Decision, User};

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use api_json::{Value, json};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 
 /// The group of all authenticated users.

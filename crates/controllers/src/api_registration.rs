@@ -5,8 +5,8 @@ use api::kinds::api_service::{API_SERVICE, AUTOMANAGED, name_of};
 use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, VERSION_INDEX};
 use api::kinds::read::{is_true, items, text};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 

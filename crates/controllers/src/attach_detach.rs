@@ -16,8 +16,8 @@ use api::kinds::read::{is_true, items, text};
 use api::kinds::storage_class::LOCAL;
 use api::kinds::volume_attachment::{BY_NODE, BY_VOLUME, VOLUME_ATTACHMENT};
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 use crate::pod_gc::OUT_OF_SERVICE;

@@ -2,10 +2,10 @@
 //! Spec: <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
 use api::kinds::rbac::CLUSTER_ROLE;
+use api_json::{Value, json};
 use auth::rbac::Rule;
 use auth::rbac::aggregate::desired_rules;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};

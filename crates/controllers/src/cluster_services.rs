@@ -19,8 +19,8 @@ use api::kinds::read::{items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::kinds::service_cidr::SERVICE_CIDR;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::endpoint_slice_mirroring::SKIP;
 use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};

@@ -7,7 +7,7 @@
 use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::workload::count;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{Hash, controlled, owner_reference};

@@ -11,9 +11,9 @@ use api::kinds::cron_job::CRON_JOB;
 use api::kinds::job::{JOB, has_condition, is_finished};
 use api::kinds::read::{child, is_true, items, text};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{PendingEvent, controlled, owner_reference, write_status};
@@ -124,7 +124,7 @@ impl Run<'_> {
         let Some(status) = self.status.as_object_mut() else { return };
         match there.is_empty() {
             true => _ = status.remove("active"),
-            false => _ = status.insert("active".to_owned(), there.into()),
+            false => _ = status.insert("active", there.into()),
         }
     }
 
@@ -256,7 +256,7 @@ fn job_at(cron_job: &Value, at: Timestamp) -> Value {
     }
     metadata["annotations"] = part("/metadata/annotations");
     if let Some(annotations) = child(&mut metadata, "annotations") {
-        annotations.insert(SCHEDULED.to_owned(), local(cron_job, at).into());
+        annotations.insert(SCHEDULED, local(cron_job, at).into());
     }
     json!({ "metadata": metadata, "spec": part("/spec") })
 }

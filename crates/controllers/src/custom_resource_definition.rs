@@ -6,8 +6,8 @@ use api::custom::{self};
 use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, NAMES_INDEX, names};
 use api::kinds::read::{items, text};
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{
     Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch, change,

@@ -10,8 +10,8 @@ use api::kinds::daemon_set::DAEMON_SET;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
 use crate::view::Object;

@@ -9,8 +9,8 @@ use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::taint_eviction::{Evictor, Tolerance, evict};
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};

@@ -13,8 +13,8 @@ use api::kinds::replication_controller::REPLICATION_CONTROLLER;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::kinds::workload::selector;
 use api::{condition, meta};
+use api_json::{Map, Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Map, Value, json};
 
 use crate::view::Object;
 use crate::workload::{ready_since, sooner, write_status};
@@ -112,13 +112,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Computes the budget's status from its pods.
-fn compute_status(
-    budget: &Value,
-    pods: &[Object],
-    expected: &ExpectedPods,
-    disrupted: Map<String, Value>,
-    now: Timestamp,
-) -> Value {
+fn compute_status(budget: &Value, pods: &[Object], expected: &ExpectedPods, disrupted: Map, now: Timestamp) -> Value {
     let counts = |pod: &&Object| {
         !meta::is_being_deleted(pod) && !disrupted.contains_key(meta::name(pod)) && ready_since(pod).is_some()
     };
@@ -139,19 +133,14 @@ fn compute_status(
 }
 
 /// Returns the evicted pods whose deletion has not been observed, and when the first of them times out.
-fn disrupted(
-    budget: &Value,
-    pods: &[Object],
-    now: Timestamp,
-    events: &mut Vec<Action>,
-) -> (Map<String, Value>, Option<Timestamp>) {
+fn disrupted(budget: &Value, pods: &[Object], now: Timestamp, events: &mut Vec<Action>) -> (Map, Option<Timestamp>) {
     let (mut pending, mut wake_at) = (Map::new(), None);
     for (name, since) in entries(budget, "/status/disruptedPods") {
         let living = |pod: &&Object| meta::name(pod) == name && !meta::is_being_deleted(pod);
         let Some(pod) = pods.iter().find(living) else { continue };
         let until = deletion_deadline(since.as_str().and_then(meta::parse_time).unwrap_or(Timestamp::MIN));
         if until > now {
-            pending.insert(name.to_owned(), since.clone());
+            pending.insert(name, since.clone());
             wake_at = sooner(wake_at, Some(until));
         } else {
             let budget_key = format!("{}/{}", meta::namespace(budget), meta::name(budget));

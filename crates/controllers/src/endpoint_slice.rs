@@ -13,8 +13,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
+use api_json::{Map, Value, json};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use crate::service_pods::{self, HEADLESS};
 use crate::view::Object;
@@ -123,7 +123,7 @@ fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
         hints.extend(zone.map(|zone| ("forZones".to_owned(), json!([{ "name": zone }]))));
     }
     if distribution == "PreferSameNode" && !node.is_empty() {
-        hints.insert("forNodes".to_owned(), json!([{ "name": node }]));
+        hints.insert("forNodes", json!([{ "name": node }]));
     }
     (!hints.is_empty()).then(|| hints.into())
 }
@@ -144,13 +144,13 @@ fn ports(service: &Value, pod: &Value) -> Value {
 }
 
 /// Returns a slice's labels: the Service's labels plus the controller's.
-fn labels(service: &Value) -> Map<String, Value> {
-    let mut labels: Map<String, Value> = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
+fn labels(service: &Value) -> Map {
+    let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
     labels.remove(HEADLESS);
-    labels.insert(SERVICE_NAME.into(), meta::name(service).into());
-    labels.insert(MANAGED_BY.into(), MANAGER.into());
+    labels.insert(SERVICE_NAME, meta::name(service).into());
+    labels.insert(MANAGED_BY, MANAGER.into());
     if fields::is_headless(service) {
-        labels.insert(HEADLESS.into(), "".into());
+        labels.insert(HEADLESS, "".into());
     }
     labels
 }

@@ -6,8 +6,8 @@ use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::read::{items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
+use api_json::{Map, Value, json};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change, service_pods};
@@ -96,10 +96,9 @@ fn update(existing: &Object, desired: &Value) -> Option<Action> {
 
 /// Builds one slice per subset and IP family.
 fn mirror(endpoints: &Value, service: &str) -> Vec<Value> {
-    let mut labels: Map<String, Value> =
-        meta::labels(endpoints).map(|(key, value)| (key.into(), value.into())).collect();
-    labels.insert(SERVICE_NAME.into(), service.into());
-    labels.insert(MANAGED_BY.into(), MANAGER.into());
+    let mut labels: Map = meta::labels(endpoints).map(|(key, value)| (key.into(), value.into())).collect();
+    labels.insert(SERVICE_NAME, service.into());
+    labels.insert(MANAGED_BY, MANAGER.into());
     let slice = |(family, list, ports): (&str, Vec<Value>, Value)| {
         json!({
             "metadata": { "generateName": format!("{service}-"), "labels": labels,

@@ -11,8 +11,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
+use api_json::{Map, Value, json};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use crate::service_pods::{self, HEADLESS};
 use crate::view::Object;
@@ -92,21 +92,20 @@ fn same(one: &Value, other: &Value) -> bool {
     parts(one) == parts(other)
 }
 
-fn labels(service: &Value) -> Map<String, Value> {
-    let mut labels: Map<String, Value> = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
-    labels.insert(MANAGED_BY.into(), MANAGER.into());
+fn labels(service: &Value) -> Map {
+    let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
+    labels.insert(MANAGED_BY, MANAGER.into());
     match fields::is_headless(service) {
-        true => labels.insert(HEADLESS.into(), "".into()),
+        true => labels.insert(HEADLESS, "".into()),
         false => labels.remove(HEADLESS),
     };
     labels
 }
 
 fn annotate(object: &mut Value, over: bool) {
-    let mut annotations: Map<String, Value> =
-        meta::annotations(object).map(|(key, value)| (key.into(), value.into())).collect();
+    let mut annotations: Map = meta::annotations(object).map(|(key, value)| (key.into(), value.into())).collect();
     match over {
-        true => annotations.insert(OVER_CAPACITY.into(), "truncated".into()),
+        true => annotations.insert(OVER_CAPACITY, "truncated".into()),
         false => annotations.remove(OVER_CAPACITY),
     };
     meta::set(object, "annotations", (!annotations.is_empty()).then(|| annotations.into()));
@@ -152,7 +151,7 @@ fn written(subsets: BTreeMap<BTreeSet<String>, Subset>) -> Vec<Value> {
             ("ports", ports),
         ];
         for (field, list) in lists.into_iter().filter(|(_, list): &(_, Vec<Value>)| !list.is_empty()) {
-            object.insert(field.into(), list.into());
+            object.insert(field, list.into());
         }
         object.into()
     };

@@ -6,8 +6,8 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use crate::workload::{PendingEvent, is_controlled_by, owner_reference};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};

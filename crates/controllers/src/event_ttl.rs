@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use crate::Object;
 
@@ -86,7 +86,7 @@ fn last_write(event: &Value) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

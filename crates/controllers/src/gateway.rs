@@ -17,10 +17,10 @@ use api::kinds::read::text;
 use api::kinds::secret::SECRET;
 use api::kinds::service::SERVICE;
 use api::meta;
+use api_json::Value;
 use ingress_routes::Name;
 use ingress_routes::gateway::{DesiredStatus, GROUP, GatewayObjects};
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change, node_addresses};
 

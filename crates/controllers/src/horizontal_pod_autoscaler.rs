@@ -18,10 +18,10 @@ use api::kinds::read::{items, text};
 use api::kinds::workload::{count, scale};
 use api::selector::Labels;
 use api::{condition, meta};
+use api_json::{Value, json};
 pub use behavior::ScalingHistory;
 use jiff::Timestamp;
 pub use metrics::{MetricScope, metric_path};
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::PendingEvent;

@@ -10,9 +10,9 @@ use api::kinds::node::NODE;
 use api::kinds::read::{items, text};
 use api::kinds::service::SERVICE;
 use api::meta;
+use api_json::{Value, json};
 use ingress_routes::{IngressAddress, Name, gateway, ingress, ingress_address};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{
     Action, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change, node_addresses,

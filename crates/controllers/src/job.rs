@@ -15,8 +15,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::{is_true, text};
 use api::kinds::workload::selector;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{adopt, controlled, labels, release, sooner};

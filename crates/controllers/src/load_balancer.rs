@@ -20,13 +20,13 @@ use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
 use api::{condition, meta};
+use api_json::{Value, json};
 use assign::{AssignError, Outcome, assign};
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;
 use nodes::Nodes;
 pub use ownership::CLASS;
 use request::{AddressRequest, ingress};
-use serde_json::{Value, json};
 use settings::Settings;
 
 use crate::view::Object;

@@ -12,8 +12,8 @@ use api::kinds::node::NODE;
 use api::kinds::read::{items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::{address, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch};
 

@@ -7,8 +7,8 @@ use api::kinds::namespace::{FINALIZER, NAMESPACE};
 use api::kinds::pod::POD;
 use api::kinds::read::items;
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
@@ -97,7 +97,7 @@ fn update_conditions(namespace: &Value, left: &RemainingContent, now: Timestamp)
 mod tests {
     use api::kinds::config_map::CONFIG_MAP;
     use api::kinds::secret::SECRET;
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::world::{World, dying};

@@ -6,8 +6,8 @@ use api::kinds::node::NODE;
 use api::kinds::read::{items, text};
 use api::kinds::service::SERVICE;
 use api::{condition, meta};
+use api_json::Value;
 use ingress_routes::{IngressAddress, Name};
-use serde_json::Value;
 
 use crate::load_balancer::EXCLUDED;
 use crate::view::Object;

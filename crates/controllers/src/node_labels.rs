@@ -1,7 +1,7 @@
 //! The labels with which a kubelet describes its node's place in the network.
 
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const SITE: &str = "mesh.dev/site";

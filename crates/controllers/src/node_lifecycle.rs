@@ -15,8 +15,8 @@ use api::kinds::node::{MEMBER_ID, NODE};
 use api::kinds::pod::{NODE_INDEX, POD};
 use api::kinds::read::text;
 use api::meta;
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use crate::view::Outage;
 use crate::workload::PendingEvent;

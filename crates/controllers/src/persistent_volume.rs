@@ -18,8 +18,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::storage_class::{STORAGE_CLASS, is_default};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use crate::view::Object;
 use crate::workload::{PendingEvent, sooner};

@@ -2,8 +2,8 @@
 
 use api::kinds::Kind;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 /// The actions for a key, and when to reconcile it again.
 ///

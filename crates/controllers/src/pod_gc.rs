@@ -9,8 +9,8 @@ use api::kinds::node::NODE;
 use api::kinds::pod::{self, Condition, NODE_INDEX, POD, is_terminal};
 use api::kinds::read::{items, text};
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::sooner;

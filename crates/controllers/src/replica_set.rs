@@ -10,8 +10,8 @@ use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::replication_controller::REPLICATION_CONTROLLER;
 use api::kinds::workload::count;
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::view::Object;
 use crate::workload::adoption::{Adoption, OwnedPods};

@@ -8,8 +8,8 @@ use api::kinds::pod::{POD, is_terminal};
 use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{FINALIZER, POD_CLAIM_NAME, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE, claim_of_pod};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{

@@ -16,8 +16,8 @@ use api::kinds::service::SERVICE;
 use api::meta;
 use api::quantity::{Format, Quantity};
 use api::quota::{self, Amounts};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{sooner, write_status};

@@ -6,8 +6,8 @@
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 

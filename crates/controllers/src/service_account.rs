@@ -4,8 +4,8 @@
 use api::kinds::namespace::NAMESPACE;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
+use api_json::json;
 use jiff::Timestamp;
-use serde_json::json;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 

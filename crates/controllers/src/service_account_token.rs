@@ -7,8 +7,8 @@ use api::kinds::read::{is_true, items, text};
 use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, SECRET, TOKEN, decoded};
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use api::kinds::ip_address::IP_ADDRESS;
 use api::kinds::service_cidr::{PROTECTION, READY, SERVICE_CIDR, ranges};
 use api::{condition, meta};
+use api_json::{Value, json};
 use ipnet::IpNet;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch};

@@ -6,7 +6,7 @@ use api::kinds::pod::POD;
 use api::kinds::read::{entries, is_true, items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::{condition, meta};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::view::Object;
 use crate::{Change, Key, View};

@@ -11,8 +11,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::kinds::workload::count;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
 use crate::view::Object;

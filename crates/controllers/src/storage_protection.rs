@@ -12,8 +12,8 @@ use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
 use api::kinds::read::{items, text};
 use api::kinds::volume_attributes_class::{self, BY_ATTRIBUTES, VOLUME_ATTRIBUTES_CLASS, referenced_classes};
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::view::Object;
 use crate::workload::{is_bound, is_controlled_by};
@@ -119,7 +119,7 @@ fn protect(kind: &'static Kind, object: &Value, finalizer: &str, is_used: impl F
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::world::World;

@@ -13,8 +13,8 @@ use api::kinds::node::NODE;
 use api::kinds::pod::{NODE_INDEX, POD};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 pub(crate) use tolerance::Tolerance;
 
 use crate::workload::PendingEvent;

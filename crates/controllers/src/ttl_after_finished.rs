@@ -4,8 +4,8 @@
 use api::kinds::job::JOB;
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use crate::{Action, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
@@ -40,7 +40,7 @@ fn expiry_time(job: &Value) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::world::World;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::selector::Labels;
+use api_json::Value;
 use ingress_routes::gateway::GatewayEvaluator;
 use jiff::Timestamp;
-use serde_json::Value;
 
 /// A stored object, including `apiVersion`, `kind` and `resourceVersion`. It is decoded once, shared and immutable.
 pub type Object = Arc<Value>;

@@ -5,8 +5,8 @@ use api::kinds::Kind;
 use api::kinds::pod::{self, POD};
 use api::kinds::read::{is_true, text};
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::{Action, Event, Patch, Preconditions, Target, View};
@@ -210,7 +210,7 @@ pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
     if count == 0 {
         status.remove(field);
     } else {
-        status.insert(field.to_owned(), count.into());
+        status.insert(field, count.into());
     }
 }
 

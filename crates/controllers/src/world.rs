@@ -6,9 +6,9 @@ use std::sync::Arc;
 use api::catalog::Catalog;
 use api::kinds::{Kind, OWNER_INDEX};
 use api::meta;
+use api_json::{Value, json};
 use ingress_routes::gateway::GatewayEvaluator;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::{Action, Change, Cluster, Controller, Key, Object, Patch, Plan, Target, View};
 

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::kinds::read::{items, text};
 use api::kinds::secret;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use x509_parser::pem::Pem;
 use x509_parser::prelude::{GeneralName, X509Certificate};
 

@@ -17,10 +17,10 @@ use std::sync::Arc;
 
 use api::kinds::read::text;
 use api::{condition, meta};
+use api_json::{Value, json};
 pub use evaluator::{GatewayEvaluator, Key};
 use jiff::Timestamp;
 pub(crate) use listener::own_certificates;
-use serde_json::{Value, json};
 
 use crate::source::Name;
 

@@ -11,7 +11,7 @@ use annotations::Annotations;
 use api::kinds::ingress::CLASS_ANNOTATION;
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::claims::Claimant;
 use crate::regex::budget;

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use api_json::{Value, json};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use crate::claims::{Claim, Claimant, Grant};
 
@@ -61,7 +61,7 @@ impl Source {
         let mut value: Value = serde_json::from_slice(json)?;
         outline(&mut value);
         each(&mut value, "dedicated").for_each(outline);
-        Ok(Self { needs: u32::MAX, ..serde_json::from_value(value)? })
+        Ok(Self { needs: u32::MAX, ..api_json::from_value(value)? })
     }
 
     pub(crate) fn rules_mut(&mut self) -> impl Iterator<Item = &mut Rule> {

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use api::quantity::Quantity;
+use api_json::Value;
 use jiff::SignedDuration;
-use serde_json::Value;
 
 use crate::eviction_thresholds::EvictionThresholds;
 use crate::node::reserved::Reserved;

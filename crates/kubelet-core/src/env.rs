@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use api::gotext::quote;
+use api_json::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use container_types::Environment;
-use serde_json::Value;
 
 use crate::event::PodEvent;
 use crate::model::{Container, EnvFrom, EnvVarSource, KeyRef, Pod};

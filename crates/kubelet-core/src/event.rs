@@ -1,6 +1,6 @@
 //! Pod Events, with upstream's reasons and messages.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::model::{Kind, Pod};
 

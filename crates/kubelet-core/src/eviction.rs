@@ -184,7 +184,7 @@ fn container(one: &Candidate<'_>, dedicated_image_fs: bool) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::quantity::{Format, Quantity};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::node::HostInfo;
 
@@ -167,7 +167,7 @@ impl EvictionThresholds {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

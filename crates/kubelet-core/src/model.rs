@@ -6,9 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use api_json::Value;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 mod container;
 mod probe;
@@ -209,7 +209,7 @@ impl Pod {
     /// # Errors
     /// Fails if a field has the wrong type, which the API server does not allow.
     pub fn read(object: &Value) -> Result<Self, serde_json::Error> {
-        if has_null(object) { Self::deserialize(without_nulls(object)) } else { Self::deserialize(object) }
+        if has_null(object) { Self::deserialize(&without_nulls(object)) } else { Self::deserialize(object) }
     }
 
     /// Returns whether a ResourceClaim provides this extended resource to the pod, instead of a device plugin.

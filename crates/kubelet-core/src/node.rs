@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use api_json::Value;
 
 pub(crate) mod admission;
 pub mod app_armor;

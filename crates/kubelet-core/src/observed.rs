@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use api_json::Value;
 pub use container_types::{Container, ContainerState, Exit, Sandbox};
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::Config;
 use crate::root_dir::Root;

@@ -7,8 +7,8 @@
 
 use std::collections::BTreeSet;
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::event::PodEvent;
 use crate::eviction::Eviction;

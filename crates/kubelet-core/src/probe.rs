@@ -202,13 +202,13 @@ pub fn event_for(kind: ProbeKind, probe_result: &ProbeResult) -> Option<(&'stati
 mod tests {
     use std::net::IpAddr;
 
+    use api_json::{Value, json};
     use jiff::SignedDuration;
-    use serde_json::{Value, json};
 
     use super::*;
 
     fn probe(fields: Value) -> Probe {
-        serde_json::from_value(fields).unwrap()
+        api_json::from_value(fields).unwrap()
     }
 
     /// In `results`, `+` is a success and `-` a failure, one period apart. In `expect`, `.` is no change, `r` a new
@@ -288,7 +288,7 @@ mod tests {
     #[test]
     fn resolves_named_ports_and_addresses() {
         let container: Container =
-            serde_json::from_value(json!({"ports": [{"name": "web", "containerPort": 8080}]})).unwrap();
+            api_json::from_value(json!({"ports": [{"name": "web", "containerPort": 8080}]})).unwrap();
         let ip = Some(IpAddr::from([10, 0, 0, 3]));
         let found = check(
             &probe(json!({"httpGet": {"port": "web", "path": "ok", "httpHeaders": [{"name": "Host", "value": "h"}]}})),

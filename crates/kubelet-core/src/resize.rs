@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use api::condition;
 use api::kinds::read::{items, plain, text};
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::model::{Container, Pod, Resources};
 use crate::node::admission::{InsufficientResource, insufficient_resource};
@@ -163,8 +163,7 @@ pub(crate) fn summary(pod: &Pod) -> Value {
     let shown = |resources: &Resources| {
         let lists = [("limits", &resources.limits), ("requests", &resources.requests)];
         let list = |(name, list): (&str, &BTreeMap<String, Value>)| {
-            let amounts: Map<String, Value> =
-                list.iter().map(|(name, one)| (name.clone(), plain(one).into())).collect();
+            let amounts: Map = list.iter().map(|(name, one)| (name.clone(), plain(one).into())).collect();
             (!amounts.is_empty()).then(|| (name.to_owned(), amounts.into()))
         };
         Value::Object(lists.into_iter().filter_map(list).collect())

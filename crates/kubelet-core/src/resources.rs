@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use api::quantity::Quantity;
+use api_json::Value;
 use container_types::Resources;
-use serde_json::Value;
 
 use crate::model::{Container, Pod, Resources as ResourceRequirements};
 
@@ -223,7 +223,7 @@ fn burstable(request: i64, memory_capacity: i64) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 
@@ -280,8 +280,8 @@ mod tests {
             let mut pod = pod(&[memory("1Gi"), memory("2Gi")]);
             pod.spec
                 .init_containers
-                .push(serde_json::from_value(json!({"name": "s", "restartPolicy": "Always"})).unwrap());
-            pod.spec.resources = serde_json::from_value(pod_level).unwrap();
+                .push(api_json::from_value(json!({"name": "s", "restartPolicy": "Always"})).unwrap());
+            pod.spec.resources = api_json::from_value(pod_level).unwrap();
             let scores: Vec<i32> = pod.all_containers().map(|(_, one)| oom_score_adj(&pod, one, 10 << 30)).collect();
             assert_eq!(scores, expect);
         };

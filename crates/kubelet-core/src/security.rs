@@ -118,7 +118,7 @@ fn verify_non_root(pod: &Pod, container: &Container, user: Option<i64>, image_us
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::config::read_duration;
 use crate::eviction::{CRITICAL, Eviction, is_static};
@@ -188,7 +188,7 @@ impl Period {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

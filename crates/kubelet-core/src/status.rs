@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodStatus>.
 
 use api::kinds::read;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::model::Kind;
 use crate::node::REJECTED;
@@ -65,12 +65,12 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     let phase = phase(run, &views);
     let pod = run.input.pod;
     let mut status = pod.status.as_object().cloned().unwrap_or_default();
-    status.insert("phase".into(), phase.as_str().into());
+    status.insert("phase", phase.as_str().into());
     // The API server sets the class, which is immutable.
     status.entry("qosClass").or_insert_with(|| resources::qos(pod).as_str().into());
-    status.insert("startTime".into(), run.history.first_seen.map(api::meta::time).into());
+    status.insert("startTime", run.history.first_seen.map(api::meta::time).into());
     if pod.metadata.generation > 0 {
-        status.insert("observedGeneration".into(), pod.metadata.generation.into());
+        status.insert("observedGeneration", pod.metadata.generation.into());
     }
     reasons(run, phase, &mut status);
     // A rejected pod has only a reason and a message, which kubectl shows.
@@ -83,7 +83,7 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
 }
 
 /// Adds the IP addresses, resources, container statuses and conditions.
-fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map<String, Value>) {
+fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map) {
     addresses(run, status);
     pod_resources::render(run, status);
     for (kind, field) in LISTS {
@@ -93,18 +93,18 @@ fn parts(run: &PlanRun<'_>, views: &[View<'_>], phase: Phase, status: &mut Map<S
         if list.is_empty() {
             status.remove(field);
         } else {
-            status.insert(field.into(), list.into());
+            status.insert(field, list.into());
         }
     }
     if phase.is_terminal() && run.history.ending.is_some() {
         fail_missing(run, status);
     }
     let all = conditions::render(run, phase, status);
-    status.insert("conditions".into(), all.into());
+    status.insert("conditions", all.into());
 }
 
 /// Marks the containers of a terminated pod that never ran as lost, except those that were not yet due to start.
-fn fail_missing(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
+fn fail_missing(run: &PlanRun<'_>, status: &mut Map) {
     let list = |field: &str| status.get(field).and_then(Value::as_array).map_or(&[][..], Vec::as_slice);
     let has_run =
         |one: &Value| one.pointer("/state/waiting").is_none() || one.pointer("/lastState/terminated").is_some();
@@ -136,11 +136,11 @@ fn prior<'a>(run: &'a PlanRun<'_>, field: &str, name: &str) -> Option<&'a Value>
     run.history.last_status.as_ref().and_then(known).or_else(|| known(&run.input.pod.status))
 }
 
-fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map<String, Value>) {
+fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map) {
     let failure = run.history.failure.as_ref().filter(|_| phase == Phase::Failed);
     for (field, text) in [("reason", failure.map(|one| &one.reason)), ("message", failure.map(|one| &one.message))] {
         match text {
-            Some(text) => _ = status.insert(field.into(), text.as_str().into()),
+            Some(text) => _ = status.insert(field, text.as_str().into()),
             // Keep the reason that another writer gave to a pod that was already terminal.
             None if phase.is_terminal() => {}
             None => _ = status.remove(field),
@@ -148,7 +148,7 @@ fn reasons(run: &PlanRun<'_>, phase: Phase, status: &mut Map<String, Value>) {
     }
 }
 
-fn addresses(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
+fn addresses(run: &PlanRun<'_>, status: &mut Map) {
     let input = run.input;
     let texts = |list: &[std::net::IpAddr]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
     let hosts = texts(&input.node.addresses);
@@ -164,8 +164,8 @@ fn addresses(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
         [("hostIP", "hostIPs", hosts), ("podIP", "podIPs", if sandboxed { own } else { Vec::new() })]
     {
         if let Some(first) = list.first() {
-            status.insert(one.into(), first.as_str().into());
-            status.insert(many.into(), list.iter().map(|ip| json!({"ip": ip})).collect());
+            status.insert(one, first.as_str().into());
+            status.insert(many, list.iter().map(|ip| json!({"ip": ip})).collect());
         }
     }
 }

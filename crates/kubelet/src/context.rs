@@ -9,6 +9,7 @@ use std::sync::{Arc, OnceLock};
 use api::kinds::read::text;
 use api::meta;
 use api_client::Api;
+use api_json::Value;
 use container_runtime::{CgroupUsage, ContainerRuntime, Features, RuntimeError};
 use kubelet_core::eviction::Eviction;
 use kubelet_core::model::Pod;
@@ -16,7 +17,6 @@ use kubelet_core::node::HostInfo;
 use kubelet_core::observed::{Network as PodAddresses, NodeInfo, Observed};
 use kubelet_core::stats::{LifecycleCounters, ProbeCounters};
 use parking_lot::{Mutex, RwLock};
-use serde_json::Value;
 use supervisor::Handle;
 use tokio::sync::{Notify, OnceCell, watch};
 

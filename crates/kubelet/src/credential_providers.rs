@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use api_json::{Value, json};
 use container_runtime::{Credentials, PullSecrets};
 pub use identity::PullIdentity;
 use identity::{AccountInfo, TokenAttributes};
 use jiff::SignedDuration;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::process::Command;
 use tokio::time::{Instant, timeout};

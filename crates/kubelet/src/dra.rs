@@ -14,6 +14,7 @@ use std::time::Duration;
 use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{RESOURCE_CLAIM, claim_of_pod};
 use api::meta;
+use api_json::Value;
 use container_runtime::ContainerSpec;
 use driver::Driver;
 use futures::future::BoxFuture;
@@ -21,7 +22,6 @@ use health::HealthCache;
 use kubelet_core::Observed;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::warn;
@@ -379,7 +379,7 @@ fn deregister(kubelet: &KubeletContext, info: &PluginInfo) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -3,9 +3,9 @@
 use api::meta;
 use api_client::Api;
 use api_client::events::{self, Event};
+use api_json::{Value, json};
 use kubelet_core::event::PodEvent;
 use kubelet_core::model::Pod;
-use serde_json::{Value, json};
 
 /// The Events' source component.
 const COMPONENT: &str = "kubelet";

@@ -4,11 +4,11 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use api_json::{Value, json};
 use jiff::Timestamp;
 use kubelet_core::node::{Disk, HostInfo, RuntimeOutage};
 use kubelet_core::stats::{Device, Traffic, Usage};
 use nix::sys::statvfs::statvfs;
-use serde_json::{Value, json};
 
 /// Maximum pods per node. Upstream's default.
 pub const PODS_MAX: i64 = 110;

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::pod::is_terminal;
+use api_json::Value;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::model::Pod;
@@ -21,7 +22,6 @@ use kubelet_core::resize::{self, AdmittedPod, PendingResize};
 use kubelet_core::{Input, Observed, Outcome, Plan, node, pod};
 use parking_lot::Mutex;
 use pod_worker::PodWorker;
-use serde_json::Value;
 use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, warn};
 

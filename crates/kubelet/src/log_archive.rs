@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api::meta;
+use api_json::Value;
 use kubelet_core::config::Retention;
 use monitoring_logs::retention::{self, Limits};
-use serde_json::Value;
 use tracing::{debug, info};
 
 use super::context::KubeletContext;

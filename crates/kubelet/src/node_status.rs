@@ -17,13 +17,13 @@ use api::{condition, meta};
 use api_client::Informer;
 use api_common::ApiError;
 use api_common::client::PatchType;
+use api_json::{Value, json};
 use container_runtime::Features;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
 use kubelet_core::node;
 use parking_lot::Mutex;
 use registration::{addresses, lease, node_patch, object, pod_cidrs, ranges, renewal};
-use serde_json::{Value, json};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -175,7 +175,7 @@ impl NodeStatusManager {
         };
         // Preserve the status fields that other components own.
         let mut status = node.get("status").and_then(Value::as_object).cloned().unwrap_or_default();
-        let mut set = |name: &str, value: Value| _ = status.insert(name.to_owned(), value);
+        let mut set = |name: &str, value: Value| _ = status.insert(name, value);
         set("capacity", json!(plan.capacity));
         set("allocatable", json!(plan.allocatable));
         set("conditions", json!(plan.conditions));
@@ -185,9 +185,9 @@ impl NodeStatusManager {
         set("daemonEndpoints", json!({ "kubeletEndpoint": { "Port": kubelet.port.unwrap_or_default() } }));
         match kubelet.csi.in_use() {
             none if none.is_empty() => _ = status.remove("volumesInUse"),
-            names => _ = status.insert("volumesInUse".to_owned(), json!(names)),
+            names => _ = status.insert("volumesInUse", json!(names)),
         }
-        let mut set = |name: &str, value: Value| _ = status.insert(name.to_owned(), value);
+        let mut set = |name: &str, value: Value| _ = status.insert(name, value);
         if let Ok(features) = kubelet.features().await {
             set("features", json!({ "supplementalGroupsPolicy": true }));
             if let Ok(handlers) = kubelet.runtime.handlers().await {

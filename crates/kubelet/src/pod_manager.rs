@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use api::meta;
 use api_client::{Informer, Key};
+use api_json::Value;
 use kubelet_core::model::Pod;
 use kubelet_core::node::{is_mirror, is_mirror_of};
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::watch;
 
 /// Maximum number of cached parsed pods, including deleted ones. The cache is cleared when it is full. This is far more

@@ -8,9 +8,9 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use api_json::Value;
 use kubelet_core::model::Pod;
 use prost::Message;
-use serde_json::Value;
 use tonic::{Code, Status};
 use tracing::warn;
 

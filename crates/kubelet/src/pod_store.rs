@@ -13,7 +13,7 @@ use api::meta;
 use net_cluster::seal::SealKey;
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use api_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use tracing::warn;
 
@@ -191,7 +191,7 @@ fn read(path: &Path, key: &SealKey) -> io::Result<Option<Checkpoint>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use api::kinds::pod::POD;
 use api::meta;
 use api_common::client::PatchType;
+use api_json::{Value, json};
 use container_runtime::PodRef;
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Network, Token, Volumes};
@@ -15,7 +16,6 @@ use kubelet_core::probe::is_unchanged_success;
 use kubelet_core::resize::{self, AdmittedPod};
 use kubelet_core::{Observed, PodHistory, SequenceKey, StepResult};
 use parking_lot::Mutex;
-use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use tracing::{debug, warn};
 

@@ -10,8 +10,8 @@ use std::{fs, io};
 
 use api::kinds::pod::POD;
 use api::meta;
+use api_json::{Value, json};
 use kubelet_core::node::{is_mirror, is_mirror_of, mirror, static_pod};
-use serde_json::{Value, json};
 use tokio::time::timeout;
 use tracing::{info, warn};
 

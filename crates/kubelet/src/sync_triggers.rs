@@ -8,9 +8,9 @@ use std::time::Duration;
 use api::kinds::read::items;
 use api::{condition, meta};
 use api_client::Key;
+use api_json::Value;
 use container_runtime::{ContainerEvent, ContainerId, RuntimeError};
 use futures::StreamExt;
-use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tracing::{info, warn};
 
@@ -239,7 +239,7 @@ async fn save(kubelet: &Arc<KubeletContext>) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

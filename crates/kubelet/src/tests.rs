@@ -15,7 +15,7 @@ use container_runtime::{ContainerRuntime, FakeProgram, ImageConfig, MemoryRuntim
 use kubelet_core::observed::NodeInfo;
 use net_cluster::seal::SealKey;
 use parking_lot::RwLock;
-use serde_json::json;
+use api_json::json;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 

@@ -198,4 +198,4 @@ pub(crate) struct Down {
 }
 
 /// The response to a request: a JSON value, or an error message for the user.
-pub(crate) type AdminResponse = Result<serde_json::Value, String>;
+pub(crate) type AdminResponse = Result<api_json::Value, String>;

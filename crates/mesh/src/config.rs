@@ -5,9 +5,9 @@ use std::path::Path;
 
 use actors::Config;
 use anyhow::{Context, Result, anyhow};
+use api_json::{Map, Value, json};
 use figment::Figment;
 use figment::providers::Serialized;
-use serde_json::{Map, Value, json};
 
 use crate::cli::NodeArgs;
 use crate::legacy;
@@ -20,7 +20,7 @@ const SHOWN_LIMIT: usize = 200;
 
 /// Loads and validates the settings for this command line.
 pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
-    let defaults = serde_json::to_value(Config::default())?;
+    let defaults = api_json::to_value(Config::default())?;
     let mut figment = Figment::from(Serialized::defaults(&defaults));
     if let Some(path) = &args.config {
         let file = read(path).with_context(|| format!("configuration file {}", path.display()))?;
@@ -107,7 +107,7 @@ fn flags(args: &NodeArgs) -> Result<Value> {
         "providerId": args.provider_id,
         "chaosHooks": args.chaos_hooks,
     });
-    let given = |all: Map<String, Value>| all.into_iter().filter(|(_, value)| !value.is_null()).collect::<Map<_, _>>();
+    let given = |all: Map| all.into_iter().filter(|(_, value)| !value.is_null()).collect::<Map>();
     Ok(match all {
         Value::Object(all) => Value::Object(given(all)),
         other => other,

@@ -12,11 +12,11 @@ use std::fs;
 use std::path::Path;
 
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
 pub use journal::Journal;
 use memchr::memmem::Finder;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::entry::{Entry, time_text};
 use crate::files::{LogFile, files};
@@ -241,7 +241,7 @@ mod tests {
     use std::fs::OpenOptions;
     use std::io::Write;
 
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::retention::Limits;

@@ -9,7 +9,7 @@ use api::kinds::read::text;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::secret::SECRET;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::read::{Read, Take, amount, labels, list, resources};
 use crate::{Family, KindMetrics};

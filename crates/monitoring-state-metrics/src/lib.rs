@@ -13,8 +13,8 @@ mod storage;
 mod workload;
 
 use api::kinds::Kind;
+use api_json::Value;
 use read::Read;
-use serde_json::Value;
 
 /// The metrics of one kind.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use api::kinds::ingress::INGRESS;
 use api::kinds::network_policy::NETWORK_POLICY;
 use api::kinds::read::text;
 use api::kinds::service::SERVICE;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::read::{Read, Take, labels, list};
 use crate::{Family, KindMetrics};

@@ -3,7 +3,7 @@
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::read::{Read, Take, amount, labels, list, number, owners, resources, truth};
 use crate::{Family, KindMetrics};

@@ -3,7 +3,7 @@
 use api::kinds::read::text;
 use api::meta::{self, parse_time};
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 
 /// Receives a sample: its labels in addition to the object's, and its value.
 pub(crate) type Take<'a> = dyn FnMut(&[(&str, &str)], f64) + 'a;

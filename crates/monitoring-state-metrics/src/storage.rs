@@ -3,7 +3,7 @@
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::storage_class::STORAGE_CLASS;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::read::{Read, Take, labels, list};
 use crate::{Family, KindMetrics};

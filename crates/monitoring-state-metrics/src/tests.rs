@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::{KINDS, of};
 

@@ -8,7 +8,7 @@ use api::kinds::job::JOB;
 use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::stateful_set::STATEFUL_SET;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::read::{Read, Take, amount, conditions, labels, list, number, owners, statuses, truth};
 use crate::{Family, KindMetrics};

@@ -11,7 +11,7 @@ use std::net::IpAddr;
 use api::kinds::read::{items, text};
 use api::meta;
 use api::selector::Labels;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::pod::{Pod, labels};
 use super::policy::{PeerSelector, Port, Rule, Set, selector};

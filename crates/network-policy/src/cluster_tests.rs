@@ -1,7 +1,7 @@
 //! Tests cluster-wide policies on the nine pods of [`super::tests`], following the upstream conformance tests: the
 //! order of tiers, priorities and rules, the Pass action, and unknown fields.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::cluster::{names_nodes, resolve_nodes};
 use super::tests::{ALL, World};

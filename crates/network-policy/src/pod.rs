@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use api::kinds::read::{is_true, items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::rule::Protocol;
 

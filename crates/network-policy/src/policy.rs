@@ -5,8 +5,8 @@ use std::fmt;
 
 use api::kinds::read::{items, text};
 use api::selector::Labels;
+use api_json::Value;
 use ipnet::IpNet;
-use serde_json::Value;
 
 use super::pod::Pod;
 use super::rule::{ConnectionMatch, Peer, Ports, Protocol};

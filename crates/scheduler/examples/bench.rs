@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use api_json::json;
 use scheduler::{ClusterSnapshot, Node, Pod, place};
-use serde_json::json;
 
 const NODES: usize = 1000;
 const PODS: usize = 30_000;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use api::quantity::Quantity;
-use serde_json::{Map, Value};
+use api_json::Map;
 
 /// Resource amounts: CPU in millicores, memory and storage in bytes, and everything else in whole units.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Amounts {
 impl Amounts {
     /// Parses a map of quantities. Invalid ones, which the API rejects anyway, count as zero.
     #[must_use]
-    pub fn of(quantities: &Map<String, Value>) -> Self {
+    pub fn of(quantities: &Map) -> Self {
         let mut amounts = Self::default();
         for (name, value) in quantities {
             if let Ok(quantity) = Quantity::from_json(value) {

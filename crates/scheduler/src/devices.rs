@@ -8,8 +8,8 @@
 
 use std::collections::HashMap;
 
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 mod capacity;
 mod claim;

@@ -1,7 +1,7 @@
 //! The scheduler's view of a node.
 
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::amounts::Amounts;
 use crate::labels::{Labels, sorted};

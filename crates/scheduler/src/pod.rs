@@ -8,8 +8,8 @@ use std::borrow::Cow;
 
 use api::kinds::pod::amounts::reserved_spec;
 use api::kinds::pod::{ephemeral_claim, features};
+use api_json::{Map, Value};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 use crate::amounts::Amounts;
 use crate::devices::ExtendedRequest;
@@ -155,7 +155,7 @@ impl Pod {
     pub fn read(object: &Value) -> Result<Self, PodError> {
         let mut raw = raw::Pod::deserialize(object).map_err(PodError)?;
         if let Cow::Owned(spec) = reserved_spec(object) {
-            raw.spec = raw::PodSpec::deserialize(spec).map_err(PodError)?;
+            raw.spec = raw::PodSpec::deserialize(&spec).map_err(PodError)?;
         }
         let mut pod = Self::of(raw);
         pod.required_features = features::required_to_run(object);
@@ -330,7 +330,7 @@ impl raw::PodSpec {
 
     /// Pod-level requests replace the sum over the containers.
     fn apply_pod_level(&self, all: &mut Amounts) {
-        let whole: &Map<String, Value> = &self.resources.requests;
+        let whole: &Map = &self.resources.requests;
         let amounts = Amounts::of(whole);
         if whole.contains_key("cpu") {
             all.milli_cpu = amounts.milli_cpu;

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use api_json::{Map, Value};
 use serde::Deserialize;
-use serde_json::{Map, Value};
 
 macro_rules! raw {
     ($($name:ident { $($(#[$meta:meta])* $field:ident: $type:ty),* $(,)? })*) => {$(
@@ -48,7 +48,7 @@ raw! {
         topology_spread_constraints: Vec<SpreadConstraint>,
         containers: Vec<Container>,
         init_containers: Vec<Container>,
-        overhead: Map<String, Value>,
+        overhead: Map,
         resources: Resources,
         volumes: Vec<Volume>,
         resource_claims: Vec<ClaimOfPod>,
@@ -56,7 +56,7 @@ raw! {
     Volume { name: String, persistent_volume_claim: Option<ClaimName>, ephemeral: Option<Value> }
     ClaimName { claim_name: String }
     Container { name: String, image: String, restart_policy: String, ports: Vec<Port>, resources: Resources }
-    Resources { requests: Map<String, Value> }
+    Resources { requests: Map }
     Port { host_port: u16, protocol: String, #[serde(rename = "hostIP")] host_ip: String }
     Toleration { key: String, operator: String, value: String, effect: String }
     Affinity { node_affinity: NodeAffinity, pod_affinity: PodAffinity, pod_anti_affinity: PodAffinity }
@@ -95,6 +95,6 @@ raw! {
     Node { metadata: Metadata, spec: NodeSpec, status: NodeStatus }
     NodeSpec { unschedulable: bool, taints: Vec<Taint> }
     Taint { key: String, value: String, effect: String }
-    NodeStatus { allocatable: Map<String, Value>, images: Vec<Image>, declared_features: Vec<String> }
+    NodeStatus { allocatable: Map, images: Vec<Image>, declared_features: Vec<String> }
     Image { names: Vec<String>, size_bytes: i64 }
 }

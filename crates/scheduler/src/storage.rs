@@ -8,7 +8,7 @@ use api::kinds::persistent_volume::fit::class;
 use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 mod class;
 mod drivers;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::iter;
 
 use api::selector::{self, Operator, Requirement};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::labels::{Labels, label};
 use crate::node::{Node, Taint};

@@ -21,7 +21,7 @@ pub struct RecentCache<K, V> {
     old: HashMap<K, (V, usize)>,
 }
 
-impl<K: Hash + Eq, V: Clone> RecentCache<K, V> {
+impl<K: Hash + Eq, V> RecentCache<K, V> {
     /// Creates a cache with `capacity` for each of its two generations.
     #[must_use]
     pub fn new(capacity: usize, turn: Duration) -> Self {
@@ -32,14 +32,22 @@ impl<K: Hash + Eq, V: Clone> RecentCache<K, V> {
     pub fn get<Q: Hash + Eq + ?Sized>(&mut self, now: Instant, key: &Q) -> Option<V>
     where
         K: Borrow<Q>,
+        V: Clone,
+    {
+        self.get_mut(now, key).cloned()
+    }
+
+    /// Returns the cached value for a change that does not affect its size.
+    pub fn get_mut<Q: Hash + Eq + ?Sized>(&mut self, now: Instant, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
     {
         self.expire(now);
-        if let Some((value, _)) = self.new.get(key) {
-            return Some(value.clone());
+        if !self.new.contains_key(key) {
+            let (key, (value, size)) = self.old.remove_entry(key)?;
+            self.put(key, value, size);
         }
-        let (key, (value, size)) = self.old.remove_entry(key)?;
-        self.put(key, value.clone(), size);
-        Some(value)
+        self.new.get_mut(key).map(|(value, _)| value)
     }
 
     /// Inserts or replaces a value.
@@ -50,6 +58,16 @@ impl<K: Hash + Eq, V: Clone> RecentCache<K, V> {
         }
         self.used += size;
         self.new.insert(key, (value, size));
+    }
+
+    /// Removes a value and returns it.
+    pub fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let (new, old) = (self.new.remove(key), self.old.remove(key));
+        self.used -= new.as_ref().map_or(0, |(_, size)| *size);
+        new.or(old).map(|(value, _)| value)
     }
 
     /// Rotates if the interval has passed. Call it periodically if lookups are rare.

@@ -58,6 +58,12 @@ pub struct Event {
 const REVISION_DIGITS: usize = 20;
 
 impl Body {
+    /// Like `==`, but takes constant time if both share their memory.
+    #[must_use]
+    pub fn equals(&self, other: &Self) -> bool {
+        (std::ptr::eq(&*self.head, &*other.head) && std::ptr::eq(&*self.tail, &*other.tail)) || self == other
+    }
+
     /// Returns the document with the revision inserted.
     #[must_use]
     pub fn render(&self, revision: Revision) -> Bytes {

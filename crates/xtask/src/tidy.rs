@@ -16,6 +16,7 @@ use crate::workspace::Workspace;
 
 /// The crates that contain only pure logic.
 const PURE: &[&str] = &[
+    "api-json",
     "api",
     "api-openapi",
     "store",

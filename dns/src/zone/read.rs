@@ -6,7 +6,7 @@ use api::kinds::endpoint_slice::SERVICE_NAME;
 use api::kinds::read::{items, text};
 use api::kinds::service::fields;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::dashed;
 

@@ -1,6 +1,6 @@
 //! Tests zone lookups.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{Answer, Change, Data, Kind, Object, Record, Zone};
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use api::kinds::secret::{SECRET, decoded};
 use api::meta;
+use api_json::json;
 use apiserver::{Client, object};
 use bytes::Bytes;
 use container_runtime::Http;
@@ -14,7 +15,6 @@ use http_body_util::{BodyExt, Full, Limited};
 use ingress_routes::acme::DIRECTORY;
 use ingress_routes::acme::settings::Settings;
 use instant_acme::{Account, AccountCredentials, BodyWrapper, BytesResponse, HttpClient, NewAccount};
-use serde_json::json;
 use store::View;
 
 use super::order::from_acme_error;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use api::meta;
+use api_json::{Value, json};
 use apiserver::ApiError;
 use apiserver::http::body::ReplyBody;
 use apiserver::http::query::{Query, decode};
@@ -13,7 +14,6 @@ use apiserver::streams::{Command, Exit, Kubelets, Process};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use kubelet_core::stats;
-use serde_json::{Value, json};
 use supervisor::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
 

@@ -3,8 +3,8 @@
 use api::kinds::pod::{MIRROR, is_terminal};
 use api::kinds::read::items;
 use api::meta;
+use api_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// The losses that a drain may cause.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ fn has_empty_dir(pod: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

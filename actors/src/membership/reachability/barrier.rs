@@ -129,7 +129,7 @@ mod tests {
     fn classifies_the_network() {
         const OWN: &str = "192.168.1.2:7443";
         const MAPPED: &str = "203.0.113.1:7443";
-        let own: Member = serde_json::from_value(serde_json::json!({
+        let own: Member = api_json::from_value(api_json::json!({
             "id": "0000000000000001", "name": "n", "key": membership::KeyFingerprint([1; 32]),
             "addresses": [OWN], "apiAddresses": [], "role": membership::Role::Worker,
         }))

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use api::kinds::event::CORE_EVENT;
 use api::meta;
+use api_json::Value;
 use apiserver::object;
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -20,7 +21,6 @@ use monitoring_logs::retention::Limits;
 use net_cluster::{NodeId, Role};
 use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
-use serde_json::Value;
 use store::{Event, Revision, Scope, Storage, Watch, WatchError};
 use supervisor::Error;
 use tokio::time::{MissedTickBehavior, interval, sleep};

@@ -13,11 +13,11 @@ use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::pod::{NODE_INDEX, POD};
 use api::kinds::secret::SECRET;
 use api::meta;
+use api_json::Value;
 use apiserver::object;
 use kubelet::KubeletContext;
 use monitoring_state_metrics::KINDS;
 use monitoring_tsdb::{Journal, Labels, SubjectUpdate};
-use serde_json::Value;
 use store::{Key, Record, View};
 use supervisor::Error;
 
@@ -171,7 +171,7 @@ impl ObjectRecorder {
 mod tests {
     use api::kinds::Kind;
     use api::kinds::service::SERVICE;
-    use serde_json::json;
+    use api_json::json;
     use store::{Command, Entry, Op, RequestId, State};
 
     use super::*;

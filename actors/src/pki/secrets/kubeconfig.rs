@@ -34,7 +34,7 @@ impl KubeconfigUser {
         match self.user == ADMIN_USER {
             true => "admin@mesh".into(),
             // Quote it, because a user name may contain any printable ASCII, including YAML syntax.
-            false => serde_json::Value::from(format!("{}@mesh", self.user)).to_string(),
+            false => api_json::Value::from(format!("{}@mesh", self.user)).to_string(),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use api::kinds::read::{items, text};
+use api_json::Value;
 use ingress_proxy::UpstreamEndpoint;
 use ingress_routes::source::BackendProtocol;
 use ingress_routes::{Name, Port};
@@ -11,7 +12,6 @@ use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use net_pod::services::choose::{Candidate, Choice, Policy, choose};
 use net_pod::services::{Protocol, Slice, Topology};
-use serde_json::Value;
 use tracing::warn;
 
 use crate::proxy::state::DataPlaneState;

@@ -72,7 +72,7 @@ impl ClaimWriter {
             return (Vec::new(), ops);
         }
         if registry.unstored().len() <= BATCH {
-            ops.push(put(ENFORCED.into(), &serde_json::json!({})));
+            ops.push(put(ENFORCED.into(), &api_json::json!({})));
         }
         (vec![Guard::Absent(ENFORCED.into())], ops)
     }

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use api::key::Parts;
 use api::kinds::node::NODE;
 use api::meta;
+use api_json::Value;
 use apiserver::object;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use network_policy::cluster;
-use serde_json::Value;
 use store::{Event, Record, View};
 
 /// The currently published policies.

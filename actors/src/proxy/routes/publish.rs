@@ -24,10 +24,7 @@ use super::reader::{PendingChanges, RouteReader, sharing_key};
 use super::workers;
 use crate::context::Context;
 use crate::controllers::Queues;
-use crate::controllers::snapshot::{ObjectCache, Snapshot};
-
-/// Capacity of the decoded object cache. A change affects few objects.
-const DECODED_BYTES: usize = 1 << 20;
+use crate::controllers::snapshot::{Snapshot, SnapshotCache};
 
 /// How often a voter checks whether it should store or release host claims, while there are any.
 const CLAIMS_PERIOD: Duration = Duration::from_secs(1);
@@ -44,11 +41,11 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     let prefixes = kinds.into_iter().chain(groups).chain(own).chain([object::prefix(&NODE, ""), sharing_key()]);
     let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
     let mut changes = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
-    let (mut reader, objects) = (RouteReader::default(), ObjectCache::new(DECODED_BYTES));
+    let (mut reader, cache) = (RouteReader::default(), SnapshotCache::default());
     let (mut changed, mut writer) = (PendingChanges::all(&view), ClaimWriter::default());
     loop {
         if !changed.is_empty() {
-            publish(context, queues, &mut reader, &objects, &view, std::mem::take(&mut changed));
+            publish(context, queues, &mut reader, &cache, &view, std::mem::take(&mut changed));
         }
         // Until the API server has loaded the Gateway API's kinds, the claims of their objects are unknown.
         let is_pending = knows_all_kinds(&view, &defined) && writer.write(context, &reader.registry).await;
@@ -91,7 +88,7 @@ fn publish(
     context: &Context,
     queues: &Queues,
     reader: &mut RouteReader,
-    objects: &ObjectCache,
+    cache: &SnapshotCache,
     view: &View,
     changed: PendingChanges,
 ) {
@@ -99,7 +96,7 @@ fn publish(
         let excluded = context.members(view).into_iter().filter(|member| !workers::may_serve(view, member));
         reader.exclude(excluded.map(|member| member.name.clone()).collect());
     }
-    let status_changed = reader.read(view, &Snapshot::new(view.clone(), context, objects, None), changed);
+    let status_changed = reader.read(view, &Snapshot::new(view.clone(), context, cache, None), changed);
     // Subscribers wait only for the excluded nodes to change.
     let other_nodes = context.gateway_evaluator.send_if_modified(|known| {
         let is_changed = known.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;

@@ -13,6 +13,7 @@ use api::kinds::node::NODE;
 use api::kinds::read::text;
 use api::kinds::secret::{SECRET, decoded as part_of};
 use api::meta;
+use api_json::{Value, json};
 use apiserver::object;
 use controllers::View as _;
 use controllers::gateway::{GatewayView, relevant_state};
@@ -23,7 +24,6 @@ use ingress_routes::registry::{Registry, Rejection};
 use ingress_routes::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
-use serde_json::{Value, json};
 use store::{Event, Record, View};
 use tracing::warn;
 

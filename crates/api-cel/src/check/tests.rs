@@ -1,6 +1,6 @@
 //! Types, type errors and estimated costs.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::SchemaType;

@@ -1,7 +1,7 @@
 //! Writes Events with a `count`, like upstream's core v1 recorder.
 
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use tokio::sync::mpsc;
 use tracing::debug;
 
@@ -48,7 +48,7 @@ impl<S: Sink> Writer<S> {
             }
         }
         match self.sink.create(&self.object(event, &to_write)).await {
-            Ok(made) => self.correlator.written(&to_write.slot, meta::name(&made)),
+            Ok(_) => self.correlator.written(&to_write.slot, &event.name()),
             Err(error) => {
                 debug!(reason = event.reason, %error, "cannot write event");
                 self.correlator.forget(&to_write.slot);

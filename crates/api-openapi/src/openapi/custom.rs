@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::{Dialect, Resource, enrich, group_version_kind};
 use crate::schemas;
@@ -61,7 +61,7 @@ fn simplify(schema: &mut Value) {
         fields.retain(|name, _| name.starts_with("x-") || name == "description");
     }
     fields.retain(|name, _| !NOT_IN_V2.contains(&name.as_str()));
-    let below = |fields: &mut Map<String, Value>, name: &str| fields.get_mut(name).map(simplify);
+    let below = |fields: &mut Map, name: &str| fields.get_mut(name).map(simplify);
     below(fields, "items");
     below(fields, "additionalProperties");
     if let Some(properties) = fields.get_mut("properties").and_then(Value::as_object_mut) {

@@ -2,7 +2,7 @@
 //! server-side apply), group-version-kind markers, defaults, and upstream's schemas of special scalars.
 
 use api::type_info::{self, Field, ListKind, Shape, Type};
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::{Dialect, group_version_kind};
 
@@ -47,21 +47,21 @@ pub(super) fn definition(name: &str, schema: &mut Value, dialect: Dialect) {
         fields(ty, schema, dialect);
     }
     if let Some(kind) = COMMON_KINDS.iter().find(|(known, _)| *known == name).map(|(_, kind)| *kind) {
-        schema.insert("x-kubernetes-group-version-kind".to_owned(), json!([group_version_kind("", "v1", kind)]));
+        schema.insert("x-kubernetes-group-version-kind", json!([group_version_kind("", "v1", kind)]));
     }
 }
 
-fn fields(ty: &Type, schema: &mut Map<String, Value>, dialect: Dialect) {
+fn fields(ty: &Type, schema: &mut Map, dialect: Dialect) {
     let required: Vec<&str> = ty.fields.iter().filter(|field| field.required).map(|field| field.name).collect();
     match required.is_empty() {
         true => drop(schema.remove("required")),
-        false => drop(schema.insert("required".to_owned(), json!(required))),
+        false => drop(schema.insert("required", json!(required))),
     }
     if let Some((group, version, kind)) = ty.kind {
-        schema.insert("x-kubernetes-group-version-kind".to_owned(), json!([group_version_kind(group, version, kind)]));
+        schema.insert("x-kubernetes-group-version-kind", json!([group_version_kind(group, version, kind)]));
     }
     if ty.atomic {
-        schema.insert("x-kubernetes-map-type".to_owned(), json!("atomic"));
+        schema.insert("x-kubernetes-map-type", json!("atomic"));
     }
     let Some(properties) = schema.get_mut("properties").and_then(Value::as_object_mut) else { return };
     for field in &ty.fields {
@@ -103,7 +103,7 @@ pub(super) fn references(schema: &mut Value, dialect: Dialect) {
     if object.len() > 1
         && let Some(reference) = object.remove("$ref")
     {
-        object.insert("allOf".to_owned(), json!([{ "$ref": reference }]));
+        object.insert("allOf", json!([{ "$ref": reference }]));
     }
     for inner in ["items", "additionalProperties"] {
         if let Some(inner) = object.get_mut(inner) {

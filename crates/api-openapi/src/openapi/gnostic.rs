@@ -3,7 +3,7 @@
 //! kubectl up to 1.28 requests only the protobuf form of v2; `apply`, `explain` and validation fail without it. The
 //! message tables list only the fields that our documents use, and all others are omitted.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 mod v2;
 mod v3;
@@ -55,10 +55,10 @@ pub(super) fn v3(document: &Value) -> Vec<u8> {
     object(&v3::DOCUMENT, document)
 }
 
-fn message(table: &Message, object: &Map<String, Value>) -> Vec<u8> {
+fn message(table: &Message, object: &Map) -> Vec<u8> {
     let mut out = Vec::new();
     for (name, number, form) in table.fields {
-        if let Some(value) = object.get(*name) {
+        if let Some(value) = object.get(name) {
             field(&mut out, *number, form, value);
         }
     }
@@ -170,7 +170,7 @@ fn varint(out: &mut Vec<u8>, mut value: u64) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Builds the schema of a kind's list type. k8s-openapi has only a generic list without a schema.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{Dialect, Resource, group_version_kind, type_name};
 

@@ -1,6 +1,6 @@
 //! Renders a resource's OpenAPI paths and operations.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::{Dialect, Resource, group_version_kind, lists, parameters, path as group_path, type_name};
 
@@ -92,10 +92,10 @@ pub(super) fn paths(resource: &Resource, dialect: Dialect) -> Vec<(String, Value
 impl Endpoint<'_> {
     fn operations(&self, known: &[Verb], served: &[&str]) -> Value {
         let served = known.iter().filter(|verb| served.contains(&verb.verb));
-        let mut item: Map<String, Value> = served.map(|verb| (verb.method.to_owned(), self.operation(verb))).collect();
+        let mut item: Map = served.map(|verb| (verb.method.to_owned(), self.operation(verb))).collect();
         let parameters = parameters::path(self.namespaced, self.named, self.dialect);
         if !parameters.is_empty() {
-            item.insert("parameters".to_owned(), parameters.into());
+            item.insert("parameters", parameters.into());
         }
         item.into()
     }
@@ -189,7 +189,7 @@ impl Endpoint<'_> {
 }
 
 fn content(media: &[&str], schema: &Value) -> Value {
-    media.iter().map(|one| ((*one).to_owned(), json!({ "schema": schema }))).collect::<Map<_, _>>().into()
+    media.iter().map(|one| ((*one).to_owned(), json!({ "schema": schema }))).collect::<Map>().into()
 }
 
 /// Returns a group's name in operation IDs: `Core`, `Apps`, `RbacAuthorization`.

@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::Dialect;
 

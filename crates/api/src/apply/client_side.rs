@@ -4,7 +4,7 @@
 //! itself migrates the old manager's fields by patching `managedFields`. See
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#upgrading-from-client-side-apply-to-server-side-apply>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::managed::{Entry, Set, Writer, fields_of, walk};
 use crate::object_meta::ANNOTATIONS_MAX;
@@ -56,13 +56,13 @@ pub(super) fn record(object: &mut Value, config: &Value, writer: &Writer<'_>) {
         annotations.remove(LAST_APPLIED);
     }
     let Some(annotations) = annotations(object) else { return };
-    annotations.insert(LAST_APPLIED.to_owned(), format!("{applied}\n").into());
+    annotations.insert(LAST_APPLIED, format!("{applied}\n").into());
     let bytes = annotations.iter().map(|(name, value)| name.len() + value.as_str().map_or(0, str::len));
     if bytes.sum::<usize>() > ANNOTATIONS_MAX {
         annotations.remove(LAST_APPLIED);
     }
 }
 
-fn annotations(object: &mut Value) -> Option<&mut serde_json::Map<String, Value>> {
+fn annotations(object: &mut Value) -> Option<&mut api_json::Map> {
     meta::get_mut(object)?.get_mut("annotations")?.as_object_mut()
 }

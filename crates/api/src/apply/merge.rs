@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::managed::walk::{element, group};
 use crate::schema::{Kind, Node};
@@ -23,7 +23,7 @@ pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Node) ->
     }
 }
 
-fn merge_maps(live: &Map<String, Value>, config: &Map<String, Value>, node: Node) -> Map<String, Value> {
+fn merge_maps(live: &Map, config: &Map, node: Node) -> Map {
     let names: BTreeSet<&String> = live.keys().chain(config.keys()).collect();
     let merged = names
         .into_iter()

@@ -5,7 +5,7 @@
 
 use std::cell::Cell;
 
-use serde_json::{Map, json};
+use api_json::{Map, json};
 
 use super::*;
 use crate::kinds::pod::POD;
@@ -57,7 +57,7 @@ impl Generator {
         for field in ty.fields.iter().filter(|field| field.name != "managedFields") {
             let is_chosen = field.required || self.seed == 0 || !hash(self.seed, field.name).is_multiple_of(4);
             if let Some(value) = is_chosen.then(|| self.value(field.shape, index, depth)).flatten() {
-                object.insert(field.name.to_owned(), value);
+                object.insert(field.name, value);
             }
         }
         object.into()

@@ -1,6 +1,6 @@
 //! Schemas and expressions whose cost is not linear are rejected or bounded.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::schema::Schema;
 use super::{prune, structural, values};

@@ -3,7 +3,7 @@
 //! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definition-versioning/#version-deprecation>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::catalog::rank;
 use crate::kinds::read::{is_true, items, text};
@@ -29,7 +29,7 @@ pub(super) fn warning(definition: &Value, version: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

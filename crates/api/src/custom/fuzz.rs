@@ -1,6 +1,6 @@
 //! Entry points for fuzz targets.
 
-use serde_json::json;
+use api_json::json;
 
 use super::path::JsonPath;
 

@@ -1,6 +1,6 @@
 //! Create and update hooks of custom resources: generation tracking and the status subresource.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::Custom;
 use crate::kinds::read::carry_over;
@@ -84,7 +84,7 @@ fn only_status(new: &mut Value, old: &Value) {
     meta::set(new, "managedFields", managed);
     meta::set_resource_version(new, version);
     match (status, new.as_object_mut()) {
-        (Some(status), Some(fields)) => _ = fields.insert("status".to_owned(), status),
+        (Some(status), Some(fields)) => _ = fields.insert("status", status),
         (None, Some(fields)) => _ = fields.remove("status"),
         _ => {}
     }

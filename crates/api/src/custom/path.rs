@@ -3,8 +3,8 @@
 //! Ranges, unions and regular expressions are not supported; CRDs may not use them. See
 //! <https://kubernetes.io/docs/reference/kubectl/jsonpath/>.
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::kinds::columns::age;
 use crate::kinds::read::plain;
@@ -152,7 +152,7 @@ fn bracket(inside: &str) -> Option<Step> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

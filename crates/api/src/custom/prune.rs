@@ -3,7 +3,7 @@
 //! See
 //! <https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#field-pruning>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::OBJECT_META;
 use super::schema::Schema;
@@ -58,7 +58,7 @@ impl Pruning {
 
     fn object(
         &mut self,
-        fields: &mut Map<String, Value>,
+        fields: &mut Map,
         schema: &Schema,
         is_resource: bool,
         preserve: bool,
@@ -125,8 +125,8 @@ fn add_defaults(value: &mut Value, schema: &Schema, added: &mut usize) {
                     return;
                 }
                 let (name, property) = &schema.properties[*at];
-                if let Some(default) = property.default.as_ref().filter(|_| !fields.contains_key(*name)) {
-                    fields.insert((*name).to_owned(), (**default).clone());
+                if let Some(default) = property.default.as_ref().filter(|_| !fields.contains_key(name)) {
+                    fields.insert(*name, (**default).clone());
                     *added += bytes;
                 }
             }

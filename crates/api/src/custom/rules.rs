@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use api_cel::names::escaped;
 use api_cel::{Datum, FieldUsage, Steps};
-use serde_json::Value;
+use api_json::Value;
 
 use super::schema::{JsonType, Schema};
 use super::validation::{OVER_BUDGET, Subject, Validation};
@@ -186,7 +186,7 @@ fn metadata_names(metadata: &Value) -> Datum {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

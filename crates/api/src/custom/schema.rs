@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::leak_str;
 use super::validation::{self, Validations};

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use api_cel::Steps;
-use serde_json::Value;
+use api_json::Value;
 
 use super::schema::Schema;
 use super::{prune, validation, values};
@@ -228,7 +228,7 @@ fn nested_all(schema: &Value, outside: &Value, at: &Path<'_>, errors: &mut Error
 
 /// Recognizes the one allowed spelling of int-or-string: `anyOf: [{type: integer}, {type: string}]`.
 fn is_int_or_string(schema: &Value, outside: &Value) -> bool {
-    let types = [serde_json::json!({ "type": "integer" }), serde_json::json!({ "type": "string" })];
+    let types = [api_json::json!({ "type": "integer" }), api_json::json!({ "type": "string" })];
     is_true(outside, "/x-kubernetes-int-or-string") && schema["anyOf"] == Value::from(types.to_vec())
 }
 

@@ -1,6 +1,6 @@
 //! Tests of compiling CRDs into kinds, and of how those kinds process objects.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;

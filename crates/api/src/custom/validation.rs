@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 
 use api_cel::{COST_EXCEEDED, Datum, FieldUsage, Rule, Steps};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Kind, Path};
 use crate::kinds::read::{is_true, text};

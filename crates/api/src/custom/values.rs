@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::collections::{HashMap, HashSet};
 
 use api_cel::Steps;
-use serde_json::Value;
+use api_json::Value;
 
 use super::formats;
 use super::prune::DEFAULTS_MAX;
@@ -99,7 +99,7 @@ fn walk(
     }
     match value {
         Value::Object(fields) => {
-            for name in schema.rules().required.iter().filter(|name| !fields.contains_key(*name)) {
+            for name in schema.rules().required.iter().filter(|name| !fields.contains_key(name)) {
                 errors.required(&below(at, name), "");
             }
             if schema.defaulted.iter().any(|(at, _)| !fields.contains_key(schema.properties[*at].0)) {

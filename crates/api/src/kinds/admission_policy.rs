@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/validating-admission-policy/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
@@ -172,8 +172,8 @@ fn prepare_update(new: &mut Value, old: &Value) {
     workload::prepare_update(new, old);
     let (generation, types) = (meta::generation(new), type_check::built_in(new));
     if let Some(status) = child(new, "status") {
-        status.insert("observedGeneration".to_owned(), generation.into());
-        status.insert("typeChecking".to_owned(), types);
+        status.insert("observedGeneration", generation.into());
+        status.insert("typeChecking", types);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/extend-kubernetes/api-extension/apiserver-aggregation/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::port::check_number;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, human_duration};
 use super::read::{carry_over, child, indexed, items, text};
@@ -91,7 +91,7 @@ fn keep_certificate(new: &mut Value, old: &Value) {
     let before = old.pointer("/status/certificate").cloned();
     if let Some(status) = child(new, "status") {
         match before {
-            Some(certificate) => _ = status.insert("certificate".to_owned(), certificate),
+            Some(certificate) => _ = status.insert("certificate", certificate),
             None => _ = status.remove("certificate"),
         }
     }

@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::Column;
 use super::read::text;

@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/component-status-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::NAME;
 use super::read::items;

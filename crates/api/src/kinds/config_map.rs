@@ -1,6 +1,6 @@
 //! ConfigMap. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/config-map-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::{base64_length, entries, immutable_fields};

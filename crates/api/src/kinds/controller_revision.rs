@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/controller-revision-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::text;
@@ -66,8 +66,8 @@ fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use jiff::Timestamp;
-    use serde_json::json;
 
     use super::*;
 

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/cron-job-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, age};
 use super::read::{carry_over, is_true, items, text};

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/csi-storage-capacity-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::read::{text, unchanged_fields};
 use super::{Hooks, Kind, Storage, columns};

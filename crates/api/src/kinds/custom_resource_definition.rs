@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::api_service::name_of;
 use super::read::{child, is_true, items, owner_uids, text};

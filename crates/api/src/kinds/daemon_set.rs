@@ -1,6 +1,6 @@
 //! DaemonSet. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/daemon-set-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, pairs};
 use super::read::{carry_over, child, text};
@@ -36,6 +36,7 @@ pub static DAEMON_SET: Kind = Kind {
         prepare_update,
         validate,
         validate_ratcheted: super::pod::template::validate_ratcheted,
+        validated_parts: super::SPEC_AND_LABELS,
         validate_update: workload::validate_selector_unchanged,
         validate_subresource: Some(validate_part),
         warnings: workload::warnings,
@@ -127,7 +128,7 @@ fn template_generation(object: &Value) -> i64 {
 fn set_template_generation(object: &mut Value, number: i64) {
     let annotations = object.get_mut("metadata").and_then(|metadata| child(metadata, "annotations"));
     if let Some(annotations) = annotations {
-        annotations.insert(TEMPLATE_GENERATION.to_owned(), number.to_string().into());
+        annotations.insert(TEMPLATE_GENERATION, number.to_string().into());
     }
 }
 

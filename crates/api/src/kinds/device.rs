@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use api_cel::{EXPRESSION_COST_MAX, Extension, Type};
-use serde_json::Value;
+use api_json::Value;
 
 use super::pod::validate::remote::driver;
 use super::read::{items, text};

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::device::{LIST_MAX, configs, selectors};
 use super::read::items;

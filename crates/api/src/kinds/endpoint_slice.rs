@@ -1,7 +1,7 @@
 //! EndpointSlice. Spec:
 //! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoint-slice-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::{items, owner_uids, text};
@@ -117,7 +117,7 @@ fn default(slice: &mut Value) {
     for port in ports.filter_map(Value::as_object_mut) {
         for (field, value) in [("name", ""), ("protocol", "TCP")] {
             if port.get(field).is_none_or(Value::is_null) {
-                port.insert(field.into(), value.into());
+                port.insert(field, value.into());
             }
         }
     }

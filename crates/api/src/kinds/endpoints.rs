@@ -1,7 +1,7 @@
 //! Endpoints, the older form of [`EndpointSlice`](super::endpoint_slice). Spec:
 //! <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoints-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::{items, text};
@@ -90,7 +90,7 @@ fn default(endpoints: &mut Value) {
     let ports = subsets.filter_map(|subset| subset.get_mut("ports").and_then(Value::as_array_mut)).flatten();
     for port in ports.filter(|port| text(port, "/protocol").is_empty()) {
         if let Some(port) = port.as_object_mut() {
-            port.insert("protocol".into(), "TCP".into());
+            port.insert("protocol", "TCP".into());
         }
     }
 }

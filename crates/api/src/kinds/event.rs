@@ -1,7 +1,7 @@
 //! Event, served as core v1 (stored) and as events.k8s.io/v1 (a view of it).
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::read::text;
 use super::{ALL_VERBS, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage};

@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::{child, text};

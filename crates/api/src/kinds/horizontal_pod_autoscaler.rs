@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/>.
 
+use api_json::{Map, Value, json};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use super::columns::{AGE, NAME, NONE, UNKNOWN};
 use super::read::{carry_over, child, items, plain, text};
@@ -209,7 +209,7 @@ fn counts(one: &Value, errors: &mut Errors) {
 }
 
 /// Returns the object at `key`, creating it if it is missing.
-fn object<'a>(value: &'a mut Value, key: &str) -> Option<&'a mut Map<String, Value>> {
+fn object<'a>(value: &'a mut Value, key: &str) -> Option<&'a mut Map> {
     child(value, key)
 }
 

@@ -4,7 +4,7 @@
 
 mod validate;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME, NONE, addresses};
 use super::read::{carry_over, items, text};

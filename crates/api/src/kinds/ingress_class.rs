@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/service-resources/ingress-class-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::read::text;
@@ -147,7 +147,7 @@ pub(super) fn check_reference(reference: &Value, path: &Path<'_>, errors: &mut E
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

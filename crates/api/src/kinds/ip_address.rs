@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{NAME, NONE};
 use super::read::text;

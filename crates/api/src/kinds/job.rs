@@ -5,8 +5,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/job-v1/>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME, human_duration};
 use super::pod::warnings;
@@ -54,6 +54,7 @@ pub static JOB: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate: validate::job,
         validate_ratcheted: super::pod::template::validate_ratcheted,
+        validated_parts: super::SPEC_AND_LABELS,
         validate_update: update::check,
         validate_subresource: Some(validate_part),
         warnings,

@@ -1,6 +1,6 @@
 //! Lease. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/lease-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::text;
@@ -57,7 +57,7 @@ fn prepare_create(lease: &mut Value, _: &Ctx) {
 fn prepare_update(lease: &mut Value, old: &Value) {
     let Some(spec) = lease.get_mut("spec").and_then(Value::as_object_mut) else { return };
     for field in COORDINATED.iter().filter(|field| old.pointer(&format!("/spec/{field}")).is_none_or(Value::is_null)) {
-        spec.remove(*field);
+        spec.remove(field);
     }
 }
 

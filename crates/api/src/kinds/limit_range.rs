@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::pod::validate::primitives::qualified;
 use super::pod::validate::resources::{self, NameCheck};
@@ -165,7 +165,7 @@ fn ratio(item: &Value, name: &str, path: &Path<'_>, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Namespace. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/namespace-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
@@ -76,7 +76,7 @@ fn default(object: &mut Value) {
     let name = meta::name(object).to_owned();
     let labels = object.get_mut("metadata").and_then(|metadata| child(metadata, "labels"));
     if let Some(labels) = labels.filter(|_| !name.is_empty()) {
-        labels.insert(NAME_LABEL.to_owned(), name.into());
+        labels.insert(NAME_LABEL, name.into());
     }
 }
 
@@ -87,7 +87,7 @@ fn prepare_create(object: &mut Value, _: &Ctx) {
         finalizers.push(FINALIZER.into());
     }
     if let Some(spec) = child(object, "spec") {
-        spec.insert("finalizers".to_owned(), finalizers.into());
+        spec.insert("finalizers", finalizers.into());
     }
     // The name may have been generated after defaulting.
     default(object);

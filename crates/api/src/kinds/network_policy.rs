@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME, NONE};
 use super::port::{check_number_or_name, check_protocol};
@@ -57,7 +57,7 @@ fn default(policy: &mut Value) {
     let is_absent = spec.get("policyTypes").and_then(Value::as_array).is_none_or(Vec::is_empty);
     if is_absent {
         let types = if has_egress { vec!["Ingress", "Egress"] } else { vec!["Ingress"] };
-        spec.insert("policyTypes".to_owned(), types.into());
+        spec.insert("policyTypes", types.into());
     }
     for rules in ["ingress", "egress"] {
         let rules = spec.get_mut(rules).and_then(Value::as_array_mut).into_iter().flatten();
@@ -173,7 +173,7 @@ fn is_within((address, bits): (IpAddr, u8), (whole, whole_bits): (IpAddr, u8)) -
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Node. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/node-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 mod validate;
 

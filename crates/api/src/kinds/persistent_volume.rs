@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>.
 
+use api_json::{Value, json};
 use modes::{FILESYSTEM, UNSET};
-use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, text};

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::columns::{AGE, NAME};
 use super::persistent_volume::fit::{self, CLASS_ANNOTATION};
@@ -126,7 +126,7 @@ fn prepare_update(new: &mut Value, old: &Value) {
 
 /// Drops data sources that clients may not set: a `dataSourceRef` in another namespace, and a `dataSource` of an
 /// unsupported kind.
-fn drop_sources(spec: &mut Map<String, Value>, old: Option<&Value>) {
+fn drop_sources(spec: &mut Map, old: Option<&Value>) {
     let had = |field: &str| old.is_some_and(|old| old.get(field).is_some_and(Value::is_object));
     let elsewhere = spec.get("dataSourceRef").is_some_and(|source| !text(source, "/namespace").is_empty());
     if elsewhere && !had("dataSourceRef") {
@@ -146,13 +146,13 @@ fn drop_sources(spec: &mut Map<String, Value>, old: Option<&Value>) {
 }
 
 /// Copies `dataSource` to `dataSourceRef` or the reverse, if only one is set.
-fn pair_sources(spec: &mut Map<String, Value>) {
+fn pair_sources(spec: &mut Map) {
     let given = |field: &str| spec.get(field).filter(|source| source.is_object()).cloned();
     match (given("dataSource"), given("dataSourceRef")) {
-        (Some(source), None) => _ = spec.insert("dataSourceRef".to_owned(), source),
+        (Some(source), None) => _ = spec.insert("dataSourceRef", source),
         (None, Some(mut source)) if text(&source, "/namespace").is_empty() => {
             source.as_object_mut().map(|source| source.remove("namespace"));
-            spec.insert("dataSource".to_owned(), source);
+            spec.insert("dataSource", source);
         }
         _ => {}
     }

@@ -5,8 +5,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::read::{carry_over, items, owner_uids, text};
 use super::{ALL_VERBS, Ctx, Hooks, Index, Kind, NameRule, OWNER_INDEX, SelectableField, Storage};
@@ -61,6 +61,7 @@ pub static POD: Kind = Kind {
         prepare_update,
         validate,
         validate_ratcheted: validate::ratcheted::pod,
+        validated_parts: super::SPEC_AND_LABELS,
         validate_update: update::spec,
         validate_subresource: Some(update::part),
         warnings: warnings::pod,

@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/policy-resources/pod-disruption-budget-v1/>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, plain};

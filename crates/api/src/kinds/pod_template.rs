@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-template-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{NAME, NONE};
 use super::pod::{self, template};

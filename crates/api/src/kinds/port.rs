@@ -1,7 +1,7 @@
 //! Validation of port numbers, names and protocols, with upstream's messages. Shared by Services, endpoints and related
 //! kinds.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::names;

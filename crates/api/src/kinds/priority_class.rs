@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/priority-class-v1/>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{is_true, text};
@@ -87,7 +87,7 @@ fn default(class: &mut Value) {
     let Some(fields) = class.as_object_mut() else { return };
     fields.entry("value").or_insert_with(|| json!(0));
     if is_unset {
-        fields.insert("preemptionPolicy".to_owned(), "PreemptLowerPriority".into());
+        fields.insert("preemptionPolicy", "PreemptLowerPriority".into());
     }
 }
 

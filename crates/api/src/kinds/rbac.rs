@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, CREATED_AT, NAME};
 use super::read::{items, text};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use crate::field::{Errors, Path};
 
@@ -65,7 +65,7 @@ pub fn is_true(object: &Value, pointer: &str) -> bool {
 }
 
 /// Returns the object under `key`, creating it if it is absent or null. Returns `None` if the value has another type.
-pub fn child<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Map<String, Value>> {
+pub fn child<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Map> {
     let entry = object.as_object_mut()?.entry(key).or_insert(Value::Null);
     if entry.is_null() {
         *entry = Value::Object(Map::new());
@@ -77,7 +77,7 @@ pub fn child<'a>(object: &'a mut Value, key: &str) -> Option<&'a mut Map<String,
 pub fn carry_over(new: &mut Value, old: &Value, key: &str) {
     let Some(fields) = new.as_object_mut() else { return };
     match old.get(key) {
-        Some(value) => _ = fields.insert(key.to_owned(), value.clone()),
+        Some(value) => _ = fields.insert(key, value.clone()),
         None => _ = fields.remove(key),
     }
 }
@@ -125,8 +125,8 @@ mod tests {
 
     #[test]
     fn pointer_lookup_matches_serde_json() {
-        let inner = serde_json::json!({ "a": [{ "a": 1 }], "": 2, "0": 3, "a/a": 4, "~": 5, "ä": 6 });
-        let object = serde_json::json!({ "a": inner, "": inner, "~": inner });
+        let inner = api_json::json!({ "a": [{ "a": 1 }], "": 2, "0": 3, "a/a": 4, "~": 5, "ä": 6 });
+        let object = api_json::json!({ "a": inner, "": inner, "~": inner });
         let parts = ["", "/", "a", "/a", "/0", "~0", "~1", "/ä"];
         for number in 0..parts.len().pow(5) {
             let pointer: String =

@@ -1,6 +1,6 @@
 //! ReplicaSet. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replica-set-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::carry_over;
@@ -38,6 +38,7 @@ pub static REPLICA_SET: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate,
         validate_ratcheted: super::pod::template::validate_ratcheted,
+        validated_parts: super::SPEC_AND_LABELS,
         validate_update: workload::validate_selector_unchanged,
         validate_subresource: Some(validate_part),
         warnings: workload::warnings,

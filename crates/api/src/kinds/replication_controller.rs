@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replication-controller-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::replica_set::{COLUMNS, prepare_create, prepare_status, validate_status};
 use super::workload::{self, SPEC, fill, not_negative, scale};
@@ -59,7 +59,7 @@ fn default(object: &mut Value) {
     workload::default_template(object);
     let labels = object.pointer("/spec/template/metadata/labels").filter(|labels| labels.is_object()).cloned();
     let Some(labels) = labels else { return };
-    let empty = |value: Option<&Value>| value.and_then(Value::as_object).is_none_or(serde_json::Map::is_empty);
+    let empty = |value: Option<&Value>| value.and_then(Value::as_object).is_none_or(api_json::Map::is_empty);
     if empty(object.pointer("/spec/selector")) {
         object["spec"]["selector"] = labels.clone();
     }
@@ -71,7 +71,7 @@ fn default(object: &mut Value) {
 fn validate(object: &Value, errors: &mut Errors) {
     not_negative(object, &SPEC, "minReadySeconds", errors);
     let selector = object.pointer("/spec/selector").and_then(Value::as_object);
-    if selector.is_none_or(serde_json::Map::is_empty) {
+    if selector.is_none_or(api_json::Map::is_empty) {
         errors.required(&SPEC.child("selector"), "");
     }
     not_negative(object, &SPEC, "replicas", errors);

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items, owner_uids, text};

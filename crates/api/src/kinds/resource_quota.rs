@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::pod::validate::resources;
@@ -188,8 +188,8 @@ fn validate_status(_: &str, new: &Value, _: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use jiff::Timestamp;
-    use serde_json::json;
 
     use super::*;
 

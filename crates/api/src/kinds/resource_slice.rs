@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#resourceslice>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::device::{bounded, distinct, pool};
@@ -171,7 +171,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

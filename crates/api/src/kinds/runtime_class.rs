@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/containers/runtime-class/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::pod::validate::resources::{amounts, container_name};
@@ -50,7 +50,7 @@ fn validate(class: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

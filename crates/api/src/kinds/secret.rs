@@ -1,8 +1,8 @@
 //! Secret. Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/secret-v1/>.
 
+use api_json::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::config_map::DATA_MAX;

@@ -1,7 +1,7 @@
 //! ServiceAccount and its `token` subresource. Spec:
 //! <https://kubernetes.io/docs/reference/kubernetes-api/authentication-resources/service-account-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::items;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/stateful-set-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, child, items, text};
@@ -38,6 +38,7 @@ pub static STATEFUL_SET: Kind = Kind {
         prepare_update: workload::prepare_update,
         validate: validate::whole,
         validate_ratcheted: super::pod::template::validate_ratcheted,
+        validated_parts: super::SPEC_AND_LABELS,
         validate_update: validate::update,
         validate_subresource: Some(validate::part),
         warnings,

@@ -5,7 +5,7 @@
 use std::borrow::Borrow;
 use std::cmp::Reverse;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::pod::warnings::RENAMED;

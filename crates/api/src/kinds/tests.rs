@@ -1,6 +1,6 @@
 //! Consistency checks of the kind registry, and tests of the smaller kinds.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/volume-attachment-v1/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::pod::validate::remote::driver;
@@ -69,7 +69,7 @@ const SPEC: Path<'static> = Path::new("spec");
 const METADATA_MAX: usize = 256 * 1024;
 
 fn prepare_create(attachment: &mut Value, _: &Ctx) {
-    attachment["status"] = serde_json::json!({ "attached": false });
+    attachment["status"] = api_json::json!({ "attached": false });
 }
 
 fn validate(attachment: &Value, errors: &mut Errors) {

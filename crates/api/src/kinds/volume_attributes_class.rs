@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/storage/volume-attributes-classes/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::columns::{AGE, NAME};
 use super::read::{entries, text};

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::columns::NONE;
 use super::pod::{self, template};

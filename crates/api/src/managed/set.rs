@@ -4,16 +4,19 @@
 //! item by keys, `v:"a"` by value, and `i:0` by index. See
 //! <https://kubernetes.io/docs/reference/using-api/server-side-apply/#managed-fields>.
 
-use std::collections::BTreeMap;
+use api_json::{Map, Value};
 
-use serde_json::{Map, Value};
+use crate::memo::Fact;
 
 /// Maximum depth of parsed FieldsV1. No type nests this deep.
 const DEPTH_MAX: usize = 100;
 
-/// A set of field paths.
+/// The key that marks a path as a member when there are also members below it.
+const SELF: &str = ".";
+
+/// A set of field paths. It is held as canonical FieldsV1, so an object's revisions share the paths that stay the same.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Set(BTreeMap<String, Entry>);
+pub struct Set(Map);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Entry {
@@ -26,7 +29,7 @@ impl Set {
     /// Creates an empty set.
     #[must_use]
     pub const fn new() -> Self {
-        Self(BTreeMap::new())
+        Self(Map::new())
     }
 
     /// Returns whether the set is empty.
@@ -38,41 +41,59 @@ impl Set {
     /// Adds a path. An empty path is ignored.
     pub fn insert<S: AsRef<str>>(&mut self, path: &[S]) {
         let Some((first, rest)) = path.split_first() else { return };
-        let entry = self.0.entry(first.as_ref().to_owned()).or_default();
-        if rest.is_empty() {
-            entry.member = true;
-        } else {
-            entry.below.insert(rest);
-        }
+        let mut entry = self.take(first.as_ref());
+        entry.member |= rest.is_empty();
+        entry.below.insert(rest);
+        self.attach(first.as_ref(), entry);
     }
 
     /// Adds a subtree under an element that is not in the set yet. Unlike [`Self::insert`], it does not copy a path for
     /// each member, which is quadratic under a long key.
     pub(super) fn attach(&mut self, element: &str, entry: Entry) {
-        self.0.extend(Entry::non_empty(element, entry.member, entry.below));
+        if !entry.is_empty() {
+            let Entry { member, below: Self(mut below) } = entry;
+            if member && !below.is_empty() {
+                below.insert(SELF, Value::Object(Map::new()));
+            }
+            self.0.insert(element, Value::Object(below));
+        }
+    }
+
+    /// Removes an element, and returns its subtree.
+    fn take(&mut self, element: &str) -> Entry {
+        self.0.remove(element).map(Entry::from).unwrap_or_default()
+    }
+
+    fn entries(&self) -> impl Iterator<Item = (&str, Entry)> {
+        self.0.iter().map(|(element, below)| (element.as_str(), below.clone().into()))
+    }
+
+    /// Iterates over the elements of both sets, at the cost of the smaller one.
+    fn common<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a String> {
+        let (few, many) = if self.0.len() <= other.0.len() { (self, other) } else { (other, self) };
+        few.0.keys().filter(|element| many.0.contains_key(element))
+    }
+
+    fn entry(&self, element: &str) -> Entry {
+        self.0.get(element).cloned().map(Entry::from).unwrap_or_default()
     }
 
     /// The number of paths in the set.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.values().map(|entry| usize::from(entry.member) + entry.below.len()).sum()
+        self.entries().map(|(_, entry)| usize::from(entry.member) + entry.below.len()).sum()
     }
 
     /// Returns whether this top-level element is itself a member.
     #[must_use]
     pub fn has(&self, element: &str) -> bool {
-        self.0.get(element).is_some_and(|entry| entry.member)
+        self.0.get(element).and_then(Value::as_object).is_some_and(is_member)
     }
 
     /// Returns the subset below a top-level element, if it is not empty.
     #[must_use]
-    pub fn below(&self, element: &str) -> Option<&Self> {
-        self.0.get(element).map(|entry| &entry.below).filter(|below| !below.is_empty())
-    }
-
-    /// Returns the top-level elements that are members or have members below them.
-    pub fn elements(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().map(String::as_str)
+    pub fn below(&self, element: &str) -> Option<Self> {
+        Some(self.entry(element).below).filter(|below| !below.is_empty())
     }
 
     /// Returns the union of two sets.
@@ -87,55 +108,70 @@ impl Set {
     pub(crate) fn extend(&mut self, other: &Self) {
         for (element, theirs) in &other.0 {
             crate::bounds::count_read();
-            let entry = self.0.entry(element.clone()).or_default();
-            entry.member |= theirs.member;
-            entry.below.extend(&theirs.below);
+            match self.0.get(element) {
+                None => _ = self.0.insert(element, theirs.clone()),
+                Some(ours) if ours == theirs => {}
+                Some(_) => {
+                    let (mut entry, theirs) = (self.take(element), Entry::from(theirs.clone()));
+                    entry.member |= theirs.member;
+                    entry.below.extend(&theirs.below);
+                    self.attach(element, entry);
+                }
+            }
         }
     }
 
     /// Returns the paths that are not in `other`. Removing a path does not remove the paths below it.
     #[must_use]
     pub fn difference(&self, other: &Self) -> Self {
-        let left = self.0.iter().filter_map(|(element, entry)| {
-            let Some(theirs) = other.0.get(element) else { return Some((element.clone(), entry.clone())) };
-            let member = entry.member && !theirs.member;
-            Entry::non_empty(element, member, entry.below.difference(&theirs.below))
-        });
-        Self(left.collect())
+        let mut left = self.clone();
+        for element in self.common(other) {
+            let (ours, theirs) = (self.entry(element), other.entry(element));
+            let entry = Entry { member: ours.member && !theirs.member, below: ours.below.difference(&theirs.below) };
+            if entry.member != ours.member || !entry.below.0.is_same(&ours.below.0) {
+                left.0.remove(element);
+                left.attach(element, entry);
+            }
+        }
+        left
     }
 
     /// Returns the intersection of two sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
-        let both = self.0.iter().filter_map(|(element, entry)| {
-            let theirs = other.0.get(element)?;
-            Entry::non_empty(element, entry.member && theirs.member, entry.below.intersection(&theirs.below))
-        });
-        Self(both.collect())
+        let mut both = Self::new();
+        for element in self.common(other) {
+            let (ours, theirs) = (self.entry(element), other.entry(element));
+            let below = ours.below.intersection(&theirs.below);
+            both.attach(element, Entry { member: ours.member && theirs.member, below });
+        }
+        both
     }
 
     /// Removes these top-level fields and everything below them.
     #[must_use]
     pub fn without_fields(mut self, fields: &[&str]) -> Self {
         let ignored = |element: &str| element.strip_prefix("f:").is_some_and(|field| fields.contains(&field));
-        self.0.retain(|element, _| !ignored(element));
+        if self.0.keys().any(|element| ignored(element)) {
+            self.0.retain(|element, _| !ignored(element));
+        }
         self
     }
 
     /// Returns a copy in which each ancestor of a member is also a member if `rule` accepts its path.
     #[must_use]
     pub(crate) fn map_members(&self, rule: &dyn Fn(&[&str]) -> bool) -> Self {
-        self.map_below(&mut Vec::new(), rule)
+        self.map_below(&[], rule)
     }
 
-    fn map_below<'s>(&'s self, path: &mut Vec<&'s str>, rule: &dyn Fn(&[&str]) -> bool) -> Self {
-        let mut mapped = Self::new();
-        for (element, entry) in &self.0 {
+    fn map_below(&self, parents: &[&str], rule: &dyn Fn(&[&str]) -> bool) -> Self {
+        let (mut mapped, mut path) = (Self::new(), parents.to_vec());
+        for (element, entry) in self.entries() {
             path.push(element);
-            let member = entry.member || rule(path);
-            let below = entry.below.map_below(path, rule);
+            let member = entry.member || rule(&path);
+            let below = if entry.below.is_empty() { entry.below } else { entry.below.map_below(&path, rule) };
             path.pop();
-            mapped.0.insert(element.clone(), Entry { member, below });
+            mapped.attach(element, Entry { member, below });
         }
         mapped
     }
@@ -155,9 +191,9 @@ impl Set {
 
     fn collect_paths(&self, prefix: &str, limit: usize, paths: &mut Vec<String>) {
         let path = |element: &str| format!("{prefix}{}", crate::bounds::abbreviate(&format_element(element)));
-        let members = self.0.iter().filter(|(_, entry)| entry.member).take(limit - paths.len());
-        paths.extend(members.map(|(element, _)| path(element)));
-        for (element, entry) in &self.0 {
+        let members = self.0.keys().filter(|element| self.has(element)).take(limit - paths.len());
+        paths.extend(members.map(|element| path(element)));
+        for (element, entry) in self.entries() {
             if paths.len() < limit && !entry.below.is_empty() {
                 entry.below.collect_paths(&path(element), limit, paths);
             }
@@ -167,37 +203,57 @@ impl Set {
     /// Serializes the set as FieldsV1.
     #[must_use]
     pub fn to_json(&self) -> Value {
-        let entries = self.0.iter().map(|(element, entry)| {
-            let mut below = entry.below.to_json();
-            if let Some(map) = below.as_object_mut().filter(|map| entry.member && !map.is_empty()) {
-                map.insert(".".to_owned(), Value::Object(Map::new()));
-            }
-            (element.clone(), below)
-        });
-        Value::Object(entries.collect())
+        let mut fields = self.0.clone();
+        if !Fact::FieldSet.holds(&fields) {
+            // The set is new. The objects of one kind and manager mostly have equal sets, each larger than its spec.
+            fields.values_mut().filter_map(Value::as_object_mut).for_each(Map::intern);
+            Fact::FieldSet.record(&fields);
+        }
+        Value::Object(fields)
     }
 
     /// Parses FieldsV1. Returns `None` if it is malformed.
     #[must_use]
     pub fn from_json(fields: &Value) -> Option<Self> {
-        Self::read(fields, DEPTH_MAX)
+        let fields = fields.as_object()?;
+        if Fact::FieldSet.holds(fields) {
+            return Some(Self(fields.clone()));
+        }
+        let set = Self::read(fields, DEPTH_MAX)?;
+        if set.0 != *fields {
+            return Some(set);
+        }
+        Fact::FieldSet.record(fields);
+        Some(Self(fields.clone()))
     }
 
-    fn read(fields: &Value, depth: usize) -> Option<Self> {
+    fn read(fields: &Map, depth: usize) -> Option<Self> {
         let mut set = Self::new();
-        for (element, below) in fields.as_object()?.iter().filter(|(element, _)| *element != ".") {
-            let map = below.as_object()?;
-            let member = map.is_empty() || map.contains_key(".");
-            let below = Self::read(below, depth.checked_sub(1)?)?;
-            set.0.insert(normalize(element)?, Entry { member, below });
+        for (element, below) in fields.iter().filter(|(element, _)| *element != SELF) {
+            let below = below.as_object()?;
+            let entry = Entry { member: is_member(below), below: Self::read(below, depth.checked_sub(1)?)? };
+            set.attach(&normalize(element)?, entry);
         }
         Some(set)
     }
 }
 
+fn is_member(below: &Map) -> bool {
+    below.is_empty() || below.contains_key(SELF)
+}
+
 impl Entry {
-    fn non_empty(element: &str, member: bool, below: Set) -> Option<(String, Self)> {
-        (member || !below.is_empty()).then(|| (element.to_owned(), Self { member, below }))
+    pub(super) fn is_empty(&self) -> bool {
+        !self.member && self.below.is_empty()
+    }
+}
+
+impl From<Value> for Entry {
+    fn from(below: Value) -> Self {
+        let Value::Object(mut below) = below else { return Self::default() };
+        let member = is_member(&below);
+        below.remove(SELF);
+        Self { member, below: Set(below) }
     }
 }
 
@@ -206,7 +262,7 @@ fn normalize(element: &str) -> Option<String> {
     let (kind, rest) = element.split_once(':')?;
     match kind {
         "f" => Some(element.to_owned()),
-        "k" => Some(format!("k:{}", serde_json::from_str::<Map<String, Value>>(rest).ok().map(Value::Object)?)),
+        "k" => Some(format!("k:{}", serde_json::from_str::<Map>(rest).ok().map(Value::Object)?)),
         "v" => Some(format!("v:{}", serde_json::from_str::<Value>(rest).ok()?)),
         "i" => rest.parse::<usize>().ok().map(|index| format!("i:{index}")),
         _ => None,
@@ -216,7 +272,7 @@ fn normalize(element: &str) -> Option<String> {
 /// Formats a path element for messages.
 fn format_element(element: &str) -> String {
     let (kind, rest) = element.split_once(':').unwrap_or(("f", element));
-    let keys = || serde_json::from_str::<Map<String, Value>>(rest).unwrap_or_default();
+    let keys = || serde_json::from_str::<Map>(rest).unwrap_or_default();
     match kind {
         "k" => {
             let keys: Vec<String> = keys().iter().map(|(name, value)| format!("{name}={value}")).collect();

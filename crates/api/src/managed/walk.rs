@@ -3,9 +3,9 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/#merge-strategy>.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::Set;
 use super::set::Entry;
@@ -95,11 +95,19 @@ fn compare_at<'a>(old: Option<&'a Value>, new: Option<&'a Value>, node: Node) ->
         Kind::Object(_) | Kind::Map(_) if !both_empty && maps(old) && maps(new) => {
             let fields = |value: Option<&'a Value>| value.and_then(Value::as_object);
             let (before, after) = (fields(old), fields(new));
-            let names: BTreeSet<&String> = before.into_iter().chain(after).flat_map(Map::keys).collect();
-            for name in names {
-                let unwritten = node.implicit_value(name);
-                let side = |map: Option<&'a Map<String, Value>>| map.and_then(|map| map.get(name).or(unwritten));
-                delta.attach(&format!("f:{name}"), compare_at(side(before), side(after), node.child(name)));
+            let get = |map: Option<&'a Map>, name: &str| map?.get(name);
+            let kept = before.into_iter().flatten().map(|(name, old)| (name, Some(old), get(after, name)));
+            let added = after.into_iter().flatten().filter(|(name, _)| get(before, name).is_none());
+            let mut element = String::new();
+            for (name, old, new) in kept.chain(added.map(|(name, new)| (name, None, Some(new)))) {
+                if old != new {
+                    let side = |map: Option<&Map>, value: Option<&'a Value>| {
+                        map.and_then(|_| value.or_else(|| node.implicit_value(name)))
+                    };
+                    element.clear();
+                    element.extend(["f:", name]);
+                    delta.attach(&element, compare_at(side(before, old), side(after, new), node.child(name)));
+                }
             }
         }
         Kind::Set(_) | Kind::Keyed(..) if !both_empty && lists(old) && lists(new) => {
@@ -157,7 +165,7 @@ fn is_empty(value: Option<&Value>) -> bool {
 pub(crate) fn remove(value: &Value, to_remove: &Set, node: Node) -> Value {
     let keep = |value: &Value, element: &str, node: Node| match (to_remove.has(element), to_remove.below(element)) {
         (true, _) => None,
-        (false, Some(below)) => Some(remove(value, below, node)),
+        (false, Some(below)) => Some(remove(value, &below, node)),
         (false, None) => Some(value.clone()),
     };
     match (node.kind, value) {
@@ -182,7 +190,7 @@ pub(crate) fn untyped_contents(value: &Value, last: &Set, stated: &Set, node: No
     let mut visit = |value: &Value, element: &str, node: Node| {
         let Some(stated) = stated.below(element) else { return };
         let below = match last.below(element) {
-            Some(last) => untyped_contents(value, last, stated, node),
+            Some(last) => untyped_contents(value, &last, &stated, node),
             None if last.has(element) && matches!(node.kind, Kind::Map(Shape::Json)) => fields_of(value, node),
             None => return,
         };
@@ -214,7 +222,7 @@ pub(crate) fn element(item: &Value, index: usize, node: Node) -> String {
     match node.kind {
         Kind::Set(_) => format!("v:{item}"),
         Kind::Keyed(shape, names) => {
-            let keys: Map<String, Value> =
+            let keys: Map =
                 names.iter().filter_map(|name| Some(((*name).to_owned(), key(item, name, shape)?))).collect();
             if keys.is_empty() { format!("i:{index}") } else { format!("k:{}", Value::Object(keys)) }
         }

@@ -4,9 +4,9 @@
 //! "/metadata/finalizers", "value": null}`), and `replace` of a missing field, which Vault uses to label its pods. See
 //! <https://github.com/evanphx/json-patch/blob/v4.12.0/README.md>, the library that upstream uses.
 
+use api_json::Value;
 use json_patch::jsonptr::{Pointer, PointerBuf, Token};
 use json_patch::{AddOperation, PatchOperation};
-use serde_json::Value;
 
 /// Removes the null fields of objects inside a merge patch's lists. RFC 7386 would store them.
 pub(super) fn prune_nulls_in_lists(patch: &mut Value, in_list: bool) {
@@ -35,7 +35,7 @@ pub(super) fn allow_missing(object: &Value, operation: PatchOperation) -> PatchO
             PatchOperation::Add(AddOperation { path: replace.path, value: replace.value })
         }
         PatchOperation::Copy(copy) if lacks(object, &copy.from) => {
-            PatchOperation::Add(AddOperation { path: copy.path, value: Value::Null })
+            PatchOperation::Add(AddOperation { path: copy.path, value: serde_json::Value::Null })
         }
         other => other,
     }
@@ -45,7 +45,7 @@ pub(super) fn allow_missing(object: &Value, operation: PatchOperation) -> PatchO
 fn lacks(object: &Value, path: &Pointer) -> bool {
     let Some((parent, field)) = path.split_back() else { return false };
     let parent = object.pointer(parent.as_str()).and_then(Value::as_object);
-    parent.is_some_and(|parent| !parent.contains_key(&*field.decoded()))
+    parent.is_some_and(|parent| !parent.contains_key(&field.decoded()))
 }
 
 /// Resolves the negative indexes in an operation's paths. `-1` is the last item.

@@ -1,9 +1,9 @@
 //! Decodes protobuf request bodies into JSON values.
 
+use api_json::{Map, Value, json};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use super::wire::{self, Reader};
 use super::{MAGIC, SCHEMA, is_absent, zeros};
@@ -63,13 +63,13 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     if (&*api_version, &*kind) == ("v1", "Secret") {
         keep_bytes(raw, &mut object)?;
     }
-    object.insert("apiVersion".to_owned(), api_version.into());
-    object.insert("kind".to_owned(), kind.into());
+    object.insert("apiVersion", api_version.into());
+    object.insert("kind", kind.into());
     Ok(object.into())
 }
 
 /// Moves non-UTF-8 values of a Secret's `stringData` directly to `data`, because a JSON string cannot hold them.
-fn keep_bytes(secret: &[u8], object: &mut Map<String, Value>) -> Result<(), DecodeError> {
+fn keep_bytes(secret: &[u8], object: &mut Map) -> Result<(), DecodeError> {
     const STRING_DATA: u32 = 4;
     for field in Reader::new(secret) {
         let (STRING_DATA, entry) = field? else { continue };
@@ -95,7 +95,7 @@ fn type_meta(bytes: &[u8]) -> Result<(String, String), DecodeError> {
     Ok((api_version, kind))
 }
 
-fn read(ty: &'static Type, bytes: &[u8], depth: usize) -> Result<Map<String, Value>, DecodeError> {
+fn read(ty: &'static Type, bytes: &[u8], depth: usize) -> Result<Map, DecodeError> {
     let mut object = Map::new();
     fill(ty, &[], bytes, depth, &mut object)?;
     Ok(object)
@@ -103,13 +103,7 @@ fn read(ty: &'static Type, bytes: &[u8], depth: usize) -> Result<Map<String, Val
 
 /// Decodes the fields of one message into `object`. `via` is the path of enclosing embedded messages, which JSON
 /// inlines.
-fn fill(
-    ty: &'static Type,
-    via: &[u32],
-    bytes: &[u8],
-    depth: usize,
-    object: &mut Map<String, Value>,
-) -> Result<(), DecodeError> {
+fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut Map) -> Result<(), DecodeError> {
     let depth = depth.checked_sub(1).ok_or(DecodeError::TooDeep)?;
     for part in Reader::new(bytes) {
         let (number, value) = part?;
@@ -125,16 +119,10 @@ fn fill(
     Ok(())
 }
 
-fn take(
-    ty: &Type,
-    field: &Field,
-    value: &wire::Value<'_>,
-    depth: usize,
-    object: &mut Map<String, Value>,
-) -> Result<(), DecodeError> {
+fn take(ty: &Type, field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) -> Result<(), DecodeError> {
     match field.shape {
         Shape::List(element) if field.wrapped => {
-            object.insert(field.name.to_owned(), list_message(*element, value.bytes()?, depth)?);
+            object.insert(field.name, list_message(*element, value.bytes()?, depth)?);
         }
         Shape::List(element) => {
             let added = elements(*element, value, depth)?;
@@ -149,7 +137,7 @@ fn take(
         shape => {
             let value = single(shape, value, depth)?;
             if !is_absent(ty, field, &value) && !zeros::is_omitted(ty, field, &value) {
-                object.insert(field.name.to_owned(), value);
+                object.insert(field.name, value);
             }
         }
     }

@@ -4,9 +4,9 @@
 //! reader sees the same object, because absent means empty there. Empty lists and maps have no encoding. Values of the
 //! wrong type are skipped; accepted objects have none.
 
+use api_json::{Map, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Map, Value};
 
 use super::wire::Writer;
 use crate::meta;
@@ -35,7 +35,7 @@ impl Embedded {
     }
 }
 
-fn write(out: &mut Writer, ty: &'static Type, object: &Map<String, Value>) {
+fn write(out: &mut Writer, ty: &'static Type, object: &Map) {
     let mut embedded = Embedded::default();
     for field in ty.in_wire_order() {
         if let Some((value, number)) = object.get(field.name).filter(|value| !value.is_null()).zip(field.number) {

@@ -3,7 +3,7 @@
 //! An envelope is `k8s`, a zero byte, and a `runtime.Unknown` with `typeMeta` = 1, `raw` = 2, `contentEncoding` = 3 and
 //! `contentType` = 4. See <https://kubernetes.io/docs/reference/using-api/api-concepts/#protobuf-encoding>.
 
-use serde_json::Value;
+use api_json::Value;
 use wire::Writer;
 
 use super::encode::message;

@@ -1,7 +1,7 @@
 //! Tests of protobuf encoding and decoding, including malformed bodies.
 
+use api_json::json;
 use proptest::prelude::*;
-use serde_json::json;
 
 use super::*;
 use crate::type_info;

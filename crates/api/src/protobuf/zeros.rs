@@ -4,7 +4,7 @@
 //! their status with the stored one expect. The in-tree volume sources of pods are not listed: dropping their
 //! `readOnly: false` from a stored pod template would start a rollout.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::type_info::{Field, Type};
 
@@ -86,7 +86,7 @@ pub(super) fn is_omitted(ty: &Type, field: &Field, value: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::{protobuf, type_info};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::{Amounts, Lookup, is_extended, number, usage};
 use crate::kinds::device_class::DEVICE_CLASS;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/policy/resource-quotas/#quota-scopes>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::{OF_CLAIMS, same};
 use crate::kinds::Kind;

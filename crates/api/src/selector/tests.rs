@@ -1,7 +1,7 @@
 //! Cases recorded from upstream's grammar and its messages.
 
+use api_json::json;
 use proptest::prelude::*;
-use serde_json::json;
 
 use super::*;
 

@@ -1,7 +1,7 @@
 //! Cases from the contributor documentation of strategic merge patch.
 
+use api_json::json;
 use proptest::prelude::*;
-use serde_json::json;
 
 use super::*;
 use crate::type_info;

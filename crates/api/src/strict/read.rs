@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use api_json::{Map, Number, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
-use serde_json::{Map, Number, Value};
 
 use super::{DecodeError, FIELD_WARNINGS_MAX};
-use crate::bounds::{DEPTH_MAX, abbreviate};
+use crate::bounds::{DEPTH_MAX, abbreviate, depth};
 use crate::gotext::quote;
 
 /// Maximum bytes of field paths that one pass builds for warnings. Many fields can share one long path.
@@ -19,6 +19,10 @@ const PATH_BYTES_MAX: usize = 8 << 20;
 /// # Errors
 /// Fails on invalid JSON, trailing data or excessive nesting.
 pub fn parse(bytes: &[u8]) -> Result<(Value, Vec<String>), DecodeError> {
+    // Most input is clean, and needs no paths for messages.
+    if let Some(value) = api_json::parse_unique(bytes).filter(|value| depth(value) < DEPTH_MAX) {
+        return Ok((value, Vec::new()));
+    }
     read(bytes, ParseState::default()).map(|(value, state)| (value, state.warnings))
 }
 

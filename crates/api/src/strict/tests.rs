@@ -1,7 +1,7 @@
 //! Tests that decoding matches a Go API server.
 
+use api_json::json;
 use proptest::prelude::*;
-use serde_json::json;
 
 use super::*;
 use crate::type_info;

@@ -1,5 +1,7 @@
 //! Parses `type_info.txt`. The file is compiled in and tests parse every line, so a malformed line is a bug and panics.
 
+use std::num::NonZeroU16;
+
 use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value};
 
 /// The one field that is merged per field although its type is atomic: a user and the binder both write to it.
@@ -25,7 +27,8 @@ pub(super) fn table(text: &'static str) -> Table {
             None => current = current.wrapping_add(1),
         }
     }
-    for (one, mut fields) in types.iter_mut().zip(fields) {
+    for ((one, mut fields), number) in types.iter_mut().zip(fields).zip(1..) {
+        one.number = NonZeroU16::new(number);
         fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(one.name, field));
         fields.iter_mut().filter(|field| (one.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
         one.numbered = numbered(&fields);
@@ -50,7 +53,8 @@ fn numbered(fields: &[Field]) -> Box<[u16]> {
 fn head(line: &'static str) -> Type {
     let mut tokens = line.split(' ');
     let name = tokens.next().expect(TESTED);
-    let mut one = Type { name, kind: None, atomic: false, fields: Box::default(), numbered: Box::default() };
+    let mut one =
+        Type { name, kind: None, atomic: false, fields: Box::default(), numbered: Box::default(), number: None };
     for token in tokens {
         match token.split_once('=') {
             Some(("kind", path)) => one.kind = Some(kind(path)),

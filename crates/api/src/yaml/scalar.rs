@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
+use api_json::{Number, Value};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Number, Value};
 
 /// The text of a scalar, borrowed unless it was escaped or folded.
 pub(super) type Text<'t> = Cow<'t, str>;

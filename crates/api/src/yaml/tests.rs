@@ -1,7 +1,7 @@
 //! Tests that results match upstream's YAML parser.
 
+use api_json::json;
 use proptest::prelude::*;
-use serde_json::json;
 
 use super::*;
 use crate::type_info;

@@ -1,7 +1,7 @@
 //! Generates random objects from the built-in schemas.
 
 use api::type_info::{Field, ListKind, Shape, Type};
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 /// Maximum depth of generated objects. A container's probes are five levels below the pod.
 const DEPTH: usize = 6;
@@ -51,7 +51,7 @@ impl Generator<'_> {
             if let (true, true, Some(left)) = (chosen, (self.include)(field), depth.checked_sub(1))
                 && let Some(value) = self.field(field, left)
             {
-                object.insert(field.name.to_owned(), value);
+                object.insert(field.name, value);
             }
         }
         object.into()
@@ -101,7 +101,7 @@ impl Generator<'_> {
             Shape::Map(element) => {
                 let mut map = Map::new();
                 for key in ["x", "y", "z"].iter().take(1 + self.random.below(ITEMS_MAX)) {
-                    map.insert((*key).to_owned(), self.shape(*element, depth)?);
+                    map.insert(*key, self.shape(*element, depth)?);
                 }
                 map.into()
             }

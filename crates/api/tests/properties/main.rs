@@ -10,8 +10,8 @@ use api::kinds::{KINDS, Kind};
 use api::managed::Writer;
 use api::protobuf;
 use api::type_info::{self, Type};
+use api_json::{Value, json};
 use generate::Random;
-use serde_json::{Value, json};
 
 /// The number of objects generated per kind.
 const SEEDS: u64 = 12;

@@ -12,8 +12,8 @@ use api::kinds::read::{items, text};
 use api::meta;
 use api_cel::authorizer::AccessCheck;
 use api_cel::{Datum, Rule, Steps};
+use api_json::{Value, json};
 use auth::{Attributes, User};
-use serde_json::{Value, json};
 use store::View;
 
 use crate::object;

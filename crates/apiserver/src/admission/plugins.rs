@@ -40,7 +40,7 @@ use api::kinds::pod::POD;
 use api::kinds::priority_class::PRIORITY_CLASS;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use self::Hook::{Create, Delete, Mutate, Update};

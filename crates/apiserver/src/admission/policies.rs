@@ -15,7 +15,7 @@ use api::selector::Labels;
 use api::status::{Cause, Status};
 use api::{meta, patch};
 use api_cel::{Datum, Rule, Steps};
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use super::matching::{AdmissionRequest, Change, conditions_hold};

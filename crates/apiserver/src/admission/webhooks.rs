@@ -10,8 +10,8 @@ use api::kinds::workload::scale;
 use api::meta;
 use api::status::Status;
 use api_cel::Datum;
+use api_json::{Value, json};
 use futures::future::try_join_all;
-use serde_json::{Value, json};
 use store::{Freshness, Op, Revision, View};
 
 use super::matching::{AdmissionRequest, Change, Operation, conditions_hold};

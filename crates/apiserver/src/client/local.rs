@@ -4,9 +4,9 @@ use api::kinds::Kind;
 use api_common::ApiError;
 use api_common::client::{LocalClient, PatchType};
 use api_common::request::{ChangeStream, Items};
+use api_json::Value;
 use async_trait::async_trait;
 use auth::User;
-use serde_json::Value;
 
 use super::Client;
 

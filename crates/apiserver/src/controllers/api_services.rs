@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::api_service::{API_SERVICE, AVAILABLE};
+use api_json::json;
 use futures::StreamExt;
 use futures::future::join_all;
-use serde_json::json;
 use store::{Freshness, Scope, View};
 use tokio::time::sleep;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use api::kinds::Kind;
 use api::kinds::read::text;
 use api::{condition, meta};
+use api_json::Value;
 use auth::User;
-use serde_json::Value;
 use tracing::debug;
 
 use crate::client::Client;

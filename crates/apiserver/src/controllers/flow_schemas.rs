@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::kinds::flow_control::{self, DANGLING, FLOW_SCHEMA, PRIORITY_LEVEL_CONFIGURATION};
+use api_json::json;
 use futures::{StreamExt, stream};
-use serde_json::json;
 use store::{Freshness, Scope, View};
 use tokio::time::sleep;
 

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use api::{kinds, meta};
+use api_json::Value;
 use arc_swap::ArcSwap;
 use auth::User;
 use auth::token::bound::GRACE_SECONDS;
@@ -13,7 +14,6 @@ use auth::token::{
 };
 use jiff::Timestamp;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::View;
 use tokio::sync::Semaphore;
 

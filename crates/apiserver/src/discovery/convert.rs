@@ -1,7 +1,7 @@
 //! Converts the legacy discovery documents of extension servers to the aggregated format.
 
 use api::kinds::read::{is_true, text};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 /// Converts the entries of an `APIResourceList`, nesting subresources under their resource.
 pub(super) fn resources(group: &str, version: &str, all: &[Value]) -> Vec<Value> {

@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use api::catalog::Catalog;
 use api::kinds::{Kind, Subresource};
+use api_json::{Map, Value, json};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::{Response, header};
 use ipnet::IpNet;
-use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::convert;
@@ -100,15 +100,15 @@ pub(super) fn resources(served: &Served, group: &str, version: &str) -> Option<V
 
 fn entries(kind: &'static Kind) -> Vec<Value> {
     let mut entry = Map::new();
-    entry.insert("name".into(), kind.plural.into());
-    entry.insert("singularName".into(), kind.singular.into());
-    entry.insert("namespaced".into(), kind.namespaced.into());
-    entry.insert("kind".into(), kind.kind.into());
-    entry.insert("verbs".into(), json!(kind.verbs));
+    entry.insert("name", kind.plural.into());
+    entry.insert("singularName", kind.singular.into());
+    entry.insert("namespaced", kind.namespaced.into());
+    entry.insert("kind", kind.kind.into());
+    entry.insert("verbs", json!(kind.verbs));
     lists(&mut entry, kind);
     if let Some(storage) = &kind.storage {
         let stored = storage.other.as_ref().map_or(kind, |other| other.kind);
-        entry.insert("storageVersionHash".into(), storage_hash(stored).into());
+        entry.insert("storageVersionHash", storage_hash(stored).into());
     }
     let mut all = vec![Value::Object(entry)];
     all.extend(kind.subresources.iter().map(|sub| part(kind, sub)));
@@ -121,12 +121,12 @@ fn storage_hash(stored: &Kind) -> String {
     STANDARD.encode(&hash[..STORAGE_HASH_BYTES])
 }
 
-fn lists(entry: &mut Map<String, Value>, kind: &Kind) {
+fn lists(entry: &mut Map, kind: &Kind) {
     if !kind.short_names.is_empty() {
-        entry.insert("shortNames".into(), json!(kind.short_names));
+        entry.insert("shortNames", json!(kind.short_names));
     }
     if !kind.categories.is_empty() {
-        entry.insert("categories".into(), json!(kind.categories));
+        entry.insert("categories", json!(kind.categories));
     }
 }
 
@@ -210,11 +210,11 @@ fn discovered(served: &Served, group: &str, versions: &[&str]) -> Value {
 fn resource(kind: &'static Kind) -> Value {
     let own = json!({ "group": kind.group, "version": kind.version, "kind": kind.kind });
     let mut entry = Map::new();
-    entry.insert("resource".into(), kind.plural.into());
-    entry.insert("responseKind".into(), own.clone());
-    entry.insert("scope".into(), if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
-    entry.insert("singularResource".into(), kind.singular.into());
-    entry.insert("verbs".into(), json!(kind.verbs));
+    entry.insert("resource", kind.plural.into());
+    entry.insert("responseKind", own.clone());
+    entry.insert("scope", if kind.namespaced { "Namespaced" } else { "Cluster" }.into());
+    entry.insert("singularResource", kind.singular.into());
+    entry.insert("verbs", json!(kind.verbs));
     lists(&mut entry, kind);
     let part = |sub: &Subresource| {
         let of = match sub.version {
@@ -224,7 +224,7 @@ fn resource(kind: &'static Kind) -> Value {
         json!({ "subresource": sub.name, "responseKind": of, "verbs": sub.verbs })
     };
     if !kind.subresources.is_empty() {
-        entry.insert("subresources".into(), kind.subresources.iter().map(part).collect());
+        entry.insert("subresources", kind.subresources.iter().map(part).collect());
     }
     Value::Object(entry)
 }

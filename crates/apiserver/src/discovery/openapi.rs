@@ -4,12 +4,12 @@
 
 use std::sync::Arc;
 
+use api_json::Value;
 use api_openapi::openapi::{self, V2_PROTOBUF, V3_PROTOBUF};
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
-use serde_json::Value;
 
 use crate::http::body::ReplyBody;
 use crate::request::head::Head;

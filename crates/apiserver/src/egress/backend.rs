@@ -13,8 +13,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::{items, text};
 use api::kinds::service::SERVICE;
 use api::status::Status;
+use api_json::Value;
 use rand::RngExt;
-use serde_json::Value;
 use store::{Freshness, View};
 
 use super::dial;
@@ -238,7 +238,7 @@ fn unavailable(message: String) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -6,9 +6,9 @@ use api::kinds::flow_control;
 use api::kinds::read::{is_true, items, text};
 use api::kinds::workload::count;
 use api::meta;
+use api_json::Value;
 use auth::Attributes;
 use http::{HeaderName, HeaderValue};
-use serde_json::Value;
 
 /// How requests are divided into flows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

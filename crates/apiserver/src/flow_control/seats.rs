@@ -7,8 +7,8 @@ use api::kinds::flow_control::defaults::CATCH_ALL;
 use api::kinds::read::text;
 use api::kinds::workload::count;
 use api::meta;
+use api_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use tokio::sync::oneshot;
 
 /// A fixed number of seats, and the priority levels that share them.
@@ -238,7 +238,7 @@ impl Drop for Seat {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -36,8 +36,9 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
 }
 
 async fn is_large(shared: &ServerState, Request { verb, target, body, .. }: &Request) -> bool {
-    if verb.reads() || target.name.is_empty() || body.len() > LARGE_BYTES {
-        return body.len() > LARGE_BYTES;
+    let has_large_body = body.to_bytes().len() > LARGE_BYTES;
+    if verb.reads() || target.name.is_empty() || has_large_body {
+        return has_large_body;
     }
     let Ok(view) = shared.storage.read(Freshness::Any).await else { return false };
     let stored = view.get(&object::key(target.kind, &target.namespace, &target.name));

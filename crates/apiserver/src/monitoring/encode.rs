@@ -5,8 +5,8 @@
 
 use std::fmt::Write;
 
+use api_json::json;
 use monitoring_promql::{Budget, Grid, Labels, QueryError, Row, Value};
-use serde_json::json;
 
 /// Whether a query is evaluated at one instant or at each step of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,11 +139,11 @@ mod tests {
 
     #[test]
     fn each_result_type_is_encoded_as_prometheus_does() {
-        let check = |value: Value, kind: QueryKind, result_type: &str, result: serde_json::Value| {
+        let check = |value: Value, kind: QueryKind, result_type: &str, result: api_json::Value| {
             let body = response(value, (kind, GRID), &["w".to_owned()], &Budget::default()).unwrap();
             let data = json!({ "resultType": result_type, "result": result });
             let expect = json!({ "status": "success", "data": data, "warnings": ["w"] });
-            assert_eq!(serde_json::from_slice::<serde_json::Value>(&body).unwrap(), expect);
+            assert_eq!(serde_json::from_slice::<api_json::Value>(&body).unwrap(), expect);
         };
         check(Value::Scalar(vec![0.1]), QueryKind::Instant, "scalar", json!([1, "0.1"]));
         check(Value::Text("\"".into()), QueryKind::Instant, "string", json!([1, "\""]));

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::monitoring_logs::{Filter, LINES_MAX, Line, LogQuery, Matcher, Operator, SearchResult, Source};
+use api_json::{Value, json};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use super::{MonitoringRequest, fan_out, permissions, times};
 use crate::http::body::ReplyBody;

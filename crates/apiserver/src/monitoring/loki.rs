@@ -9,9 +9,9 @@ pub(super) mod tail;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::monitoring_logs::{Filter, LINES_MAX, LogQuery, Matcher, Operator, SearchResult, logql};
+use api_json::{Value, json};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use super::{MonitoringRequest, events, logs, permissions, times};
 use crate::http::accept::Encoding;

@@ -6,11 +6,11 @@
 use std::collections::BTreeSet;
 
 use api::matcher::Matcher;
+use api_json::{Value, json};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
 use monitoring_promql::{DataRequirement, Grid, Labels, NAME, Query, QueryError};
 use monitoring_tsdb::SeriesSelector;
-use serde_json::{Value, json};
 
 use super::encode::{self, QueryKind};
 use super::fan_out::{self, Encoded};

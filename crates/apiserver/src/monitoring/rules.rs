@@ -12,8 +12,8 @@ use std::sync::Arc;
 use api::kinds::Kind;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::namespace::NAMESPACE;
+use api_json::Value;
 use monitoring_promql::{Budget, Query, QueryError, Rule, labels_bytes};
-use serde_json::Value;
 use store::{Freshness, Key, Record, Revision, View};
 
 use super::MonitoringRequest;
@@ -150,7 +150,7 @@ fn read(object: &Value, rules: &mut Rules) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

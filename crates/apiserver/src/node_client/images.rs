@@ -2,10 +2,10 @@
 
 use std::io;
 
+use api_json::Value;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use serde_json::Value;
 
 use crate::status::ApiError;
 

@@ -3,13 +3,13 @@
 use api::kinds::pod::MIRROR;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 

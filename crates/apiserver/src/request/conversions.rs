@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use api::kinds::Kind;
 use api::kinds::read::text;
+use api_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::Record;
 
 use super::Request;

@@ -8,10 +8,10 @@ use api::status::Status;
 use api::strict::{self, DecodeError, Mode};
 use api::type_info::{self, Type};
 use api::{bounds, meta, names, yaml};
-use serde_json::Value;
+use api_json::Value;
 
 use super::route::Target;
-use super::{BodyType, Request};
+use super::{Body, BodyType, Request};
 use crate::status::ApiError;
 
 /// Upstream's prefix for YAML parser errors.
@@ -27,27 +27,31 @@ pub fn parse(request: &Request) -> Result<Value, ApiError> {
 
 /// Returns the body as JSON, and its duplicate fields. `ty` is the expected type.
 fn read(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+    let body = match &request.body {
+        Body::Decoded(value) => return Ok((value.clone(), Vec::new())),
+        Body::Encoded(bytes) => bytes,
+    };
     match request.body_type {
         BodyType::Protobuf => {
-            let value = api::protobuf::decode(&request.body).map_err(|e| malformed("protobuf", &e))?;
+            let value = api::protobuf::decode(body).map_err(|e| malformed("protobuf", &e))?;
             Ok((value, Vec::new()))
         }
-        BodyType::Yaml | BodyType::Apply => read_yaml(request, ty),
-        _ => strict::parse(&request.body).map_err(|e| malformed("json", &e)),
+        BodyType::Yaml | BodyType::Apply => read_yaml(body, request.body_type, ty),
+        _ => strict::parse(body).map_err(|e| malformed("json", &e)),
     }
 }
 
 /// Clients often send JSON with a YAML content type. Try the faster JSON parser first, and fall back to YAML on any
 /// problem.
-fn read_yaml(request: &Request, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
-    if request.body.first() == Some(&b'{')
-        && let Ok((value, field_errors)) = strict::parse(&request.body)
+fn read_yaml(body: &[u8], body_type: BodyType, ty: Option<&'static Type>) -> Result<(Value, Vec<String>), ApiError> {
+    if body.first() == Some(&b'{')
+        && let Ok((value, field_errors)) = strict::parse(body)
         && field_errors.is_empty()
     {
         return Ok((value, field_errors));
     }
-    let found = yaml::parse(&request.body, ty);
-    found.map_err(|why| match request.body_type {
+    let found = yaml::parse(body, ty);
+    found.map_err(|why| match body_type {
         BodyType::Apply => ApiError::bad_request(format!("error decoding YAML: {YAML_ERROR}: {why}")),
         _ => malformed("yaml", &format_args!("{YAML_ERROR}: {why}")),
     })
@@ -94,7 +98,8 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
             None => unknown,
         },
         BodyType::Yaml => duplicate.into_iter().chain(unknown).collect(),
-        _ => strict::in_order(&request.body, duplicate, unknown),
+        _ if duplicate.is_empty() && unknown.is_empty() => Vec::new(),
+        _ => strict::in_order(&request.body.to_bytes(), duplicate, unknown),
     };
     request.warnings.add(apply_field_validation(field_errors, (version, name), mode)?);
     Ok(object)

@@ -5,8 +5,8 @@
 use api::field::{Errors, Path};
 use api::strict::Mode;
 use api::{managed, object_meta};
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::Request;
 use crate::http::query::Query;
@@ -107,9 +107,9 @@ impl DeleteOptions {
     /// # Errors
     /// 400 or 422 if the options are invalid.
     pub fn of(request: &Request) -> Result<Self, ApiError> {
-        let body = match request.body.is_empty() {
-            true => Value::Null,
-            false => crate::request::decode::parse(request)?,
+        let body = match &request.body {
+            super::Body::Encoded(bytes) if bytes.is_empty() => Value::Null,
+            _ => crate::request::decode::parse(request)?,
         };
         Self::read(&body, &request.query)
     }

@@ -100,7 +100,7 @@ impl Indent {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use api::kinds::Kind;
+use api_json::{Value, json};
 use bytes::Bytes;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use super::cache::{Cache, CacheKey, Form};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use api::field::{Errors, Path};
 use api::kinds::read::text;
 use api::kinds::service::fields::{self, cluster_ips, number};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::View;
 
 use super::{Pools, ip_claim, owner, port_claim, port_claims, reject_if_invalid};

@@ -7,10 +7,10 @@ use api::kinds::api_service::{API_SERVICE, is_remote};
 use api::kinds::read::text;
 use api::kinds::workload::count;
 use api::meta;
+use api_json::Value;
 use arc_swap::ArcSwap;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use store::View;
 
 use crate::object;

@@ -10,10 +10,10 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::{custom, meta};
+use api_json::Value;
 use arc_swap::ArcSwap;
 use futures::StreamExt;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::{Freshness, Revision, Scope, View};
 use tokio::sync::watch;
 

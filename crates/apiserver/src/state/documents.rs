@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
+use api_json::Value;
 use api_openapi::openapi::{self, Protobuf};
 use bytes::Bytes;
 use http::header;
 use parking_lot::Mutex;
-use serde_json::Value;
 
 use crate::http::accept::{Encoding, ranges};
 use crate::request::head::Head;

@@ -2,7 +2,7 @@
 
 use api::kinds::read::{items, text};
 use api::selector::Labels;
-use serde_json::Value;
+use api_json::Value;
 
 /// The rules and selectors of a webhook, policy or binding.
 #[derive(Debug)]

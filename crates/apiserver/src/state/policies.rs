@@ -10,8 +10,8 @@ use api::kinds::admission_policy::{
 use api::kinds::read::{items, text};
 use api::meta;
 use api_cel::Rule;
+use api_json::Value;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::{Revision, View};
 
 use super::match_rules::MatchCriteria;

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serde_json::Value;
+use api_json::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

@@ -7,10 +7,10 @@ use api::kinds::read::{items, text};
 use api::kinds::webhook_configuration::{MUTATING, VALIDATING};
 use api::meta;
 use api_cel::Rule;
+use api_json::Value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
-use serde_json::Value;
 use store::{Revision, View};
 
 use super::match_rules::MatchCriteria;
@@ -103,7 +103,7 @@ impl Webhook {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

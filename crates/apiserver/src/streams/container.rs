@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use api::kinds::read::text;
-use serde_json::Value;
+use api_json::Value;
 use store::Freshness;
 
 use crate::node_client::kubelet::{PodTarget, of_pod};
@@ -68,7 +68,7 @@ pub(super) fn status<'a>(pod: &'a Value, container: &str) -> Option<&'a Value> {
 #[cfg(test)]
 mod tests {
     use api::kinds::pod::MIRROR;
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::node_client::kubelet::of_pod;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use api_json::Value;
 use futures::future::{self, BoxFuture};
 use http::Response;
 use http::request::Parts;
 use hyper::upgrade::OnUpgrade;
-use serde_json::Value;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::upgrade::Transport;

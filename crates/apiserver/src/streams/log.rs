@@ -10,12 +10,12 @@ use api::gotext::quote;
 use api::kinds::read::text;
 use api::meta;
 use api::status::Status;
+use api_json::Value;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use http::{Response, StatusCode};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::messages::{self, Form};
 use super::{StreamRequest, container, upgrade};
@@ -183,7 +183,7 @@ fn unavailable(pod: &Value, container: &str) -> ApiError {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -209,14 +209,14 @@ fn failed(error: &StreamError) -> Status {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 
     #[test]
     fn encodes_exit_status_for_clients() {
         let command = Command { command: vec!["sh".into(), "-c".into(), "exit 3".into()], ..Command::default() };
-        let json = |exit| serde_json::to_value(exit_status(&command, exit)).expect("JSON");
+        let json = |exit| api_json::to_value(exit_status(&command, exit)).expect("JSON");
         assert_eq!(json(Exit::Code(0))["status"], "Success");
         let three = json(Exit::Code(3));
         assert_eq!(three["reason"], "NonZeroExitCode");

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::field::{Errors, Path};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::upsert::{self, UpsertSteps};
 use super::{create, managed_fields};

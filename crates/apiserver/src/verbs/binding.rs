@@ -11,8 +11,8 @@ use api::kinds::pod::POD;
 use api::kinds::pod::binding::{bind, validate};
 use api::meta;
 use api::status::{GroupResource, Status};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 use store::{Guard, View};
 
 use super::commit::{self, Step, Write};

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::{Command, CommandRejection, Freshness, Guard, Op, Outcome, RequestId, Revision, View};
 
 use crate::admission::matching::Change;
@@ -197,7 +197,12 @@ async fn propose(
     let fenced = options.term.map(|_| write.guards.len() - 1);
     let command = Command { request: RequestId(rand::random()), guards: write.guards, ops: write.ops.clone() };
     match shared.storage.propose(command).await? {
-        Outcome::Applied { revision } => Ok(Some((write.reply)(revision, write.ops))),
+        Outcome::Applied { revision } => {
+            if let Some(Op::Delete(key)) = write.ops.first() {
+                crate::object::note_deletion(key);
+            }
+            Ok(Some((write.reply)(revision, write.ops)))
+        }
         Outcome::Refused(CommandRejection::Guard(i)) if Some(i) == fenced => {
             Err(ApiError::unavailable("the leadership term that issued this write has ended"))
         }

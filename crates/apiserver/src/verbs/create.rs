@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::kinds::{Ctx, Kind};
 use api::{meta, names};
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use super::commit::{self, Mutation, Step, Write};

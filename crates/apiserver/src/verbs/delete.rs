@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::kinds::Kind;
 use api::meta;
 use api::status::Status;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::{Guard, Op, Record, View};
 
 use super::commit::{self, Mutation, Step, Write};
@@ -174,7 +174,7 @@ fn removed(kind: &'static Kind, old: &Value) -> Box<dyn FnOnce(store::Revision, 
         let of = resource(kind);
         let mut status = Status::success(None);
         status.code = 0;
-        let mut status = serde_json::to_value(status).unwrap_or_default();
+        let mut status = api_json::to_value(status).unwrap_or_default();
         status.as_object_mut().map(|fields| fields.remove("code"));
         let mut details = json!({ "name": name, "kind": of.resource, "uid": uid });
         if !of.group.is_empty() {

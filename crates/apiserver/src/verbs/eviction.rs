@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::kinds::pod::{self, Condition, set_condition};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::{Freshness, Guard, View};
 
 use self::budget::{Budget, Verdict};

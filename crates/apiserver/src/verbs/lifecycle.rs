@@ -8,8 +8,8 @@
 use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 /// The grace period used in place of a negative one: minimal, but not an immediate deletion.
 const SHORTEST_SECONDS: i64 = 1;

@@ -6,7 +6,7 @@ use api::kinds::Kind;
 use api::managed::{self, Writer};
 use api::meta;
 use api::type_info::Type;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::request::options::WriteOptions;
 use crate::request::{Request, decode};

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use api::field::{Errors, Path};
 use api::strict::{DecodeError, Mode};
 use api::{gotext, meta};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{managed_fields, update};
 use crate::request::options::WriteOptions;
-use crate::request::{BodyType, Reply, Request, decode};
+use crate::request::{Body, BodyType, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
 
@@ -30,7 +30,10 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         BodyType::StrategicPatch if request.target.kind.hooks.custom.is_some() => {
             return Err(ApiError::unsupported_media(PATCHES_OF_CUSTOM));
         }
-        _ => api::patch::parse(&request.body)?,
+        _ => match &request.body {
+            Body::Decoded(patch) if patch.is_object() => (patch.clone(), Vec::new()),
+            body => api::patch::parse(&body.to_bytes())?,
+        },
     };
     let change = |old: &Value| patched(&request, &options, &patch, old);
     update::change(shared, &request, &options, change, managed_fields::record_update).await
@@ -48,7 +51,7 @@ fn patched(
     let ty = target.kind.ty().ok_or_else(|| ApiError::internal("the kind has no schema"))?;
     let mut new = old.clone();
     match request.body_type {
-        BodyType::JsonPatch => api::patch::json(&mut new, &request.body)?,
+        BodyType::JsonPatch => api::patch::json(&mut new, &request.body.to_bytes())?,
         BodyType::StrategicPatch => api::patch::strategic_parsed(&mut new, patch, ty)?,
         _ => api::patch::merge_parsed(&mut new, patch),
     }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use api::field::Errors;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use auth::{User, review};
-use serde_json::Value;
 use store::Freshness;
 
 use super::token_last_used;

@@ -8,7 +8,7 @@ use api::field::Errors;
 use api::kinds::Kind;
 use api::kinds::workload::scale;
 use api::{meta, type_info};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{get, managed_fields, update};
 use crate::request::options::WriteOptions;
@@ -59,16 +59,16 @@ fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Val
     let kind = request.target.kind;
     let mut desired = scale::of(kind, old);
     match request.body_type {
-        BodyType::JsonPatch => api::patch::json(&mut desired, &request.body)?,
+        BodyType::JsonPatch => api::patch::json(&mut desired, &request.body.to_bytes())?,
         BodyType::StrategicPatch => {
             let ty = type_info::ty(scale::TYPE).ok_or_else(|| ApiError::internal("Scale has no schema"))?;
-            api::patch::strategic(&mut desired, &request.body, ty)?;
+            api::patch::strategic(&mut desired, &request.body.to_bytes(), ty)?;
         }
         BodyType::Apply => {
             let given = decode::parse(request)?;
             api::patch::merge(&mut desired, given.to_string().as_bytes())?;
         }
-        _ => api::patch::merge(&mut desired, &request.body)?,
+        _ => api::patch::merge(&mut desired, &request.body.to_bytes())?,
     }
     request.warnings.add(decode::conform(&mut desired, scale::TYPE, ("v1", "Scale"), options.validation)?);
     decode::check_name_and_namespace(&request.target, &mut desired)?;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use api::kinds::secret::SECRET;
 use api::meta;
+use api_json::json;
 use auth::User;
 use auth::token::Claims;
 use auth::token::secret::{LAST_USED, last_used_update};
 use jiff::Timestamp;
-use serde_json::json;
 use store::View;
 use tracing::debug;
 
@@ -42,7 +42,7 @@ pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &
             verb: Verb::Patch,
             target: Target::new(&SECRET, &namespace, meta::name(&secret)),
             query: Query::default(),
-            body: patch.to_string().into(),
+            body: crate::request::Body::Decoded(patch),
             body_type: BodyType::MergePatch,
             user_agent: "kube-apiserver".to_owned(),
             term: None,

@@ -8,9 +8,9 @@ use api::field::Errors;
 use api::kinds::read::text;
 use api::kinds::{self};
 use api::meta;
+use api_json::{Value, json};
 use auth::token::{Reference, TokenSpec, read_request, validate_request};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 use store::{Freshness, View};
 
 use crate::admission::plugins::node_restriction;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use api::field::{Errors, Path};
 use api::kinds::{Ctx, Kind};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, Op, Record, View};
 
 use super::commit::{self, Mutation, Step, Write};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
+use api_json::Value;
 use store::{Freshness, View};
 
 use super::commit::{self, Mutation};

@@ -1,6 +1,6 @@
 //! An aggregated API that is served by a pod.
 
-use serde_json::json;
+use api_json::json;
 
 use crate::cluster::ClientIdentity;
 use crate::proxy;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use api::kinds::certificate_signing_request::CERTIFICATE_SIGNING_REQUEST;
 use api::kinds::volume_attachment::VOLUME_ATTACHMENT;
+use api_json::{Value, json};
 use auth::User;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::stream;
 use rcgen::{CertificateParams, DnType, KeyPair};
-use serde_json::{Value, json};
 
 use crate::cluster::{ClientIdentity, Cluster};
 use crate::wire::{BOTH, Connection, Protocol, TestRequest, check, http_request};

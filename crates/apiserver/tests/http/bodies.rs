@@ -1,6 +1,6 @@
 //! Request bodies: YAML, field validation and field ownership.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{Protocol, TestRequest, TestResponse, check, http_request};

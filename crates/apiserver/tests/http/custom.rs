@@ -1,6 +1,6 @@
 //! Custom resources whose CRD changes while objects exist.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{Connection, Protocol, check, http_request};

@@ -1,6 +1,6 @@
 //! Authentication.
 
-use serde_json::json;
+use api_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::{ClientIdentity, Cluster, TestCa};

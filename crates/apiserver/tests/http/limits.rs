@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use api_json::json;
 use bytes::Bytes;
 use futures::channel::{mpsc, oneshot};
 use futures::{StreamExt, stream};
-use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::cluster::{ClientIdentity, Cluster};

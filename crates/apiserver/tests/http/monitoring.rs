@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use api_json::{Map, Value, json};
 use apiserver::monitoring::{MonitoringBackend, Node, NodeQuery, NodeQueryError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -9,7 +10,6 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
-use serde_json::{Map, Value, json};
 
 use crate::cluster::{ClientIdentity, Cluster};
 use crate::wire::{Connection, Protocol, check, http_request};
@@ -166,7 +166,7 @@ async fn stalled_readers_do_not_block_state_metrics() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H2).await;
     // Megabytes of metrics: more than the buffers of a connection hold.
-    let labels: Map<String, Value> = (0..250).map(|number| (format!("l{number:060}"), "v".repeat(60).into())).collect();
+    let labels: Map = (0..250).map(|number| (format!("l{number:060}"), "v".repeat(60).into())).collect();
     for number in 0..100 {
         let metadata = json!({ "name": format!("n{number}"), "labels": labels });
         create(&mut admin, "/api/v1/namespaces", json!({ "metadata": metadata })).await;

@@ -1,6 +1,6 @@
 //! Pod security admission as seen by clients.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{Connection, Protocol, TestResponse, check, http_request};
@@ -70,7 +70,7 @@ async fn rejects_pods_and_warns_about_workloads() {
 #[tokio::test]
 async fn cluster_default_applies_to_unlabeled_namespaces() {
     let set = json!({ "defaults": { "enforce": "baseline" }, "exemptions": { "namespaces": ["free"] } });
-    let cluster = Cluster::with(|config| config.pod_security = serde_json::from_value(set).unwrap()).await;
+    let cluster = Cluster::with(|config| config.pod_security = api_json::from_value(set).unwrap()).await;
     let mut admin = cluster.admin(Protocol::H2).await;
     for (name, labels, code) in
         [("plain", json!({}), 403), ("own", json!({ LEVEL: "privileged" }), 201), ("free", json!({}), 201)]

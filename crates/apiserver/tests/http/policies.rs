@@ -1,6 +1,6 @@
 //! Admission policies, from their configuration to their effect on requests.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::authorization::grant;
 use crate::cluster::{ClientIdentity, Cluster};

@@ -1,8 +1,8 @@
 //! Protobuf responses, as requested by client-go. Each must match the JSON response.
 
 use api::protobuf::{self, MEDIA};
+use api_json::{Value, json};
 use read::{Frames, decode_list, fields, object, open_envelope};
-use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{BOTH, Connection, Protocol, TestRequest, TestResponse, check, http_request};

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use api_json::{Value, json};
 use apiserver::streams::{Command, Duplex, Kubelets, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -18,7 +19,6 @@ use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
-use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
 

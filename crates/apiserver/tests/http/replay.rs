@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 
 use api::kinds::config_map::CONFIG_MAP;
+use api_json::{Value, json};
 use apiserver::Client;
 use apiserver::client::PatchType;
 use apiserver::object::name_of;
 use apiserver::request::Change;
 use auth::User;
-use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use crate::cluster::Cluster;

@@ -2,8 +2,8 @@
 
 use std::io::Read;
 
+use api_json::{Value, json};
 use futures::stream;
-use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{BOTH, Protocol, TestRequest, check, http_request};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api_json::json;
 use auth::certificate::Revoked;
-use serde_json::json;
 
 use crate::cluster::{ClientIdentity, Cluster};
 use crate::faulty::WAITS;

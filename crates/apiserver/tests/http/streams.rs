@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use api_json::json;
 use apiserver::streams::{Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, StreamError};
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
-use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::mpsc;
 

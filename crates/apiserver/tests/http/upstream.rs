@@ -1,6 +1,6 @@
 //! Requests for which `cargo xtask compare` found a difference from kube-apiserver, with kube-apiserver's result.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::custom::{define, version};

@@ -1,9 +1,9 @@
 //! Watches over HTTP.
 
+use api_json::{Value, json};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::{Value, json};
 
 use crate::cluster::Cluster;
 use crate::wire::{BOTH, Connection, Protocol, check, http_request};

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use api_json::Value;
 use bytes::Bytes;
 use futures::StreamExt;
 use http::{HeaderMap, Method, Request, Response};
@@ -10,7 +11,6 @@ use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The client side of a TLS stream.

@@ -3,9 +3,9 @@
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::controller_revision::CONTROLLER_REVISION as REVISION;
 use api::kinds::pod::POD;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{Config, object};
-use serde_json::{Value, json};
 use store::{Command, MemoryStorage, RequestId, State};
 
 use crate::cluster::{cluster, cluster_on};

@@ -2,8 +2,8 @@
 
 use api::kinds::rbac::{CLUSTER_ROLE, CLUSTER_ROLE_BINDING};
 use api::kinds::resource_claim::RESOURCE_CLAIM;
+use api_json::{Value, json};
 use auth::User;
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

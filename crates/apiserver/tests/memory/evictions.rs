@@ -2,9 +2,9 @@
 
 use api::kinds::pod::POD;
 use api::kinds::pod_disruption_budget::POD_DISRUPTION_BUDGET as BUDGET;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

@@ -5,11 +5,11 @@ use api::kinds::namespace::NAMESPACE;
 use api::kinds::secret::SECRET;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::kinds::{Kind, rbac};
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::request::{Change, ChangeStream};
 use apiserver::{ApiError, Config};
 use auth::User;
-use serde_json::{Value, json};
 use store::{MemoryStorage, State};
 
 use crate::cluster::{cluster, cluster_on};

@@ -7,10 +7,10 @@ use api::kinds::pod::binding::BINDING;
 use api::kinds::priority_class::PRIORITY_CLASS;
 use api::kinds::secret::SECRET;
 use api::kinds::service_account::SERVICE_ACCOUNT;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, Client};
 use auth::User;
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

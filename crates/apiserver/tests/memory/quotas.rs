@@ -7,9 +7,9 @@ use api::kinds::pod::POD;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
+use api_json::{Value, json};
 use apiserver::Client;
 use futures::future::join_all;
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

@@ -3,9 +3,9 @@
 use api::kinds::ip_address::IP_ADDRESS;
 use api::kinds::service::SERVICE;
 use api::kinds::service_cidr::SERVICE_CIDR;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{ApiError, ApiServer, Client, Config};
-use serde_json::{Value, json};
 use store::{MemoryStorage, State};
 
 use crate::cluster::cluster_on;

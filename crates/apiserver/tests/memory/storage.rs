@@ -7,9 +7,9 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::storage_class::STORAGE_CLASS;
 use api::meta;
+use api_json::{Value, json};
 use apiserver::Client;
 use futures::future::join_all;
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

@@ -3,9 +3,9 @@
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
 use apiserver::{Client, Config};
-use serde_json::{Value, json};
 use store::{MemoryStorage, State};
 
 use crate::cluster::{cluster, cluster_on};

@@ -2,8 +2,8 @@
 
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::secret::SECRET;
+use api_json::json;
 use apiserver::request::Change;
-use serde_json::json;
 
 use crate::cluster::cluster;
 

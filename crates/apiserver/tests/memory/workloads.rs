@@ -2,8 +2,8 @@
 
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::replica_set::REPLICA_SET;
+use api_json::{Value, json};
 use apiserver::client::PatchType;
-use serde_json::{Value, json};
 
 use crate::cluster::cluster;
 

@@ -3,7 +3,7 @@
 
 use api::kinds::read::{child, items};
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::controllers::{CONTROLLERS, PREFIX};
 use super::roles::{BINDINGS, NAMESPACED_ROLES, SYSTEM_ROLES};

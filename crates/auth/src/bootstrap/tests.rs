@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::rbac::RbacIndex;

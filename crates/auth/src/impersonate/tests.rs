@@ -1,6 +1,6 @@
 //! Table tests of impersonation.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::rbac::RbacIndex;
@@ -9,7 +9,7 @@ use crate::user::{MASTERS, NODES};
 /// `old` has legacy impersonation permissions. `on` may list pods under constrained impersonation.
 fn index() -> RbacIndex {
     let mut index = RbacIndex::new();
-    let mut grant = |user: &str, rules: serde_json::Value| {
+    let mut grant = |user: &str, rules: api_json::Value| {
         index.put(&json!({ "kind": "ClusterRole", "metadata": { "name": user }, "rules": rules }));
         index.put(&json!({ "kind": "ClusterRoleBinding", "metadata": { "name": user },
             "roleRef": { "kind": "ClusterRole", "name": user }, "subjects": [{ "kind": "User", "name": user }] }));

@@ -4,7 +4,7 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>.
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::RestrictionError;
 
@@ -46,7 +46,7 @@ pub fn denial_message(user: &str, audience: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use api::kinds::pod::{MIRROR, claim_name};
 use api::kinds::read::{items, text};
 use api::kinds::resource_claim::claims_of_pod;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 /// A pod's reference to an object in its namespace: the resource and the name.
 type ObjectRef = (&'static str, String);

@@ -8,7 +8,7 @@ use api::kinds::certificate_signing_request;
 use api::kinds::pod::MIRROR;
 use api::kinds::read::{entries, items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::index::uses;
 use super::{LEASE_NAMESPACE, NodeIndex};
@@ -110,7 +110,7 @@ const CLAIM_STATUS_FIELDS: &[&str] = &["capacity", "conditions", "allocatedResou
 fn claim_status(node: &str, write: &Write<'_>) -> Verdict {
     let others = |claim: Option<&Value>| {
         let mut status = claim.and_then(|claim| claim["status"].as_object().cloned()).unwrap_or_default();
-        CLAIM_STATUS_FIELDS.iter().for_each(|field| _ = status.remove(*field));
+        CLAIM_STATUS_FIELDS.iter().for_each(|field| _ = status.remove(field));
         status
     };
     match others(write.new) == others(write.old) {

@@ -1,6 +1,6 @@
 //! Table tests of what kubelets may read and write.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::{RequestInfo, User};

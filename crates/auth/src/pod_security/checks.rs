@@ -23,7 +23,7 @@ mod seccomp_profile_set;
 mod sysctls;
 mod windows_host_process;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Level, LevelVersion, Version};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Exemptions, LevelVersion, checks};
 

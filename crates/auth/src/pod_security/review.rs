@@ -2,7 +2,7 @@
 
 use api::field::Errors;
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Level, LevelVersion, Policy, Settings, checks, labels};
 

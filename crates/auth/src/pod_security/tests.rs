@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::field::Errors;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 
@@ -154,7 +154,7 @@ fn reports_each_existing_violation_once() {
 fn settings_use_upstream_format() {
     let text = json!({ "defaults": { "enforce": "baseline", "enforce-version": "v1.30", "warn": "restricted" },
         "exemptions": { "usernames": ["ann"], "runtimeClasses": ["vm"], "namespaces": ["kube-system"] } });
-    let settings: Settings = serde_json::from_value(text).unwrap();
+    let settings: Settings = api_json::from_value(text).unwrap();
     assert_eq!(settings.policy().enforce.to_string(), "baseline:v1.30");
     assert_eq!(settings.first_invalid(), None);
     assert!(settings.exemptions.has("kube-system", "") && settings.exemptions.has("a", "ann"));
@@ -165,7 +165,7 @@ fn settings_use_upstream_format() {
     };
     assert_eq!(wrong(&["A_"]).as_deref(), Some("\"A_\""));
     assert_eq!(wrong(&["a", "a"]).as_deref(), Some("\"a\""));
-    let refused = |text: Value| serde_json::from_value::<Settings>(text).unwrap_err().to_string();
+    let refused = |text: Value| api_json::from_value::<Settings>(text).unwrap_err().to_string();
     assert!(refused(json!({ "defaults": { "enforce": "strict" } })).contains("privileged"));
     assert!(refused(json!({ "defaults": { "warn-version": "1.2" } })).contains("latest"));
 }

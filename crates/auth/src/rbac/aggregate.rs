@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
 use api::kinds::read::{entries, items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::Rule;
 

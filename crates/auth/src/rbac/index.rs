@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::Rule;
 use super::aggregate::Aggregation;

@@ -1,7 +1,7 @@
 //! An RBAC policy rule.
 
 use api::kinds::read::items;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::Attributes;
 

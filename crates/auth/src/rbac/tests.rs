@@ -1,6 +1,6 @@
 //! Tests of RBAC decisions, aggregation and escalation.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::{RequestInfo, User};

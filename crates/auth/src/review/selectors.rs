@@ -7,7 +7,7 @@
 use api::field::{Errors, Path};
 use api::kinds::read::{items, text};
 use api::selector::{self, FieldRequirement, Fields, Labels};
-use serde_json::Value;
+use api_json::Value;
 
 /// The selector fields of `resourceAttributes`.
 const FIELD: &str = "fieldSelector";
@@ -115,7 +115,7 @@ fn validate_one(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

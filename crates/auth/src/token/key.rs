@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use api_json::{Value, json};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse, ThumbprintHash};
 use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 
 use super::secret::{self, SecretClaims};
 use super::{Claims, provider};

@@ -4,7 +4,7 @@
 
 use api::field::{Errors, Path};
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Bound, Claims, Reference};
 use crate::user::service_account_name;

@@ -7,9 +7,9 @@
 use api::kinds::read::text;
 use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, decoded};
 use api::meta;
+use api_json::Value;
 use jiff::{Span, Timestamp};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 
 use super::{Bound, Claims, KeyError, Reference, Signer};

@@ -1,7 +1,7 @@
 //! Tests of issuing and verifying tokens, and of every rejection.
 
+use api_json::json;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
-use serde_json::json;
 
 use super::*;
 use crate::user::{AUTHENTICATED, CREDENTIAL_ID};
@@ -131,7 +131,7 @@ fn token_is_invalid_without_bound_object() {
 
 #[test]
 fn token_requests_are_bounded() {
-    let check = |spec: serde_json::Value, expect: usize| {
+    let check = |spec: api_json::Value, expect: usize| {
         let mut errors = api::field::Errors::new();
         validate_request(&json!({ "spec": spec }), &mut errors);
         assert_eq!(errors.0.len(), expect, "{spec}");
@@ -156,7 +156,7 @@ fn legacy_token_is_valid_while_in_secret() {
     assert_eq!((claims.user().name.as_str(), claims.legacy_secret_name()), ("system:serviceaccount:ns:sa", Some("t")));
     assert!(verifier.verify(&token, &["vault".to_owned()], NOW).is_err(), "valid only for the API's audiences");
     let account = json!({ "metadata": { "uid": "su" } });
-    let check = |secret: &serde_json::Value, account: Option<&serde_json::Value>, expect: &str| {
+    let check = |secret: &api_json::Value, account: Option<&api_json::Value>, expect: &str| {
         let found = check_secret(&claims, &token, Some(secret), account);
         assert_eq!(found.err().map(|error| error.to_string()).unwrap_or_default().split('.').next(), Some(expect));
     };

@@ -3,8 +3,8 @@
 
 use api::cron::Schedule;
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::time;
 

@@ -4,7 +4,7 @@
 use api::kinds::job::has_condition;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::Action;
 use crate::view::Object;

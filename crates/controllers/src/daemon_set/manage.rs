@@ -4,8 +4,8 @@
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::nodes::{Daemons, Eligibility};
 use super::{HASH_LABEL, NAME, pods};

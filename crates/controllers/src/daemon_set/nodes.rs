@@ -8,9 +8,9 @@ use api::kinds::pod::is_terminal;
 use api::kinds::read::{items, text};
 use api::kinds::workload::{count, percent};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
 use scheduler::{Node, Pod};
-use serde_json::{Value, json};
 
 use super::{HASH_LABEL, pods};
 use crate::View;

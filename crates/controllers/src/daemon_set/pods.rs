@@ -4,7 +4,7 @@
 use api::kinds::daemon_set::TEMPLATE_GENERATION;
 use api::kinds::read::{child, is_true, items, text};
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::HASH_LABEL;
 use super::nodes::Daemons;
@@ -64,7 +64,7 @@ pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u3
         if let Some(number) = meta::annotation(daemons.set, TEMPLATE_GENERATION) {
             labels[GENERATION_LABEL] = number.into();
         }
-        metadata.insert("labels".to_owned(), labels);
+        metadata.insert("labels", labels);
     }
     if failures > 0 {
         template["metadata"]["annotations"][FAILURES] = failures.to_string().into();

@@ -3,7 +3,7 @@
 
 use api::kinds::workload::count;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::nodes::Daemons;
 use crate::view::Object;

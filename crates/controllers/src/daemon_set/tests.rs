@@ -2,7 +2,7 @@
 
 use api::kinds::read::text;
 use api::kinds::workload::count;
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::world::World;

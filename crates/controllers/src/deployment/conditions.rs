@@ -4,8 +4,8 @@
 use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
 
 use super::sets::Rollout;
 

@@ -3,7 +3,7 @@
 
 use api::kinds::workload::count;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::sets::{REVISION, Rollout, Set};
 

@@ -7,7 +7,7 @@ use api::kinds::read::child;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::count;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::conditions::DeploymentCondition;
 use super::sets::{DESIRED, MAX_REPLICAS, REVISION, Rollout, Set};

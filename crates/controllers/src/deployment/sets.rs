@@ -7,8 +7,8 @@ use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::{count, percent, selector};
 use api::meta;
+use api_json::{Map, Value, json};
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use super::NAME;
 use crate::view::Object;
@@ -82,15 +82,15 @@ impl Set {
         let mut spec = Map::new();
         for (field, desired) in [("replicas", self.size), ("minReadySeconds", self.min_ready_seconds)] {
             if count(object, &format!("/spec/{field}")) != desired {
-                spec.insert(field.to_owned(), desired.into());
+                spec.insert(field, desired.into());
             }
         }
         let mut patch = Map::new();
         if !spec.is_empty() {
-            patch.insert("spec".into(), spec.into());
+            patch.insert("spec", spec.into());
         }
         if annotations(object) != self.annotations {
-            patch.insert("metadata".into(), json!({ "annotations": self.annotations }));
+            patch.insert("metadata", json!({ "annotations": self.annotations }));
         }
         let patch = Patch::Merge(patch.into());
         let only = Preconditions::unchanged(object);

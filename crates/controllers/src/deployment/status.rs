@@ -5,8 +5,8 @@ use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::read::text;
 use api::kinds::workload::count;
 use api::{condition, meta};
+use api_json::Value;
 use jiff::SignedDuration;
-use serde_json::Value;
 
 use super::conditions::{DONE, DeploymentCondition, PROGRESSING, TIMED_OUT};
 use super::sets::{REVISION, Rollout};
@@ -45,7 +45,7 @@ impl Rollout<'_> {
         let all: Option<Vec<i64>> = self.sets.iter().map(of).collect();
         let Some(status) = self.status.as_object_mut() else { return };
         match all {
-            Some(all) => _ = status.insert("terminatingReplicas".into(), all.into_iter().sum::<i64>().into()),
+            Some(all) => _ = status.insert("terminatingReplicas", all.into_iter().sum::<i64>().into()),
             None => _ = status.remove("terminatingReplicas"),
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::kinds::pod::POD;
 use api::kinds::workload::count;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::replica_set;

@@ -9,7 +9,7 @@ use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::{count, percent};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::View;
 use crate::view::Object;

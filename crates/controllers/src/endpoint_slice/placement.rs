@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::view::Object;
 
@@ -47,7 +47,7 @@ pub(super) fn address_type(slice: &Value) -> &str {
 }
 
 /// Distributes the desired endpoints of one IP family over existing and new slices.
-pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<Object>, labels: &Map<String, Value>) -> SliceChanges {
+pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<Object>, labels: &Map) -> SliceChanges {
     let mut changes = SliceChanges::default();
     let mut by_ports: BTreeMap<String, Vec<Object>> = BTreeMap::new();
     for slice in slices {
@@ -81,7 +81,7 @@ fn distribute_group(
     ports: &str,
     mut desired: BTreeMap<String, Value>,
     slices: Vec<Object>,
-    labels: &Map<String, Value>,
+    labels: &Map,
     changes: &mut SliceChanges,
 ) {
     let mut existing: Vec<ExistingSlice> = slices.into_iter().map(|slice| keep(slice, &mut desired, labels)).collect();
@@ -110,7 +110,7 @@ fn distribute_group(
 }
 
 /// Removes the endpoints that are already in this slice from the desired set.
-fn keep(slice: Object, desired: &mut BTreeMap<String, Value>, labels: &Map<String, Value>) -> ExistingSlice {
+fn keep(slice: Object, desired: &mut BTreeMap<String, Value>, labels: &Map) -> ExistingSlice {
     let own = items(&slice, "/endpoints");
     let endpoints: Vec<Value> = own.iter().filter_map(|one| desired.remove(text(one, "/targetRef/uid"))).collect();
     let changed = endpoints != own || !has_labels(&slice, labels);
@@ -123,11 +123,11 @@ fn fill(slice: &mut ExistingSlice, rest: &mut Vec<Value>) {
     slice.changed |= free > 0;
 }
 
-fn has_labels(slice: &Value, labels: &Map<String, Value>) -> bool {
+fn has_labels(slice: &Value, labels: &Map) -> bool {
     slice.pointer("/metadata/labels").and_then(Value::as_object) == Some(labels)
 }
 
-fn updated(slice: &Value, endpoints: Vec<Value>, labels: &Map<String, Value>) -> Value {
+fn updated(slice: &Value, endpoints: Vec<Value>, labels: &Map) -> Value {
     let mut slice = slice.clone();
     meta::set(&mut slice, "labels", Some(labels.clone().into()));
     slice["endpoints"] = endpoints.into();
@@ -135,7 +135,7 @@ fn updated(slice: &Value, endpoints: Vec<Value>, labels: &Map<String, Value>) ->
 }
 
 /// Turns pairs of a deletion and a creation into updates.
-fn reuse(changes: &mut SliceChanges, labels: &Map<String, Value>) {
+fn reuse(changes: &mut SliceChanges, labels: &Map) {
     let both = changes.creates.len().min(changes.deletes.len());
     let slices = changes.deletes.split_off(changes.deletes.len() - both);
     let contents = changes.creates.split_off(changes.creates.len() - both);

@@ -5,7 +5,7 @@ use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::service::SERVICE;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{CONTROLLER, MANAGER};
 use crate::world::World;

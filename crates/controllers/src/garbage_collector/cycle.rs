@@ -3,7 +3,7 @@
 
 use api::kinds::read::{is_true, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{FOREGROUND, metadata, owner, waits};
 use crate::view::Object;

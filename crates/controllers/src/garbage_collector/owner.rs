@@ -7,7 +7,7 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{FOREGROUND, key_of, waits};
 use crate::view::Object;

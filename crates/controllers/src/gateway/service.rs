@@ -6,8 +6,8 @@
 use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
+use api_json::{Value, json};
 use ingress_routes::gateway::service::{desired, name};
-use serde_json::{Value, json};
 
 use crate::load_balancer::CLASS;
 use crate::{Action, Patch, Preconditions, Target, View};

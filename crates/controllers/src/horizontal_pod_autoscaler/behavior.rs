@@ -3,8 +3,8 @@
 
 use api::kinds::read::{items, text};
 use api::kinds::workload::count;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 /// The default stabilization window for scaling down.
 const DEFAULT_DOWN_WINDOW: SignedDuration = SignedDuration::from_mins(5);

@@ -5,8 +5,8 @@ use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::quantity::Quantity;
 use api::{condition, meta};
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::ScalingInput;
 use super::metrics::{Sample, Samples};

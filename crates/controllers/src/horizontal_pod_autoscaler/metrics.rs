@@ -9,8 +9,8 @@ use api::kinds::read::{items, text};
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::Labels;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 /// The custom metrics API versions, in order of preference.
 const CUSTOM: [&str; 2] = ["v1beta2", "v1beta1"];

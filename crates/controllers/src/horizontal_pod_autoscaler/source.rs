@@ -2,7 +2,7 @@
 
 use api::kinds::read::{items, text};
 use api::quantity::{Format, Quantity};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::calculate::ReplicaCalculator;
 use super::metrics;
@@ -74,7 +74,7 @@ pub(super) fn evaluate(
     let mut fetched = metric[field].clone();
     if let Some(fetched) = fetched.as_object_mut() {
         fetched.remove("target");
-        fetched.insert("current".to_owned(), current);
+        fetched.insert("current", current);
     }
     Ok(Proposal { replicas, metric: name, status: json!({ "type": sort, field: fetched }) })
 }

@@ -4,8 +4,8 @@
 use api::kinds::job::{INDEX_FAILURES, INDEX_IGNORED};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::is_tracked;
 use super::state::{JobState, is_succeeded};

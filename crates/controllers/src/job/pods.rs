@@ -9,8 +9,8 @@ use api::kinds::pod::POD;
 use api::kinds::read::{child, is_true};
 use api::kinds::workload::count;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::state::{JobState, index_of};
 use super::{BURST, NAME, TRACKING, backoff, is_tracked, remove_finalizer};
@@ -197,10 +197,10 @@ fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Opt
     }
     let metadata = &mut template["metadata"];
     if let Some(labels) = child(metadata, "labels") {
-        labels.insert(INDEX.to_owned(), index.to_string().into());
+        labels.insert(INDEX, index.to_string().into());
     }
     let Some(annotations) = child(metadata, "annotations") else { return };
-    annotations.insert(INDEX.to_owned(), index.to_string().into());
+    annotations.insert(INDEX, index.to_string().into());
     if state.failed_indexes.is_none() {
         return;
     }
@@ -210,9 +210,9 @@ fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Opt
         counted += counts;
         ignored += 1 - counts;
     }
-    annotations.insert(INDEX_FAILURES.to_owned(), counted.to_string().into());
+    annotations.insert(INDEX_FAILURES, counted.to_string().into());
     if ignored > 0 {
-        annotations.insert(INDEX_IGNORED.to_owned(), ignored.to_string().into());
+        annotations.insert(INDEX_IGNORED, ignored.to_string().into());
     }
 }
 

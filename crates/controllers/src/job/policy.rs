@@ -5,7 +5,7 @@
 use api::kinds::job::indexes::Indexes;
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 /// The failure policy rule that a failed pod matches.
 pub(super) struct RuleMatch {

@@ -8,8 +8,8 @@ use api::kinds::pod::is_terminal;
 use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::{is_tracked, policy};
 use crate::view::Object;

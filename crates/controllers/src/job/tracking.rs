@@ -5,8 +5,8 @@ use api::kinds::job::JOB;
 use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::state::{JobState, index_of, is_succeeded};
 use super::verdict::Verdict;
@@ -156,10 +156,10 @@ fn record_finished(state: &JobState<'_>, status: &mut Value, outcome: Option<&Ve
     let Some(status) = status.as_object_mut() else { return };
     match done.is_empty() {
         true => _ = status.remove("completedIndexes"),
-        false => _ = status.insert("completedIndexes".to_owned(), done.to_string().into()),
+        false => _ = status.insert("completedIndexes", done.to_string().into()),
     }
     match state.failed_indexes.as_ref().filter(|lost| !lost.is_empty()) {
-        Some(lost) => _ = status.insert("failedIndexes".to_owned(), lost.to_string().into()),
+        Some(lost) => _ = status.insert("failedIndexes", lost.to_string().into()),
         None => _ = status.remove("failedIndexes"),
     }
 }

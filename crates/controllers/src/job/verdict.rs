@@ -5,8 +5,8 @@ use api::kinds::job::has_condition;
 use api::kinds::read::{is_true, items, text};
 use api::kinds::workload::count;
 use api::{condition, meta};
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::policy;
 use super::state::JobState;

@@ -7,7 +7,7 @@ use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::node::{CLOUD_PROVIDER, NODE};
 use api::kinds::read::{items, text};
 use api::{address, condition, meta};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::{Cluster, View};
 

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use api::kinds::read::text;
 use api::kinds::service::fields;
 use api::{managed, meta};
-use serde_json::Value;
+use api_json::Value;
 
 use super::request::ingress;
 use crate::MANAGER;
@@ -48,7 +48,7 @@ pub(super) fn waits_for_cleanup(service: &Value) -> bool {
 fn wrote(service: &Value, path: &[&str], field: &str) -> bool {
     let Some(entries) = managed::decode(service).filter(|entries| !entries.is_empty()) else { return true };
     let has = |entry: &managed::Entry| {
-        path.iter().try_fold(&entry.fields, |set, element| set.below(element)).is_some_and(|set| set.has(field))
+        path.iter().try_fold(entry.fields.clone(), |set, element| set.below(element)).is_some_and(|set| set.has(field))
     };
     entries.iter().any(|entry| entry.manager == MANAGER && has(entry))
 }

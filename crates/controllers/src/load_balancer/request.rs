@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use api::kinds::read::{items, text};
 use api::kinds::service::fields;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{ownership, settings};
 

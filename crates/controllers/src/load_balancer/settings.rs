@@ -9,7 +9,7 @@ use std::net::IpAddr;
 
 use api::address;
 use api::kinds::read::{entries, text};
-use serde_json::Value;
+use api_json::Value;
 
 /// The name of the ConfigMap in `kube-system`.
 pub const NAME: &str = "mesh-load-balancer";
@@ -177,7 +177,7 @@ pub(super) fn requested_ip(service: &Value) -> Option<IpAddr> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

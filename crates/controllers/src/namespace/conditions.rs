@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use api::kinds::Kind;
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 /// Counts of the objects and finalizers that remain in a namespace.
 #[derive(Debug, Default)]

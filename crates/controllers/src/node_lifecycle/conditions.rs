@@ -2,8 +2,8 @@
 
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 /// The node conditions that the kubelet maintains.
 const KUBELET_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];

@@ -3,8 +3,8 @@
 
 use api::kinds::read::{is_true, items, text};
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";

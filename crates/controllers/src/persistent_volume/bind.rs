@@ -5,7 +5,7 @@ use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME, fit};
 use api::kinds::persistent_volume_claim::{self, BIND_COMPLETED, PERSISTENT_VOLUME_CLAIM};
 use api::kinds::read::text;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::Action;
 use crate::workload::write_status;
@@ -78,7 +78,7 @@ pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
     let known = meta::get(object).and_then(|metadata| metadata.get("annotations")).and_then(Value::as_object);
     let mut all = known.cloned().unwrap_or_default();
     match value {
-        Some(value) => _ = all.insert(key.to_owned(), value.into()),
+        Some(value) => _ = all.insert(key, value.into()),
         None => _ = all.remove(key),
     }
     meta::set(object, "annotations", (!all.is_empty()).then(|| all.into()));

@@ -10,7 +10,7 @@ use api::kinds::read::{items, text};
 use api::kinds::storage_class::{LOCAL, STORAGE_CLASS, default_of};
 use api::quantity::Quantity;
 use api::{condition, meta};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Run, bind, normal, pending, plan, provision, warning};
 use crate::view::Object;

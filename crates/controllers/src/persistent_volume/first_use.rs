@@ -9,8 +9,8 @@ use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
 use api::kinds::read::{items, text};
 use api::kinds::storage_class::LOCAL_INITIALIZED;
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::{bind, local, reclaim};
 use crate::{Action, Change, Key, View};

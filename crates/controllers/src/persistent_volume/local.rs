@@ -9,8 +9,8 @@ use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE
 use api::kinds::read::{is_true, items, text};
 use api::kinds::storage_class::LOCAL;
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::{RETRY_DELAY, bind, normal, pending, plan, warning};
 use crate::view::Object;

@@ -5,7 +5,7 @@ use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, STORAGE_PROVI
 use api::kinds::read::text;
 use api::kinds::storage_class::LOCAL;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Run, bind, local, normal, pending, plan, warning};
 use crate::Plan;

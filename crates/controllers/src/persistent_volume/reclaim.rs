@@ -8,7 +8,7 @@ use api::kinds::persistent_volume::{PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DA
 use api::kinds::read::{items, text};
 use api::kinds::storage_class::LOCAL;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{bind, local, warning};
 use crate::{Action, Preconditions, Target, View};

@@ -5,7 +5,7 @@ use api::kinds::persistent_volume::{PROVISIONED_BY, index};
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Run, bind, reclaim, warning};
 use crate::Action;

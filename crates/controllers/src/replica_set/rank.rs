@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::view::Object;
 use crate::workload::{is_bound, ready_since};

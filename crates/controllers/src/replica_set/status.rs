@@ -4,8 +4,8 @@
 use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::meta;
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::view::Object;
 use crate::workload::{available_at, labels, ready_since, set_count};

@@ -1,6 +1,6 @@
 //! Table-driven tests of the ReplicaSet controller.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::world::World;

@@ -8,7 +8,7 @@
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::read::{entries, items, text};
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::identity::{name_of, ordinal_of};
 use super::steps::Set;

@@ -4,7 +4,7 @@
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::claims;
 use crate::controller_revision::template_of;

@@ -4,7 +4,7 @@
 use api::kinds::read::text;
 use api::kinds::workload::count;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::identity::revision_of;
 use super::steps::Set;

@@ -9,8 +9,8 @@ use api::kinds::read::text;
 use api::kinds::stateful_set::max_unavailable;
 use api::kinds::workload::{count, percent};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use super::claims::{self, ClaimBlocker};
 use super::identity::{self, name_of, ordinal_of, revision_of};

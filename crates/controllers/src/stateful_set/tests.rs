@@ -2,7 +2,7 @@
 
 use api::kinds::Kind;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::Key;

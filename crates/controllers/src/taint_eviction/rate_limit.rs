@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use api::kinds::node::NODE;
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 use crate::View;
 
@@ -105,7 +105,7 @@ fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::world::World;

@@ -2,8 +2,8 @@
 
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::Value;
 
 /// How long a pod tolerates a set of NoExecute taints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

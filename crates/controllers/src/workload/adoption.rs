@@ -9,7 +9,7 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::workload::{count, selector};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{adopt, controlled, is_active, labels, release};
 use crate::view::Object;

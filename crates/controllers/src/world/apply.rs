@@ -3,7 +3,7 @@
 use api::kinds::pod::POD;
 use api::kinds::{Ctx, Kind};
 use api::{meta, patch};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{World, complete, describe, each, prefix};
 use crate::{Action, Controller, Key, Patch, Plan, Target};

@@ -1,7 +1,7 @@
 //! Tests Gateway API routes from their JSON to the backend: gRPC, mirroring and TLS passthrough.
 
+use api_json::{Value, json};
 use ingress_routes::gateway::{CONTROLLER, GatewayEvaluator, GatewayObjects, Key};
-use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 

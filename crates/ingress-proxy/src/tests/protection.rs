@@ -1,6 +1,6 @@
 //! Tests protected Ingress paths, from the objects to the proxy's response.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 

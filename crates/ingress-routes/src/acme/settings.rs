@@ -4,7 +4,7 @@
 //! setting is reported and also disables ACME, so that the wrong CA is never used.
 
 use api::kinds::read::entries;
-use serde_json::Value;
+use api_json::Value;
 
 /// Name of the ConfigMap, in `kube-system`.
 pub const NAME: &str = "mesh-acme";
@@ -73,7 +73,7 @@ impl Settings {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

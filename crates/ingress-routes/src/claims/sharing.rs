@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use api_json::Value;
 
 /// The ConfigMap in `kube-system` that lists the shared hosts.
 pub const CONFIG_MAP: &str = "mesh-ingress";

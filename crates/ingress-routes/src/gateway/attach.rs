@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Value, json};
 use imbl::OrdMap;
-use serde_json::{Value, json};
 
 use super::evaluator::{GATEWAYS, TrackedLookup};
 use super::listener::{Fault, Gateway, Listener, pattern};

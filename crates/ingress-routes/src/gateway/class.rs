@@ -2,7 +2,7 @@
 
 use api::kinds::read::text;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{CONTROLLER, condition};
 

@@ -7,8 +7,8 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api_json::{Value, json};
 use imbl::{OrdMap, OrdSet};
-use serde_json::{Value, json};
 
 use super::attach::{self, Attached};
 use super::listener::Gateway;

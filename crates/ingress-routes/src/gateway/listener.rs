@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::kinds::read::{items, text};
 use api::meta;
 use api::selector::Labels;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::evaluator::TrackedLookup;
 use super::reference::{self, Referrer};

@@ -3,7 +3,7 @@
 
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::GROUP;
 use super::evaluator::TrackedLookup;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::listener::{Fault, protocol};
 use super::{GROUP, class};

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use api::meta;
+use api_json::Value;
 use ipnet::IpNet;
-use serde_json::Value;
 
 use crate::source::{BackendProtocol, ToHttps};
 

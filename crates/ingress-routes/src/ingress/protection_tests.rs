@@ -1,6 +1,6 @@
 //! Protected paths are never served by another rule, and paths are ordered as in ingress-nginx.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::Table;
@@ -93,7 +93,7 @@ fn blocked_path_reports_reason() {
 
 #[test]
 fn a_blocked_ingress_uses_only_what_the_previous_release_understands() {
-    let source = serde_json::to_value(reading("web", (BASIC_AUTH, "/admin/(?!login)")).source).expect("JSON");
+    let source = api_json::to_value(reading("web", (BASIC_AUTH, "/admin/(?!login)")).source).expect("JSON");
     let rule = &source["routes"][0]["rules"][0];
     assert_eq!((&source["needs"], &rule["filters"]), (&json!(1), &json!([{ "answer": 503 }])));
     assert_eq!(rule["matches"][0]["path"], json!({ "regex": ["/admin/", true] }));

@@ -1,6 +1,6 @@
 //! Tests request routing for typical Ingresses.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::Table;

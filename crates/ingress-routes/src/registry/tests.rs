@@ -1,6 +1,6 @@
 //! Tests namespaces that compete for hosts and memory, from their objects through to the routing table.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::source::Name;

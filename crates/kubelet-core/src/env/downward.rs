@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use api::gotext::quote;
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{EnvError, Sources};
 use crate::model::{Container, ResourceFieldRef};

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use api::kinds::read;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 /// Returns the variables for the Services in a namespace, and for `default/kubernetes`, which every pod gets.
 #[must_use]

@@ -1,6 +1,6 @@
 //! Table-driven tests of environment resolution.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 
@@ -175,7 +175,7 @@ fn missing_limit_defaults_to_pod_level_limit() {
         let (pod, references) = (Pod::read(&json!({"spec": spec})).unwrap(), references());
         let node = NodeInfo { allocatable: BTreeMap::from([("cpu".into(), json!("4"))]), ..NodeInfo::default() };
         let sources = Sources { pod: &pod, pod_ips: &[], references: &references, node: &node };
-        let from = serde_json::from_value(json!({"resource": "limits.cpu"})).unwrap();
+        let from = api_json::from_value(json!({"resource": "limits.cpu"})).unwrap();
         assert_eq!(resource(&sources, &pod.spec.containers[0], &from).unwrap(), expect);
     };
     check(json!({"cpu": "1"}), json!({"cpu": "2"}), "1");

@@ -65,7 +65,7 @@ fn consumer(container: &Container, load: &PodUsage, resource: &str) -> Option<St
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
     use crate::eviction_thresholds::Signal;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use api_json::Value;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 use super::{Lifecycle, Probe, SecurityContext};
 

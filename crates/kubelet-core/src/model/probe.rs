@@ -1,7 +1,7 @@
 //! The probes and lifecycle hooks of a container spec.
 
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 /// A probe. Missing fields have the API's defaults.
 #[derive(Clone, Debug, Deserialize)]

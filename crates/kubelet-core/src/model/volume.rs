@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use api::kinds::pod::ephemeral_claim;
 use api::quantity::Quantity;
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::{FieldRef, ObjectRef, ResourceFieldRef};
 

@@ -10,7 +10,7 @@ use api::kinds::read;
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::{Operator, Requirement};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::eviction::{self, is_critical};
 use crate::model::{Container, Pod};

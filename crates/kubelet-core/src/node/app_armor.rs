@@ -107,7 +107,7 @@ pub fn check_profiles(pod: &Pod, loaded: Option<&[String]>, failure: Option<&str
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use api::kinds::read::items;
 use api::{condition, meta};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::host_info::HostInfo;
 use super::{ResourceList, resources};

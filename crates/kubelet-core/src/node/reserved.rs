@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources/>.
 
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{HostInfo, ResourceList};
 use crate::eviction_thresholds::Signal;
@@ -85,7 +85,7 @@ pub fn can_limit_pods(host: &HostInfo, current: Option<i64>, working_set: i64) -
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

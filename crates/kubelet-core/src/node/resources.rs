@@ -5,7 +5,7 @@
 
 use api::kinds::read::entries;
 use api::quantity::{Format, Quantity};
-use serde_json::Value;
+use api_json::Value;
 
 use super::ResourceList;
 use super::host_info::HostInfo;

@@ -6,7 +6,7 @@ use api::field::Errors;
 use api::kinds::pod::{MIRROR, POD};
 use api::strict::DecodeError;
 use api::{meta, names, object_meta, yaml};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::text::fingerprint;
 

@@ -1,7 +1,7 @@
 //! Table-driven tests of admission, capacity, conditions and static pods.
 
+use api_json::json;
 use jiff::Timestamp;
-use serde_json::json;
 
 use super::*;
 use crate::model::Pod;

@@ -32,7 +32,7 @@ impl<'a> PlanRun<'a> {
         Self { input: *input, history: input.history.clone(), sequences: Vec::new(), events: Vec::new(), wake_at: None }
     }
 
-    pub(crate) fn into_plan(self, status: Option<serde_json::Value>) -> Plan {
+    pub(crate) fn into_plan(self, status: Option<api_json::Value>) -> Plan {
         let persist = significant(&self.history) != significant(self.input.history);
         let finished = self.history.confirmed;
         Plan {

@@ -1,6 +1,6 @@
 //! Pod lifecycle tests against a simulated node.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 mod env_files;
 mod failures;

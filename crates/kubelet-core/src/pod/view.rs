@@ -217,7 +217,7 @@ pub(crate) fn result(
     state.result.filter(|_| state.attempt == attempt)
 }
 
-fn matches(rule: &serde_json::Value, code: i32) -> bool {
+fn matches(rule: &api_json::Value, code: i32) -> bool {
     let listed = api::kinds::read::items(rule, "/values").iter().any(|one| one.as_i64() == Some(code.into()));
     match api::kinds::read::text(rule, "/operator") {
         "In" => listed,

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use api::gotext::quote;
-use serde_json::Value;
+use api_json::Value;
 
 use super::Check;
 use crate::model::{Container, HttpGet, LifecycleHandler, Probe};

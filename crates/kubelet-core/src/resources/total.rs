@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{positive, quantity};
 use crate::model::{Pod, Resources as ResourceRequirements};

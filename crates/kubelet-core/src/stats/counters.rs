@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::exposition::Page;
 use crate::model::{Kind, Pod};
@@ -132,8 +132,8 @@ fn terminated<'a>(status: &'a Value, list: &str) -> impl Iterator<Item = &'a Val
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use jiff::Timestamp;
-    use serde_json::json;
 
     use super::*;
     use crate::step::Target;

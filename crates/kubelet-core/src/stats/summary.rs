@@ -2,8 +2,8 @@
 //!
 //! See `Summary` in <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/stats/v1alpha1/types.go>.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::{Claim, Container, Device, NodeStats, Pod, Usage};
 use crate::node::Disk;

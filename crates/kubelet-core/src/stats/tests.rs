@@ -109,12 +109,12 @@ fn cpu_rate_needs_two_snapshots() {
 fn reports_pod_usage_for_metrics_api() {
     let (before, mut now) = (node_stats(10, 1_000_000_000), node_stats(20, 6_000_000_000));
     let report = usage(&now, &before);
-    let same = |value: &serde_json::Value| {
+    let same = |value: &api_json::Value| {
         assert_eq!((&value["timestamp"], &value["window"]), (&"1970-01-01T00:00:20Z".into(), &"10s".into()));
     };
     same(&report["node"]);
     same(&report["pods"][0]);
-    assert_eq!(report["node"]["usage"], serde_json::json!({ "cpu": "500m", "memory": "3000" }));
+    assert_eq!(report["node"]["usage"], api_json::json!({ "cpu": "500m", "memory": "3000" }));
     assert_eq!(report["pods"][0]["containers"][0]["usage"]["cpu"], "500m");
     assert_eq!(report["pods"][0]["metadata"]["namespace"], "n");
     // A container that started after the earlier snapshot is measured from its start.
@@ -127,8 +127,8 @@ fn reports_pod_usage_for_metrics_api() {
     );
     // There is no rate for a container that just started, or for a node with a single snapshot.
     now.pods[0].containers[0].started_at = at(20);
-    assert_eq!(usage(&now, &before)["pods"], serde_json::json!([]));
-    assert_eq!(usage(&now, &now)["node"], serde_json::Value::Null);
+    assert_eq!(usage(&now, &before)["pods"], api_json::json!([]));
+    assert_eq!(usage(&now, &now)["node"], api_json::Value::Null);
 }
 
 #[test]

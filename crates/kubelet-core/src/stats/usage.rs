@@ -6,8 +6,8 @@
 
 use api::meta;
 use api::quantity::{Format, Quantity};
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::{Container, NodeStats, Pod, Usage};
 

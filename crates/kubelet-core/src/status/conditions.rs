@@ -5,7 +5,7 @@
 use api::condition;
 use api::gotext::quote;
 use api::kinds::read;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::Phase;
 use crate::node::REJECTED;
@@ -26,7 +26,7 @@ fn condition(kind: &'static str, holds: bool, reason: &'static str, message: Str
 }
 
 /// Returns the kubelet's conditions, followed by the unchanged conditions of other writers.
-pub(super) fn render(run: &PlanRun<'_>, phase: Phase, status: &Map<String, Value>) -> Vec<Value> {
+pub(super) fn render(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Vec<Value> {
     let old = read::items(&run.input.pod.status, "/conditions");
     let ready = containers_ready(run, phase, status);
     let whole = pod_ready(run, &ready, old);
@@ -106,7 +106,7 @@ fn sandboxed(run: &PlanRun<'_>, phase: Phase) -> Condition {
     condition("PodReadyToStartContainers", holds, "", String::new())
 }
 
-fn list<'a>(status: &'a Map<String, Value>, field: &str) -> &'a [Value] {
+fn list<'a>(status: &'a Map, field: &str) -> &'a [Value] {
     status.get(field).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 
@@ -114,7 +114,7 @@ fn names(all: &[&str]) -> String {
     format!("[{}]", all.join(" "))
 }
 
-fn initialized(run: &PlanRun<'_>, phase: Phase, status: &Map<String, Value>) -> Condition {
+fn initialized(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Condition {
     const KIND: &str = "Initialized";
     let ran = |one: &Value| {
         let state = |field: &str| one.pointer(field).is_some();
@@ -140,7 +140,7 @@ fn initialized(run: &PlanRun<'_>, phase: Phase, status: &Map<String, Value>) -> 
     condition(KIND, false, "ContainersNotInitialized", message)
 }
 
-fn containers_ready(run: &PlanRun<'_>, phase: Phase, status: &Map<String, Value>) -> Condition {
+fn containers_ready(run: &PlanRun<'_>, phase: Phase, status: &Map) -> Condition {
     const KIND: &str = "ContainersReady";
     match phase {
         Phase::Succeeded => return condition(KIND, false, "PodCompleted", String::new()),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::meta::time;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::image;
 use crate::model::Kind;
@@ -22,31 +22,31 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
     }
     let (state, last) = states(run, view);
     let mut status = Map::new();
-    status.insert("name".into(), view.name().into());
-    status.insert("restartCount".into(), restarts(run, view).into());
+    status.insert("name", view.name().into());
+    status.insert("restartCount", restarts(run, view).into());
     let reported = prior.and_then(|prior| prior.get("lastState")).filter(|last| last.get("terminated").is_some());
     // A restart of all containers removes one that was created but not started, so it leaves no exit to report.
     let last =
         last.or_else(|| reported.cloned()).or_else(|| view.was_restarted_with_all().then(restarted_by_other_state));
-    status.insert("lastState".into(), last.unwrap_or_else(|| json!({})));
-    status.insert("ready".into(), view.ready(&run.input, &run.history).into());
+    status.insert("lastState", last.unwrap_or_else(|| json!({})));
+    status.insert("ready", view.ready(&run.input, &run.history).into());
     if view.kind != Kind::Ephemeral {
-        status.insert("started".into(), view.started(&run.input, &run.history).into());
+        status.insert("started", view.started(&run.input, &run.history).into());
     }
     match view.newest {
         Some(one) => {
-            status.insert("image".into(), one.image.as_str().into());
-            status.insert("imageID".into(), image::id(&one.image, &one.image_digest).into());
-            status.insert("containerID".into(), container_id(run, one).into());
+            status.insert("image", one.image.as_str().into());
+            status.insert("imageID", image::id(&one.image, &one.image_digest).into());
+            status.insert("containerID", container_id(run, one).into());
             if let Some(user) = &one.user {
                 let groups = Some(&user.additional_gids).filter(|groups| !groups.is_empty());
                 let linux = json!({"uid": user.uid, "gid": user.gid, "supplementalGroups": groups});
-                status.insert("user".into(), json!({"linux": linux}));
+                status.insert("user", json!({"linux": linux}));
             }
         }
         None => {
-            status.insert("image".into(), view.spec.image.as_str().into());
-            status.insert("imageID".into(), "".into());
+            status.insert("image", view.spec.image.as_str().into());
+            status.insert("imageID", "".into());
         }
     }
     if view.newest.is_some() {
@@ -58,9 +58,9 @@ pub(super) fn render(run: &PlanRun<'_>, view: &View<'_>, prior: Option<&Value>) 
             let all: Vec<Value> = ids.iter().map(|(id, health)| device_status(id, health)).collect();
             json!({"name": name, "resources": all})
         };
-        status.insert("allocatedResourcesStatus".into(), devices.iter().map(of).collect());
+        status.insert("allocatedResourcesStatus", devices.iter().map(of).collect());
     }
-    status.insert("state".into(), state);
+    status.insert("state", state);
     Value::Object(status)
 }
 
@@ -166,7 +166,7 @@ fn terminated(run: &PlanRun<'_>, one: &Container, exit: &Exit) -> Value {
 }
 
 /// Adds the actual and the allocated resources. A container that is not running reports the allocated ones for both.
-fn resources(view: &View<'_>, status: &mut Map<String, Value>) {
+fn resources(view: &View<'_>, status: &mut Map) {
     let given = &view.spec.resources;
     let running = view.newest.filter(|_| matches!(view.state, AttemptState::Running(_)));
     let has = running.and_then(applied::resources).filter(|has| !applied::same(has, given));
@@ -174,16 +174,16 @@ fn resources(view: &View<'_>, status: &mut Map<String, Value>) {
     let mut shown = Map::new();
     for (field, list) in [("limits", &has.limits), ("requests", &has.requests)] {
         if !list.is_empty() {
-            shown.insert(field.into(), json!(list));
+            shown.insert(field, json!(list));
         }
     }
-    status.insert("resources".into(), shown.into());
+    status.insert("resources", shown.into());
     if !given.requests.is_empty() {
-        status.insert("allocatedResources".into(), json!(given.requests));
+        status.insert("allocatedResources", json!(given.requests));
     }
 }
 
-fn mounts(view: &View<'_>, status: &mut Map<String, Value>) {
+fn mounts(view: &View<'_>, status: &mut Map) {
     let mount = |one: &crate::model::VolumeMount| {
         let recursive = one.recursive_read_only.as_deref().unwrap_or("Disabled");
         let (read_only, recursive) = if one.read_only { (Some(true), Some(recursive)) } else { (None, None) };
@@ -191,6 +191,6 @@ fn mounts(view: &View<'_>, status: &mut Map<String, Value>) {
     };
     let all: Vec<Value> = view.spec.volume_mounts.iter().map(mount).collect();
     if !all.is_empty() {
-        status.insert("volumeMounts".into(), all.into());
+        status.insert("volumeMounts", all.into());
     }
 }

@@ -1,16 +1,16 @@
 //! Computes a Pod's `status.resources` and `status.allocatedResources`. Both include the pod's overhead.
 
 use api::quantity::Quantity;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use crate::pod::run::PlanRun;
 use crate::resize::{RESIZABLE, with_allocation};
 use crate::resources::total::{self, Amounts};
 
 /// Adds the allocated requests, and the requests and limits that have been applied to the pod cgroup.
-pub(super) fn render(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
+pub(super) fn render(run: &PlanRun<'_>, status: &mut Map) {
     let pod = run.input.pod;
-    status.insert("allocatedResources".into(), resource_list(total::requests(pod)));
+    status.insert("allocatedResources", resource_list(total::requests(pod)));
     let actuated = run.history.actuated.as_ref().map(|actuated| with_allocation(pod, actuated));
     let pod = actuated.as_ref().unwrap_or(pod);
     let of_cgroup = |mut amounts: Amounts| {
@@ -18,7 +18,7 @@ pub(super) fn render(run: &PlanRun<'_>, status: &mut Map<String, Value>) {
         resource_list(amounts)
     };
     let resources = json!({ "requests": of_cgroup(total::requests(pod)), "limits": of_cgroup(total::limits(pod)) });
-    status.insert("resources".into(), resources);
+    status.insert("resources", resources);
 }
 
 /// Returns the amounts as the API server stores them, or null if there are none.

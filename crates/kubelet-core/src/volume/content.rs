@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use api::gotext::quote;
 use api::kinds::read;
+use api_json::Value;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use super::{Content, File, VolumeError};
 use crate::env::{self, EnvError, Sources};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use api::kinds::read::{entries, items, text};
 use api::quantity::Quantity;
 use api::{condition, meta};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::model::CsiSource;
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use api::kinds::read::{is_true, items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::CsiVolume;
 use crate::model::Pod;
@@ -111,7 +111,7 @@ impl CsiDriverSpec {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -12,8 +12,8 @@ use api::kinds::persistent_volume_claim::BIND_COMPLETED;
 use api::kinds::read::{is_true, items, text};
 use api::kinds::storage_class::{LOCAL, LOCAL_INITIALIZED};
 use api::meta;
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::content::found;
 use super::{CsiVolume, HostCheck, Source, VolumeError};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use api_json::{Value, json};
 use container_types::Environment;
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::*;
 use crate::env::Sources;

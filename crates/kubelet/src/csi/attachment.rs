@@ -10,9 +10,9 @@ use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::read::{entries, is_true, items, text};
 use api::kinds::volume_attachment::VOLUME_ATTACHMENT;
 use api::meta;
+use api_json::Value;
 use kubelet_core::node::REJECTED;
 use kubelet_core::pod_history::PodFailure;
-use serde_json::Value;
 use tokio::time::timeout;
 
 use super::record::{self, Record};

@@ -11,7 +11,7 @@ use api::kinds::node::NODE;
 use api::kinds::read::items;
 use api::meta;
 use api_common::client::PatchType;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use tracing::warn;
 
 use super::Driver;

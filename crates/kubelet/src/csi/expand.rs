@@ -6,9 +6,9 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::meta;
 use api::quantity::{Format, Quantity};
 use api_common::client::PatchType;
+use api_json::{Value, json};
 use kubelet_core::event::PodEvent;
 use kubelet_core::volume::Expansion;
-use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tracing::warn;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use api::kinds::csi_driver::CSI_DRIVER;
 use api_client::Informer;
-use serde_json::Value;
+use api_json::Value;
 use tokio::time::{Instant, sleep_until};
 use tracing::warn;
 
@@ -80,7 +80,7 @@ pub(super) async fn refresh(kubelet: &KubeletContext, name: &str) {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::read::entries;
 use api::kinds::secret::SECRET;
+use api_json::json;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use container_runtime::PodRef;
 use kubelet_core::model::Pod;
 use kubelet_core::volume::{CsiDriverSpec, CsiVolume, EXPANSION_FAILED, Expansion, TokenRequest, Volume};
-use serde_json::json;
 
 use super::expand::expand;
 use super::record::{Record, State};

@@ -3,7 +3,7 @@
 //! See <https://github.com/kubernetes/kubelet/blob/master/pkg/apis/dra/v1/api.proto>.
 
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use tonic::{Status, Streaming};
 
 use super::wire::{Claim, ClaimsRequest, HealthRequest, HealthResponse, PrepareResponse, UnprepareResponse};

@@ -10,7 +10,7 @@ use api::kinds::read::text;
 use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::meta;
 use api_client::Informer;
-use serde_json::json;
+use api_json::json;
 use tokio::time::{Instant, sleep_until};
 use tracing::{info, warn};
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use api::kinds::node::{CLOUD_PROVIDER, MEMBER_ID};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::{Map, Value, json};
 use ipnet::IpNet;
 use jiff::Timestamp;
-use serde_json::{Map, Value, json};
 
 use super::super::host_info;
 
@@ -129,7 +129,7 @@ pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) 
     let desired = labels(name, registration);
     let is_stale = |key: &&str| !desired.contains_key(*key) && meta::label(node, key).is_some();
     let stale: Vec<_> = [SITE, PRIVATE].into_iter().filter(is_stale).map(|key| (key.to_owned(), Value::Null)).collect();
-    let labels: Map<String, Value> = desired
+    let labels: Map = desired
         .into_iter()
         // An external cloud provider owns the zone label.
         .filter(|(key, _)| !(registration.cloud.is_external && key == ZONE))
@@ -140,9 +140,9 @@ pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) 
     let mut patch = Map::new();
     let mut metadata = Map::new();
     if !labels.is_empty() {
-        metadata.insert("labels".into(), labels.into());
+        metadata.insert("labels", labels.into());
     }
-    let mut annotations: Map<String, Value> = registration
+    let mut annotations: Map = registration
         .cloud
         .annotations()
         .chain([(MEMBER_ID, registration.id.clone())])
@@ -150,27 +150,27 @@ pub(super) fn node_patch(name: &str, registration: &Registration, node: &Value) 
         .map(|(key, value)| (key.to_owned(), value.into()))
         .collect();
     if !registration.cloud.is_external && meta::annotation(node, CLOUD_PROVIDER).is_some() {
-        annotations.insert(CLOUD_PROVIDER.to_owned(), Value::Null);
+        annotations.insert(CLOUD_PROVIDER, Value::Null);
     }
     if !annotations.is_empty() {
-        metadata.insert("annotations".into(), annotations.into());
+        metadata.insert("annotations", annotations.into());
     }
     if !metadata.is_empty() {
-        patch.insert("metadata".into(), metadata.into());
+        patch.insert("metadata", metadata.into());
     }
     let mut spec = Map::new();
     let (known, ranges) = (pod_cidrs(node), ranges(registration));
     // Existing CIDRs are immutable, but a second family can be added for dual-stack.
     if known.len() < ranges.len() && ranges.starts_with(&known) {
-        spec.insert("podCIDR".into(), json!(ranges.first()));
-        spec.insert("podCIDRs".into(), json!(ranges));
+        spec.insert("podCIDR", json!(ranges.first()));
+        spec.insert("podCIDRs", json!(ranges));
     }
     // `providerID` is immutable once set.
     if !registration.cloud.provider_id.is_empty() && text(node, "/spec/providerID").is_empty() {
-        spec.insert("providerID".into(), registration.cloud.provider_id.clone().into());
+        spec.insert("providerID", registration.cloud.provider_id.clone().into());
     }
     if !spec.is_empty() {
-        patch.insert("spec".into(), spec.into());
+        patch.insert("spec", spec.into());
     }
     if patch.is_empty() { Value::Null } else { patch.into() }
 }

@@ -2,7 +2,7 @@
 
 use api_client_testing::{Cluster, FakeVoters};
 use net_cluster::seal::SealKey;
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 
@@ -36,7 +36,7 @@ async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
     let services = Informer::start(unreachable_api.clone(), &api::kinds::service::SERVICE, "", &[]);
     let watched = ReferenceCache::new(unreachable_api, services, last_known);
     let lookup = |uid: &str| {
-        let found = watched.of(&serde_json::from_value(pod(uid)).unwrap());
+        let found = watched.of(&api_json::from_value(pod(uid)).unwrap());
         [found.config_maps.get("m"), found.claims.get("c"), found.volumes.get("w")]
             .map(|one| one.map(|one| matches!(one, Reference::Found(_))))
     };
@@ -68,7 +68,7 @@ async fn checkpoints_only_services_that_local_pods_need() {
     assert_eq!(["n", "n2"].map(|name| last_known.object("Service", name, name).is_some()), [true, false]);
     let offline = watched(FakeVoters::new(vec![None]).api());
     let knows = |uid| {
-        let services = offline.of(&serde_json::from_value(pod(uid)).unwrap()).services?;
+        let services = offline.of(&api_json::from_value(pod(uid)).unwrap()).services?;
         Some(services.iter().any(|service| meta::name(service) == "n"))
     };
     assert_eq!([knows("old"), knows("new")], [Some(true), None]);

@@ -12,11 +12,11 @@ use std::{fs, io};
 use api::kinds::read::text;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api_client::Api;
+use api_json::json;
 use container_runtime::PodRef;
 use jiff::Timestamp;
 use kubelet_core::observed::Token;
 use kubelet_core::volume::TokenRequest;
-use serde_json::json;
 
 use super::checkpoint;
 use super::mounts::blocking;

@@ -80,7 +80,7 @@ impl<'a> AddressView<'a> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -89,7 +89,7 @@ mod tests {
             "id": NodeId(id), "name": name, "key": "00".repeat(32), "role": "voter", "reachability": reachability,
             "addresses": [format!("{ip}:7443")], "apiAddresses": [format!("{ip}:6443")],
         });
-        serde_json::from_value(record).unwrap()
+        api_json::from_value(record).unwrap()
     }
 
     /// Two homes with the same subnet, a cloud machine with a mapped address, and a public server.

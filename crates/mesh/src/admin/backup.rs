@@ -24,7 +24,7 @@ pub(super) async fn send(node: &Node, mut channel: Channel) -> Result<()> {
     let response: AdminResponse = match &taken {
         Ok(backup) => {
             let header = backup.header();
-            Ok(serde_json::to_value(BackupInfo { cluster: header.cluster.clone(), revision: header.revision })?)
+            Ok(api_json::to_value(BackupInfo { cluster: header.cluster.clone(), revision: header.revision })?)
         }
         Err(error) => Err(error.to_string()),
     };

@@ -110,5 +110,5 @@ async fn send_request<T: DeserializeOwned>(
     };
     let response = timeout(limit, call).await.map_err(|_| anyhow!("mesh did not respond within {limit:?}"))??;
     let response: AdminResponse = serde_json::from_slice(&response)?;
-    Ok((serde_json::from_value(response.map_err(|message| anyhow!(message))?)?, channel))
+    Ok((api_json::from_value(response.map_err(|message| anyhow!(message))?)?, channel))
 }

@@ -7,7 +7,7 @@ use actors::context::Context;
 use actors::pki::secrets::{CERTIFICATE_VALIDITY, KubeconfigUser};
 use actors::pki::{dashboard_token, revocation, rotation};
 use anyhow::{Result, anyhow, ensure};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::addresses::AddressView;
 use super::ping;

@@ -4,9 +4,9 @@ use std::path::Path;
 
 use actors::context::Context;
 use anyhow::{Result, anyhow, bail};
+use api_json::Value;
 use container_runtime::ContainerRuntime;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
 /// An image, as `mesh image` prints it.
 #[derive(Debug, Serialize, Deserialize)]
@@ -56,7 +56,7 @@ pub(super) async fn remove(context: &Context, reference: &str) -> Result<Value> 
 
 fn to_json(images: Vec<container_runtime::Image>) -> Result<Value> {
     let images: Vec<Image> = images.into_iter().map(Image::from).collect();
-    Ok(serde_json::to_value(images)?)
+    Ok(api_json::to_value(images)?)
 }
 
 fn container_runtime(context: &Context) -> Result<&dyn ContainerRuntime> {

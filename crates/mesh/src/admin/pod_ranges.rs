@@ -3,9 +3,9 @@
 use actors::context::Context;
 use actors::context::feed::Feed;
 use anyhow::{Result, anyhow};
+use api_json::{Value, json};
 use ipnet::IpNet;
 use membership::{member, ranges};
-use serde_json::{Value, json};
 
 use super::secrets::voter_secrets;
 

@@ -14,9 +14,9 @@ use actors::data_dir::marker::NodeMarker;
 use actors::membership::{removal, upgrade};
 use actors::pki::secrets::KubeconfigUser;
 use anyhow::{Context as _, Result, anyhow, bail};
+use api_json::{Value, json};
 use membership::Role;
 use net_cluster::{Channel, Dial, Protocol};
-use serde_json::{Value, json};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tracing::debug;
@@ -105,7 +105,7 @@ async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<Shut
 async fn handle(node: &Node, request: Request) -> Result<Value> {
     let context = node.context();
     match request {
-        Request::Status { wait_seconds } => Ok(serde_json::to_value(status::of(node, wait_seconds).await?)?),
+        Request::Status { wait_seconds } => Ok(api_json::to_value(status::of(node, wait_seconds).await?)?),
         Request::CreateToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, false).await,
         Request::CreateWorkerToken { ttl_seconds, once } => tokens::create(context, ttl_seconds, once, true).await,
         Request::ProbeApi { only_here } => Ok(json!(status::probe_api(node, only_here).await)),
@@ -135,36 +135,36 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
         Request::Leave => leave(context).await,
         Request::Drain { options } => {
             others(context)?;
-            Ok(serde_json::to_value(node.drain(options).await?)?)
+            Ok(api_json::to_value(node.drain(options).await?)?)
         }
         Request::DrainMember { node: member, options } => {
-            Ok(serde_json::to_value(upgrade::drain(context, member, options).await?)?)
+            Ok(api_json::to_value(upgrade::drain(context, member, options).await?)?)
         }
         Request::Uncordon { node: member } => Ok(upgrade::uncordon(context, &member).await?),
-        Request::Members => Ok(serde_json::to_value(upgrade::members(node.context()).await?)?),
+        Request::Members => Ok(api_json::to_value(upgrade::members(node.context()).await?)?),
         Request::Down => {
             let state_dir = std::path::absolute(&context.config.state_dir)?;
             let down = Down { name: context.name.clone(), pid: std::process::id(), state_dir };
-            Ok(serde_json::to_value(down)?)
+            Ok(api_json::to_value(down)?)
         }
         // `serve_connection` handles backups, because the archive follows the response.
         Request::Backup => bail!("a backup request must be streamed"),
         Request::Ping { node, limit_millis } => {
-            Ok(serde_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
+            Ok(api_json::to_value(ping::ping(context, &node, Duration::from_millis(limit_millis)).await?)?)
         }
         Request::Inspect { from, to, protocol } => {
             let inspected = actors::dataplane::inspect::inspect(context, &from, &to, &protocol).await;
-            Ok(serde_json::to_value(inspected.map_err(|error| anyhow!("{error}"))?)?)
+            Ok(api_json::to_value(inspected.map_err(|error| anyhow!("{error}"))?)?)
         }
         Request::ImportImages { path } => images::import(context, &path).await,
         Request::ListImages => images::list(context).await,
-        Request::Check => Ok(serde_json::to_value(crate::check::gather::gather(node).await?)?),
+        Request::Check => Ok(api_json::to_value(crate::check::gather::gather(node).await?)?),
         Request::RemoveImage { reference } => images::remove(context, &reference).await,
         Request::MoveLeader { node } => {
             voter_secrets(context).await?;
-            Ok(serde_json::to_value(raft::move_leader(context, node.as_deref()).await?)?)
+            Ok(api_json::to_value(raft::move_leader(context, node.as_deref()).await?)?)
         }
-        Request::Snapshot => Ok(serde_json::to_value(raft::snapshot(context).await?)?),
+        Request::Snapshot => Ok(api_json::to_value(raft::snapshot(context).await?)?),
     }
 }
 

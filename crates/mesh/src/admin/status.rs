@@ -58,7 +58,7 @@ pub(crate) struct Status {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) containerd_down: Option<String>,
     /// The state of this node's actors. Only printed in JSON output.
-    pub(crate) actors: Vec<serde_json::Value>,
+    pub(crate) actors: Vec<api_json::Value>,
 }
 
 /// The status of one member.
@@ -180,7 +180,7 @@ async fn now(node: &Node) -> Result<Status> {
         relay: record(peer.id).is_some_and(Member::is_relay),
         path: paths.remove(&peer.id).filter(|_| live.contains(&peer.id)),
     });
-    let observe = |observation: &Observation| serde_json::to_value(observation).unwrap_or_default();
+    let observe = |observation: &Observation| api_json::to_value(observation).unwrap_or_default();
     Ok(Status {
         name: context.name.clone(),
         id: context.id(),

@@ -3,10 +3,10 @@
 use actors::boot::token_record;
 use actors::context::{Context, unix_now};
 use anyhow::{Result, anyhow, bail, ensure};
+use api_json::{Value, json};
 use membership::token::TokenRecord;
 use membership::{features, keys, member, token};
 use net_cluster::Token;
-use serde_json::{Value, json};
 use store::{Guard, Op};
 
 use super::addresses::AddressView;
@@ -44,7 +44,7 @@ pub(super) async fn create(context: &Context, ttl_seconds: i64, once: bool, work
 pub(super) async fn list(context: &Context) -> Result<Value> {
     voter_secrets(context).await?;
     let view = context.view().await.map_err(|error| anyhow!(error))?;
-    Ok(serde_json::to_value(token::tokens(&view))?)
+    Ok(api_json::to_value(token::tokens(&view))?)
 }
 
 /// Revokes a join token.

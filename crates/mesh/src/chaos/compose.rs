@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use serde_json::Value;
+use api_json::Value;
 
 use super::node::{NodeHandle, require_root};
 
@@ -152,7 +152,7 @@ fn docker(args: &[&str]) -> Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Tests each check of a running node on diagnostics that have exactly one defect.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 
@@ -45,7 +45,7 @@ fn check(path: &str, value: Value, expect: &[(&str, State)]) {
     if !path.is_empty() {
         *diagnostics.pointer_mut(path).expect("the path exists") = value;
     }
-    let diagnostics: Diagnostics = serde_json::from_value(diagnostics).expect("facts");
+    let diagnostics: Diagnostics = api_json::from_value(diagnostics).expect("facts");
     let found = running(&diagnostics);
     for Finding { name, result } in &found {
         assert_eq!(result.suggested_fix.is_empty(), result.state == State::Ok, "{name}: {result:?}");
@@ -106,7 +106,7 @@ fn names_the_kind_of_nat_and_counts_relays() {
                 barrier => json!({ "barrier": barrier }),
             };
         }
-        evaluate_all(reachability::CHECKS, &serde_json::from_value(diagnostics).expect("diagnostics"))
+        evaluate_all(reachability::CHECKS, &api_json::from_value(diagnostics).expect("diagnostics"))
     };
     assert_eq!(evaluate(["relay"; 3]), [], "a plain network needs neither check");
     for (kinds, name, state, text) in [
@@ -136,7 +136,7 @@ fn skips_checks_that_do_not_apply_to_the_node() {
     for absent in ["/status/dataplane", "/dns", "/containerd", "/quorumRead", "/peers/0/pods", "/peers/1/pods"] {
         *diagnostics.pointer_mut(absent).expect("the path exists") = Value::Null;
     }
-    let diagnostics: Diagnostics = serde_json::from_value(diagnostics).expect("facts");
+    let diagnostics: Diagnostics = api_json::from_value(diagnostics).expect("facts");
     let names: Vec<_> = running(&diagnostics).iter().map(|one| one.name).collect();
     for absent in ["dataplane", "paths", "dns", "containerd", "quorum"] {
         assert!(!names.contains(&absent), "{absent}");
@@ -148,7 +148,7 @@ fn status_reports_a_member_that_is_reachable_but_does_not_serve_the_api() {
     let names = |failing: Value| {
         let mut diagnostics = healthy();
         diagnostics["api"]["failing"] = failing;
-        let Diagnostics { status, api, machine, .. } = serde_json::from_value(diagnostics).expect("facts");
+        let Diagnostics { status, api, machine, .. } = api_json::from_value(diagnostics).expect("facts");
         summary::problems(&summary::HealthInput { status, api, machine }).iter().map(|one| one.name).collect::<Vec<_>>()
     };
     assert!(names(json!([])).is_empty());

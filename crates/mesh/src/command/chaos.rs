@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actors::context::unix_now;
 use anyhow::Result;
-use serde_json::json;
+use api_json::json;
 use tokio::time::sleep;
 
 use crate::chaos::flags::{ChaosCommand, Cluster, FaultTarget};

@@ -4,7 +4,7 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::kubeconfig::print;
 use crate::admin::status::Status;
@@ -165,9 +165,9 @@ async fn status(sandbox: &Sandbox, output: Output) -> Result<()> {
 }
 
 fn parts(node: Node<'_>) -> Result<Value> {
-    let mut parts = serde_json::Map::new();
+    let mut parts = api_json::Map::new();
     for part in Component::ALL {
-        parts.insert(part.name().into(), node.process(part)?.into());
+        parts.insert(part.name(), node.process(part)?.into());
     }
     Ok(Value::Object(parts))
 }

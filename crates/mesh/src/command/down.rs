@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use actors::dataplane::{build, launch};
 use anyhow::{Result, bail};
+use api_json::json;
 use net_pod::dataplane::{LinkError, connect};
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{Down, Request, client};

@@ -1,9 +1,9 @@
 //! `mesh events`: lists events, including those that have expired from the API.
 
 use anyhow::{Result, bail};
+use api_json::Value;
 use clap::Args;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::logs::{ReaderArgs, encoded, lines, server};
 use crate::text::{Output, age, printable, table};
@@ -145,8 +145,8 @@ fn row(event: &Value, now: Timestamp) -> [String; 6] {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use clap::Parser;
-    use serde_json::json;
 
     use super::*;
     use crate::cli::{Cli, Command};

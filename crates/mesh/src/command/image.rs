@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api_json::json;
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
-use serde_json::json;
 
 use crate::admin::images::Image;
 use crate::admin::{Request, client};

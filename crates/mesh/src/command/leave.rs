@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use actors::membership::drain::{Options, Pass};
 use anyhow::{Context, Result, bail};
-use serde_json::json;
+use api_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::admin::{Request, client};

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow};
+use api_json::Value;
 use clap::Args;
 use http_body_util::BodyExt;
-use serde_json::Value;
 
 use crate::admin::{Request, client};
 use crate::cli::ClientArgs;

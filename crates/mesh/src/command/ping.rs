@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use actors::monitoring::network_map::{PathKind, PathSummary};
 use anyhow::{Result, bail};
+use api_json::json;
 use net_cluster::router::Path;
 use serde::Serialize;
-use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 
 use crate::admin::ping::{PingPath, PingResult, RoundTrip};
@@ -169,7 +169,7 @@ mod tests {
     fn names_paths_only_if_they_are_routed() {
         let plain =
             json!({ "name": "n", "controlAddress": "10.0.0.2:7443", "control": { "Ok": 300 }, "pods": { "Ok": 400 } });
-        let mut result: PingResult = serde_json::from_value(plain).unwrap();
+        let mut result: PingResult = api_json::from_value(plain).unwrap();
         assert_eq!(head(&result), "PING n: control at 10.0.0.2:7443, no pod endpoint; both direct");
         assert_eq!(line(1, &result), "seq=1   control 0.30 ms   pods 0.40 ms");
         let path = Path { via: Via::Relay(membership::NodeId(1)), round_trip: None, punch_failed: true };

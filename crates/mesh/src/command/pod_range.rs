@@ -1,9 +1,9 @@
 //! `mesh pod-range add|list`.
 
 use anyhow::Result;
+use api_json::{Value, json};
 use clap::Subcommand;
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use crate::admin::{Request, client};
 use crate::cli::ClientArgs;

@@ -6,7 +6,7 @@ use std::io::{BufRead, IsTerminal, Write as _};
 
 use actors::store::recover::Survivor;
 use anyhow::{Result, bail, ensure};
-use serde_json::json;
+use api_json::json;
 
 use crate::cli::ClientArgs;
 use crate::legacy::json::{self as fields, with_both_names};

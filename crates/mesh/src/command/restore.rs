@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use actors::store::restore::Restore;
 use anyhow::{Context, Result};
+use api_json::json;
 use indicatif::{HumanBytes, HumanDuration};
-use serde_json::json;
 
 use super::image::spinner;
 use crate::cli::NodeArgs;

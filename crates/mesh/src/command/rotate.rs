@@ -1,7 +1,7 @@
 //! `mesh rotate begin|status|finish`.
 
 use anyhow::Result;
-use serde_json::json;
+use api_json::json;
 
 use crate::admin::{Request, client};
 use crate::cli::{ClientArgs, RotateCommand};

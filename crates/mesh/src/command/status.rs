@@ -160,7 +160,7 @@ fn describe_dataplane(dataplane: &DataplaneStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use api_json::{Value, json};
 
     use super::*;
 
@@ -176,7 +176,7 @@ mod tests {
         let status = json!({
             "name": "n0", "id": members[0]["id"], "cluster": "c", "term": 1, "applied": 1, "members": members, "actors": [],
         });
-        let text = render(&serde_json::from_value(status).unwrap(), &[], false);
+        let text = render(&api_json::from_value(status).unwrap(), &[], false);
         text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ") + "\n").collect()
     }
 

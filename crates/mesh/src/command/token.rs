@@ -1,9 +1,9 @@
 //! `mesh token create|list|revoke`.
 
 use anyhow::Result;
+use api_json::{Value, json};
 use clap::Subcommand;
 use membership::token::TokenRecord;
-use serde_json::{Value, json};
 
 use crate::admin::{Request, client};
 use crate::cli::ClientArgs;

@@ -1,7 +1,7 @@
 //! `mesh ui`.
 
 use anyhow::Result;
-use serde_json::json;
+use api_json::json;
 
 use super::kubeconfig::check_server;
 use crate::admin::{Request, client};

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use actors::membership::upgrade::MemberState;
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use api_json::json;
 use clap::Args;
 use membership::Role;
-use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::leave;
@@ -144,7 +144,7 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Re
     }
     if node.is_leader && others > 0 {
         eprintln!("{name}: transferring leadership");
-        let _: serde_json::Value =
+        let _: api_json::Value =
             client::call(&args.client_args.at.data_dir, &Request::MoveLeader { node: None }).await?;
     }
     if args.drain {
@@ -155,7 +155,7 @@ async fn upgrade(args: &UpgradeArgs, name: &str, here: &str, target: &str) -> Re
     eprintln!("{name}: installed, waiting for it to start");
     wait_until_back(args, name, here, target).await?;
     if args.drain {
-        let _: serde_json::Value =
+        let _: api_json::Value =
             client::call(&args.client_args.at.data_dir, &Request::Uncordon { node: name.to_owned() }).await?;
     }
     eprintln!("{name}: back with {target} after {} s", began.elapsed().as_secs());

@@ -36,7 +36,7 @@ fn shim_address(bundle: &Path) -> Option<String> {
     let Ok(json) = fs::read(bundle.join("bootstrap.json")) else {
         return fs::read_to_string(bundle.join("address")).ok();
     };
-    serde_json::from_slice::<serde_json::Value>(&json).ok()?["address"].as_str().map(str::to_owned)
+    serde_json::from_slice::<api_json::Value>(&json).ok()?["address"].as_str().map(str::to_owned)
 }
 
 fn dirs(path: &Path) -> Vec<std::path::PathBuf> {

@@ -4,8 +4,8 @@
 //! release.
 
 use anyhow::Result;
+use api_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 /// The old and current names of one command's renamed fields. They apply at every depth of its output.
 pub(crate) type Renames = &'static [(&'static str, &'static str)];

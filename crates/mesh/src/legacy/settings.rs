@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use api_json::Value;
 use clock::duration;
 use serde::Deserialize;
-use serde_json::Value;
 
 /// How a value is written under its old name.
 #[derive(Clone, Copy)]
@@ -91,7 +91,7 @@ fn rename(settings: &mut Value, renames: &[Rename], label: &dyn Fn(&str) -> Stri
             Some(current) => {
                 ensure!(value.is_null() || format.equal(current, &value), super::conflict(&label(new), &label(old)));
             }
-            None => drop(settings.insert(new.to_owned(), value)),
+            None => drop(settings.insert(new, value)),
         }
     }
     Ok(())

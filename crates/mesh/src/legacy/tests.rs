@@ -1,7 +1,7 @@
 //! Tests that each old name means the same as its current name.
 
+use api_json::{Value, json};
 use clap::Parser;
-use serde_json::{Value, json};
 
 use super::json::{self as fields, with_both_names};
 use crate::cli::{Cli, Command};

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{DIR, Identity, OPEN, last_seen, rotated_files, text};
 use crate::entry::{Entry, time_text};

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use api::quantity::{Format, Quantity};
+use api_json::Value;
 use serde::{Deserialize, Deserializer};
-use serde_json::Value;
 
 use super::slice::{Device, qualified};
 

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::meta;
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::capacity::{Amount, Consumed};
 use super::selector::Selector;

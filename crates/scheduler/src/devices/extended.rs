@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::quota::GENERATED_CLAIM;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::Devices;
 use super::claim::Claim;

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use api::meta;
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::Class;
 use super::claim::{Claim, SubRequest};
@@ -51,7 +51,7 @@ fn result(claim: &Claim, chosen: &Chosen<'_>, at: usize) -> Value {
             (device.capacity[name].written.clone(), Value::from(amount.to_string()))
         };
         if !consumed.is_empty() {
-            set("consumedCapacity", consumed.iter().map(written).collect::<Map<_, _>>().into());
+            set("consumedCapacity", consumed.iter().map(written).collect::<Map>().into());
         }
     }
     if !device.binding_conditions.is_empty() {
@@ -96,7 +96,7 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
     }
     for one in &claim.config {
         let names: Vec<String> =
-            one.get("requests").and_then(|names| serde_json::from_value(names.clone()).ok()).unwrap_or_default();
+            one.get("requests").and_then(|names| api_json::from_value(names.clone()).ok()).unwrap_or_default();
         if names.is_empty() || subrequests.iter().any(|subrequest| subrequest.is_named(&names)) {
             all.push(entry("FromClaim", one, json!(names)));
         }
@@ -106,7 +106,7 @@ fn config(claim: &Claim, chosen: &[&Chosen<'_>], classes: &HashMap<String, Class
 
 /// Returns a selector for the nodes that can access all the devices, or `None` if all nodes can.
 fn selector(chosen: &[&Chosen<'_>], node: &Node) -> Option<Value> {
-    let mut term: Map<String, Value> = Map::new();
+    let mut term: Map = Map::new();
     for Chosen { offer, .. } in chosen {
         let access = offer.slice.access_of(offer.device);
         if offer.device.binds_to_node || matches!(access, NodeAccess::Node(_)) {

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use api_cel::{COST_EXCEEDED, Datum, Rule, Steps};
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::slice::{Device, Slice};
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, PoisonError};
 
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::capacity::{Amount, Capacity};
 use super::selector::DeviceMatches;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::tests::merge;
 use crate::{ClusterSnapshot, Node, Pod, place};

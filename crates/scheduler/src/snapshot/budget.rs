@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use api::kinds::workload::count;
 use api::{meta, selector};
-use serde_json::Value;
+use api_json::Value;
 
 use super::ClusterSnapshot;
 use crate::pod::Pod;

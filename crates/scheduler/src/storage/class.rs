@@ -4,7 +4,7 @@
 use api::kinds::read::{items, text};
 use api::kinds::storage_class::NO_PROVISIONER;
 use api::selector::{Operator, Requirement};
-use serde_json::Value;
+use api_json::Value;
 
 use crate::node::Node;
 

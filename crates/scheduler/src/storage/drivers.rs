@@ -8,7 +8,7 @@ use api::kinds::read::{is_true, items, text};
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::Labels;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::node::Node;
 

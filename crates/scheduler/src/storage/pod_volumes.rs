@@ -7,7 +7,7 @@ use api::kinds::persistent_volume::fit;
 use api::kinds::read::text;
 use api::meta;
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 
 use super::drivers::is_in_zone;
 use super::{Choice, Class, Drivers, Storage, Volume, bound, is_single_pod};

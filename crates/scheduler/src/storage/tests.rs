@@ -1,6 +1,6 @@
 //! Tests of scheduling pods with PVCs.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 use crate::tests::merge;

@@ -4,8 +4,8 @@
 use api::kinds::persistent_volume::fit;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::node::Node;
 use crate::raw;

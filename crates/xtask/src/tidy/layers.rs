@@ -48,6 +48,7 @@ pub(super) const RULES: &[Rule] = &[
 
 /// The workspace crates that each crate may depend on. `*` allows all. Dev-dependencies are not restricted.
 const OURS: &[(&str, &[&str])] = &[
+    ("api-json", &[]),
     ("api-cel", &[]),
     ("api", &["api-cel"]),
     ("api-openapi", &["api"]),
@@ -130,6 +131,9 @@ const OURS: &[(&str, &[&str])] = &[
     ("conformance", &["*"]),
 ];
 
+/// The crate with the JSON value type, which every crate may depend on.
+const JSON: &str = "api-json";
+
 /// External crates that only these workspace crates may depend on, even in tests.
 const OWNERS: &[(&str, &[&str])] = &[
     ("actix", &["supervisor"]),
@@ -169,7 +173,7 @@ fn own_dependencies(workspace: &Workspace, _: &[Source]) -> Vec<String> {
         let used =
             direct(workspace, member, Kinds::Build).filter(|id| workspace.members.iter().any(|member| member == id));
         let used = used.map(|id| self::name(workspace, id)).filter(|used| *used != name);
-        let refused = used.filter(|used| !allowed.contains(used) && !allowed.contains(&"*"));
+        let refused = used.filter(|used| *used != JSON && !allowed.contains(used) && !allowed.contains(&"*"));
         found.extend(refused.map(|used| format!("{name} uses {used}")));
     }
     found

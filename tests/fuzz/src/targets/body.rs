@@ -1,7 +1,7 @@
 //! Request bodies in every encoding, as far as they can be parsed in isolation.
 
 use api::{patch, strict, type_info, yaml};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::texts;
 use crate::Target;

@@ -1,7 +1,7 @@
 //! The expression languages in CRDs and policies.
 
 use api_cel::{Datum, Extension, Rule, Steps, Type};
-use serde_json::json;
+use api_json::json;
 
 use super::{text, texts};
 use crate::Target;

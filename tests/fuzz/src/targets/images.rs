@@ -2,8 +2,8 @@
 
 use std::io::Cursor;
 
+use api_json::json;
 use container_runtime::pushed::{Digest, LAYERS_MAX, ManifestBlobs, PushedName};
-use serde_json::json;
 
 use super::{text, texts};
 use crate::Target;
@@ -72,7 +72,7 @@ fn manifest() -> String {
     json!({ "schemaVersion": 2, "config": descriptor(&config()), "layers": [descriptor(LAYER)] }).to_string()
 }
 
-fn descriptor(content: &str) -> serde_json::Value {
+fn descriptor(content: &str) -> api_json::Value {
     json!({ "digest": Digest::of(content.as_bytes()), "size": content.len() })
 }
 

@@ -1,7 +1,7 @@
 //! Ingress fields that tenants control, and the route data that data planes receive.
 
+use api_json::json;
 use ingress_routes::{RouteRequest, Source, Table};
-use serde_json::json;
 
 use super::{text, texts};
 use crate::Target;

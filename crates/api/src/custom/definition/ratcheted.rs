@@ -1,6 +1,6 @@
 //! Checks of a CRD that stored CRDs may fail. See [`crate::kinds::Hooks::validate_ratcheted`].
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::SPEC;
 use crate::field::{Errors, Path};

@@ -4,7 +4,7 @@
 //! path.
 
 use api_cel::Steps;
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::{structural, values};
 use super::SPEC;

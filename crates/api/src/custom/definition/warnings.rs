@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::custom::formats;
 use crate::kinds::read::{entries, items, text};

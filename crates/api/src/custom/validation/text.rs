@@ -1,7 +1,7 @@
 //! Static checks of a CRD's CEL rules: syntax, types and estimated cost. The estimates and limits are upstream's.
 
 use api_cel::{Extension, SchemaType, Type};
-use serde_json::Value;
+use api_json::Value;
 
 use super::field_path;
 use crate::expression;
@@ -181,7 +181,7 @@ fn exceeds(what: &str, cost: u64, most: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -5,7 +5,7 @@
 
 use api_cel::types::Fields;
 use api_cel::{Extension, Rule, SchemaType, Type};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::read::{child, items, text};
 use super::super::{KINDS, Kind};
@@ -65,7 +65,7 @@ pub(super) fn built_in(policy: &Value) -> Value {
 pub fn check_types(policy: &mut Value, kinds: &[&Kind], definition_of: &dyn Fn(&Kind) -> Option<Value>) {
     let found = warnings(policy, kinds, definition_of);
     if let Some(status) = child(policy, "status") {
-        status.insert("typeChecking".to_owned(), found);
+        status.insert("typeChecking", found);
     }
 }
 

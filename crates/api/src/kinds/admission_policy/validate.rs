@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api_cel::{Extension, Type};
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{items, text};
 use super::super::webhook_configuration::parts;

@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/certificate-signing-requests/#kubernetes-signers>.
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::{DECIDED, Request, has_condition, read};
 use crate::kinds::read::{items, text};
@@ -120,7 +120,7 @@ fn server(request: &Request, usages: &[&str]) -> Result<Purpose, &'static str> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use api_json::Value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use x509_parser::pem::Pem;
 
 use super::super::read::{items, text};

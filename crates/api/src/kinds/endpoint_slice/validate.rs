@@ -1,6 +1,6 @@
 //! Validation of EndpointSlices.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::kinds::port;
@@ -63,7 +63,7 @@ fn check_endpoint(endpoint: &Value, kind: &str, path: &Path<'_>, errors: &mut Er
         let path = path.child("nodeName");
         names::dns1123_subdomain(node).into_iter().for_each(|message| errors.invalid(&path, node, message));
     }
-    let topology = endpoint.get("deprecatedTopology").and_then(Value::as_object).map_or(0, serde_json::Map::len);
+    let topology = endpoint.get("deprecatedTopology").and_then(Value::as_object).map_or(0, api_json::Map::len);
     if topology > MAX_TOPOLOGY {
         errors.too_many(&path.child("deprecatedTopology"), topology, MAX_TOPOLOGY);
     }

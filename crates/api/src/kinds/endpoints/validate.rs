@@ -1,6 +1,6 @@
 //! Validation of Endpoints.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::kinds::port;

@@ -1,6 +1,6 @@
 //! Conversion between the two Event versions, which differ only in field names.
 
-use serde_json::Value;
+use api_json::Value;
 
 /// Field names in core v1 and in events.k8s.io/v1, where they differ.
 const RENAMED: &[(&str, &str)] = &[
@@ -27,7 +27,7 @@ fn rename<'a>(event: &mut Value, pairs: impl Iterator<Item = (&'a str, &'a str)>
     let Some(fields) = event.as_object_mut() else { return };
     for (from, to) in pairs {
         if let Some(value) = fields.remove(from) {
-            fields.insert(to.to_owned(), value);
+            fields.insert(to, value);
         }
     }
 }

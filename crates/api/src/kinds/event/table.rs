@@ -1,7 +1,7 @@
 //! Table columns of Events, shared by both versions.
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use crate::kinds::Column;
 use crate::kinds::columns::{NAME, UNKNOWN, age};

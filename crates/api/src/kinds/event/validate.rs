@@ -1,6 +1,6 @@
 //! Validation of Events: lenient for legacy Events, strict for those with an `eventTime`.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::kinds::read::text;

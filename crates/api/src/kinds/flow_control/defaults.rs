@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/cluster-administration/flow-control/#defaults>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 /// The name of the unlimited priority level and of its FlowSchema.
 pub const EXEMPT: &str = "exempt";

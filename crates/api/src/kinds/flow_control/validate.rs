@@ -1,6 +1,6 @@
 //! Validation of FlowSchemas and priority levels, with upstream's field paths and messages.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{is_true, items, text};
 use super::super::workload::{STATUS, count};

@@ -3,7 +3,7 @@
 //! v1 has only one metric, CPU utilization. As upstream, the other fields are carried in annotations, but here in their
 //! v2 form.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::columns::UNKNOWN;
 use super::super::read::{items, plain, text};
@@ -30,15 +30,15 @@ pub(super) fn to_storage(one: &mut Value) {
     for (part, field, annotation) in CARRIED {
         let carried = meta::annotation(one, annotation).and_then(|text| serde_json::from_str::<Value>(text).ok());
         if let Some(annotations) = one.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
-            annotations.remove(*annotation);
+            annotations.remove(annotation);
         }
         if let Some(carried) = carried
             && let Some(into) = object(one, part)
         {
-            into.insert((*field).to_owned(), carried);
+            into.insert(*field, carried);
         }
     }
-    if one.pointer("/metadata/annotations").and_then(Value::as_object).is_some_and(serde_json::Map::is_empty) {
+    if one.pointer("/metadata/annotations").and_then(Value::as_object).is_some_and(api_json::Map::is_empty) {
         meta::set(one, "annotations", None);
     }
     let percent = object(one, "spec").and_then(|spec| spec.remove("targetCPUUtilizationPercentage"));
@@ -70,13 +70,13 @@ pub(super) fn from_storage(one: &mut Value) {
         one[part][field] = own.pointer(percent).cloned().unwrap_or_default();
     }
     for (part, field, annotation) in CARRIED {
-        let taken = one.get_mut(*part).and_then(Value::as_object_mut).and_then(|part| part.remove(*field));
+        let taken = one.get_mut(*part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
         let is_empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         let Some(taken) = taken.filter(|taken| !is_empty(taken)) else { continue };
         if let Some(annotations) = meta::get_mut(one)
             && let Some(annotations) = annotations.entry("annotations").or_insert_with(|| json!({})).as_object_mut()
         {
-            annotations.insert((*annotation).to_owned(), taken.to_string().into());
+            annotations.insert(*annotation, taken.to_string().into());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Validation of HorizontalPodAutoscalers, with upstream's field paths and messages.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::pod::validate::resources::container_name;
 use super::super::read::{items, text};

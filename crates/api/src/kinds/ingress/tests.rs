@@ -1,6 +1,6 @@
 //! Table tests of Ingress validation and columns.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::field::Errors;

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::pod::validate::qualified;
 use super::super::read::{items, text};

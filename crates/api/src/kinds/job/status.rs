@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{is_true, items, text};
 use super::super::workload::{STATUS, count, not_negative};

@@ -1,6 +1,6 @@
 //! Tests of Job defaults, generated selectors, validation, updates and Table cells.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::*;
 
@@ -50,8 +50,7 @@ fn indexed(change: &Value) -> Value {
 #[test]
 fn applies_defaults() {
     let spec = created(&json!({}))["spec"].clone();
-    let fields: Map<String, Value> =
-        spec.as_object().unwrap().clone().into_iter().filter(|(name, _)| name != "template").collect();
+    let fields: Map = spec.as_object().unwrap().clone().into_iter().filter(|(name, _)| name != "template").collect();
     let expect = json!({
         "completions": 1, "parallelism": 1, "backoffLimit": 6, "completionMode": "NonIndexed", "suspend": false,
         "podReplacementPolicy": "TerminatingOrFailed", "manualSelector": false,

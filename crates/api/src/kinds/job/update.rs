@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/#mutable-scheduling-directives> and
 //! <https://kubernetes.io/docs/concepts/workloads/controllers/job/#elastic-indexed-jobs>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::super::read::{is_true, text};
 use super::super::workload::{SPEC, count};
@@ -80,27 +80,27 @@ fn copy_mutable(before: &mut Value, now: &Value) {
     before["spec"] = spec.into();
 }
 
-fn copy_field(old: &mut Map<String, Value>, new: &Map<String, Value>, name: &str) {
+fn copy_field(old: &mut Map, new: &Map, name: &str) {
     match new.get(name) {
-        Some(value) => _ = old.insert(name.to_owned(), value.clone()),
+        Some(value) => _ = old.insert(name, value.clone()),
         None => _ = old.remove(name),
     }
 }
 
 /// Copies the node affinity. Other affinities are immutable.
-fn affinity(old: &mut Map<String, Value>, new: &Map<String, Value>) {
-    let of = |spec: &Map<String, Value>| spec.get("affinity").and_then(Value::as_object).cloned();
+fn affinity(old: &mut Map, new: &Map) {
+    let of = |spec: &Map| spec.get("affinity").and_then(Value::as_object).cloned();
     let (given, requested) = (of(old), of(new));
     let mut merged = given.unwrap_or_default();
     copy_field(&mut merged, requested.as_ref().unwrap_or(&Map::new()), "nodeAffinity");
     if merged.is_empty() && requested.is_none() {
         old.remove("affinity");
     } else {
-        old.insert("affinity".to_owned(), merged.into());
+        old.insert("affinity", merged.into());
     }
 }
 
-fn resources(old: &mut Map<String, Value>, new: &Map<String, Value>, list: &str) {
+fn resources(old: &mut Map, new: &Map, list: &str) {
     let requested = new.get(list).and_then(Value::as_array);
     let given = old.get_mut(list).and_then(Value::as_array_mut);
     for (given, requested) in given.into_iter().flatten().zip(requested.into_iter().flatten()) {

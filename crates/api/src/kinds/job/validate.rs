@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/controllers/job/>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::super::pod::template;
 use super::super::read::{is_true, text};

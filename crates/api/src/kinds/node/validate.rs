@@ -5,7 +5,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Kind as Wrong, Path};
 use crate::kinds::pod::validate::resources;
@@ -160,8 +160,8 @@ fn ranges(node: &Value, errors: &mut Errors) {
 
 #[cfg(test)]
 mod tests {
+    use api_json::json;
     use jiff::Timestamp;
-    use serde_json::json;
 
     use super::*;
     use crate::kinds::Ctx;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#binding>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{items, text};
 use crate::meta;
@@ -101,7 +101,7 @@ fn mode(object: &Value) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Store indexes of PersistentVolumes: by claim, and unclaimed volumes by storage class.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{owner_uids, text};
 use super::super::volume_attributes_class::{BY_ATTRIBUTES, referenced_classes};

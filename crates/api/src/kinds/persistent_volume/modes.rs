@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#access-modes>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::items;
 use crate::field::{Errors, Path};

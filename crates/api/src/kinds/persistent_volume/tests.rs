@@ -138,7 +138,7 @@ fn local_volumes_require_node_affinity() {
 fn mount_options_annotation_depends_on_source() {
     let check = |change: Value, expect: &[&str]| {
         let mut volume = created(&change);
-        volume["metadata"]["annotations"] = json!({ warnings::MOUNT_OPTIONS: "ro" });
+        volume["metadata"]["annotations"] = json!({ (warnings::MOUNT_OPTIONS): "ro" });
         assert_eq!(error_messages(|errors| (KIND.hooks.validate)(&volume, errors)), expect, "{change}");
     };
     check(json!({ "hostPath": null, "nfs": { "server": "a", "path": "/b" } }), &[]);

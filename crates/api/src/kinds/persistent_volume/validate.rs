@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::pod::update::difference;
 use super::super::pod::validate::remote::{self, Check};

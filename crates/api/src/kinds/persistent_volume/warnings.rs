@@ -1,6 +1,6 @@
 //! Upstream's warnings about deprecated and removed PersistentVolume fields.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::pod::warnings::RENAMED;
 use super::super::read::{items, text};

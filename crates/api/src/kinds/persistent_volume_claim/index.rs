@@ -1,6 +1,6 @@
 //! Store indexes of PersistentVolumeClaims.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::persistent_volume::fit;
 use super::super::read::{owner_uids, text};

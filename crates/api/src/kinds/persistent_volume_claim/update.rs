@@ -3,7 +3,7 @@
 //! A bound claim may change its size and volume attributes class. The volume name and storage class may be set once.
 //! See <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#expanding-persistent-volumes-claims>.
 
-use serde_json::{Map, Value};
+use api_json::{Map, Value};
 
 use super::super::persistent_volume::fit::CLASS_ANNOTATION;
 use super::super::pod::update::difference;
@@ -51,7 +51,7 @@ pub(super) fn whole(new: &Value, old: &Value, errors: &mut Errors) {
 }
 
 /// Normalizes a spec for comparison: quantities become canonical and empty values are removed.
-fn spec(claim: &Value) -> Map<String, Value> {
+fn spec(claim: &Value) -> Map {
     let mut spec = claim.get("spec").and_then(Value::as_object).cloned().unwrap_or_default();
     if let Some(resources) = spec.get_mut("resources").and_then(Value::as_object_mut) {
         for amounts in resources.values_mut().filter_map(Value::as_object_mut) {
@@ -67,7 +67,7 @@ fn spec(claim: &Value) -> Map<String, Value> {
 }
 
 /// Removes empty values recursively. The parser bounds the depth.
-fn without_empty(fields: &mut Map<String, Value>) {
+fn without_empty(fields: &mut Map) {
     fields.values_mut().filter_map(Value::as_object_mut).for_each(without_empty);
     let empty = |value: &Value| match value {
         Value::Null => true,
@@ -79,7 +79,7 @@ fn without_empty(fields: &mut Map<String, Value>) {
 }
 
 /// A claim without a class may be given one. A class in the annotation may move to the field, but must not change.
-fn class(new: &Value, old: &Value, after: &mut Map<String, Value>, errors: &mut Errors) {
+fn class(new: &Value, old: &Value, after: &mut Map, errors: &mut Errors) {
     const FIELD: &str = "storageClassName";
     let field =
         |claim| -> Option<String> { Some(Value::pointer(claim, "/spec/storageClassName")?.as_str()?.to_owned()) };
@@ -104,26 +104,26 @@ fn check_class_annotation(was: Option<&str>, is: Option<&str>, errors: &mut Erro
 }
 
 /// Allows `volumeName` to be set once.
-fn volume(after: &mut Map<String, Value>, before: &Map<String, Value>) {
-    let named = |spec: &Map<String, Value>| spec.get("volumeName").is_some_and(|name| name != "");
+fn volume(after: &mut Map, before: &Map) {
+    let named = |spec: &Map| spec.get("volumeName").is_some_and(|name| name != "");
     if !named(before) {
         match before.get("volumeName") {
-            Some(empty) => _ = after.insert("volumeName".to_owned(), empty.clone()),
+            Some(empty) => _ = after.insert("volumeName", empty.clone()),
             None => _ = after.remove("volumeName"),
         }
     }
 }
 
 /// Resets the fields that a bound claim may change, so that the comparison ignores them.
-fn resizable(after: &mut Map<String, Value>, before: &Map<String, Value>) {
+fn resizable(after: &mut Map, before: &Map) {
     let size = before.get("resources").and_then(|resources| resources.pointer("/requests/storage"));
     let requests = after.get_mut("resources").and_then(|resources| resources.get_mut("requests"));
     if let (Some(size), Some(requests)) = (size, requests.and_then(Value::as_object_mut)) {
-        requests.insert("storage".to_owned(), size.clone());
+        requests.insert("storage", size.clone());
     }
     if after.contains_key("volumeAttributesClassName") {
         match before.get("volumeAttributesClassName") {
-            Some(class) => _ = after.insert("volumeAttributesClassName".to_owned(), class.clone()),
+            Some(class) => _ = after.insert("volumeAttributesClassName", class.clone()),
             None => _ = after.remove("volumeAttributesClassName"),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/persistent-volume-claim-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::persistent_volume::modes;
 use super::super::read::{items, text};

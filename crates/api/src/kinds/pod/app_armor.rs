@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::kinds::read::{child, text};
 
@@ -62,7 +62,7 @@ mod tests {
                 |profile: &Value| if profile.is_null() { json!({}) } else { json!({ "appArmorProfile": profile }) };
             let spec = json!({ "securityContext": context(of_pod), "containers": [{ "name": "a", "securityContext": context(own) }] });
             let mut pod =
-                json!({ "metadata": { "annotations": { format!("{ANNOTATION}a"): annotation } }, "spec": spec });
+                json!({ "metadata": { "annotations": { (format!("{ANNOTATION}a")): annotation } }, "spec": spec });
             convert_annotations(&mut pod);
             assert_eq!(pod["spec"]["containers"][0]["securityContext"]["appArmorProfile"], *expected, "{pod}");
         }

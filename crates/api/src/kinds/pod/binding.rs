@@ -2,8 +2,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/binding-v1/>.
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::super::read::text;
 use super::super::{CREATE, Hooks, Kind, NameRule, columns};

@@ -2,13 +2,14 @@
 //!
 //! See the defaults in <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#PodSpec>.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::super::persistent_volume_claim;
-use super::super::read::{child, is_true};
+use super::super::read::child;
 use super::amounts;
+use crate::memo::{self, Fact};
 
-type Object = Map<String, Value>;
+type Object = Map;
 
 /// A field name and its default value.
 type Default = (&'static str, fn() -> Value);
@@ -42,40 +43,46 @@ const WITH_MODE: &[&str] = &["configMap", "downwardAPI", "projected", "secret"];
 /// Applies the spec defaults and those that apply only to pods, not to templates.
 pub(super) fn pod(pod: &mut Value) {
     spec(pod);
-    let host = is_true(pod, "/spec/hostNetwork");
     if let Some(spec) = child(pod, "spec") {
-        put(spec, "enableServiceLinks", || true.into());
-        let grace = spec.get_mut("terminationGracePeriodSeconds");
-        if let Some(grace) = grace.filter(|grace| grace.as_i64().is_some_and(i64::is_negative)) {
-            *grace = 1.into();
-        }
-        each(spec, &["containers", "initContainers"], |container| {
-            requests_from_limits(container);
-            if host {
-                host_ports(container);
-            }
-        });
+        Fact::PodDefaults.ensure(spec, pod_spec);
     }
     pod_huge_pages(pod);
     pod_requests(pod);
     status(pod);
 }
 
+fn pod_spec(spec: &mut Object) {
+    let host = spec.get("hostNetwork") == Some(&Value::Bool(true));
+    put(spec, "enableServiceLinks", || true.into());
+    let grace = spec.get_mut("terminationGracePeriodSeconds");
+    if let Some(grace) = grace.filter(|grace| grace.as_i64().is_some_and(i64::is_negative)) {
+        *grace = 1.into();
+    }
+    each(spec, &["containers", "initContainers"], |container| {
+        requests_from_limits(container);
+        if host {
+            host_ports(container);
+        }
+    });
+}
+
 /// Applies defaults to the `spec` of a pod or template.
 pub(super) fn spec(owner: &mut Value) {
     let Some(spec) = child(owner, "spec") else { return };
-    fill(spec, SPEC);
-    service_account(spec);
-    each(spec, &["containers", "initContainers", "ephemeralContainers"], container);
-    each(spec, &["volumes"], volume);
+    Fact::SpecDefaults.ensure(spec, |spec| {
+        fill(spec, SPEC);
+        service_account(spec);
+        each(spec, &["containers", "initContainers", "ephemeralContainers"], container);
+        each(spec, &["volumes"], volume);
+    });
 }
 
 /// Keeps `serviceAccountName` and its deprecated alias `serviceAccount` equal.
 fn service_account(spec: &mut Object) {
     let text = |name: &str| spec.get(name).filter(|value| value.as_str().is_some_and(|text| !text.is_empty())).cloned();
     let Some(name) = text("serviceAccountName").or_else(|| text("serviceAccount")) else { return };
-    spec.insert("serviceAccount".to_owned(), name.clone());
-    spec.insert("serviceAccountName".to_owned(), name);
+    spec.insert("serviceAccount", name.clone());
+    spec.insert("serviceAccountName", name);
 }
 
 fn container(container: &mut Object) {
@@ -137,10 +144,10 @@ fn field_ref(source: &mut Object) {
 
 fn volume(volume: &mut Object) {
     if volume.keys().all(|key| key == "name") {
-        volume.insert("emptyDir".to_owned(), json!({}));
+        volume.insert("emptyDir", json!({}));
     }
     for name in WITH_MODE {
-        if let Some(source) = volume.get_mut(*name).and_then(Value::as_object_mut) {
+        if let Some(source) = volume.get_mut(name).and_then(Value::as_object_mut) {
             put(source, "defaultMode", || FILE_MODE.into());
         }
     }
@@ -201,8 +208,10 @@ fn pod_huge_pages(pod: &mut Value) {
     let missing =
         amounts::limits(spec).into_iter().filter(|(name, _)| name.starts_with("hugepages-") && is_unset(name));
     let missing: Vec<(String, Value)> = missing.map(|(name, sum)| (name.to_owned(), sum.to_string().into())).collect();
-    let resources = pod.pointer_mut("/spec/resources").filter(|_| !missing.is_empty());
-    if let Some(limits) = resources.and_then(|resources| child(resources, "limits")) {
+    if missing.is_empty() {
+        return;
+    }
+    if let Some(limits) = pod.pointer_mut("/spec/resources").and_then(|resources| child(resources, "limits")) {
         limits.extend(missing);
     }
 }
@@ -235,7 +244,7 @@ fn host_ports(container: &mut Object) {
     each(container, &["ports"], |port| {
         let is_unset = port.get("hostPort").is_none_or(|known| known.as_i64() == Some(0) || known.is_null());
         if let Some(number) = port.get("containerPort").filter(|_| is_unset).cloned() {
-            port.insert("hostPort".to_owned(), number);
+            port.insert("hostPort", number);
         }
     });
 }
@@ -247,9 +256,9 @@ fn status(pod: &mut Value) {
     let first = status.get("podIPs").and_then(|list| list[0]["ip"].as_str()).map(str::to_owned);
     match (single, first) {
         (Some(single), first) if first.as_ref() != Some(&single) => {
-            status.insert("podIPs".to_owned(), json!([{ "ip": single }]));
+            status.insert("podIPs", json!([{ "ip": single }]));
         }
-        (None, Some(first)) => _ = status.insert("podIP".to_owned(), first.into()),
+        (None, Some(first)) => _ = status.insert("podIP", first.into()),
         _ => {}
     }
 }
@@ -267,13 +276,15 @@ fn put(object: &mut Object, name: &str, value: impl Fn() -> Value) {
         Some(_) => false,
     };
     if is_unset {
-        object.insert(name.to_owned(), value());
+        object.insert(name, value());
     }
 }
 
 fn each(object: &mut Object, lists: &[&str], mut run: impl FnMut(&mut Object)) {
     for list in lists {
-        let items = object.get_mut(*list).and_then(Value::as_array_mut).into_iter().flatten();
-        items.filter_map(Value::as_object_mut).for_each(&mut run);
+        let items = object.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for item in items.filter_map(Value::as_object_mut) {
+            memo::edit(item, &mut run);
+        }
     }
 }

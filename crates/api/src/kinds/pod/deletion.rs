@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/workloads/pods/pod-lifecycle/#pod-termination>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::text;
 use super::is_terminal;

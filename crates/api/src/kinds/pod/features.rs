@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/node-declared-features/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{items, text};
 
@@ -38,7 +38,7 @@ pub(super) fn restarts_all(pod: &Value) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

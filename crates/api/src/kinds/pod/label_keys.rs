@@ -3,7 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/assign-pod-node/#matchlabelkeys>.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 /// Pointers to each list of rules in a spec, and to the rule within each item.
 const RULES: &[(&str, &str)] = &[
@@ -29,7 +29,7 @@ pub(super) fn merge(pod: &mut Value) {
     }
 }
 
-fn merge_one(rule: &mut Value, labels: &Map<String, Value>) {
+fn merge_one(rule: &mut Value, labels: &Map) {
     let mut added = Vec::new();
     for (field, operator) in FIELDS {
         let keys = rule.get(*field).and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);

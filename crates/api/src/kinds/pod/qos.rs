@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{entries, items};
 use crate::quantity::Quantity;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Operations>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{carry_over, child, items, text};
 use super::super::{CREATE, PROXY_VERBS, STATUS_VERBS, Subresource};
@@ -100,7 +100,7 @@ fn keep_status(new: &mut Value, old: &Value) {
 fn set(pod: &mut Value, field: &str, value: Option<Value>) {
     let Some(spec) = child(pod, "spec") else { return };
     match value {
-        Some(value) => _ = spec.insert(field.to_owned(), value),
+        Some(value) => _ = spec.insert(field, value),
         None => _ = spec.remove(field),
     }
 }

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeSet;
 
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 
 use super::super::Column;
 use super::super::columns::{AGE, NAME, NONE, age};

@@ -1,6 +1,6 @@
 //! Tests of pod defaults, QoS classes, binding and Table cells.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 use crate::type_info;

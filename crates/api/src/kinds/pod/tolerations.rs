@@ -1,7 +1,7 @@
 //! Default tolerations for nodes that are not ready or unreachable. Spec:
 //! <https://kubernetes.io/docs/concepts/scheduling-eviction/taint-and-toleration/#taint-based-evictions>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::read::{child, items, text};
 

@@ -5,7 +5,7 @@
 
 use std::collections::HashSet;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::read::{indexed, items, text, texts};
 use super::validate;
@@ -242,7 +242,7 @@ fn compare(old: &Value, new: &Value, field_path: &mut String, lines: &mut Vec<St
     let length = field_path.len();
     match (old, new) {
         (Value::Object(left), Value::Object(right)) => {
-            let added = right.keys().filter(|key| !left.contains_key(*key));
+            let added = right.keys().filter(|key| !left.contains_key(key));
             for key in left.keys().chain(added) {
                 field_path.push_str(if length == 0 { "" } else { "." });
                 field_path.push_str(key);

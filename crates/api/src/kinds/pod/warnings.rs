@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::read::{entries, items, text};
 use crate::field::Path;

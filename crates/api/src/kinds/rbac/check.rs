@@ -1,6 +1,6 @@
 //! Defaults and validation of roles and bindings.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::GROUP;
 use crate::field::{Errors, Path};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::spec::{Names, names_of, reference, request_refs};
 use crate::field::{Errors, Path};

@@ -4,8 +4,8 @@
 
 use std::sync::LazyLock;
 
+use api_json::{Value, json};
 use regex::Regex;
-use serde_json::{Value, json};
 
 use super::{node_selection, policy};
 use crate::field::{Errors, Path};
@@ -90,7 +90,7 @@ fn attribute(value: &Value, path: &Path<'_>, errors: &mut Errors) {
             errors.too_long(&path, VALUE_MAX);
         }
     }
-    let given = value.as_object().map_or(0, serde_json::Map::len);
+    let given = value.as_object().map_or(0, api_json::Map::len);
     if given != 1 {
         errors.invalid(path, if given == 0 { json!("") } else { value.clone() }, "exactly one value must be specified");
     }

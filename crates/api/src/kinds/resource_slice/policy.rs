@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/scheduling-eviction/dynamic-resource-allocation/#consumable-capacity>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::kinds::device::bounded;

@@ -1,6 +1,6 @@
 //! The Table columns that `kubectl get services` prints.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::kinds::Column;
 use crate::kinds::columns::{AGE, NAME, NONE, UNKNOWN, addresses, pairs};

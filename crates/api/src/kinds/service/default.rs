@@ -1,6 +1,6 @@
 //! Service defaults that depend on other fields.
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::fields::{is_external, service_type};
 use crate::kinds::read::{items, text};
@@ -32,23 +32,20 @@ pub(super) fn default(service: &mut Value) {
     }
 }
 
-fn set_default(fields: &mut Map<String, Value>, name: &str, value: impl Into<Value>) {
+fn set_default(fields: &mut Map, name: &str, value: impl Into<Value>) {
     if fields.get(name).is_none_or(|there| there.is_null() || there == "") {
-        fields.insert(name.into(), value.into());
+        fields.insert(name, value.into());
     }
 }
 
-fn affinity(spec: &mut Map<String, Value>) {
+fn affinity(spec: &mut Map) {
     match spec.get("sessionAffinity").and_then(Value::as_str) {
         Some("None") => _ = spec.remove("sessionAffinityConfig"),
         Some("ClientIP") => {
             let timeout =
                 spec.get("sessionAffinityConfig").and_then(|config| config.pointer("/clientIP/timeoutSeconds"));
             if timeout.is_none_or(Value::is_null) {
-                spec.insert(
-                    "sessionAffinityConfig".into(),
-                    json!({ "clientIP": { "timeoutSeconds": AFFINITY_SECONDS } }),
-                );
+                spec.insert("sessionAffinityConfig", json!({ "clientIP": { "timeoutSeconds": AFFINITY_SECONDS } }));
             }
         }
         _ => {}
@@ -63,7 +60,7 @@ fn port_defaults(port: &mut Value) {
     let target = port.get("targetPort");
     let unset = target.is_none_or(|target| target.is_null() || *target == 0 || target == "");
     if let Some(number) = number.filter(|_| unset) {
-        port.insert("targetPort".into(), number);
+        port.insert("targetPort", number);
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::fields::{HEADLESS, cluster_ips, families, has_selector, is_headless, needs_cluster_ip, service_type};
 use crate::address;

@@ -1,6 +1,6 @@
 //! Accessors for Service fields, shared by validation, allocation and controllers.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::kinds::read::{items, text};
 

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::fields::service_type;
 use crate::field::{Errors, Path};

@@ -1,6 +1,6 @@
 //! Tests of Service defaults, validation, updates and IP families.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{SERVICE, families};
 use crate::field::Errors;

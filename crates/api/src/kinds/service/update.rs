@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
+use api_json::{Map, Value, json};
 
 use super::fields::{
     cluster_ips, families, health_check_port, is_external, needs_cluster_ip, needs_health_check, needs_node_ports,
@@ -17,7 +17,7 @@ use crate::kinds::read::{carry_over, text};
 /// Resets the status and initializes `clusterIPs` from `clusterIP`.
 pub(super) fn prepare_create(service: &mut Value, _: &Ctx) {
     if let Some(fields) = service.as_object_mut() {
-        fields.insert("status".into(), json!({ "loadBalancer": {} }));
+        fields.insert("status", json!({ "loadBalancer": {} }));
     }
     let single = text(service, "/spec/clusterIP").to_owned();
     if !single.is_empty() && cluster_ips(service).is_empty() {
@@ -36,12 +36,12 @@ pub(super) fn prepare_update(new: &mut Value, old: &Value) {
 fn set(service: &mut Value, field: &str, value: Option<Value>) {
     let Some(spec) = spec_mut(service) else { return };
     match value {
-        Some(value) => _ = spec.insert(field.into(), value),
+        Some(value) => _ = spec.insert(field, value),
         None => _ = spec.remove(field),
     }
 }
 
-fn spec_mut(service: &mut Value) -> Option<&mut Map<String, Value>> {
+fn spec_mut(service: &mut Value) -> Option<&mut Map> {
     service.get_mut("spec")?.as_object_mut()
 }
 

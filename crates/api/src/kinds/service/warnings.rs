@@ -1,6 +1,6 @@
 //! Upstream's warnings about ignored or deprecated Service fields.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::fields::{is_headless, service_type};
 use crate::kinds::read::{items, text};

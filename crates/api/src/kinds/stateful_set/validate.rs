@@ -5,7 +5,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::persistent_volume_claim;
 use super::super::read::{items, text};
@@ -114,7 +114,7 @@ fn with_claims(object: &Value) -> Cow<'_, Value> {
     let mut whole = object.clone();
     if let Some(Value::Object(spec)) = whole.pointer_mut("/spec/template/spec") {
         spec.retain(|field, _| !REPLACED.contains(&field.as_str()));
-        spec.insert("volumes".to_owned(), volumes.into());
+        spec.insert("volumes", volumes.into());
     }
     Cow::Owned(whole)
 }

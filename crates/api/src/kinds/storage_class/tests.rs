@@ -1,7 +1,7 @@
 //! Tests of StorageClass defaults, validation, updates and Table cells.
 
+use api_json::json;
 use jiff::Timestamp;
-use serde_json::json;
 
 use super::*;
 use crate::field::Errors;
@@ -41,7 +41,7 @@ fn validates_provisioner() {
         ],
     );
     check(json!({ "parameters": { "": "a" } }), &[r#"parameters: Invalid value: "": field can not be empty."#]);
-    let many: serde_json::Map<String, Value> = (0..513).map(|number| (number.to_string(), "a".into())).collect();
+    let many: api_json::Map = (0..513).map(|number| (number.to_string(), "a".into())).collect();
     check(json!({ "parameters": many }), &["parameters: Too long: may not be more than 512 bytes"]);
     let big = "x".repeat(256 * 1024);
     check(json!({ "parameters": { "a": big } }), &["parameters: Too long: may not be more than 262144 bytes"]);

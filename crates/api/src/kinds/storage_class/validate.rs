@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::read::{entries, items, text};
 use crate::field::{Errors, Path};

@@ -2,7 +2,7 @@
 //!
 //! See `maxSurge` in <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#rolling-update-deployment>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 
@@ -54,7 +54,7 @@ pub(in crate::kinds) fn validate_at_most_100(value: &Value, path: &Path<'_>, err
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

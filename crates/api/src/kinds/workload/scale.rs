@@ -3,7 +3,7 @@
 //! See `Scale` of autoscaling/v1 in
 //! <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/horizontal-pod-autoscaler-v1/>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use crate::field::{Errors, Path};
 use crate::kinds::read::text;
@@ -82,7 +82,7 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
             .map(|fields| fields.entry(name).or_insert_with(|| json!({})));
     }
     if let Some(fields) = inside.and_then(Value::as_object_mut) {
-        fields.insert(field.to_owned(), super::count(scale, "/spec/replicas").into());
+        fields.insert(field, super::count(scale, "/spec/replicas").into());
     }
 }
 

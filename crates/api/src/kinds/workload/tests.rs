@@ -1,7 +1,7 @@
 //! Tests of workload defaults, validation, generations, Table cells and scaling.
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use super::scale;
 use crate::field::Errors;

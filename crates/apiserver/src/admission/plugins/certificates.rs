@@ -3,8 +3,8 @@
 use api::kinds::certificate_signing_request::{APPROVAL, CERTIFICATE_SIGNING_REQUEST, has_condition, read};
 use api::kinds::read::text;
 use api::meta;
+use api_json::{Value, json};
 use auth::Attributes;
-use serde_json::{Value, json};
 
 use crate::request::Request;
 use crate::state::ServerState;

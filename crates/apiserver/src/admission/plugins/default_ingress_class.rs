@@ -8,7 +8,7 @@ use api::kinds::ingress::CLASS_ANNOTATION;
 use api::kinds::ingress_class::{DEFAULT_ANNOTATION, INGRESS_CLASS};
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use crate::object;

@@ -10,7 +10,7 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::tolerations;
 use api::kinds::read::{is_true, items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use crate::{Config, object};

@@ -8,7 +8,7 @@ use api::kinds::namespace::NAMESPACE;
 use api::kinds::read::items;
 use api::kinds::resource_claim::{RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use crate::object;

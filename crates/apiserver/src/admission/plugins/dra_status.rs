@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use api::field::{Errors, Path};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use auth::user::split_service_account;
 use auth::{Attributes, User};
-use serde_json::Value;
 
 use super::Context;
 use crate::status::ApiError;

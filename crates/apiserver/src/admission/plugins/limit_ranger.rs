@@ -2,7 +2,7 @@
 
 use api::kinds::limit_range::LIMIT_RANGE;
 use api::{limits, meta};
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use super::pod::{Guards, forbidden};

@@ -4,7 +4,7 @@ use api::kinds::Kind;
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
 use api::status::{Cause, Details, Status};
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use crate::object;

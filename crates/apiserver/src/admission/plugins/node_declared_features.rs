@@ -3,7 +3,7 @@
 use api::kinds::pod::features;
 use api::kinds::read::items;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use super::pod::{forbidden, node_of};

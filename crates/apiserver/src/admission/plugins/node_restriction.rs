@@ -6,9 +6,9 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
 use api::kinds::read::{items, text};
 use api::meta;
+use api_json::Value;
 use auth::Attributes;
 use auth::node::{Operation, Write, audience, restrict};
-use serde_json::Value;
 use store::{Freshness, Guard, View};
 
 use crate::request::Request;

@@ -5,7 +5,7 @@ use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::{Guard, View};
 
 use crate::object;

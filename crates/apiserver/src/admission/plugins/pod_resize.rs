@@ -4,7 +4,7 @@ use api::field::Cause;
 use api::kinds::pod::amounts;
 use api::meta;
 use api::quantity::Quantity;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use super::pod::{forbidden, node_of};

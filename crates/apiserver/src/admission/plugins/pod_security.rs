@@ -12,10 +12,10 @@ use api::kinds::namespace::NAMESPACE;
 use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::meta;
+use api_json::Value;
 use auth::pod_security::existing::PODS_MAX;
 use auth::pod_security::review::{is_significant_update, template};
 use auth::pod_security::{ExistingPods, LevelVersion, Verdict, evaluate_pod, labels, namespace};
-use serde_json::Value;
 use store::{Freshness, Record, View};
 use tracing::info;
 

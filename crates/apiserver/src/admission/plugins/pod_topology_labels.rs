@@ -3,7 +3,7 @@
 use api::kinds::node::NODE;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use crate::object;

@@ -3,7 +3,7 @@
 use api::kinds::priority_class::{self, PRIORITY_CLASS};
 use api::kinds::read::{is_true, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::View;
 
 use super::pod::{Guards, forbidden, read};

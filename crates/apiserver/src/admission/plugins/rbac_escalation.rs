@@ -1,7 +1,7 @@
 //! Prevents users from granting RBAC permissions that they do not have.
 
 use api::kinds::read::text;
-use serde_json::Value;
+use api_json::Value;
 
 use crate::request::Request;
 use crate::state::ServerState;

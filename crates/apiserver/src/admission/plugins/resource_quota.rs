@@ -16,7 +16,7 @@ use api::kinds::read::entries;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
 use api::{meta, quota};
-use serde_json::Value;
+use api_json::Value;
 use store::{Freshness, Guard, Key, Op, View};
 use tokio::sync::OwnedMutexGuard;
 

@@ -2,7 +2,7 @@
 
 use api::kinds::read::{entries, items, plain, text};
 use api::kinds::runtime_class::RUNTIME_CLASS;
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::View;
 
 use super::pod::{Guards, forbidden, push, read};

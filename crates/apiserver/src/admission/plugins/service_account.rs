@@ -5,7 +5,7 @@ use api::kinds::read::{items, text};
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::status::{GroupResource, Status};
 use api::{meta, names};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::View;
 
 use super::pod::{Guards, forbidden, push, read};

@@ -11,7 +11,7 @@ use api::kinds::storage_class::{self, STORAGE_CLASS};
 use api::kinds::volume_attributes_class;
 use api::quantity::Quantity;
 use api::{limits, meta};
-use serde_json::Value;
+use api_json::Value;
 use store::{Guard, View};
 
 use crate::object;

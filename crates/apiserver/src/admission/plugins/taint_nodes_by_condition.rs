@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#taintnodesbycondition>.
 
 use api::kinds::read::{child, items, text};
-use serde_json::{Value, json};
+use api_json::{Value, json};
 use store::{Guard, View};
 
 use crate::status::ApiError;

@@ -1,8 +1,8 @@
 //! Calls an admission webhook and parses its response.
 
+use api_json::Value;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 
 use crate::egress::{ExternalServer, TlsOptions};
 use crate::state::ServerState;
@@ -71,7 +71,7 @@ fn is_empty_patch(patch: &[u8]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

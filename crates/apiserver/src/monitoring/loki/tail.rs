@@ -7,10 +7,10 @@
 use std::future::ready;
 
 use ::monitoring_logs::{LogQuery, SearchResult, logql};
+use api_json::json;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use serde_json::json;
 
 use super::{Scope, limit, parse_error, span, streams};
 use crate::monitoring::logs::live::{LogFollower, LogUpdate};

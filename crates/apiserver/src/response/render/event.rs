@@ -1,7 +1,7 @@
 //! Renders watch events as JSON lines or protobuf frames. Each event is encoded once for all watchers.
 
+use api_json::{Value, json};
 use bytes::Bytes;
-use serde_json::{Value, json};
 use store::{Record, Revision};
 
 use super::{Renderer, encode, partial, table};

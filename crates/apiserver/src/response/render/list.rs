@@ -1,8 +1,8 @@
 //! Renders lists by concatenating encoded items into chunks as the client reads them.
 
+use api_json::json;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use serde_json::json;
 
 use super::{CHUNK_BYTES, Renderer, encode, list_metadata, table, type_meta};
 use crate::http::accept::{Encoding, Shape};

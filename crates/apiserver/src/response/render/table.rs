@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/using-api/api-concepts/#receiving-resources-as-tables>.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{Renderer, list_metadata, partial};
 use crate::http::accept::MetaVersion;

@@ -10,8 +10,8 @@ use api::kinds::read::text;
 use api::kinds::workload::count;
 use api::status::{Cause, GroupResource, Status};
 use api::{condition, meta};
+use api_json::Value;
 use jiff::Timestamp;
-use serde_json::Value;
 use store::{Op, Record, View};
 
 use crate::object;

@@ -1,10 +1,10 @@
 //! An independent protobuf reader, so that the server's encoder is not checked against its own code.
 
 use api::protobuf;
+use api_json::Value;
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde_json::Value;
 
 use super::MAPS;
 use crate::wire::{Connection, http_request};

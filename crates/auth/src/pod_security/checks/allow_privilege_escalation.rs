@@ -1,6 +1,6 @@
 //! Requires `allowPrivilegeEscalation: false`.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{is_windows, listed, names};
 use super::{Check, Violation};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use api::gotext::quote;
 use api::kinds::read::text;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{given, names, plural, quoted, setters};
 use super::{Check, Violation};

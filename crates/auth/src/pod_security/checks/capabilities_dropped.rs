@@ -1,7 +1,7 @@
 //! Requires dropping all capabilities, and allows adding only `NET_BIND_SERVICE`.
 
 use api::kinds::read::items;
-use serde_json::Value;
+use api_json::Value;
 
 use super::capabilities::{self, added};
 use super::helpers::{is_windows, listed, names};

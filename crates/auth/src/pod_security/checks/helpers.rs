@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 /// Returns all containers of a pod, in the order used in messages.
 pub(super) fn containers(pod: &Value) -> impl Iterator<Item = &Value> {

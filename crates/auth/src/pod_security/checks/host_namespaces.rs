@@ -1,7 +1,7 @@
 //! Forbids the host's network, PID and IPC namespaces.
 
 use api::kinds::read::is_true;
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Check, Violation};
 

@@ -1,7 +1,7 @@
 //! Forbids `hostPath` volumes.
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{given, plural, quoted};
 use super::{Check, Violation};

@@ -1,7 +1,7 @@
 //! Forbids privileged containers.
 
 use api::kinds::read::is_true;
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{listed, names};
 use super::{Check, Violation};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{each, given, has_user_namespace, listed, names};
 use super::{Check, Violation};

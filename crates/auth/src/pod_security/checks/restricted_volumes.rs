@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{each, given, plural, quoted};
 use super::{Check, Violation, host_path_volumes};

@@ -1,6 +1,6 @@
 //! Requires `runAsNonRoot: true`.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{has_user_namespace, listed, names, setters};
 use super::{Check, Violation};

@@ -1,6 +1,6 @@
 //! Forbids `runAsUser: 0`.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{has_user_namespace, names, setters};
 use super::{Check, Violation};

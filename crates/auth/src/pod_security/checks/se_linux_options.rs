@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::kinds::read::text;
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{each, given, names, plural, setters};
 use super::{Check, Violation};

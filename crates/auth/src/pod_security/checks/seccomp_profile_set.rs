@@ -1,6 +1,6 @@
 //! Requires a seccomp profile on the pod or on every container.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{is_windows, listed, names};
 use super::seccomp_profile::{self, REASON, by_fields, profile};

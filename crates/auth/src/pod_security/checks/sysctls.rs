@@ -1,7 +1,7 @@
 //! Allows only the safe sysctls, which affect nothing outside the pod.
 
 use api::kinds::read::{items, text};
-use serde_json::Value;
+use api_json::Value;
 
 use super::{Check, Violation};
 

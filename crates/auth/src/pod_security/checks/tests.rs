@@ -1,6 +1,6 @@
 //! Table tests of each check.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::*;
 

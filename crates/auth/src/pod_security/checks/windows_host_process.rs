@@ -1,7 +1,7 @@
 //! Forbids Windows HostProcess containers.
 
 use api::kinds::read::is_true;
-use serde_json::Value;
+use api_json::Value;
 
 use super::helpers::{names, setters};
 use super::{Check, Violation};

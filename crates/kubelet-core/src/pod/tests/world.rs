@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use api_json::{Value, json};
 use jiff::Timestamp;
-use serde_json::{Value, json};
 
 use crate::eviction::Eviction;
 use crate::model::Pod;

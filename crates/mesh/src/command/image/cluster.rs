@@ -8,6 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
+use api_json::{Value, json};
 use bytes::Bytes;
 use container_runtime::pushed::{Blob, Digest, PushedName};
 use container_runtime::{ArchiveImages, PlatformImage, read_archive};
@@ -18,7 +19,6 @@ use hyper::body::{Frame, Incoming};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{SHORT_DIGEST, spinner};
 use crate::cli::image::{PushArgs, ScopeArgs};

@@ -4,8 +4,8 @@ use std::io::IsTerminal;
 
 use actors::{Config, Node, Origin};
 use anyhow::Result;
+use api_json::Value;
 use serde::Serialize;
-use serde_json::Value;
 
 use super::is_journal;
 use crate::command::token::join_command_json;
@@ -138,7 +138,7 @@ mod tests {
         for part in ["  mesh join 10.0.0.1:7443 --token T\n", "mesh kubeconfig --data-dir d >", "runs no pods"] {
             assert!(text.contains(part), "{text}");
         }
-        let json = serde_json::to_value(&welcome).expect("JSON");
+        let json = api_json::to_value(&welcome).expect("JSON");
         assert_eq!((&json["came"], &json["join"]["token"]), (&"founded".into(), &"T".into()));
         assert_eq!(json["join"]["addresses"][0], "10.0.0.1:7443");
         let journal = Welcome { join: None, ..welcome };

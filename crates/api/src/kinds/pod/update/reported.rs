@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::validate::primitives::{id, label, subdomain};
 use crate::field::{Errors, Path};

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/tasks/configure-pod-container/resize-container-resources/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{entries, items, text};
 use super::super::{qos, validate};
@@ -60,7 +60,7 @@ fn pairs<'a>(
 
 fn pod_level(new: &Value, old: &Value, errors: &mut Errors) {
     let path = SPEC.child("resources");
-    if new.get("resources").is_none() && !old["resources"].as_object().is_none_or(serde_json::Map::is_empty) {
+    if new.get("resources").is_none() && !old["resources"].as_object().is_none_or(api_json::Map::is_empty) {
         return errors.forbidden(&path, "pod-level resources cannot be removed");
     }
     none_removed(new, old, "pod-level resource", &path, errors);

@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{indexed, items, text};
 use super::super::features::restarts_all;

@@ -1,6 +1,6 @@
 //! Tests of pod update validation.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::POD;
 use super::super::tests::defaulted;

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{items, text};
 use super::primitives::{self, choice, label, port_name, port_number, present};

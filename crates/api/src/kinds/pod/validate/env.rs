@@ -3,7 +3,7 @@
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#environment-variables> and
 //! <https://kubernetes.io/docs/concepts/workloads/pods/downward-api/>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{indexed, items, text};
 use super::primitives::{all, label, present, qualified, subdomain, unreserved};

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{is_true, items, text, texts};
 use super::Scope;

@@ -1,6 +1,6 @@
 //! Checks the fields of a pod that apply to only one operating system.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::primitives;
 use crate::field::{Errors, Path};

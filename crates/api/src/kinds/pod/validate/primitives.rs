@@ -1,6 +1,6 @@
 //! Small checks used throughout pod validation, with upstream's messages. Each reports errors at the given path.
 
-use serde_json::Value;
+use api_json::Value;
 
 use crate::field::{Errors, Path};
 use crate::names;

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/pod-v1/#Probe>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{items, text};
 use super::Scope;

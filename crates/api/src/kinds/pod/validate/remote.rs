@@ -3,7 +3,7 @@
 //!
 //! Secret references in a PersistentVolume also need a namespace.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{entries, items, text};
 use super::primitives::{self, within};

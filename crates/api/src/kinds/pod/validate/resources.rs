@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{entries, items, text};
 use super::super::amounts;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::read::{items, text};
 use super::primitives::{self, optional, qualified};

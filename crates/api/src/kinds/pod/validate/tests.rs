@@ -1,6 +1,6 @@
 //! Tests of pod validation.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::super::super::Kind;
 use super::super::POD;

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::persistent_volume_claim;
 use super::super::super::pod::ephemeral_claim;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::{PodPaths, SECCOMP_WARNING, WARNINGS_MAX, fractions};
 use crate::kinds::pod::app_armor;

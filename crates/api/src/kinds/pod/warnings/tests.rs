@@ -1,6 +1,6 @@
 //! Tests of pod and pod template warnings.
 
-use serde_json::json;
+use api_json::json;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Warnings about deprecated volume sources and overlapping file paths in a volume.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::WARNINGS_MAX;
 use crate::bounds::abbreviate;
@@ -53,7 +53,7 @@ fn overlaps(volume: &Value, messages: &mut Vec<String>) {
     }
     let mut all = Vec::new();
     for source in items(volume, "/projected/sources") {
-        if source.as_object().is_some_and(serde_json::Map::is_empty) {
+        if source.as_object().is_some_and(api_json::Map::is_empty) {
             messages.push(format!("volume {name:?} (Projected) has no sources provided"));
         }
         all.extend(projected(source));

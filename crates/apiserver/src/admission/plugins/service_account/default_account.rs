@@ -10,7 +10,7 @@ use api::kinds::pod::POD;
 use api::kinds::read::text;
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 use store::Freshness;
 
 use crate::object;

@@ -4,7 +4,7 @@
 
 use api::kinds::read::{items, text};
 use api::meta;
-use serde_json::Value;
+use api_json::Value;
 
 /// The annotation with which a ServiceAccount opts in.
 const ANNOTATION: &str = "kubernetes.io/enforce-mountable-secrets";
@@ -61,7 +61,7 @@ pub(crate) fn check(account: &Value, pod: &Value, containers: &[(&str, &str)]) -
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use api_json::json;
 
     use super::*;
 

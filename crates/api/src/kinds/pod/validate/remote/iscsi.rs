@@ -1,6 +1,6 @@
 //! Validation of iSCSI volume sources. See <https://www.rfc-editor.org/rfc/rfc3721>.
 
-use serde_json::Value;
+use api_json::Value;
 
 use super::super::super::super::read::{is_true, text};
 use super::super::primitives::within;

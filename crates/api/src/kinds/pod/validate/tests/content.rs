@@ -1,6 +1,6 @@
 //! Validation tests for environment variables, mounts and volumes.
 
-use serde_json::{Value, json};
+use api_json::{Value, json};
 
 use super::{container, spec};
 
