@@ -33,7 +33,7 @@ use super::eviction::{self, EvictionManager};
 use super::network::{Network, error_chain};
 use super::node_status::{self, NodeStatusManager, Registration};
 use super::pod_manager::PodManager;
-use super::pod_store::{self, PodStore};
+use super::pod_store::PodStore;
 use super::pull_records::{FetchImage, PullRecords};
 use super::references::ReferenceCache;
 use super::runtime_cache::RuntimeCache;
@@ -161,7 +161,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
     let selector = format!("spec.nodeName={name}");
     let services = Informer::start(api.as_identity(ApiIdentity::Proxy), &SERVICE, "", &[]);
     let pods = PodManager::new(Informer::start(api.clone(), &POD, "", &[("fieldSelector", &selector)]));
-    let last_known = PodStore::open(setup.data_dir.join(pod_store::NAME), SealKey::from_bytes(setup.disk_key));
+    let last_known = PodStore::open(&setup.data_dir, SealKey::from_bytes(setup.disk_key));
     let last_known = Arc::new(last_known);
     KubeletContext {
         membership: setup.membership,

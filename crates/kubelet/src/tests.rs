@@ -11,11 +11,11 @@ use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
 use api_client::Informer;
 use api_client_testing::Cluster;
+use api_json::json;
 use container_runtime::{ContainerRuntime, FakeProgram, ImageConfig, MemoryRuntime};
 use kubelet_core::observed::NodeInfo;
 use net_cluster::seal::SealKey;
 use parking_lot::RwLock;
-use api_json::json;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::timeout;
 
@@ -69,7 +69,7 @@ async fn node() -> Node {
         runtime: "containerd".into(),
         ..NodeInfo::default()
     };
-    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let kubelet = KubeletContext {
         port: None,
         claims: dra::DraManager::new(dir.path().join("claims.json")),

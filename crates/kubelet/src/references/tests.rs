@@ -1,8 +1,8 @@
 //! Tests of referenced objects while no voter is reachable, and of pull secrets.
 
 use api_client_testing::{Cluster, FakeVoters};
-use net_cluster::seal::SealKey;
 use api_json::json;
+use net_cluster::seal::SealKey;
 
 use super::*;
 
@@ -20,7 +20,7 @@ fn pod(uid: &str) -> Value {
 #[tokio::test]
 async fn new_pod_waits_for_claims_and_old_pod_uses_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
-    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let object = |kind: &str, more: Value| {
         let mut object = json!({ "kind": kind, "metadata": { "name": "c", "namespace": "n" } });
         api::patch::merge(&mut object, more.to_string().as_bytes()).unwrap();
@@ -60,7 +60,7 @@ async fn checkpoints_only_services_that_local_pods_need() {
             .create(kind, name, &json!({ "apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": spec }))
             .await;
     }
-    let last_known = Arc::new(PodStore::open(dir.path().join("pods.sealed"), SealKey::from_bytes([1; 32])));
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let watched = |api: Api| ReferenceCache::new(api.clone(), Informer::start(api, kind, "", &[]), last_known.clone());
     let (online, pods) = (watched(cluster.local_api()), vec![Arc::new(pod("old"))]);
     online.services().wait_synced().await;

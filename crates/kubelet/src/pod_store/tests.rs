@@ -1,0 +1,87 @@
+//! Tests the checkpoint's files: encryption, partial writes, corruption and migration.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+use api_json::json;
+
+use super::files::{DIR, SINGLE_FILE};
+use super::*;
+
+fn open(dir: &Path) -> PodStore {
+    PodStore::open(dir, SealKey::from_bytes([1; 32]))
+}
+
+fn pod(uid: &str, name: &str) -> Arc<Value> {
+    Arc::new(json!({ "metadata": { "uid": uid, "name": name } }))
+}
+
+fn secret() -> Arc<Value> {
+    Arc::new(json!({ "kind": "Secret", "metadata": { "namespace": "d", "name": "s" }, "data": { "a": "psst" } }))
+}
+
+/// Returns each file with its inode, which a write changes.
+fn files(dir: &Path) -> BTreeSet<(PathBuf, u64)> {
+    let entries = fs::read_dir(dir.join(DIR)).unwrap().map(Result::unwrap);
+    entries.map(|entry| (entry.path(), entry.metadata().unwrap().ino())).collect()
+}
+
+#[test]
+fn checkpoint_opens_only_with_its_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    assert!(!open(dir).is_loaded());
+    open(dir).save(vec![pod("u", "p")], vec![secret()]).unwrap();
+    for (path, _) in files(dir) {
+        assert!(!fs::read(path).unwrap().windows(4).any(|window| window == b"psst"));
+    }
+    let store = open(dir);
+    assert_eq!((store.get("u"), store.object("Secret", "d", "s")), (Some(pod("u", "p")), Some(secret())));
+    assert_eq!((store.objects("Secret").len(), store.objects("Service").len()), (1, 0));
+    assert!(!PodStore::open(dir, SealKey::from_bytes([2; 32])).is_loaded());
+}
+
+#[test]
+fn writes_only_what_changed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    open(dir).save(vec![pod("a", "1"), pod("b", "1"), pod("c", "1")], vec![secret()]).unwrap();
+    let (before, store) = (files(dir), open(dir));
+    store.save(vec![pod("a", "1"), pod("b", "2")], vec![secret()]).unwrap();
+    assert_eq!((files(dir).len(), files(dir).intersection(&before).count()), (3, 2));
+    assert_eq!((open(dir).uids(), open(dir).get("b")), (vec!["a".to_owned(), "b".to_owned()], Some(pod("b", "2"))));
+    store.save(Vec::new(), Vec::new()).unwrap();
+    assert!(files(dir).is_empty() && open(dir).is_loaded(), "a node without pods is known to have none");
+}
+
+#[test]
+fn one_corrupt_file_discards_the_checkpoint_until_the_next_save() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    open(dir).save(vec![pod("a", "1"), pod("b", "1")], Vec::new()).unwrap();
+    fs::write(dir.join(DIR).join("interrupted.new"), "").unwrap();
+    assert_eq!((open(dir).uids().len(), files(dir).len()), (2, 2));
+    fs::write(&files(dir).first().unwrap().0, "").unwrap();
+    let store = open(dir);
+    assert!(!store.is_loaded());
+    store.save(vec![pod("c", "1")], Vec::new()).unwrap();
+    assert_eq!(open(dir).uids(), ["c"]);
+}
+
+#[test]
+fn opens_version_1_and_replaces_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    open(dir).save(vec![pod("from-before-a-rollback", "p")], Vec::new()).unwrap();
+    let json = format!(r#"{{"version":1,"pods":[{}],"objects":[{}]}}"#, pod("u", "p"), secret());
+    let sealed = SealKey::from_bytes([1; 32]).seal("node/pods/1", json.as_bytes(), &mut rand::rng());
+    fs::write(dir.join(SINGLE_FILE), sealed).unwrap();
+    for _ in 0..2 {
+        let store = open(dir);
+        assert_eq!((store.uids(), store.objects("Secret")), (vec!["u".to_owned()], vec![secret()]));
+        store.save(vec![pod("u", "p")], vec![secret()]).unwrap();
+        assert!(!dir.join(SINGLE_FILE).exists());
+    }
+}
