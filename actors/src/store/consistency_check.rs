@@ -18,6 +18,12 @@ use crate::context::Context;
 /// Interval between rounds. Hashing 1 GB of state takes about one second of CPU time.
 const PERIOD: Duration = Duration::from_secs(300);
 
+/// The hashing speed of a slow machine.
+const SLOW_HASH_BYTES_PER_SECOND: f64 = 200e6;
+
+/// The longest wait before hashing, which leaves half of the actor's deadline.
+const TURN_MAX: Duration = Duration::from_secs(60);
+
 /// Supervision settings for [`ConsistencyCheck`].
 pub(crate) const RULES: Rules<()> = Rules { name: "audit", deadline: Duration::from_secs(120), resync: None };
 
@@ -42,15 +48,17 @@ impl ConsistencyCheck {
             return Ok(Next::Done);
         }
         if let Some(revision) = consistency_check::due(&self.context.view().await?, id) {
-            self.record_hash(revision).await?;
+            self.record_hash(revision, voters.range(..id).count()).await?;
         }
         self.report(&self.context.view().await?, &voters);
         self.begin().await
     }
 
-    async fn record_hash(&self, revision: Revision) -> Result<(), Error> {
+    /// `rank` is this node's position among the voters.
+    async fn record_hash(&self, revision: Revision, rank: usize) -> Result<(), Error> {
         // Skip the round if its revision has left the history window. The next round covers this node.
         let Some(view) = self.context.raft.as_of(revision) else { return Ok(()) };
+        tokio::time::sleep(turn(rank, view.bytes())).await;
         let hash = tokio::task::spawn_blocking(move || hash(&view)).await?;
         self.context.write(Vec::new(), vec![consistency_check::record_hash(self.context.id(), revision, hash)]).await
     }
@@ -86,6 +94,11 @@ impl ConsistencyCheck {
         *self.since.lock() = Some(Instant::now());
         Ok(Next::After(PERIOD))
     }
+}
+
+/// Returns how long a voter waits for those before it, so that they do not all hash at once.
+fn turn(rank: usize, state_bytes: u64) -> Duration {
+    Duration::from_secs_f64(rank as f64 * state_bytes as f64 / SLOW_HASH_BYTES_PER_SECOND).min(TURN_MAX)
 }
 
 fn hash(view: &View) -> String {

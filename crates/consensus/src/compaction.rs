@@ -35,6 +35,9 @@ const STATE_SHARE: u64 = 4;
 /// Caps that required growth, to bound the log replay at startup.
 const SHARE_LIMIT: u64 = 512 << 20;
 
+/// Each voter's thresholds are lower than the previous voter's by 1/`STAGGER`.
+const STAGGER: u64 = 16;
+
 /// Log retained for a lagging or unreachable follower. Sending more would be slower than most snapshots.
 const FOR_LAGGARDS: Retention = Retention { times: 100, bytes: 256 << 20 };
 
@@ -56,9 +59,12 @@ struct LogGrowth {
     snapshot_bytes: u64,
 }
 
-fn is_due(config: &Config, growth: LogGrowth) -> bool {
-    let enough = growth.entries >= config.snapshot_entries || growth.bytes >= config.snapshot_bytes;
-    enough && growth.bytes >= (growth.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT)
+/// `rank` is the node's position among the voters. All have the same log, so with equal thresholds they would all
+/// write their snapshots at once and slow the whole quorum down.
+fn is_due(config: &Config, growth: LogGrowth, rank: u64) -> bool {
+    let reaches = |grown: u64, threshold: u64| grown >= threshold - threshold / STAGGER * rank.min(STAGGER / 2);
+    let enough = reaches(growth.entries, config.snapshot_entries) || reaches(growth.bytes, config.snapshot_bytes);
+    enough && reaches(growth.bytes, (growth.snapshot_bytes / STATE_SHARE).min(SHARE_LIMIT))
 }
 
 /// The extent of the log and what each follower still needs.
@@ -123,7 +129,7 @@ pub(crate) async fn run(inner: Arc<Inner>, log: LogStore, snapshots: Snapshots) 
         };
         // openraft ignores the trigger while a snapshot is being written.
         if !snapshots.is_writing()
-            && (reclaim.wants_snapshot(usage) || pacer.wants_snapshot(&inner.config, &status, &log, &snapshots))
+            && (reclaim.wants_snapshot(usage) || pacer.wants_snapshot(&inner, &status, &log, &snapshots))
             && let Err(fatal) = inner.raft.trigger().snapshot().await
         {
             warn!(error = %fatal, "failed to start a snapshot");
@@ -178,7 +184,7 @@ struct Attempt {
 }
 
 impl SnapshotPacer {
-    fn wants_snapshot(&mut self, config: &Config, status: &Status, log: &LogStore, snapshots: &Snapshots) -> bool {
+    fn wants_snapshot(&mut self, inner: &Inner, status: &Status, log: &LogStore, snapshots: &Snapshots) -> bool {
         let appended = log.bytes_appended();
         if let Some(attempt) = self.attempt.take_if(|attempt| status.snapshot > attempt.before) {
             self.counted_from = attempt.appended;
@@ -188,7 +194,8 @@ impl SnapshotPacer {
             bytes: appended - self.counted_from,
             snapshot_bytes: snapshots.bytes(),
         };
-        let is_needed = is_due(config, growth) || snapshots.is_damaged();
+        let rank = status.voters.range(..inner.id).count() as u64;
+        let is_needed = is_due(&inner.config, growth, rank) || snapshots.is_damaged();
         if !is_needed || self.attempt.as_ref().is_some_and(|attempt| attempt.at.elapsed() < attempt.pause) {
             return false;
         }
@@ -215,7 +222,18 @@ mod tests {
         ];
         for ((entries, bytes, snapshot_bytes), due) in rows {
             let growth = LogGrowth { entries, bytes, snapshot_bytes };
-            assert_eq!(is_due(&config, growth), due, "{growth:?}");
+            assert_eq!(is_due(&config, growth, 0), due, "{growth:?}");
+        }
+    }
+
+    #[test]
+    fn voters_snapshot_at_different_points_of_the_same_log() {
+        let config = Config { snapshot_entries: 160, snapshot_bytes: u64::MAX, ..Config::default() };
+        for snapshot_bytes in [0, 1600 * STATE_SHARE] {
+            let is_due_at =
+                |entries, rank| is_due(&config, LogGrowth { entries, bytes: entries, snapshot_bytes }, rank);
+            let firsts = [0, 1, 2, 99].map(|rank| (1..2000).find(|entries| is_due_at(*entries, rank)).unwrap());
+            assert_eq!(firsts, [160, 150, 140, 80].map(|entries| entries * if snapshot_bytes > 0 { 10 } else { 1 }));
         }
     }
 
