@@ -43,10 +43,7 @@ fn all(cycle: &Cycle<'_>, nodes: &[Candidate<'_>]) -> Option<Vec<i64>> {
             return None;
         }
         let alike = |_: &Spread| {
-            let within = cycle.snapshot.classes().within(&pod.namespace);
-            within
-                .filter(|class| !class.representative.deleting && class.representative.controller == pod.controller)
-                .collect()
+            cycle.snapshot.classes().siblings_of(pod).filter(|class| !class.representative.deleting).collect()
         };
         let default_spreads = default_spreads();
         return Some(normalized(&scores(cycle, nodes, &default_spreads, false, alike)));

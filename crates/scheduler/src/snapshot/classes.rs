@@ -35,9 +35,28 @@ pub(crate) struct Classes {
     all: BTreeMap<ClassId, Class>,
     next: ClassId,
     ids: HashMap<Identity, ClassId>,
-    by_namespace: HashMap<String, BTreeSet<ClassId>>,
+    by_namespace: Index,
+    by_controller: Index,
+    /// By namespace, the classes with affinity terms.
+    with_terms: Index,
     /// The classes with affinity terms for other namespaces.
     cross_namespace: BTreeSet<ClassId>,
+}
+
+/// Classes grouped by a key.
+#[derive(Clone, Debug, Default)]
+struct Index(HashMap<String, BTreeSet<ClassId>>);
+
+impl Index {
+    fn insert(&mut self, key: &str, id: ClassId) {
+        self.0.entry(key.to_owned()).or_default().insert(id);
+    }
+
+    fn remove(&mut self, key: &str, id: ClassId) {
+        if self.0.get_mut(key).is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
+            self.0.remove(key);
+        }
+    }
 }
 
 impl Classes {
@@ -53,7 +72,11 @@ impl Classes {
         let id = self.next;
         self.next += 1;
         self.all.insert(id, Class { representative: pod.clone(), nodes: BTreeMap::new() });
-        self.by_namespace.entry(pod.namespace.clone()).or_default().insert(id);
+        self.by_namespace.insert(&pod.namespace, id);
+        self.by_controller.insert(&pod.controller, id);
+        if terms(pod).next().is_some() {
+            self.with_terms.insert(&pod.namespace, id);
+        }
         if is_cross_namespace(pod) {
             self.cross_namespace.insert(id);
         }
@@ -75,10 +98,9 @@ impl Classes {
             self.all.remove(&id);
             self.ids.remove(&identity);
             self.cross_namespace.remove(&id);
-            let within = self.by_namespace.get_mut(&pod.namespace);
-            if within.is_some_and(|ids| ids.remove(&id) && ids.is_empty()) {
-                self.by_namespace.remove(&pod.namespace);
-            }
+            self.by_namespace.remove(&pod.namespace, id);
+            self.by_controller.remove(&pod.controller, id);
+            self.with_terms.remove(&pod.namespace, id);
         }
     }
 
@@ -91,24 +113,35 @@ impl Classes {
 
     /// Returns the classes in a namespace.
     pub(crate) fn within(&self, namespace: &str) -> impl Iterator<Item = &Class> {
-        self.by_namespace.get(namespace).into_iter().flatten().filter_map(|id| self.all.get(id))
+        self.lookup(&self.by_namespace, namespace)
+    }
+
+    /// Returns the classes with the same controller as a pod.
+    pub(crate) fn siblings_of<'a>(&'a self, pod: &'a Pod) -> impl Iterator<Item = &'a Class> {
+        self.lookup(&self.by_controller, &pod.controller)
+            .filter(|class| class.representative.namespace == pod.namespace)
+    }
+
+    fn lookup<'a>(&'a self, index: &'a Index, key: &str) -> impl Iterator<Item = &'a Class> + use<'a> {
+        index.0.get(key).into_iter().flatten().filter_map(|id| self.all.get(id))
     }
 
     /// Returns the classes whose affinity terms may match pods in this namespace.
     pub(crate) fn affecting<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a Class> {
         let others = self.cross_namespace.iter().filter_map(|id| self.all.get(id));
-        self.within(namespace).chain(others.filter(move |class| class.representative.namespace != namespace))
+        self.lookup(&self.with_terms, namespace)
+            .chain(others.filter(move |class| class.representative.namespace != namespace))
     }
+}
+
+fn terms(pod: &Pod) -> impl Iterator<Item = &PodTerm> {
+    let preferred = pod.preferred_pods.iter().map(|preferred| &preferred.term);
+    pod.pod_affinity.iter().chain(&pod.pod_anti_affinity).chain(preferred)
 }
 
 /// Returns whether a pod has affinity terms for other namespaces.
 fn is_cross_namespace(pod: &Pod) -> bool {
-    let mut terms = pod
-        .pod_affinity
-        .iter()
-        .chain(&pod.pod_anti_affinity)
-        .chain(pod.preferred_pods.iter().map(|preferred| &preferred.term));
-    terms.any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))
+    terms(pod).any(|term| term.only_namespaces().is_none_or(|only| only.iter().any(|one| *one != pod.namespace)))
 }
 
 impl Identity {
