@@ -25,6 +25,7 @@ mod resync;
 mod run;
 mod selector_index;
 pub(crate) mod snapshot;
+mod status_pacer;
 
 pub use feed::{Feed, feed_rules};
 use run::Runner;

@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use super::execute::{self, Executor, Failure};
 use super::snapshot::{Snapshot, SnapshotCache};
+use super::status_pacer::StatusPacer;
 use crate::context::Context;
 use crate::context::events::LeaderSink;
 
@@ -53,6 +54,7 @@ pub(super) struct Runner {
     rejections: Mutex<BTreeMap<Key, String>>,
     /// Keys whose last reconciliation was slow, with the end of their cooldown.
     cooldowns: Mutex<BTreeMap<Key, Instant>>,
+    status_pacer: Mutex<StatusPacer>,
     /// Created on first use.
     events: OnceLock<Recorder>,
 }
@@ -66,6 +68,7 @@ impl Runner {
             unsettled: Mutex::default(),
             rejections: Mutex::default(),
             cooldowns: Mutex::default(),
+            status_pacer: Mutex::default(),
             events: OnceLock::new(),
         }
     }
@@ -86,6 +89,9 @@ impl Runner {
         let view = self.context.view().await?;
         let (now, began) = (clock::now(), Instant::now());
         let Plan { actions, wake_at } = self.decide(view, &key, now);
+        if let Some(delay) = self.status_pacer.lock().delay(&key, &actions, began) {
+            return Ok(Next::After(delay));
+        }
         let executor = Executor { context: &self.context, client: &client, events: self.events() };
         if let Err(failure) = execute::all(executor, actions).await {
             return self.failed(key, failure);

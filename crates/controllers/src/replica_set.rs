@@ -82,6 +82,7 @@ impl ReplicaManager {
         let desired = usize::try_from(count(set, "/spec/replicas")).unwrap_or_default();
         let mut wake_at = None;
         let mut failure = None;
+        let mut is_slow_start = false;
         let write_error = view.failure().map(|why| strip_generated_suffix(why, set));
         if !meta::is_being_deleted(set) {
             if active.len() < desired {
@@ -89,6 +90,7 @@ impl ReplicaManager {
                 let batch = batch(active.len(), desired - active.len(), failure.is_some()).min(BURST);
                 actions.extend(self.create(view, set, batch));
                 wake_at = (active.len() + batch < desired).then_some(now);
+                is_slow_start = wake_at.is_some() && batch < BURST && failure.is_none();
             } else if active.len() > desired {
                 failure = write_error.as_deref().map(|why| ("FailedDelete", why));
                 actions.extend(self.delete(view, set, &active, active.len() - desired, now));
@@ -105,7 +107,10 @@ impl ReplicaManager {
             now,
         };
         let later = observed.available_later();
-        actions.extend(write_status(self.adoption.kind, set, observed.status()));
+        // As upstream, the status is written once for all slow-start batches.
+        if !is_slow_start {
+            actions.extend(write_status(self.adoption.kind, set, observed.status()));
+        }
         Plan { actions, wake_at: sooner(wake_at, later) }
     }
 

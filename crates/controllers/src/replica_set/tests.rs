@@ -55,6 +55,10 @@ fn slow_start_doubles_and_resets_on_failure() {
         let actions = world(there).planned(&CONTROLLER, &key());
         assert_eq!(actions.iter().filter(|one| one.starts_with("create pods n/web-")).count(), made, "{there}");
     }
+    for (there, writes_status) in [(1, false), (3, false), (7, true), (9, true)] {
+        let actions = world(there).planned(&CONTROLLER, &key());
+        assert_eq!(actions.iter().any(|one| one.starts_with("update")), writes_status, "{there}");
+    }
     let refused = "pods \"web-\" is forbidden: exceeded quota";
     let world = world(3).failed(refused);
     let failed = format!("event FailedCreate: Error creating: {refused}");
