@@ -15,6 +15,9 @@ const ENTRY_OVERHEAD: usize = 256;
 /// Larger encodings are not cached, because a few of them would evict everything else.
 const MAX_ENTRY_BYTES: usize = 1 << 20;
 
+/// Watch events get this fraction of the cache. Every write adds one, so they would otherwise always fill it.
+const EVENT_SHARE: usize = 8;
+
 /// The representation that is encoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Form {
@@ -45,48 +48,52 @@ pub struct CacheKey {
 /// A byte-bounded FIFO cache of encodings.
 #[derive(Debug)]
 pub struct Cache {
-    inner: Mutex<Inner>,
-    max_bytes: usize,
+    events: Mutex<Fifo>,
+    others: Mutex<Fifo>,
 }
 
 #[derive(Debug, Default)]
-struct Inner {
+struct Fifo {
     entries: HashMap<CacheKey, Bytes>,
     order: VecDeque<CacheKey>,
     bytes: usize,
+    max_bytes: usize,
 }
 
 impl Cache {
     /// Creates a cache that holds at most `max_bytes`.
     #[must_use]
     pub fn new(max_bytes: usize) -> Self {
-        Self { inner: Mutex::default(), max_bytes }
+        let fifo = |max_bytes| Mutex::new(Fifo { max_bytes, ..Fifo::default() });
+        let for_events = max_bytes / EVENT_SHARE;
+        Self { events: fifo(for_events), others: fifo(max_bytes - for_events) }
     }
 
     /// Returns the cached encoding, calling `make` on a miss.
     pub fn get(&self, key: CacheKey, make: impl FnOnce() -> Bytes) -> Bytes {
-        if let Some(bytes) = self.inner.lock().entries.get(&key) {
+        let fifo = if matches!(key.form, Form::Event(_)) { &self.events } else { &self.others };
+        if let Some(bytes) = fifo.lock().entries.get(&key) {
             return bytes.clone();
         }
         let bytes = make();
         if bytes.len() <= MAX_ENTRY_BYTES {
-            self.put(key, bytes.clone());
+            fifo.lock().put(key, bytes.clone());
         }
         bytes
     }
+}
 
-    fn put(&self, key: CacheKey, bytes: Bytes) {
-        let mut inner = self.inner.lock();
+impl Fifo {
+    fn put(&mut self, key: CacheKey, bytes: Bytes) {
         let cost = bytes.len() + ENTRY_OVERHEAD;
-        if inner.entries.insert(key.clone(), bytes).is_some() {
+        if self.entries.insert(key.clone(), bytes).is_some() {
             return;
         }
-        inner.order.push_back(key);
-        inner.bytes += cost;
-        while inner.bytes > self.max_bytes {
-            let Some(oldest) = inner.order.pop_front() else { return };
-            let freed = inner.entries.remove(&oldest).map_or(0, |b| b.len() + ENTRY_OVERHEAD);
-            inner.bytes -= freed;
+        self.order.push_back(key);
+        self.bytes += cost;
+        while self.bytes > self.max_bytes {
+            let Some(oldest) = self.order.pop_front() else { return };
+            self.bytes -= self.entries.remove(&oldest).map_or(0, |bytes| bytes.len() + ENTRY_OVERHEAD);
         }
     }
 }
@@ -102,7 +109,7 @@ mod tests {
 
     #[test]
     fn evicts_oldest_when_over_capacity() {
-        let cache = Cache::new(2 * (ENTRY_OVERHEAD + 10));
+        let cache = Cache::new(3 * (ENTRY_OVERHEAD + 10));
         for revision in 0..3 {
             cache.get(key(revision), || Bytes::from(vec![0; 10]));
         }
@@ -114,5 +121,16 @@ mod tests {
             });
         }
         assert_eq!(made, [0]);
+    }
+
+    #[test]
+    fn events_stay_within_their_share() {
+        let cache = Cache::new(100 * EVENT_SHARE * (ENTRY_OVERHEAD + 10));
+        cache.get(key(0), || Bytes::from("listed"));
+        for revision in 0..2000 {
+            cache.get(CacheKey { form: Form::Event("ADDED"), ..key(revision) }, || Bytes::from(vec![0; 10]));
+        }
+        assert_eq!(cache.events.lock().entries.len(), 100);
+        assert_eq!(cache.get(key(0), Bytes::new), "listed");
     }
 }
