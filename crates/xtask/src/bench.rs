@@ -1,8 +1,8 @@
 //! `cargo xtask bench`: measures throughput, latency and resource usage. The benchmarks are listed in `bench/rows.rs`.
 //!
 //! The load generator is `examples/load`. Everything runs on one machine, including the client. Prefer CPU time per
-//! operation to rates when comparing runs, because rates drop when the machine is shared. The reference system is not
-//! run; its results are recorded in the benchmark list.
+//! operation to rates when comparing runs, because rates drop when the machine is shared. The lifecycle benchmarks can
+//! run upstream's control plane too. For the others, its results are recorded in the benchmark list.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,6 +21,7 @@ mod death;
 mod fleet;
 mod idle;
 mod lab;
+mod lifecycle;
 mod nat;
 mod node;
 mod pods;
@@ -31,6 +32,7 @@ mod sandbox;
 mod swarm;
 mod times;
 mod traffic;
+mod upstream;
 mod wireguard;
 
 use lab::{Lab, Programs};
@@ -42,6 +44,9 @@ const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--exam
 
 /// The name prefix of the large-cluster benchmarks, and the target that they need.
 const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"]);
+
+/// The name prefix of the lifecycle benchmarks, and the only target that they need.
+const LIFE: (&str, &[&str]) = ("life-", &["-p", "xtask", "--example", "load"]);
 
 /// The name prefix of the NAT benchmarks, which need only the binary under test.
 const NAT: &str = "nat-";
@@ -70,6 +75,13 @@ pub(crate) struct Options {
     /// Benchmark this binary instead of building one, for example another release
     #[arg(long, value_name = "FILE")]
     mesh: Option<PathBuf>,
+    /// Also run the `life-` benchmarks on etcd, kube-apiserver, kube-controller-manager and kube-scheduler from this
+    /// directory. Needs openssl and curl
+    #[arg(long, value_name = "DIR")]
+    upstream: Option<PathBuf>,
+    /// Number of pods in the `life-` benchmarks, rounded down to a multiple of five
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(5..=30_000))]
+    pods: u32,
     /// Duration of each throughput measurement, in seconds
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
@@ -100,7 +112,12 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let workspace = Workspace::load(Features::Default)?;
     let profile = if options.release { "release" } else { "fast" };
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };
-    let load = if chosen.iter().all(|row| row.name.starts_with(NAT)) { &[] } else { BUILT };
+    let all_start_with = |prefix| chosen.iter().all(|row| row.name.starts_with(prefix));
+    let load = match () {
+        () if all_start_with(NAT) => &[],
+        () if all_start_with(LIFE.0) => LIFE.1,
+        () => BUILT,
+    };
     let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };
     let targets = [load, binary, swarm].concat();
     let built = if targets.is_empty() { BTreeMap::new() } else { build(&workspace.root, profile, &targets)? };
@@ -109,6 +126,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
         load: built.get("load").cloned(),
         scheduler: built.get("bench").cloned(),
         swarm: built.get("swarm").cloned(),
+        upstream: options.upstream.clone(),
         dir: workspace.root.join("target/bench"),
     };
     let mut lab = Lab::open(programs, options)?;

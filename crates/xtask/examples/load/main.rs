@@ -10,6 +10,7 @@ mod custom;
 mod events;
 mod failover;
 mod fleet;
+mod lifecycle;
 mod pods;
 mod requests;
 #[path = "../../src/bench/sample.rs"]
@@ -77,6 +78,13 @@ async fn run(what: &str, target: &Target) -> Result<Sample> {
         "fleet-deploy" => fleet::deploy(target).await,
         "fleet-roll" => fleet::roll(target).await,
         "fleet-lose" => fleet::lose(target).await,
+        "life-prepare" => lifecycle::prepare(target).await,
+        "life-deploy" => lifecycle::deploy(target).await,
+        "life-roll" => lifecycle::roll(target).await,
+        "life-jobs" => lifecycle::jobs(target).await,
+        "life-delete" => lifecycle::delete(target).await,
+        "life-create" => lifecycle::create(target).await,
+        "life-status" => lifecycle::status(target).await,
         "schedule" => schedule::run(target).await,
         "pods" => pods::run(target).await,
         "pods-stream" => pods::stream(target).await,

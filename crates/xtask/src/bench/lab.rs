@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::fleet::Fleet;
+use super::lifecycle::Costs;
 use super::node::{self, Node};
 use super::row::Measurement;
 use super::sample::Sample;
@@ -26,6 +27,8 @@ pub(crate) struct Programs {
     pub(crate) scheduler: Option<PathBuf>,
     /// Runs many workers in one process. Built only if a benchmark needs it.
     pub(crate) swarm: Option<PathBuf>,
+    /// The directory with upstream's control plane, if it should run too.
+    pub(crate) upstream: Option<PathBuf>,
     /// The directory for all node data.
     pub(crate) dir: PathBuf,
 }
@@ -40,6 +43,10 @@ pub(crate) struct Lab {
     pub(crate) repeats: u16,
     /// How long elections are counted.
     pub(crate) election_minutes: u32,
+    /// Number of pods in the lifecycle benchmarks.
+    pub(crate) pods: u32,
+    /// Their cached results, for Mesh and for upstream.
+    pub(crate) lifecycle: Option<(Costs, Option<Costs>)>,
     /// Parameters of the large cluster.
     pub(crate) workers: u32,
     pub(crate) deployments: u32,
@@ -67,6 +74,8 @@ impl Lab {
             seconds,
             repeats,
             election_minutes,
+            pods: options.pods / 5 * 5,
+            lifecycle: None,
             workers,
             deployments,
             rolled: rolled.map_or(deployments, |rolled| rolled.min(deployments)),

@@ -7,7 +7,7 @@ use super::fleet::{self, Stage};
 use super::lab::Lab;
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
-use super::{concurrency, costs, death, idle, nat, pods, times};
+use super::{concurrency, costs, death, idle, lifecycle, nat, pods, times};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -15,10 +15,21 @@ const MILLISECONDS: &str = "ms";
 
 /// Units of a value and of its CPU time.
 const TRAFFIC: [&str; 2] = ["Gbit/s", "s/GB"];
+const LIFE: [&str; 2] = ["s", "ms/pod"];
 const FLEET: [&str; 2] = ["s", "ms/worker"];
 
 /// All benchmarks, in execution order.
 pub(crate) const BENCHMARKS: &[Benchmark] = &[
+    unreferenced("life-deploy", "Deployments with Services, to ready", LIFE, |lab| {
+        lifecycle::phase(lab, "life-deploy")
+    }),
+    unreferenced("life-roll", "rolling update of all of them", LIFE, |lab| lifecycle::phase(lab, "life-roll")),
+    unreferenced("life-jobs", "Jobs, until they are removed", LIFE, |lab| lifecycle::phase(lab, "life-jobs")),
+    unreferenced("life-delete", "deletion of the namespace", LIFE, |lab| lifecycle::phase(lab, "life-delete")),
+    unreferenced("life-create", "create a pod", LIFE, |lab| lifecycle::phase(lab, "life-create")),
+    unreferenced("life-status", "patch a pod's status", LIFE, |lab| lifecycle::phase(lab, "life-status")),
+    unreferenced("life-memory", "peak memory of those phases", ["MiB", "ms/pod"], lifecycle::peak_memory),
+    unreferenced("life-scale", "cost per pod at 10,000 pods / at 100", ["times", "ms/pod"], lifecycle::scale),
     request("create-1", "create, 1 client", Some((718.0, None)), |lab| rate(lab, "create", 1)),
     request("create-16", "create, 16 clients", Some((2013.0, None)), |lab| rate(lab, "create", 16)),
     request("create-64", "create, 64 clients", Some((2261.0, Some(758.0))), |lab| rate(lab, "create", 64)),
