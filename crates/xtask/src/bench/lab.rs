@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 
 use super::fleet::Fleet;
-use super::lifecycle::Costs;
+use super::lifecycle::Results;
 use super::node::{self, Node};
 use super::row::Measurement;
 use super::sample::Sample;
@@ -45,8 +45,8 @@ pub(crate) struct Lab {
     pub(crate) election_minutes: u32,
     /// Number of pods in the lifecycle benchmarks.
     pub(crate) pods: u32,
-    /// Their cached results, for Mesh and for upstream.
-    pub(crate) lifecycle: Option<(Costs, Option<Costs>)>,
+    /// Their cached results.
+    pub(crate) lifecycle: Option<Results>,
     /// Parameters of the large cluster.
     pub(crate) workers: u32,
     pub(crate) deployments: u32,

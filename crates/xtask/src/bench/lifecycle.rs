@@ -2,7 +2,7 @@
 //!
 //! The phases build on each other, so the first benchmark runs them all and the others report its results.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 
 use super::costs::memory;
 use super::lab::Lab;
@@ -73,12 +73,12 @@ fn of_upstream(lab: &Lab) -> Result<Option<Costs>> {
     plane.run(lab, &PHASES, lab.pods).context("upstream").map(Some)
 }
 
+/// The results for Mesh and for upstream, or why there are none.
+pub(crate) type Results = Result<(Costs, Option<Costs>)>;
+
 fn costs(lab: &mut Lab) -> Result<&(Costs, Option<Costs>)> {
-    let costs = match lab.lifecycle.take() {
-        Some(costs) => costs,
-        None => (of_mesh(lab, &PHASES, lab.pods)?, of_upstream(lab)?),
-    };
-    Ok(lab.lifecycle.insert(costs))
+    let results = lab.lifecycle.take().unwrap_or_else(|| Ok((of_mesh(lab, &PHASES, lab.pods)?, of_upstream(lab)?)));
+    lab.lifecycle.insert(results).as_ref().map_err(|error| anyhow!("{error:#}"))
 }
 
 fn compared(ours: f64, theirs: Option<f64>, unit: &str) -> String {

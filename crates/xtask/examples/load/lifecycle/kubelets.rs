@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::pin::pin;
 
 use anyhow::Result;
+use bytes::Bytes;
 use http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -36,17 +37,14 @@ struct Pod {
 }
 
 impl Kubelets {
-    /// Lists the existing pods.
+    /// Lists the existing pods, which must be at rest. A watch cannot send them if upstream runs on an older etcd.
     pub(super) async fn start(target: &Target, block: u32) -> Result<Self> {
         let client = Client::connect(&target.server, &target.identity).await?;
-        let events = Events::with_state(&client, PODS).await?;
+        let events = Events::of(&client, PODS).await?;
+        let mut list = client.json(Method::GET, PODS, Bytes::new()).await?;
         let mut this = Self { client, events, addresses: (block, 0), pods: HashMap::new(), writes: JoinSet::new() };
-        loop {
-            match this.events.next().await? {
-                (change, _) if change == "BOOKMARK" => return Ok(this),
-                (change, pod) => this.observe(&change, pod),
-            }
-        }
+        list["items"].as_array_mut().into_iter().flatten().for_each(|pod| this.observe("ADDED", pod.take()));
+        Ok(this)
     }
 
     /// Runs the pods until `work` has finished and `remaining` pods are left.
