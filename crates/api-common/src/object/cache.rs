@@ -95,7 +95,7 @@ pub(super) fn put(key: &Key, body: &Body, object: &Value, revision: Option<Revis
     }
 }
 
-/// Tells the cache that an object has been deleted.
+/// Lets the cache drop a deleted object early.
 pub fn note_deletion(key: &str) {
     shard(key).retire(key);
 }

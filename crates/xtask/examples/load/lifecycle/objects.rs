@@ -50,7 +50,7 @@ fn template(app: &str) -> Value {
 pub(super) fn pod(name: &str) -> Value {
     let mut pod = template("unscheduled");
     pod["metadata"]["name"] = name.into();
-    pod["spec"]["schedulerName"] = "nobody".into();
+    pod["spec"]["schedulerName"] = "unused".into();
     pod
 }
 
