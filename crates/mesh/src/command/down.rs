@@ -62,11 +62,22 @@ pub(super) async fn stop_dataplane(state_dir: &Path) -> Result<bool> {
     }
 }
 
-/// Returns whether a process is running. A zombie stays in `/proc` until its parent reaps it, and does not count.
 fn is_running(pid: u32) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| has_threads(&stat))
+}
+
+/// Returns whether a `proc_pid_stat(5)` line shows a thread that has not exited.
+///
+/// A zombie stays in `/proc` until its parent reaps it. The state is that of the main thread, though, and the process
+/// keeps its locks and sockets until the others have exited too.
+fn has_threads(stat: &str) -> bool {
+    /// The fields between the state and the number of threads.
+    const BETWEEN: usize = 16;
     // The command name comes before the state and may contain any character.
-    stat.is_ok_and(|stat| stat.rsplit_once(") ").is_some_and(|(_, rest)| !rest.starts_with(['Z', 'X'])))
+    let Some((_, rest)) = stat.rsplit_once(") ") else { return false };
+    let mut fields = rest.split(' ');
+    let is_zombie = matches!(fields.next(), Some("Z" | "X"));
+    !is_zombie || fields.nth(BETWEEN).and_then(|threads| threads.parse::<u32>().ok()).is_some_and(|threads| threads > 1)
 }
 
 /// Waits for a process to exit.
@@ -79,4 +90,19 @@ pub(super) async fn wait_for_exit(pid: u32) -> Result<()> {
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zombie_is_running_until_its_last_thread_has_exited() {
+        let rows = [("S", 1, true), ("R", 9, true), ("Z", 3, true), ("Z", 1, false), ("X", 0, false)];
+        for (state, threads, expected) in rows {
+            let stat = format!("7 (a) Z (b) {state} 5 7 7 0 -1 4194560 90 0 0 0 4 2 0 0 20 0 {threads} 0 12345 0 0");
+            assert_eq!(has_threads(&stat), expected, "{stat}");
+        }
+        assert!(is_running(std::process::id()));
+    }
 }
