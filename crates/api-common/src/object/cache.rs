@@ -1,4 +1,4 @@
-//! Recently written and read objects in decoded form, so that a process parses each revision at most once.
+//! Recently written and read objects in decoded form, so that a process rarely parses a revision twice.
 //!
 //! An entry is found by its key and confirmed by its bytes. It is therefore never stale, and may be added before its
 //! write has committed.

@@ -205,7 +205,7 @@ impl Set {
     pub fn to_json(&self) -> Value {
         let mut fields = self.0.clone();
         if !Fact::FieldSet.holds(&fields) {
-            // The set is new. The objects of one kind and manager mostly have equal sets, each larger than its spec.
+            // The set is new. The objects of one kind and manager mostly have equal sets.
             fields.values_mut().filter_map(Value::as_object_mut).for_each(Map::intern);
             Fact::FieldSet.record(&fields);
         }
