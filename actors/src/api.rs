@@ -153,6 +153,7 @@ fn is_fresh(issued: SystemTime, now: SystemTime) -> bool {
 fn settings(view: &View, context: &Context) -> apiserver::Config {
     let ranges = member::cluster(view).map(|cluster| cluster.service_ranges).unwrap_or_default();
     let mut settings = context.config.api.clone();
+    settings.audit_log.directory = Some(context.config.audit_dir());
     if !ranges.is_empty() {
         settings.service_ranges = ranges.iter().map(ToString::to_string).collect();
     }
@@ -193,11 +194,14 @@ impl AcceptStream for PipeAcceptor {
         self.0.api.borrow().as_ref().is_some_and(|serving| !serving.is_draining())
     }
 
-    fn accept(&self, _: NodeId, stream: PipeStream) -> BoxFuture<'static, ()> {
+    fn accept(&self, from: NodeId, stream: PipeStream) -> BoxFuture<'static, ()> {
         let server = self.0.api.borrow().clone();
+        // As behind a TCP load balancer, the audit log shows the node that forwarded the connection.
+        let peers = self.0.peers.load();
+        let address = peers.iter().find(|peer| peer.id == from).and_then(|peer| peer.addresses.first().copied());
         Box::pin(async move {
             if let Some(server) = server {
-                server.server.serve_stream(stream, None).await;
+                server.server.serve_stream(stream, address).await;
             }
         })
     }

@@ -198,6 +198,12 @@ pub struct ConfigError {
 }
 
 impl Config {
+    /// Returns the directory of the audit log.
+    #[must_use]
+    pub fn audit_dir(&self) -> PathBuf {
+        self.api.audit_log.directory.clone().unwrap_or_else(|| self.data_dir.join("audit"))
+    }
+
     /// Validates all settings.
     ///
     /// # Errors

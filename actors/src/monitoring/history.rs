@@ -114,6 +114,7 @@ fn query_local(context: &Arc<Context>, query: NodeQuery) -> BoxStream<'static, P
         NodeQuery::Metrics(query) => metrics::query_local(context, query),
         NodeQuery::Events(query) => events::query_local(context, query),
         NodeQuery::Counts(count) => logs::counts(context, count),
+        NodeQuery::Audit(query) => logs::audit(context, query),
     }
 }
 

@@ -8,6 +8,7 @@ pub mod condition;
 pub mod cron;
 pub mod custom;
 pub mod default;
+pub mod encoding;
 mod expression;
 pub mod field;
 pub mod gates;

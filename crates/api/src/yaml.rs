@@ -31,8 +31,8 @@ const COPIED_BYTES_MAX: usize = 3 << 20;
 /// # Errors
 /// Fails on invalid YAML, excessive nesting, an unknown or recursive alias, or excessive alias expansion.
 pub fn parse(bytes: &[u8], ty: Option<&'static Type>) -> Result<(Value, Vec<String>), String> {
-    let text = std::str::from_utf8(bytes).map_err(|error| format!("yaml: {error}"))?;
-    let tree = Tree::read(text).map_err(|error| format!("yaml: {error}"))?;
+    let text = crate::encoding::decode(bytes).map_err(|error| format!("yaml: {error}"))?;
+    let tree = Tree::read(&text).map_err(|error| format!("yaml: {error}"))?;
     if tree.is_empty() {
         return Ok((Value::Null, Vec::new()));
     }

@@ -1,21 +1,25 @@
-//! Authorizes requests with RBAC and the node authorizer, using the indexes in `state::rbac`.
+//! Authorizes requests with RBAC, the node authorizer and webhooks. Requests from Mesh's own components skip the
+//! webhooks, so that a webhook that runs in the cluster can always be started.
 //!
 //! A request is first evaluated against local state. A denied request is evaluated again against the latest state, so a
 //! client can use a new grant, or a pod just bound to its node, as soon as it has observed it. See
 //! <https://kubernetes.io/docs/reference/access-authn-authz/authorization/>.
 
+mod webhooks;
+
 use std::time::Duration;
 
-use auth::Attributes;
 use auth::user::ANONYMOUS;
+use auth::{Attributes, Authorizer, AuthzResult};
 use store::{Freshness, ReadError};
 use tokio::time::timeout;
 
+pub(crate) use self::webhooks::Decisions;
 use crate::http::query::Query;
 use crate::request::route::{Target, Verb};
-use crate::request::{Request, User};
+use crate::request::{Request, User, attributes};
 use crate::state::ServerState;
-use crate::state::rbac::{Authorizers, granted};
+use crate::state::rbac::Authorizers;
 use crate::status::ApiError;
 
 /// Maximum time that a denied request waits for the latest state.
@@ -47,12 +51,61 @@ pub(crate) async fn check_with_retry<T, E>(
     }
 }
 
-/// Authorizes a resource request.
+/// Runs a check with all authorizers, including webhooks.
+pub(crate) async fn decide<T>(shared: &ServerState, check: impl Fn(&dyn Authorizer) -> T) -> T {
+    Decisions::prepare(shared, |all| drop(check(all))).await.apply(shared, &check)
+}
+
+/// Like [`decide`], but runs the check again on the latest state if it fails.
+///
+/// # Errors
+/// The last denial.
+pub(crate) async fn decide_with_retry<T, E>(
+    shared: &ServerState,
+    user: &User,
+    check: impl Fn(&dyn Authorizer) -> Result<T, E>,
+) -> Result<T, E> {
+    match decide(shared, &check).await {
+        Err(_) if catch_up(shared, user).await => decide(shared, &check).await,
+        result => result,
+    }
+}
+
+/// Evaluates a client's request.
+pub(crate) async fn authorize(shared: &ServerState, attrs: &Attributes<'_>) -> AuthzResult {
+    decide_with_retry(shared, attrs.user, |all| granted(all.authorize(attrs))).await.unwrap_or_else(|denied| denied)
+}
+
+/// Evaluates a request from one of Mesh's own components.
+pub(crate) async fn authorize_internal(shared: &ServerState, attrs: &Attributes<'_>) -> AuthzResult {
+    check_with_retry(shared, attrs.user, |rules| granted(rules.authorize(attrs))).await.unwrap_or_else(|denied| denied)
+}
+
+fn granted(result: AuthzResult) -> Result<AuthzResult, AuthzResult> {
+    if result.is_allowed() { Ok(result) } else { Err(result) }
+}
+
+/// Turns a denial into a 403 error.
+pub(crate) fn enforce(attrs: &Attributes<'_>, result: &AuthzResult) -> Result<(), ApiError> {
+    match (result.is_allowed(), attrs.is_resource) {
+        (true, _) => Ok(()),
+        (false, true) => {
+            let of = api::status::GroupResource::new(attrs.group, attrs.resource);
+            Err(api::status::Status::forbidden(of, attrs.name, result.message(attrs)).into())
+        }
+        (false, false) => Err(ApiError::forbidden_path(&attrs.user.name, attrs.verb, attrs.path)),
+    }
+}
+
+/// Authorizes a resource request from one of Mesh's own components.
 ///
 /// # Errors
 /// 403 if the request is denied.
-pub(crate) async fn resource(shared: &ServerState, request: &Request) -> Result<(), ApiError> {
-    self::target(shared, &request.user, request.verb, &request.target, &request.query).await
+pub(crate) async fn internal(shared: &ServerState, request: &Request) -> Result<(), ApiError> {
+    let attrs = attributes::attributes(&request.user, Some(request.verb), &request.target, &request.query);
+    let result = authorize_internal(shared, &attrs).await;
+    crate::audit::record_decision(&request.audit, &result);
+    enforce(&attrs, &result)
 }
 
 /// Authorizes `user` to perform `verb` on `target`.
@@ -66,17 +119,7 @@ pub(crate) async fn target(
     target: &Target,
     query: &Query,
 ) -> Result<(), ApiError> {
-    check_with_retry(shared, user, |rules| rules.check_target(user, verb, target, query)).await
-}
-
-/// Authorizes a non-resource request.
-///
-/// # Errors
-/// 403 if the request is denied.
-pub(crate) async fn path(shared: &ServerState, user: &User, verb: &str, path: &str) -> Result<(), ApiError> {
-    let attrs = Attributes::path(user, verb, path);
-    let result = check_with_retry(shared, user, |rules| granted(rules.authorize(&attrs))).await;
-    result.map_err(|_| ApiError::forbidden_path(&user.name, verb, path))
+    request(shared, &attributes::attributes(user, Some(verb), target, query)).await
 }
 
 /// Authorizes a resource or non-resource request.
@@ -84,12 +127,5 @@ pub(crate) async fn path(shared: &ServerState, user: &User, verb: &str, path: &s
 /// # Errors
 /// 403 if the request is denied.
 pub(crate) async fn request(shared: &ServerState, attrs: &Attributes<'_>) -> Result<(), ApiError> {
-    let result = check_with_retry(shared, attrs.user, |rules| granted(rules.authorize(attrs))).await;
-    result.map_err(|decision| match attrs.is_resource {
-        true => {
-            let of = api::status::GroupResource::new(attrs.group, attrs.resource);
-            api::status::Status::forbidden(of, attrs.name, decision.message(attrs)).into()
-        }
-        false => ApiError::forbidden_path(&attrs.user.name, attrs.verb, attrs.path),
-    })
+    enforce(attrs, &authorize(shared, attrs).await)
 }

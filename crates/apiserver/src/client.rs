@@ -11,6 +11,7 @@ use auth::attributes::RequestInfo;
 
 use crate::http::query::{Query, decode};
 use crate::request::admission_warnings::AdmissionWarnings;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
 use crate::request::route::{self, Target, Verb};
 use crate::request::warnings::Warnings;
@@ -87,7 +88,8 @@ impl Client {
         let (plain, query) = path.split_once('?').unwrap_or((path, ""));
         let query = Query::parse(query);
         let info = RequestInfo::parse("GET", &decode(plain, false), &query.pairs().collect::<Vec<_>>());
-        authorizer::request(&self.shared, &info.attributes(&self.user)).await?;
+        let attributes = info.attributes(&self.user);
+        authorizer::enforce(&attributes, &authorizer::authorize_internal(&self.shared, &attributes).await)?;
         let segments = route::segments(plain);
         match self.shared.aggregation.server_for(&segments) {
             Some(remote) => remote.get_as(&self.shared, &self.user, path).await,
@@ -249,6 +251,7 @@ impl Client {
             admission_warnings: AdmissionWarnings::default(),
             lifetime: self.shared.request_lifetime(None),
             conversions,
+            audit: AuditTrail::default(),
         };
         pipeline::run(&self.shared, request).await.map(|reply| reply.payload)
     }

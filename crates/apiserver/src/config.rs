@@ -1,5 +1,6 @@
 //! API server configuration. It is validated before any socket is bound.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use auth::pod_security::Settings as PodSecurity;
@@ -66,6 +67,29 @@ pub struct Config {
     pub advertise_address: String,
     /// The `https://` URL of the ServiceAccount token keys, if they are published elsewhere. Empty means this server.
     pub service_account_jwks_uri: String,
+    /// Where this node writes audit events, if the cluster has an audit policy.
+    pub audit_log: AuditLog,
+}
+
+/// The location and rotation of the audit log. The defaults are those that the CIS Kubernetes Benchmark recommends.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "camelCase")]
+pub struct AuditLog {
+    /// The directory of `audit.log`. If unset, the node uses `audit` in its data directory.
+    pub directory: Option<PathBuf>,
+    /// The size at which the file is rotated, in MiB.
+    pub max_size_megabytes: u64,
+    /// The number of rotated files to keep.
+    pub max_backups: usize,
+    /// How long rotated files are kept, in seconds.
+    #[serde(rename = "maxAge", with = "clock::duration::seconds")]
+    pub max_age_seconds: u64,
+}
+
+impl Default for AuditLog {
+    fn default() -> Self {
+        Self { directory: None, max_size_megabytes: 100, max_backups: 10, max_age_seconds: 30 * 24 * 3600 }
+    }
 }
 
 impl Default for Config {
@@ -93,6 +117,7 @@ impl Default for Config {
             pod_security: PodSecurity::default(),
             advertise_address: String::new(),
             service_account_jwks_uri: String::new(),
+            audit_log: AuditLog::default(),
         }
     }
 }
@@ -136,6 +161,14 @@ impl Config {
                 field,
                 value: format!("{value}s"),
                 remedy: "must be between 1 and 86400 seconds",
+            });
+        }
+        if !(1..=10_000).contains(&self.audit_log.max_size_megabytes) {
+            let value = self.audit_log.max_size_megabytes.to_string();
+            return Err(ConfigError {
+                field: "auditLog.maxSizeMegabytes",
+                value,
+                remedy: "must be between 1 and 10000",
             });
         }
         if let Err(error) = Pools::new(&self.service_ranges, &self.service_node_ports) {

@@ -3,6 +3,8 @@
 //! The files are public, like `/version`. They contain no secrets and have no permissions of their own: the page calls
 //! the API with its viewer's credentials. They are compressed once, on the first request.
 
+pub(crate) mod sign_in;
+
 use std::collections::HashMap;
 use std::io::Write;
 use std::sync::LazyLock;
@@ -64,6 +66,7 @@ const FILES: &[(&str, &[u8])] = files![
     "network.js",
     "network_map.js",
     "object.js",
+    "oidc.js",
     "overview.js",
     "palette.js",
     "parts.js",

@@ -28,6 +28,7 @@ use crate::state::ServerState;
 
 pub(crate) mod backend;
 pub(crate) mod dial;
+pub(crate) mod webhook;
 
 /// Maximum response size, enough for several objects.
 const MAX_RESPONSE_BYTES: usize = 8 << 20;
@@ -89,17 +90,17 @@ impl ExternalServer {
     /// The reason that the connection failed.
     pub(crate) async fn connect(&self, shared: &ServerState, trust: TlsOptions<'_>) -> Result<Connection, String> {
         let name = ServerName::try_from(self.host.clone()).map_err(|error| error.to_string())?;
-        let stream: Box<dyn Duplex> = match &self.service {
-            Some((namespace, name)) => {
-                service(shared, namespace, name, self.port).await.map_err(|error| error.to_string())?
-            }
-            None => {
-                let stream = TcpStream::connect((self.host.as_str(), self.port)).await;
-                Box::new(stream.map_err(|error| format!("dial tcp {}: {error}", self.authority()))?)
-            }
-        };
+        let stream = self.dial(shared).await?;
         let handshake = TlsConnector::from(trust.client_config()?).connect(name, stream).await;
         handshake.map_err(|error| format!("tls: {error}"))
+    }
+
+    async fn dial(&self, shared: &ServerState) -> Result<Box<dyn Duplex>, String> {
+        if let Some((namespace, name)) = &self.service {
+            return service(shared, namespace, name, self.port).await.map_err(|error| error.to_string());
+        }
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await;
+        Ok(Box::new(stream.map_err(|error| format!("dial tcp {}: {error}", self.authority()))?))
     }
 
     /// Posts a JSON body and returns the response body.

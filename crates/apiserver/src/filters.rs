@@ -1,6 +1,6 @@
 //! The filter chain. Every HTTP request passes it once before it is handled, except for the dashboard's static files.
 //!
-//! The order is authentication, impersonation, authorization, timeout and flow control. No filter reads the request body.
+//! The order is authentication, audit, impersonation, authorization, timeout and flow control. No filter reads the request body.
 
 mod authentication;
 mod authorization;
@@ -12,10 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Attributes;
+use auth::audit::Stage;
 use auth::user::ANONYMOUS;
 
 use self::flow_control::Seats;
+use crate::audit;
 use crate::request::User;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::head::{Head, Session};
 use crate::router::{Destination, Route};
 use crate::state::ServerState;
@@ -39,20 +42,34 @@ pub(crate) enum Rejection {
     Throttled(ApiError),
 }
 
-/// Runs all filters. Updates `route` if the request is for a kind that was defined a moment ago.
+/// Runs all filters, and starts the audit record in `trail`. Updates `route` if the request is for a kind that was defined a moment ago.
 pub(crate) async fn run(
     shared: &Arc<ServerState>,
     session: &Session,
     head: &mut Head,
     route: &mut Route,
+    trail: &mut AuditTrail,
 ) -> Result<Accepted, Rejection> {
-    let caller = authentication::user(shared, session, head).await.map_err(Rejection::Denied)?;
+    let caller = match authentication::user(shared, session, head).await {
+        Ok(caller) => caller,
+        Err(error) => {
+            let trail =
+                audit::begin(shared, session, head, &route.destination.attributes(&User::default(), head)).await;
+            trail.record_unauthenticated(audit::status(&error));
+            return Err(Rejection::Denied(error));
+        }
+    };
     if route.may_be_stale(head) {
         Box::pin(refresh_route(shared, &caller, head, route)).await;
     }
     let destination = &route.destination;
-    let user = impersonation::apply(shared, caller, head, destination).await.map_err(Rejection::Denied)?;
-    authorization::check(shared, &user, head, destination).await.map_err(Rejection::Denied)?;
+    *trail = audit::begin(shared, session, head, &destination.attributes(&caller, head)).await;
+    trail.record(Stage::RequestReceived);
+    let user = impersonation::apply(shared, caller.clone(), head, destination).await.map_err(Rejection::Denied)?;
+    if !Arc::ptr_eq(&user, &caller) {
+        trail.set_impersonated(&user);
+    }
+    authorization::check(shared, &user, (head, destination), trail).await.map_err(Rejection::Denied)?;
     // Monitoring queries have a `timeout` parameter in Prometheus's syntax.
     let timeout = match destination.is_long_running() || matches!(destination, Destination::Monitoring(_)) {
         true => shared.config.request_timeout(),

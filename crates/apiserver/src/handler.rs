@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use auth::audit::Stage;
 use auth::certificate::Certificate;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -20,6 +21,7 @@ use crate::http::accept::{Encoding, Format};
 use crate::http::body::{self, ReplyBody};
 use crate::http::connection::{Handler, Peer};
 use crate::request::admission_warnings::AdmissionWarnings;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
 use crate::request::head::{self, Head, Session};
 use crate::request::route::{Target, Verb};
@@ -32,7 +34,7 @@ use crate::router::{Destination, Route};
 use crate::state::ServerState;
 use crate::status::ApiError;
 use crate::streams::{self, StreamRequest};
-use crate::{dashboard, discovery, images, monitoring, resource_metrics};
+use crate::{audit, dashboard, discovery, images, monitoring, resource_metrics};
 
 mod large_writes;
 
@@ -76,19 +78,27 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let (mut parts, body) = request.into_parts();
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
+    if head.path == dashboard::sign_in::PATH {
+        return Box::pin(dashboard::sign_in::handle(shared, &head, body)).await;
+    }
     if let Some(file) = dashboard::handle(&head) {
         return file;
     }
-    let audit = head.headers.get("audit-id").filter(|id| id.len() <= 64).cloned();
     let mut route = Route::of(shared, &mut head);
-    let warnings = Warnings::default();
-    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), &warnings).await;
+    let (warnings, mut trail) = (Warnings::default(), AuditTrail::default());
+    let outcome = dispatch(shared, session, &mut head, &mut route, (body, upgrade), (&warnings, &mut trail)).await;
+    match &outcome {
+        Ok(response) => audit::record_code(&trail, response.status().as_u16()),
+        Err(error) => audit::record_error(&trail, error),
+    }
+    if route.destination.is_long_running() {
+        trail.record(Stage::ResponseStarted);
+    }
     let mut response = outcome.unwrap_or_else(|error| indent::maybe(&head, error_response(head.encoding(), &error)));
     for warning in warnings.take() {
         response.headers_mut().append(header::WARNING, warning_value(&warning));
     }
-    let id = audit.unwrap_or_else(|| header_value(&crate::object::uid()));
-    response.headers_mut().insert("audit-id", id);
+    response.headers_mut().insert("audit-id", header_value(&head.audit_id));
     if let Some(schema) = &route.flow_schema {
         response.headers_mut().extend(schema.response_headers.iter().cloned());
     }
@@ -108,11 +118,11 @@ async fn dispatch(
     head: &mut Head,
     route: &mut Route,
     (body, upgrade): (Incoming, Option<OnUpgrade>),
-    warnings: &Warnings,
+    (warnings, audit): (&Warnings, &mut AuditTrail),
 ) -> Result<Response<ReplyBody>, ApiError> {
     // Taken before authentication, so that a revocation in between still ends the request.
     let lifetime = shared.request_lifetime(session.certificate());
-    let Accepted { user, seats, timeout } = match filters::run(shared, session, head, route).await {
+    let Accepted { user, seats, timeout } = match filters::run(shared, session, head, route, audit).await {
         Ok(accepted) => accepted,
         Err(Rejection::Throttled(error)) => return Err(error),
         Err(Rejection::Denied(error)) => {
@@ -122,7 +132,7 @@ async fn dispatch(
             return Err(error);
         }
     };
-    let head = &*head;
+    let (head, audit, lifetime) = (&*head, &*audit, lifetime.holding(audit.guard()));
     match &route.destination {
         Destination::NonResource => discovery::handle(shared, session.client, head).await,
         Destination::Aggregated { remote, .. } => {
@@ -146,15 +156,22 @@ async fn dispatch(
                 true => {
                     Box::pin(streams::handle(
                         shared,
-                        StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings },
+                        StreamRequest { user, verb, target, head, body, upgrade, lifetime, warnings, audit },
                     ))
                     .await
                 }
                 false => {
                     let is_websocket_watch = verb == Verb::Watch && head::is_websocket(head);
-                    let response =
-                        object(shared, (user, lifetime), head, (target, verb, *format), body, timeout, warnings)
-                            .await?;
+                    let response = object(
+                        shared,
+                        (user, lifetime),
+                        head,
+                        (target, verb, *format),
+                        body,
+                        timeout,
+                        (warnings, audit),
+                    )
+                    .await?;
                     if is_websocket_watch {
                         streams::events::handle(shared, head, upgrade, response)
                     } else {
@@ -179,7 +196,7 @@ async fn object(
     (target, verb, format): (Target, Verb, Option<Format>),
     body: Incoming,
     timeout: Duration,
-    warnings: &Warnings,
+    (warnings, audit): (&Warnings, &AuditTrail),
 ) -> Result<Response<ReplyBody>, ApiError> {
     let format = format.ok_or_else(ApiError::not_acceptable)?;
     if verb == Verb::Watch && format.encoding.stream_media_type().is_none() {
@@ -209,6 +226,7 @@ async fn object(
         admission_warnings,
         lifetime,
         conversions,
+        audit: audit.clone(),
     };
     let reply = tokio::time::timeout(timeout, large_writes::handle(shared, request));
     let mut reply = reply.await.map_err(|_| ApiError::timeout())??;

@@ -5,6 +5,7 @@
 
 pub mod admission;
 pub mod aggregation;
+mod audit;
 pub mod authorizer;
 pub mod bootstrap;
 pub mod client;
@@ -19,6 +20,7 @@ pub mod filters;
 pub mod flow_control;
 pub mod handler;
 pub mod http;
+mod identity;
 mod images;
 pub mod monitoring;
 pub mod node_client;

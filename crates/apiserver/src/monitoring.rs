@@ -4,6 +4,7 @@
 //! These paths are not resources. A caller needs no permission for the path, only the permission to read the live
 //! equivalent. Per-tenant limits bound the resources that queries can use.
 
+mod audit;
 mod encode;
 mod events;
 mod fan_out;
@@ -82,6 +83,7 @@ pub(crate) async fn handle(
     match endpoint {
         Endpoint::Logs => logs::handle(authorized).await,
         Endpoint::Events => events::handle(authorized).await,
+        Endpoint::Audit => audit::handle(authorized).await,
         Endpoint::StateMetrics => {
             state_metrics::handle(authorized).await.map(|response| compress::maybe(head, response))
         }

@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use store::Record;
 
 use self::admission_warnings::AdmissionWarnings;
+use self::audit_trail::AuditTrail;
 use self::conversions::Conversions;
 use self::route::{Target, Verb};
 pub use self::warnings::WARNINGS_MAX;
@@ -18,6 +19,7 @@ use crate::http::query::Query;
 
 pub mod admission_warnings;
 pub(crate) mod attributes;
+pub mod audit_trail;
 pub(crate) mod content_type;
 pub mod continue_token;
 pub mod conversions;
@@ -60,6 +62,8 @@ pub struct Request {
     pub lifetime: RequestLifetime,
     /// The webhook conversions for this request.
     pub conversions: Conversions,
+    /// The request's audit record.
+    pub audit: AuditTrail,
 }
 
 /// The body of a request.

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 
 use auth::attributes::RequestInfo;
+use auth::{Attributes, User};
 use http::header;
 
 use crate::flow_control::FlowSchema;
 use crate::http::accept::{self, Format};
 use crate::monitoring::routes::{self, Endpoint};
+use crate::request::attributes::attributes;
 use crate::request::head::Head;
 use crate::request::route::{self, Target, Verb};
 use crate::state::api_services::ExtensionServer;
@@ -37,6 +39,18 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
+    /// Returns the attributes with which the request is authorized and audited.
+    pub(crate) fn attributes<'a>(&'a self, user: &'a User, head: &'a Head) -> Attributes<'a> {
+        match self {
+            Self::Resource { target, verb, .. } => attributes(user, *verb, target, &head.query),
+            Self::Aggregated { info, .. } | Self::ResourceMetrics { info, .. } | Self::Images { info, .. } => {
+                info.attributes(user)
+            }
+            Self::Monitoring(_) => Attributes::path(user, "get", &head.path),
+            Self::NonResource => Attributes::path(user, &head.verb, &head.path),
+        }
+    }
+
     /// Returns whether the request may last as long as the client wants. An extension server applies its own limits.
     pub(crate) fn is_long_running(&self) -> bool {
         match self {

@@ -25,13 +25,13 @@ use crate::http::tls::{TlsError, server_config};
 use crate::node_client::images::ImageBackend;
 use crate::node_client::kubelet::Kubelets;
 use crate::node_client::monitoring::MonitoringBackend;
-use crate::resource_metrics;
 use crate::service_allocation::{PoolError, Pools};
 use crate::state::catalog::{self, Catalogs};
 use crate::state::health::{Health, Probe};
 use crate::state::metrics::Metrics;
-use crate::state::{ServerState, rbac};
+use crate::state::{Linter, ServerState, rbac};
 use crate::status::ApiError;
+use crate::{audit, resource_metrics};
 
 /// Delay between checks for a quorum.
 const QUORUM_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,6 +84,7 @@ impl ApiServer {
         shared.trust.set(secrets);
         shared.front_proxy.store(secrets.front_proxy.clone().map(Arc::new));
         add_checks(&shared);
+        shared.metrics.register(|registry| shared.audit.register(registry));
         let front = Arc::new(HttpHandler(Arc::clone(&shared)));
         Ok(Self { acceptor: Arc::new(Acceptor::new(front, tls, timeouts, max_connections)), shared })
     }
@@ -112,6 +113,7 @@ impl ApiServer {
         let grace = Duration::from_secs(self.shared.config.drain_timeout_seconds);
         self.acceptor.stop(grace.saturating_sub(began.elapsed())).await;
         follower.abort();
+        audit::backends::flush(&self.shared).await;
     }
 
     /// Waits until the server can serve requests: there is a quorum and the authorization indexes are built.
@@ -193,6 +195,11 @@ impl ApiServer {
         let _ = self.shared.images.backend.set(backend);
     }
 
+    /// Sets the checks of objects that Mesh's own components read. Only the first call has an effect.
+    pub fn set_linter(&self, linter: Linter) {
+        let _ = self.shared.linter.set(linter);
+    }
+
     /// Returns the health checks, to which other components of the node can add.
     #[must_use]
     pub fn health(&self) -> &Health {
@@ -212,6 +219,7 @@ async fn run_sync(shared: Arc<ServerState>) {
         catalog::run_sync(Arc::clone(&shared)),
         api_services::run_sync(Arc::clone(&shared)),
         flow_schemas::run_sync(Arc::clone(&shared)),
+        audit::backends::run(Arc::clone(&shared)),
         shared.pagination.expire()
     );
 }

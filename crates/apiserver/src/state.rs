@@ -1,6 +1,8 @@
 //! The state that all requests to one server share.
 
+pub(crate) mod access;
 pub mod api_services;
+pub(crate) mod audit;
 pub mod catalog;
 pub(crate) mod documents;
 pub mod health;
@@ -19,6 +21,7 @@ pub mod webhooks;
 
 use std::sync::Arc;
 
+use api_json::Value;
 use arc_swap::ArcSwapOption;
 use auth::certificate::Certificate;
 use store::Storage;
@@ -40,6 +43,10 @@ use crate::flow_control::FlowControl;
 use crate::response::cache::Cache;
 use crate::service_allocation::Pools;
 
+/// Checks a new or changed object against what Mesh's own components support. The arguments are the cluster state, the
+/// object and its previous version. Returns warnings, and records errors that reject the write.
+pub type Linter = fn(&store::View, &Value, Option<&Value>, &mut api::field::Errors) -> Vec<String>;
+
 /// The shared state of an API server.
 #[derive(Debug)]
 pub struct ServerState {
@@ -53,6 +60,10 @@ pub struct ServerState {
     pub(crate) pagination: PaginationSnapshots,
     /// The authorizers.
     pub authorizers: Arc<Authorizers>,
+    /// The authentication, authorization and audit settings.
+    pub(crate) access: access::Access,
+    /// The audit events that wait for a backend.
+    pub(crate) audit: audit::AuditState,
     /// Signs and verifies ServiceAccount tokens.
     pub tokens: Tokens,
     /// Tracks which client certificates are valid.
@@ -81,6 +92,8 @@ pub struct ServerState {
     pub flow: FlowControl,
     /// The admission policies.
     pub policies: policies::Registry,
+    /// Set by the node.
+    pub(crate) linter: std::sync::OnceLock<Linter>,
     /// The Service address and node port ranges.
     pub pools: Pools,
     /// Serializes the writes that are charged to a quota.
@@ -130,6 +143,8 @@ impl ServerState {
             cache: Arc::new(Cache::new(config.encoding_cache_bytes)),
             pagination: PaginationSnapshots::default(),
             authorizers: Arc::default(),
+            access: access::Access::default(),
+            audit: audit::AuditState::default(),
             tokens,
             trust: ClientTrust::default(),
             catalogs,
@@ -144,6 +159,7 @@ impl ServerState {
             health: Health::default(),
             flow: FlowControl::new(config.max_reads_in_flight, config.max_writes_in_flight),
             policies: policies::Registry::default(),
+            linter: std::sync::OnceLock::new(),
             pools,
             quota_locks: crate::state::quota_locks::QuotaLocks::default(),
             closing: CancellationToken::new(),

@@ -36,6 +36,7 @@ pub use crate::node_client::kubelet::{
     Command, Duplex, Exit, Kubelets, LogOptions, PodTarget, Process, Size, StreamError,
 };
 use crate::request::admission_warnings::AdmissionWarnings;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
 use crate::request::head::Head;
 use crate::request::route::{PROXY, Target, Verb};
@@ -60,6 +61,7 @@ pub(crate) struct StreamRequest<'a> {
     /// Ends the stream when the request may no longer continue.
     pub(crate) lifetime: RequestLifetime,
     pub(crate) warnings: &'a Warnings,
+    pub(crate) audit: &'a AuditTrail,
 }
 
 /// Returns whether [`handle`] serves this target.
@@ -113,6 +115,7 @@ async fn admit_connect(shared: &ServerState, req: &StreamRequest<'_>) -> Result<
         admission_warnings: AdmissionWarnings::default(),
         lifetime: req.lifetime.clone(),
         conversions: Conversions::default(),
+        audit: req.audit.clone(),
     };
     webhooks::admit_unstored(shared, &request, (true, false), options).await.map(drop)
 }

@@ -4,6 +4,7 @@ import { connection, hasToken, json, startHeartbeat, onUnauthorized, useToken } 
 import { put } from './dom.js';
 import { Frame, savedNamespace } from './frame.js';
 import { discover, clearPermissions, permissions, findKind } from './kinds.js';
+import { finishSignOn } from './oidc.js';
 import { signIn } from './sign_in.js';
 
 /** Takes the token from a `mesh ui` link and removes it from the address bar. Browsers do not send the fragment to the server. */
@@ -59,13 +60,21 @@ async function begin() {
 async function start() {
   sessionStorage.removeItem('mesh.tries');
   takeTokenFromUrl();
+  let signedOn = null;
+  try {
+    signedOn = await finishSignOn();
+  } catch (error) {
+    return signIn(document.body, { why: error.message, enter: begin });
+  }
+  if (signedOn) useToken(signedOn);
   try {
     if (await begin()) return;
     signIn(document.body, { enter: begin });
   } catch (error) {
     if (error.code === 401 || error.code === 403) {
       useToken(null);
-      signIn(document.body, { enter: begin });
+      const why = signedOn && 'The cluster rejected the identity provider’s token. An administrator can find the reason with a TokenReview.';
+      signIn(document.body, { why, enter: begin });
       return;
     }
     signIn(document.body, { why: `${error.message}; trying again.`, enter: begin });

@@ -1,7 +1,8 @@
-// The sign-in page. Accepts a token, a kubeconfig that contains one, or the browser's client certificate.
+// The sign-in page. Offers single sign-on, and accepts a token, a kubeconfig that contains one, or the browser's client certificate.
 
 import { useToken } from './api.js';
 import { button, h, put } from './dom.js';
+import { signOnAction } from './oidc.js';
 import { parse } from './yaml.js';
 
 /** Maximum size of a kubeconfig file, in bytes. */
@@ -101,9 +102,18 @@ export function signIn(into, { why, enter }) {
     'dl',
     COMMANDS.map(([command, description]) => [h('dt', h('code', command)), h('dd', description)]),
   );
+  const signOn = h('div.actions', { hidden: true });
+  signOnAction().then(
+    (start) => {
+      signOn.hidden = !start;
+      if (start) put(signOn, button('Sign in with your identity provider', start, { kind: 'primary' }));
+    },
+    (error) => why || showError(`Single sign-on is unavailable: ${error.message}.`),
+  );
   const page = h(
     'main.sign-in',
     h('h1', h('img', { src: 'icon.svg', alt: '', width: 28, height: 28 }), 'Mesh'),
+    signOn,
     form,
     help,
     h('p.quiet', 'The token is kept only until you close this tab. Your permissions determine what you can see.'),

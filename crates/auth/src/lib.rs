@@ -1,16 +1,20 @@
 //! Authentication and authorization as pure functions. Time, keys and stored objects are passed in as arguments.
 
 pub mod attributes;
+pub mod audit;
 pub mod bootstrap;
 pub mod certificate;
+pub mod config_file;
 pub mod decision;
 pub mod impersonate;
 pub mod node;
+pub mod oidc;
 pub mod pod_security;
 pub mod rbac;
 pub mod review;
 pub mod token;
 pub mod user;
+pub mod webhook;
 
 pub use attributes::{Attributes, RequestInfo};
 pub use decision::{Authorizer, AuthzResult, Chain, Decision};

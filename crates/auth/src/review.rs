@@ -46,6 +46,22 @@ pub fn subject_access(review: Value, authorizer: &dyn Authorizer) -> Value {
     access(review, &user, authorizer)
 }
 
+/// Returns the `spec` of a SubjectAccessReview for a request. Empty fields are present, so that CEL can compare them.
+pub(crate) fn spec(request: &Attributes<'_>) -> Value {
+    let Attributes { user, verb, group, version, resource, subresource, namespace, name, path, .. } = *request;
+    let mut spec = json!({ "user": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra });
+    if !request.is_resource {
+        spec["nonResourceAttributes"] = json!({ "verb": verb, "path": path });
+        return spec;
+    }
+    spec["resourceAttributes"] = json!({
+        "verb": verb, "group": group, "version": version, "resource": resource, "subresource": subresource,
+        "namespace": namespace, "name": name,
+    });
+    selectors::describe(request, &mut spec["resourceAttributes"]);
+    spec
+}
+
 /// Evaluates a SelfSubjectRulesReview, which lists the user's permissions in a namespace.
 #[must_use]
 pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {

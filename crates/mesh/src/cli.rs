@@ -111,6 +111,8 @@ pub(crate) enum Command {
     Logs(crate::command::logs::LogsArgs),
     /// List events, including those of deleted objects. Events are retained for 15 days by default
     Events(crate::command::events::EventsArgs),
+    /// Search the API audit logs of all nodes
+    Audit(crate::command::audit::AuditArgs),
     /// Revoke all of a user's client certificates, or those in the file given with --file
     #[command(group = clap::ArgGroup::new("which").required(true))]
     Revoke {

@@ -1,5 +1,6 @@
 //! The commands, one per module.
 
+pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod chaos;
 mod check;
@@ -54,6 +55,7 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Ui { server, ttl, client_args } => cli_runtime()?.block_on(ui::run(server, ttl, &client_args)),
         Command::Logs(args) => cli_runtime()?.block_on(logs::run(args)),
         Command::Events(args) => cli_runtime()?.block_on(events::run(args)),
+        Command::Audit(args) => cli_runtime()?.block_on(audit::run(args)),
         Command::Image(image) => cli_runtime()?.block_on(image::run(image)),
         Command::Dev(dev) => cli_runtime()?.block_on(dev::run(dev)),
         Command::Ping { node, count, interval, client_args } => {

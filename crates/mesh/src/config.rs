@@ -49,9 +49,10 @@ pub(crate) fn load(args: &NodeArgs) -> Result<Config> {
 
 fn read(path: &Path) -> Result<Value> {
     use std::io::Read;
-    let mut text = String::new();
-    std::fs::File::open(path)?.take(FILE_LIMIT + 1).read_to_string(&mut text)?;
-    anyhow::ensure!(text.len() as u64 <= FILE_LIMIT, "larger than {FILE_LIMIT} bytes");
+    let mut bytes = Vec::new();
+    std::fs::File::open(path)?.take(FILE_LIMIT + 1).read_to_end(&mut bytes)?;
+    anyhow::ensure!(bytes.len() as u64 <= FILE_LIMIT, "larger than {FILE_LIMIT} bytes");
+    let text = api::encoding::decode(&bytes).map_err(anyhow::Error::msg)?;
     if text.trim().is_empty() {
         return Ok(json!({}));
     }

@@ -5,6 +5,7 @@
 //! format](https://github.com/kubernetes/design-proposals-archive/blob/main/node/kubelet-cri-logging.md). The logs of
 //! deleted containers are archived next to them, compressed.
 
+pub mod audit;
 pub mod count;
 mod entry;
 pub mod events;

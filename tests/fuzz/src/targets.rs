@@ -44,6 +44,8 @@ pub const TARGETS: &[Target] = &[
     images::MANIFEST,
     images::NAME,
     settings::DURATION,
+    settings::ACCESS,
+    settings::ID_TOKEN,
     routes::REGEX,
     routes::SOURCE,
     expressions::EXPRESSION,

@@ -81,6 +81,15 @@ pub(super) fn counts(context: &Arc<Context>, count: CountQuery) -> BoxStream<'st
     run_search(move |is_late| count::count(&root, &node, &count, is_late), |counts| counts.parts(PART_NUMBERS))
 }
 
+/// Searches the audit log. Any node may have one, because it may have been a voter.
+pub(super) fn audit(context: &Arc<Context>, query: LogQuery) -> BoxStream<'static, Part> {
+    let (directory, node) = (context.config.audit_dir(), context.name.clone());
+    run_search(
+        move |is_late| Ok(monitoring_logs::audit::search(&directory, &node, &query, is_late)),
+        |found| found.parts(PART_BYTES),
+    )
+}
+
 /// Queues a search. The function passed to `search` returns true after the deadline, or once the caller has left.
 pub(super) fn run_search<T: Serialize + Send + 'static>(
     search: impl FnOnce(&dyn Fn() -> bool) -> Result<T, LogQueryError> + Send + 'static,

@@ -14,6 +14,7 @@ mod default_toleration_seconds;
 mod dra_admin_access;
 mod dra_status;
 mod limit_ranger;
+mod mesh_settings;
 pub mod namespace_lifecycle;
 mod node_declared_features;
 pub(crate) mod node_restriction;
@@ -39,6 +40,7 @@ use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
 use api::kinds::priority_class::PRIORITY_CLASS;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
+use api::kinds::secret::SECRET;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use api_json::Value;
 use store::{Guard, View};
@@ -244,6 +246,15 @@ pub(super) static PLUGINS: &[Plugin] = &[
         hooks: &[Update(Subresource(&POD, "resize"), |cx, old, new| {
             unguarded(pod_resize::check_fit(cx.view, old, new))
         })],
+    },
+    // Upstream has no such plugin.
+    Plugin {
+        name: "MeshSettings",
+        hooks: &[
+            Create(All, |cx, new| unguarded(mesh_settings::check(cx, new, None))),
+            Update(All, |cx, old, new| unguarded(mesh_settings::check(cx, new, Some(old)))),
+            Delete(Only(&SECRET), |cx, old| unguarded(mesh_settings::check_delete(cx, old))),
+        ],
     },
 ];
 

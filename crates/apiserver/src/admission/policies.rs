@@ -206,7 +206,7 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
                     Ok(true) => {
                         let failures =
                             policy.validations.iter().filter_map(|one| one.failure(&activation, policy.ignore_failure));
-                        (failures.collect(), log_audit_annotations(policy, binding, &activation))
+                        (failures.collect(), audit_annotations(input.request, policy, binding, &activation))
                     }
                     Ok(false) => (Vec::new(), None),
                     Err(_) if policy.ignore_failure => (Vec::new(), None),
@@ -221,6 +221,12 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
                         warnings.push(warning);
                     }
                     if binding.audits {
+                        let failure =
+                            || api_json::json!({ "message": why, "policy": policy.name, "binding": binding.name });
+                        input
+                            .request
+                            .audit
+                            .annotate_list("validation.policy.admission.k8s.io/validation_failure", failure);
                         tracing::info!(
                             policy = policy.name,
                             binding = binding.name,
@@ -242,18 +248,25 @@ pub(crate) fn check(shared: &ServerState, view: &View, input: &AdmissionRequest<
     Ok(warnings)
 }
 
-/// Writes the policy's audit annotations to the server's log. Returns the first evaluation error.
-fn log_audit_annotations(policy: &Policy, binding: &Binding, activation: &Activation) -> Option<String> {
+/// Writes the policy's audit annotations to the audit log and the server's log. Returns the first evaluation error.
+fn audit_annotations(
+    request: &crate::request::Request,
+    policy: &Policy,
+    binding: &Binding,
+    activation: &Activation,
+) -> Option<String> {
     let mut first_error = None;
     for (key, rule, source) in &policy.audit_annotations {
         match activation.evaluate(rule) {
             Ok(evaluated) => {
                 if let Some(value) = evaluated.as_text().filter(|text| !text.is_empty()) {
+                    let value = &value[..value.floor_char_boundary(MAX_ANNOTATION_BYTES)];
+                    request.audit.annotate(&format!("{}/{key}", policy.name), || value.to_owned());
                     tracing::info!(
                         policy = policy.name,
                         binding = binding.name,
                         key,
-                        value = &value[..value.floor_char_boundary(MAX_ANNOTATION_BYTES)],
+                        value,
                         "admission policy audit annotation"
                     );
                 }

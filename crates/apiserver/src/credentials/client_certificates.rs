@@ -1,7 +1,9 @@
 //! Tracks revoked client certificates and, during a rotation, which users still use the old CA or key. Both can change
 //! at run time. [`RequestLifetime`] ends long-running requests whose certificate is no longer valid.
 
+use std::any::Any;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
 
 use auth::certificate::{Certificate, Revoked, key_id};
 use parking_lot::Mutex;
@@ -37,9 +39,15 @@ pub struct RequestLifetime {
     closing: CancellationToken,
     state: watch::Receiver<TrustState>,
     certificate: Option<Certificate>,
+    _held: Option<Arc<dyn Any + Send + Sync>>,
 }
 
 impl RequestLifetime {
+    /// Keeps `held` alive until the request ends, which for a stream is after its handler has returned.
+    pub(crate) fn holding(self, held: Option<Arc<dyn Any + Send + Sync>>) -> Self {
+        Self { _held: held, ..self }
+    }
+
     /// Resolves when the request must end.
     pub async fn ended(mut self) {
         let withdrawn = async {
@@ -110,7 +118,7 @@ impl ClientTrust {
     ) -> RequestLifetime {
         let state = self.state.subscribe();
         let certificate = certificate.filter(|one| state.borrow().is_valid(one)).cloned();
-        RequestLifetime { closing: closing.clone(), state, certificate }
+        RequestLifetime { closing: closing.clone(), state, certificate, _held: None }
     }
 
     /// Records that a user authenticated with an old or a current credential.

@@ -54,6 +54,21 @@ pub struct FrontProxy {
     pub authority_pem: String,
 }
 
+impl FrontProxy {
+    /// Parses a client certificate and its key. Returns `None` if there is no certificate.
+    pub(crate) fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Option<Self>, String> {
+        use rustls::pki_types::pem::PemObject;
+        if certificate.is_empty() {
+            return Ok(None);
+        }
+        let chain = certificates(&String::from_utf8_lossy(certificate));
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| format!("client-key: {error}"))?;
+        tls_compat::certified_key(chain.clone(), key.clone_key())
+            .map_err(|error| format!("client-certificate: {error}"))?;
+        Ok(Some(Self { chain, key, authority_pem: String::new() }))
+    }
+}
+
 impl fmt::Debug for FrontProxy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("FrontProxy")

@@ -4,6 +4,7 @@
 
 mod anonymous;
 mod client_certificate;
+mod external_token;
 mod service_account;
 
 use std::borrow::Cow;
@@ -23,8 +24,12 @@ use crate::state::ServerState;
 use crate::status::ApiError;
 
 /// The authenticators, in the order in which they are tried. To add one, add a file beside them and an entry here.
-const AUTHENTICATORS: &[Authenticator] =
-    &[client_certificate::authenticate, service_account::authenticate, anonymous::authenticate];
+const AUTHENTICATORS: &[Authenticator] = &[
+    client_certificate::authenticate,
+    service_account::authenticate,
+    external_token::authenticate,
+    anonymous::authenticate,
+];
 
 type Authenticator = for<'a> fn(&'a Arc<ServerState>, &'a Credentials<'a>) -> BoxFuture<'a, Outcome>;
 

@@ -2,49 +2,35 @@
 
 use auth::user::ANONYMOUS;
 
-use crate::authorizer;
 use crate::monitoring::permissions;
+use crate::request::User;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::head::Head;
-use crate::request::route::{Target, Verb};
-use crate::request::{User, attributes};
 use crate::router::Destination;
 use crate::state::ServerState;
 use crate::status::ApiError;
+use crate::{audit, authorizer};
 
 /// Authorizes the request. Monitoring handlers also restrict their results to the namespaces that the user may read.
 pub(super) async fn check(
     shared: &ServerState,
     user: &User,
-    head: &Head,
-    destination: &Destination,
+    (head, destination): (&Head, &Destination),
+    trail: &AuditTrail,
 ) -> Result<(), ApiError> {
-    match destination {
-        Destination::Resource { target, verb, .. } => resource(shared, user, head, target, *verb).await,
-        Destination::Aggregated { info, .. }
-        | Destination::ResourceMetrics { info, .. }
-        | Destination::Images { info, .. } => authorizer::request(shared, &info.attributes(user)).await,
+    let is_served = match destination {
         Destination::Monitoring(endpoint) => {
-            Box::pin(permissions::require_any(shared, user, &endpoint.permissions())).await
+            return Box::pin(permissions::require_any(shared, user, &endpoint.permissions())).await;
         }
-        Destination::NonResource => {
-            authorizer::path(shared, user, &head.method.as_str().to_ascii_lowercase(), &head.path).await
-        }
-    }
-}
-
-async fn resource(
-    shared: &ServerState,
-    user: &User,
-    head: &Head,
-    target: &Target,
-    verb: Option<Verb>,
-) -> Result<(), ApiError> {
-    let Some(verb) = verb.filter(|verb| target.serves(*verb)) else {
-        // A 405 would tell an anonymous caller which resources exist.
-        if user.name == ANONYMOUS {
-            authorizer::request(shared, &attributes::attributes(user, verb, target, &head.query)).await?;
-        }
-        return Err(ApiError::method_not_allowed());
+        Destination::Resource { target, verb, .. } => verb.is_some_and(|verb| target.serves(verb)),
+        _ => true,
     };
-    authorizer::target(shared, user, verb, target, &head.query).await
+    // A 405 would tell an anonymous caller which resources exist.
+    if is_served || user.name == ANONYMOUS {
+        let attributes = destination.attributes(user, head);
+        let result = authorizer::authorize(shared, &attributes).await;
+        audit::record_decision(trail, &result);
+        authorizer::enforce(&attributes, &result)?;
+    }
+    if is_served { Ok(()) } else { Err(ApiError::method_not_allowed()) }
 }

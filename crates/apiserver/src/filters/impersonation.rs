@@ -6,8 +6,8 @@ use auth::Attributes;
 use auth::impersonate::{Impersonation, ImpersonationError};
 
 use crate::authorizer;
+use crate::request::User;
 use crate::request::head::Head;
-use crate::request::{User, attributes};
 use crate::router::Destination;
 use crate::state::ServerState;
 use crate::status::ApiError;
@@ -20,16 +20,7 @@ pub(super) async fn apply(
     destination: &Destination,
 ) -> Result<Arc<User>, ApiError> {
     // Constrained impersonation depends on the action. `impersonated` fills in the user.
-    let (placeholder, method) = (User::default(), head.method.as_str().to_ascii_lowercase());
-    let action = match destination {
-        Destination::Resource { target, verb, .. } => attributes::attributes(&placeholder, *verb, target, &head.query),
-        Destination::Aggregated { info, .. }
-        | Destination::ResourceMetrics { info, .. }
-        | Destination::Images { info, .. } => info.attributes(&placeholder),
-        Destination::Monitoring(_) => Attributes::path(&placeholder, "get", &head.path),
-        Destination::NonResource => Attributes::path(&placeholder, &method, &head.path),
-    };
-    impersonated(shared, caller, head, &action).await
+    impersonated(shared, caller, head, &destination.attributes(&User::default(), head)).await
 }
 
 pub(super) async fn impersonated(
@@ -43,8 +34,7 @@ pub(super) async fn impersonated(
         return Ok(user);
     };
     let attributes = Attributes { user: &user, ..*attributes };
-    let decided =
-        authorizer::check_with_retry(shared, &user, |rules| rules.with(|_, all| other.decide(&attributes, all))).await;
+    let decided = Box::pin(authorizer::decide_with_retry(shared, &user, |all| other.decide(&attributes, all))).await;
     decided.map(Arc::new).map_err(|e| impersonation_error(&e))
 }
 

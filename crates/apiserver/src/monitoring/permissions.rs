@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ::monitoring_logs::Creation;
 use api::kinds::namespace::NAMESPACE;
 use api::meta;
-use auth::Attributes;
 use auth::user::ANONYMOUS;
+use auth::{Attributes, Authorizer};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt, StreamExt};
 use jiff::Timestamp;
@@ -36,6 +36,9 @@ pub(super) const NODE_METRICS: Permission = ["list", "metrics.k8s.io", "nodes", 
 
 /// The permission that `kubectl get nodes` needs.
 pub(super) const NODES: Permission = ["list", "", "nodes", ""];
+
+/// The permission to search the audit log. No default role except `cluster-admin` has it.
+pub(super) const AUDIT: Permission = ["list", "audit.k8s.io", "events", ""];
 
 /// The records that a user may read.
 #[derive(Clone, Debug, Default)]
@@ -76,20 +79,21 @@ impl Readable {
 /// # Errors
 /// 403 that names the first permission.
 pub(crate) async fn require_any(shared: &ServerState, user: &User, permissions: &[Permission]) -> Result<(), ApiError> {
-    if permissions.iter().any(|permission| is_cluster_wide(shared, user, *permission)) {
-        return Ok(());
-    }
-    let has_any = |view: View| {
-        permissions.iter().any(|permission| is_cluster_wide(shared, user, *permission))
-            || permissions.iter().any(|permission| allowed(shared, &view, user, *permission).next().is_some())
+    let has_any = async || {
+        let view = shared.storage.read(Freshness::Any).await?;
+        let check = |all: &dyn Authorizer| {
+            permissions.iter().any(|permission| is_cluster_wide(all, user, *permission))
+                || permissions.iter().any(|permission| allowed(all, &view, user, *permission).next().is_some())
+        };
+        Ok::<_, ApiError>(authorizer::decide(shared, check).await)
     };
-    if has_any(shared.storage.read(Freshness::Any).await?) {
+    if has_any().await? {
         return Ok(());
     }
     let first = permissions.first().ok_or_else(ApiError::no_such_path)?;
     // Before this denies, it waits for the authorizer to catch up, so a binding that was just created counts below.
     let Err(denied) = authorizer::request(shared, &within(user, *first, "")).await else { return Ok(()) };
-    if has_any(shared.storage.read(Freshness::Any).await?) { Ok(()) } else { Err(denied) }
+    if has_any().await? { Ok(()) } else { Err(denied) }
 }
 
 /// The records that a permission gives access to, in the `named` namespaces or, if there are none, in all.
@@ -106,7 +110,7 @@ pub(super) async fn namespaces(
         for namespace in &named {
             authorizer::request(shared, &within(user, permission, namespace)).await?;
         }
-        if is_cluster_wide(shared, user, permission) {
+        if authorizer::decide(shared, |all| is_cluster_wide(all, user, permission)).await {
             return Ok(Readable { namespaces: Some(named), created: BTreeMap::new() });
         }
         return Ok(Readable::only(&shared.storage.read(Freshness::Any).await?, named));
@@ -115,7 +119,8 @@ pub(super) async fn namespaces(
         return Ok(Readable::default());
     };
     let view = shared.storage.read(Freshness::Any).await?;
-    let names: BTreeSet<String> = allowed(shared, &view, user, permission).collect();
+    let names: BTreeSet<String> =
+        authorizer::decide(shared, |all| allowed(all, &view, user, permission).collect()).await;
     if names.is_empty() { Err(denied) } else { Ok(Readable::only(&view, names)) }
 }
 
@@ -153,14 +158,14 @@ pub(super) async fn any_deleted(
 }
 
 /// Whether the user has the permission in all namespaces.
-pub(super) fn is_cluster_wide(shared: &ServerState, user: &User, permission: Permission) -> bool {
-    shared.authorizers.authorize(&within(user, permission, "")).is_allowed()
+pub(super) fn is_cluster_wide(authorizer: &dyn Authorizer, user: &User, permission: Permission) -> bool {
+    authorizer.authorize(&within(user, permission, "")).is_allowed()
 }
 
 /// The namespaces in which the user has the permission. There are none for anonymous users, who must not be able to
 /// make the server scan every namespace.
 pub(super) fn allowed<'a>(
-    shared: &'a ServerState,
+    authorizer: &'a dyn Authorizer,
     view: &'a View,
     user: &'a User,
     permission: Permission,
@@ -168,9 +173,7 @@ pub(super) fn allowed<'a>(
     static PREFIX: std::sync::LazyLock<store::Key> = std::sync::LazyLock::new(|| object::prefix(&NAMESPACE, ""));
     let records = view.range(&PREFIX, None).take_while(move |_| user.name != ANONYMOUS);
     let names = records.map(|record| object::name_of(&record.key));
-    names
-        .filter(move |name| shared.authorizers.authorize(&within(user, permission, name)).is_allowed())
-        .map(str::to_owned)
+    names.filter(move |name| authorizer.authorize(&within(user, permission, name)).is_allowed()).map(str::to_owned)
 }
 
 /// The authorization request for a permission in a namespace, or cluster-wide if the name is empty.

@@ -2,13 +2,14 @@
 
 use monitoring_state_metrics::KINDS;
 
-use super::permissions::{EVENTS, LOGS, NODE_METRICS, NODES, POD_METRICS, Permission};
+use super::permissions::{AUDIT, EVENTS, LOGS, NODE_METRICS, NODES, POD_METRICS, Permission};
 
 /// The handler of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Endpoint {
     Logs,
     Events,
+    Audit,
     StateMetrics,
     Network,
     LokiTail,
@@ -20,6 +21,7 @@ pub(crate) enum Endpoint {
 const ROUTES: &[(&str, Endpoint)] = &[
     ("/mesh/v1/logs", Endpoint::Logs),
     ("/mesh/v1/events", Endpoint::Events),
+    ("/mesh/v1/audit", Endpoint::Audit),
     ("/mesh/v1/state-metrics", Endpoint::StateMetrics),
     ("/mesh/v1/network", Endpoint::Network),
     ("/mesh/loki/api/v1/tail", Endpoint::LokiTail),
@@ -33,6 +35,7 @@ impl Endpoint {
         match self {
             Self::Logs | Self::LokiTail => vec![LOGS],
             Self::Events => vec![EVENTS],
+            Self::Audit => vec![AUDIT],
             Self::StateMetrics => KINDS.iter().map(|one| ["list", one.kind.group, one.kind.plural, ""]).collect(),
             Self::Network => vec![NODES],
             Self::Loki => vec![LOGS, EVENTS],

@@ -10,6 +10,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use api::kinds::Kind;
+use auth::Authorizer;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
 use http::Response;
@@ -19,6 +20,7 @@ use store::{Freshness, View};
 
 use super::MonitoringRequest;
 use super::permissions::{self, Readable};
+use crate::authorizer::Decisions;
 use crate::http::body::ReplyBody;
 use crate::object;
 use crate::request::User;
@@ -138,6 +140,7 @@ pub(super) struct Visibility {
     shared: Arc<ServerState>,
     user: Arc<User>,
     view: View,
+    decisions: Decisions,
     /// The kind that each metric name describes, if any.
     kinds: HashMap<String, Option<&'static Kind>>,
     /// By the kind's plural name.
@@ -148,17 +151,14 @@ impl Visibility {
     pub(super) async fn of(req: &MonitoringRequest<'_>) -> Result<Self, ApiError> {
         let view = req.shared.storage.read(Freshness::Any).await?;
         let (shared, user) = (req.shared.clone(), req.user.clone());
-        Ok(Self { shared, user, view, kinds: HashMap::new(), readable: BTreeMap::new() })
+        let check = |all: &dyn Authorizer| KINDS.iter().for_each(|one| drop(namespaces(all, &view, &user, one.kind)));
+        let decisions = Decisions::prepare(&shared, check).await;
+        Ok(Self { shared, user, view, decisions, kinds: HashMap::new(), readable: BTreeMap::new() })
     }
 
     /// The namespaces in which the user may list a kind; `None` means all.
     fn namespaces(&self, kind: &'static Kind) -> Option<BTreeSet<String>> {
-        let permission = ["list", kind.group, kind.plural, ""];
-        match (permissions::is_cluster_wide(&self.shared, &self.user, permission), kind.namespaced) {
-            (true, _) => None,
-            (false, true) => Some(permissions::allowed(&self.shared, &self.view, &self.user, permission).collect()),
-            (false, false) => Some(BTreeSet::new()),
-        }
+        self.decisions.apply(&self.shared, |all| namespaces(all, &self.view, &self.user, kind))
     }
 
     /// The time from which the user may see a series, in Unix milliseconds; `None` if the user may not see it at all.
@@ -175,6 +175,15 @@ impl Visibility {
             Readable { namespaces: None, .. } => Some(i64::MIN),
             Readable { created, .. } => Some(created.get(labels.get("namespace")?)?.time.as_millisecond()),
         }
+    }
+}
+
+fn namespaces(authorizer: &dyn Authorizer, view: &View, user: &User, kind: &'static Kind) -> Option<BTreeSet<String>> {
+    let permission = ["list", kind.group, kind.plural, ""];
+    match (permissions::is_cluster_wide(authorizer, user, permission), kind.namespaced) {
+        (true, _) => None,
+        (false, true) => Some(permissions::allowed(authorizer, view, user, permission).collect()),
+        (false, false) => Some(BTreeSet::new()),
     }
 }
 

@@ -20,6 +20,8 @@ pub enum NodeQuery {
     Events(::monitoring_logs::LogQuery),
     /// Counts of container log lines. Each response part is a [`::monitoring_logs::count::Counts`].
     Counts(::monitoring_logs::count::CountQuery),
+    /// Audit events. Each response part is the JSON of a log search result.
+    Audit(::monitoring_logs::LogQuery),
 }
 
 /// A member of the cluster.

@@ -69,6 +69,7 @@ pub fn object(request: &Request, mode: Mode) -> Result<Value, ApiError> {
     let (kind, sub) = (request.target.kind, request.target.sub);
     let ty = type_of(kind, sub);
     let (mut object, duplicate) = read(request, ty)?;
+    request.audit.identify(&object);
     let (group, version, name) = match sub.filter(|s| !s.version.is_empty()) {
         Some(sub) => (sub.group, sub.version, sub.kind),
         None => (kind.group, kind.version, sub.map_or(kind.kind, |s| s.kind)),

@@ -29,18 +29,28 @@ impl Session {
 /// The parsed request line and headers.
 pub(crate) struct Head {
     pub(crate) method: Method,
+    /// The method in lower case, which is the verb of a non-resource request.
+    pub(crate) verb: String,
     /// The URI as sent by the client.
     pub(crate) uri: Uri,
     pub(crate) path: String,
     pub(crate) segments: Vec<String>,
     pub(crate) query: Query,
     pub(crate) headers: HeaderMap,
+    /// The client's `Audit-Id`, or a random one.
+    pub(crate) audit_id: String,
+    pub(crate) received: jiff::Timestamp,
 }
 
 impl Head {
     pub(crate) fn of(parts: http::request::Parts) -> Self {
         let path = parts.uri.path();
+        let audit_id = parts.headers.get("audit-id").and_then(|id| id.to_str().ok());
+        let audit_id = audit_id.filter(|id| (1..=64).contains(&id.len()));
         Self {
+            audit_id: audit_id.map_or_else(crate::object::uid, str::to_owned),
+            received: clock::now(),
+            verb: parts.method.as_str().to_ascii_lowercase(),
             segments: route::segments(path),
             path: decode(path, false),
             query: Query::parse(parts.uri.query().unwrap_or_default()),

@@ -52,6 +52,24 @@ impl Target {
         })
     }
 
+    /// Returns the target's URL path.
+    #[must_use]
+    pub fn path(&self) -> String {
+        let Kind { group, version, plural, namespaced, .. } = *self.kind;
+        let namespace = if namespaced { self.namespace.as_str() } else { "" };
+        let segments = [
+            if group.is_empty() { "api" } else { "apis" },
+            group,
+            version,
+            if namespace.is_empty() { "" } else { "namespaces" },
+            namespace,
+            plural,
+            &self.name,
+            self.sub.map_or("", |sub| sub.name),
+        ];
+        segments.into_iter().filter(|segment| !segment.is_empty()).flat_map(|segment| ["/", segment]).collect()
+    }
+
     /// Returns whether this is the `proxy` subresource.
     #[must_use]
     pub fn is_proxy(&self) -> bool {
@@ -160,6 +178,9 @@ mod tests {
 
     fn check(path: &str, expect: Option<(&str, &str, &str, &str)>) {
         let found = target(&Catalog::built_in(), &segments(path));
+        if let Some(target) = found.as_ref().filter(|target| !target.is_proxy()) {
+            assert_eq!(target.path(), decode(path, false));
+        }
         let found = found
             .as_ref()
             .map(|t| (t.kind.plural, t.sub.map_or("", |s| s.name), t.namespace.as_str(), t.name.as_str()));

@@ -16,11 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::ServerState;
-use crate::http::query::Query;
 use crate::object;
-use crate::request::User;
-use crate::request::attributes::attributes;
-use crate::request::route::{Target, Verb};
 use crate::status::ApiError;
 
 /// Key prefix of all RBAC objects.
@@ -81,16 +77,6 @@ impl Authorizers {
     #[must_use]
     pub fn authorize(&self, request: &Attributes<'_>) -> AuthzResult {
         self.with(|_, all| all.authorize(request))
-    }
-
-    /// Checks that `user` may perform `verb` on `target`.
-    ///
-    /// # Errors
-    /// 403 if the request is denied.
-    pub(crate) fn check_target(&self, user: &User, verb: Verb, target: &Target, query: &Query) -> Result<(), ApiError> {
-        let attrs = attributes(user, Some(verb), target, query);
-        let result = granted(self.authorize(&attrs));
-        result.map_err(|decision| ApiError::forbidden(target.kind, &target.name, decision.message(&attrs)))
     }
 
     /// Calls `run` with the RBAC index and the authorizer chain.
@@ -188,8 +174,4 @@ fn indexes(view: &View) -> (RbacIndex, NodeIndex) {
     view.range(VOLUMES, None).for_each(|record| nodes.put_volume(&object::decode(record)));
     view.range(ATTACHMENTS, None).for_each(|record| nodes.put_attachment(&object::decode(record)));
     (index, nodes)
-}
-
-pub(crate) fn granted(decision: AuthzResult) -> Result<(), AuthzResult> {
-    if decision.is_allowed() { Ok(()) } else { Err(decision) }
 }

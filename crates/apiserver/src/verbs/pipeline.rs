@@ -4,22 +4,35 @@
 use std::sync::Arc;
 
 use api::kinds::endpoints::ENDPOINTS;
+use auth::audit::Stage;
 
+use crate::request::route::Verb;
 use crate::request::{Reply, Request};
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::{authorizer, conversion, verbs};
+use crate::{audit, authorizer, conversion, verbs};
 
-/// Authorizes and handles a request.
+/// Audits, authorizes and handles a request from one of Mesh's own components.
 ///
 /// # Errors
 /// The API error for the client.
-pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
+pub async fn run(shared: &Arc<ServerState>, mut request: Request) -> Result<Reply, ApiError> {
     if !request.target.serves(request.verb) {
         return Err(ApiError::method_not_allowed());
     }
-    authorizer::resource(shared, &request).await?;
-    handle(shared, request).await
+    audit::begin_internal(shared, &mut request).await;
+    let (trail, is_watch) = (request.audit.clone(), request.verb == Verb::Watch);
+    let result = match authorizer::internal(shared, &request).await {
+        Ok(()) => handle(shared, request).await,
+        Err(denied) => Err(denied),
+    };
+    if let Err(error) = &result {
+        audit::record_error(&trail, error);
+    }
+    if is_watch {
+        trail.record(Stage::ResponseStarted);
+    }
+    result
 }
 
 /// Handles a request that is already authorized.
@@ -29,12 +42,14 @@ pub async fn run(shared: &Arc<ServerState>, request: Request) -> Result<Reply, A
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     request.warnings.add(deprecated(&request));
     let admission_warnings = request.admission_warnings.clone();
-    let kind = request.target.kind;
+    let (kind, trail) = (request.target.kind, request.audit.clone());
+    audit::record_request(&request);
     let reply = verbs::handle(shared, request).await?;
     let reply = match kind.hooks.custom.is_some_and(|custom| custom.converts) {
         true => Box::pin(conversion::reply(shared, kind, reply)).await?,
         false => reply,
     };
+    audit::record_reply(&trail, kind, &reply);
     Ok(reply.warn(admission_warnings.warnings(shared).await))
 }
 

@@ -12,11 +12,11 @@ use auth::{User, review};
 use store::Freshness;
 
 use super::token_last_used;
-use crate::authorizer;
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
+use crate::{authorizer, identity};
 
 /// Handles a review request.
 pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
@@ -39,12 +39,12 @@ async fn evaluate(shared: &Arc<ServerState>, request: &Request, object: Value) -
         "SelfSubjectAccessReview" => {
             validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(shared.authorizers.with(|_, all| review::self_access(object, user, all)))
+            Ok(authorizer::decide(shared, |all| review::self_access(object.clone(), user, all)).await)
         }
         "SubjectAccessReview" | "LocalSubjectAccessReview" => {
             validate_access_review(request, &object)?;
             authorizer::catch_up(shared, user).await;
-            Ok(shared.authorizers.with(|_, all| review::subject_access(object, all)))
+            Ok(authorizer::decide(shared, |all| review::subject_access(object.clone(), all)).await)
         }
         other => Err(ApiError::internal(format!("no handler for review kind {other}"))),
     }
@@ -61,7 +61,10 @@ async fn rules(shared: &ServerState, object: Value, user: &User) -> Result<Value
         return Err(ApiError::bad_request("no namespace on request"));
     }
     authorizer::catch_up(shared, user).await;
-    Ok(shared.authorizers.with(|index, _| review::self_rules(object, user, index)))
+    let mut review = shared.authorizers.with(|index, _| review::self_rules(object, user, index));
+    // Webhooks cannot list what they allow.
+    review["status"]["incomplete"] = shared.access.authorization.get(shared).await.is_some().into();
+    Ok(review)
 }
 
 async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> Result<Value, ApiError> {
@@ -80,6 +83,10 @@ async fn token(shared: &Arc<ServerState>, request: &Request, object: Value) -> R
             let audiences: Vec<String> = claims.aud.iter().filter(|a| accepted.contains(a)).cloned().collect();
             review::token(object, Ok((&user, &audiences)))
         }
-        Err(error) => review::token(object, Err(&error.to_string())),
+        Err(error) => match Box::pin(identity::review(shared, &bearer, &requested)).await {
+            Some(Ok((user, audiences))) => review::token(object, Ok((&user, &audiences))),
+            Some(Err(why)) => review::token(object, Err(&why)),
+            None => review::token(object, Err(&error.to_string())),
+        },
     })
 }

@@ -19,6 +19,7 @@ use super::pipeline;
 use crate::credentials::tokens::stored;
 use crate::http::query::Query;
 use crate::request::admission_warnings::AdmissionWarnings;
+use crate::request::audit_trail::AuditTrail;
 use crate::request::conversions::Conversions;
 use crate::request::route::{Target, Verb};
 use crate::request::warnings::Warnings;
@@ -51,6 +52,7 @@ pub(crate) fn record_last_used(shared: &Arc<ServerState>, view: &View, claims: &
             admission_warnings: AdmissionWarnings::default(),
             lifetime: shared.request_lifetime(None),
             conversions: Conversions::default(),
+            audit: AuditTrail::default(),
         };
         let noted = pipeline::run(&shared, request).await;
         if let Err(error) = noted {

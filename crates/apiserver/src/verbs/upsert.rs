@@ -9,11 +9,12 @@ use super::commit::{self, Mutation};
 use super::{create, update};
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
+use crate::request::Body;
+use crate::request::attributes::attributes;
 use crate::request::options::WriteOptions;
 use crate::request::route::Verb;
 use crate::request::{Reply, Request};
 use crate::state::ServerState;
-use crate::state::rbac::Authorizers;
 use crate::status::ApiError;
 use crate::{authorizer, object};
 
@@ -45,20 +46,29 @@ where
     let contended = || ApiError::contended(target.kind, &target.name);
     let uid = uuid::Uuid::new_v4().to_string();
     // A write to a subresource never creates the object.
-    let may_create = |rules: &Authorizers| match target.sub {
-        Some(_) => Ok(()),
-        None => rules.check_target(&request.user, Verb::Create, target, &request.query),
+    let create = attributes(&request.user, Some(Verb::Create), target, &request.query);
+    // Webhooks cannot be called while deciding, and a newly granted permission may require waiting for the index.
+    let authorized = match (target.sub, &request.body) {
+        (Some(_), _) => Some(Ok(())),
+        (None, _) if shared.storage.read(Freshness::Any).await?.get(&key).is_some() => None,
+        (None, Body::Decoded(_)) => {
+            Some(authorizer::enforce(&create, &authorizer::authorize_internal(shared, &create).await))
+        }
+        (None, Body::Encoded(_)) => Some(authorizer::request(shared, &create).await),
     };
-    if shared.storage.read(Freshness::Any).await?.get(&key).is_none() {
-        // Authorize before deciding, because a newly granted permission may require waiting for the index.
-        authorizer::check_with_retry(shared, &request.user, may_create).await?;
-    }
+    let has_webhooks = shared.access.authorization.get(shared).await.is_some();
+    let may_create = || match &authorized {
+        Some(result) => result.clone(),
+        // The object was deleted after the check above. The client's retry is authorized in full.
+        None if has_webhooks => Err(contended()),
+        None => authorizer::enforce(&create, &shared.authorizers.authorize(&create)),
+    };
     let decide = |view: &View, mutation: Mutation<'_>| match view.get(&key) {
         Some(record) => {
             update::decide(shared, view, (request, options), record, mutation, &steps.change, steps.own_update)
         }
         None => {
-            may_create(&shared.authorizers)?;
+            may_create()?;
             let new = (steps.make)(&uid)?;
             create::complete_and_decide(shared, view, (request, options), new, mutation, steps.own_create)
         }

@@ -3,13 +3,16 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod aggregation;
+mod audit;
 mod authorization;
 mod bodies;
 mod cluster;
 mod custom;
+mod external_auth;
 mod faulty;
 mod identity;
 mod limits;
+mod mock;
 mod monitoring;
 mod pod_security;
 mod policies;

@@ -100,6 +100,7 @@ async fn role_binding_grants_access_only_since_namespace_creation() {
             assert!(!queries.is_empty(), "{path}");
             for node_query in queries {
                 match node_query {
+                    NodeQuery::Audit(_) => unreachable!("no test searches the audit log"),
                     NodeQuery::Logs(one) | NodeQuery::Events(one) => {
                         assert_eq!(one.created.get("a").copied(), expect, "{path}")
                     }

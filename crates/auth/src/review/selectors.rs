@@ -6,8 +6,9 @@
 
 use api::field::{Errors, Path};
 use api::kinds::read::{items, text};
+use api::selector::Operator;
 use api::selector::{self, FieldRequirement, Fields, Labels};
-use api_json::Value;
+use api_json::{Value, json};
 
 /// The selector fields of `resourceAttributes`.
 const FIELD: &str = "fieldSelector";
@@ -50,6 +51,32 @@ impl Selectors {
             self.ignored.push(format!("spec.resourceAttributes.{name} {part}ignored due to parse error"));
         }
         rest
+    }
+}
+
+/// Adds a request's selectors to `resourceAttributes`. Leaving out a requirement only widens the request.
+pub(super) fn describe(request: &crate::Attributes<'_>, attributes: &mut Value) {
+    let requirement =
+        |key: &str, operator: &str, values: &[String]| json!({ "key": key, "operator": operator, "values": values });
+    let fields = Fields::parse(request.field_selector).map(|fields| fields.0).unwrap_or_default();
+    let fields = fields
+        .iter()
+        .map(|one| requirement(&one.field, if one.equal { "In" } else { "NotIn" }, std::slice::from_ref(&one.value)));
+    let labels = Labels::parse(request.label_selector).unwrap_or_else(|_| Labels::everything());
+    let labels = labels.requirements().iter().filter_map(|one| {
+        let operator = match one.operator {
+            Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
+            Operator::NotEquals | Operator::NotIn => "NotIn",
+            Operator::Exists => "Exists",
+            Operator::DoesNotExist => "DoesNotExist",
+            Operator::GreaterThan | Operator::LessThan => return None,
+        };
+        Some(requirement(&one.key, operator, &one.values))
+    });
+    for (name, requirements) in [(FIELD, fields.collect::<Vec<_>>()), (LABEL, labels.collect())] {
+        if !requirements.is_empty() {
+            attributes[name] = json!({ "requirements": requirements });
+        }
     }
 }
 

@@ -13,7 +13,7 @@ use actors::pki::secrets::Secrets;
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
-use http::{Request, header};
+use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -45,6 +45,10 @@ const RESPONSE_MAX: usize = 4 << 10;
 pub(crate) struct ApiProbes {
     /// How many members served the read.
     pub(crate) serving: usize,
+    /// How many members responded with 401, because anonymous access to `/readyz` is off. Their address and certificate
+    /// are right, but the probe says nothing about their quorum.
+    #[serde(default)]
+    pub(crate) unauthorized: usize,
     /// The members that did not serve the read, by name.
     pub(crate) failing: Vec<ApiFailure>,
     /// How many probes did not finish before the round's deadline.
@@ -84,13 +88,14 @@ pub(crate) async fn probe_members(node: &Node, only_here: bool, limit: Duration)
     collect(probes, deadline).await
 }
 
-async fn collect(probes: Vec<BoxFuture<'static, (String, Result<()>)>>, deadline: Instant) -> ApiProbes {
+async fn collect(probes: Vec<BoxFuture<'static, (String, Result<StatusCode>)>>, deadline: Instant) -> ApiProbes {
     let mut results = ApiProbes { unfinished: probes.len(), ..ApiProbes::default() };
     let mut running = futures::stream::iter(probes).buffer_unordered(CONCURRENCY);
     while let Ok(Some((name, outcome))) = timeout_at(deadline, running.next()).await {
         results.unfinished -= 1;
         match outcome {
-            Ok(()) => results.serving += 1,
+            Ok(StatusCode::UNAUTHORIZED) => results.unauthorized += 1,
+            Ok(_) => results.serving += 1,
             Err(error) => results.failing.push(ApiFailure { name, error: chain(&error) }),
         }
     }
@@ -118,13 +123,13 @@ async fn verifying_client(context: &Context) -> Option<Arc<ClientConfig>> {
     Some(Arc::new(builder.with_root_certificates(roots).with_no_client_auth()))
 }
 
-async fn probe(tls: Arc<ClientConfig>, address: Option<SocketAddr>) -> Result<()> {
+async fn probe(tls: Arc<ClientConfig>, address: Option<SocketAddr>) -> Result<StatusCode> {
     let address = address.context("no API address is recorded")?;
     let outcome = timeout(PROBE_TIMEOUT, get_readyz(tls, address)).await;
     outcome.unwrap_or_else(|_| Err(anyhow!("no response within {PROBE_TIMEOUT:?}"))).context(address)
 }
 
-async fn get_readyz(tls: Arc<ClientConfig>, address: SocketAddr) -> Result<()> {
+async fn get_readyz(tls: Arc<ClientConfig>, address: SocketAddr) -> Result<StatusCode> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let stream = TlsConnector::from(tls).connect(address.ip().into(), stream).await?;
@@ -137,8 +142,8 @@ async fn get_readyz(tls: Arc<ClientConfig>, address: SocketAddr) -> Result<()> {
         // The body is not shown, because any host at that address could have written it.
         let lacks_quorum = String::from_utf8_lossy(&body.to_bytes()).contains("[-]storage");
         ensure!(!lacks_quorum, "its API server cannot confirm a read with a quorum");
-        ensure!(status.is_success(), "/readyz returned {status}");
-        Ok(())
+        ensure!(status.is_success() || status == StatusCode::UNAUTHORIZED, "/readyz returned {status}");
+        Ok(status)
     };
     // The connection ends when the exchange drops its sender.
     tokio::join!(exchange, connection).0
@@ -151,11 +156,15 @@ mod tests {
     #[tokio::test]
     async fn round_stops_at_deadline_and_counts_unfinished_probes() {
         let mut probes = vec![
-            async { ("b".to_owned(), Ok(())) }.boxed(),
+            async { ("b".to_owned(), Ok(StatusCode::OK)) }.boxed(),
+            async { ("c".to_owned(), Ok(StatusCode::UNAUTHORIZED)) }.boxed(),
             async { ("a".to_owned(), Err(anyhow!("connection refused"))) }.boxed(),
         ];
         probes.extend((0..1000).map(|_| std::future::pending().boxed()));
         let failing = vec![ApiFailure { name: "a".into(), error: "connection refused".into() }];
-        assert_eq!(collect(probes, Instant::now()).await, ApiProbes { serving: 1, failing, unfinished: 1000 });
+        assert_eq!(
+            collect(probes, Instant::now()).await,
+            ApiProbes { serving: 1, unauthorized: 1, failing, unfinished: 1000 }
+        );
     }
 }

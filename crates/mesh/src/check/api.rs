@@ -12,14 +12,20 @@ pub(super) const CHECKS: &[Check<Diagnostics>] =
 
 /// `probes` is `None` if the running node's release does not probe the API.
 pub(super) fn evaluate(probes: Option<&ApiProbes>) -> Option<CheckResult> {
-    let Some(ApiProbes { serving, failing, unfinished }) = probes else {
+    let Some(ApiProbes { serving, unauthorized, failing, unfinished }) = probes else {
         return warn(
             "the running node did not probe the API",
             "restart mesh on this node, so that it runs the installed release",
         );
     };
-    let summary =
-        format!("{serving} of {} probed members serve a confirmed read", serving + failing.len() + unfinished);
+    let total = serving + unauthorized + failing.len() + unfinished;
+    let summary = match unauthorized {
+        0 => format!("{serving} of {total} probed members serve a confirmed read"),
+        _ => format!(
+            "{} of {total} probed members respond (anonymous access is off, so reads were not tested)",
+            serving + unauthorized
+        ),
+    };
     let Some(first) = failing.first() else {
         return match unfinished {
             0 => ok(summary),

@@ -74,7 +74,7 @@ pub(crate) async fn run(args: EventsArgs) -> Result<()> {
 }
 
 /// Parses one response line into an event. Prints a warning line to standard error instead.
-fn parse_line(line: &[u8]) -> Option<Value> {
+pub(super) fn parse_line(line: &[u8]) -> Option<Value> {
     let entry: Value = serde_json::from_slice(line).ok()?;
     if let Some(warning) = entry["warning"].as_str() {
         eprintln!("warning: {}", printable(warning));

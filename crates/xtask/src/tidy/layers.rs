@@ -59,7 +59,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("membership", &["store"]),
     ("net-cluster", &["clock", "membership"]),
     ("net-pod", &["clock", "membership", "net-cluster"]),
-    ("auth", &["api"]),
+    ("auth", &["api", "api-cel"]),
     ("clock", &[]),
     ("malloc-tuning", &[]),
     ("tls-compat", &[]),

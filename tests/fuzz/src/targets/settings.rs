@@ -1,5 +1,9 @@
 //! Values in configuration files.
 
+use auth::audit::Policy;
+use auth::oidc::{AuthenticationConfig, Jwt, KeySet};
+use auth::webhook::Connection;
+use auth::webhook::authorization::AuthorizationConfig;
 use clock::duration;
 
 use super::{text, texts};
@@ -14,4 +18,48 @@ pub(super) const DURATION: Target = Target {
         }
     },
     seeds: || texts(&["0", "300ms", "1h30m", "365d", "18446744073709551615s999999999ns"]),
+};
+
+const AUTHENTICATION: &str = "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\njwt:\n\
+    - issuer: {url: 'https://a.test', audiences: [a]}\n  claimMappings: {username: {expression: claims.sub}}\n";
+
+/// The files that configure authentication, authorization and auditing.
+pub(super) const ACCESS: Target = Target {
+    name: "access settings",
+    run: |bytes| {
+        let accepted = [
+            AuthenticationConfig::parse(bytes, "").is_ok(),
+            AuthorizationConfig::parse(bytes, &|_| Some(bytes.to_vec())).is_ok(),
+            Policy::parse(bytes).is_ok(),
+        ];
+        assert!(accepted.into_iter().filter(|ok| *ok).count() <= 1, "a file is of one kind");
+        let _ = Connection::parse(bytes, &|_| None);
+    },
+    seeds: || {
+        texts(&[
+            AUTHENTICATION,
+            "apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers: [{type: RBAC, name: a}]",
+            "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Request, resources: [{resources: [pods/*]}]}]",
+            "clusters: [{name: a, cluster: {server: 'https://a.test'}}]\nusers: [{name: a, user: {token: t}}]",
+        ])
+    },
+};
+
+/// An identity provider's tokens and keys.
+pub(super) const ID_TOKEN: Target = Target {
+    name: "ID token",
+    run: |bytes| {
+        const KEYS: &[u8] =
+            br#"{"keys":[{"kty":"RSA","n":"AQAB","e":"AQAB"},{"kty":"EC","crv":"P-256","x":"AQ","y":"AQ"}]}"#;
+        let _ = KeySet::parse(bytes);
+        if let (Some(token), Ok(keys)) = (Jwt::parse(&text(bytes)), KeySet::parse(KEYS)) {
+            assert!(keys.verify(&token).is_err(), "no token is signed with these keys");
+        }
+    },
+    seeds: || {
+        texts(&[
+            "eyJhbGciOiJSUzI1NiJ9.eyJpc3MiOiJodHRwczovL2EudGVzdCJ9.AQAB",
+            r#"{"keys":[{"kty":"RSA","kid":"a","n":"AAEB","e":"AQAB"}]}"#,
+        ])
+    },
 };

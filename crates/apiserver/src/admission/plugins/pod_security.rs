@@ -1,5 +1,5 @@
 //! The PodSecurity admission plugin. [`auth::pod_security`] evaluates the policy. This module supplies the objects and
-//! collects client warnings in [`AdmissionWarnings`]. Violations in audit mode go to the log and to metrics.
+//! collects client warnings in [`AdmissionWarnings`]. Violations in audit mode go to the audit log, the log and metrics.
 //!
 //! See <https://kubernetes.io/docs/concepts/security/pod-security-admission/>.
 
@@ -87,9 +87,11 @@ pub(crate) fn check(
     };
     if is_pod {
         count("enforce", policy.enforce, refused.is_some());
+        request.audit.annotate("pod-security.kubernetes.io/enforce-policy", || policy.enforce.to_string());
     }
     if let Some(why) = audit {
         count("audit", policy.audit, true);
+        request.audit.annotate("pod-security.kubernetes.io/audit-violations", || why.clone());
         info!(
             user = request.user.name,
             resource = kind.plural,

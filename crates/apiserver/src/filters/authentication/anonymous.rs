@@ -10,9 +10,16 @@ use crate::request::User;
 use crate::state::ServerState;
 
 /// Accepts only a request that presents nothing. Invalid credentials must fail instead of becoming anonymous.
-pub(super) fn authenticate<'a>(_: &'a Arc<ServerState>, credentials: &'a Credentials<'a>) -> BoxFuture<'a, Outcome> {
+pub(super) fn authenticate<'a>(
+    shared: &'a Arc<ServerState>,
+    credentials: &'a Credentials<'a>,
+) -> BoxFuture<'a, Outcome> {
     let presented = credentials.certificate.is_some()
         || credentials.token.is_some()
         || credentials.head.headers.contains_key(header::AUTHORIZATION);
-    Box::pin(async move { Ok((!presented).then(|| Arc::new(User::anonymous()))) })
+    Box::pin(async move {
+        let settings = shared.access.authentication.get(shared).await;
+        let is_allowed = settings.is_none_or(|settings| settings.anonymous.allows(&credentials.head.path));
+        Ok((is_allowed && !presented).then(|| Arc::new(User::anonymous())))
+    })
 }

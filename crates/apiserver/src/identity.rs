@@ -1,0 +1,94 @@
+//! Authenticates bearer tokens that Mesh did not issue: with an OpenID Connect provider, or with the token webhook.
+
+pub(crate) mod provider;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use api_json::{Value, json};
+use auth::User;
+use auth::oidc::Jwt;
+use auth::webhook::Connection;
+use tokio::sync::Semaphore;
+
+use crate::egress::webhook;
+use crate::state::ServerState;
+use crate::state::access::Authentication;
+
+const WEBHOOK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long the webhook's acceptance of a token is cached, as upstream.
+const ACCEPTED_TTL: Duration = Duration::from_secs(120);
+
+/// How long its rejection is cached.
+const REJECTED_TTL: Duration = Duration::from_secs(10);
+
+/// Limits concurrent webhook calls, which anyone can cause by sending random tokens.
+static WEBHOOK_CALLS: Semaphore = Semaphore::const_new(64);
+
+/// A token's user and the requested audiences that it is valid for, or the reason that it is rejected.
+pub(crate) type Review = Result<(User, Vec<String>), String>;
+
+/// Reviews a token for `audiences`, or for the API if there are none. Returns `None` if no authenticator is configured for it.
+pub(crate) async fn review(shared: &Arc<ServerState>, token: &str, audiences: &[String]) -> Option<Review> {
+    let settings = shared.access.authentication.get(shared).await?;
+    let jwt = Jwt::parse(token);
+    let issuer = jwt.as_ref().map(Jwt::issuer).unwrap_or_default();
+    // A ServiceAccount token that was rejected here may still be valid for another audience, so it must not leave the cluster.
+    if issuer == shared.config.service_account_issuer || issuer == "kubernetes/serviceaccount" {
+        return None;
+    }
+    let audiences = if audiences.is_empty() { shared.tokens.audiences() } else { audiences };
+    match (settings.providers.iter().find(|provider| provider.issuer.url == issuer), &jwt) {
+        (Some(provider), Some(jwt)) => {
+            let user = provider::authenticate(shared, provider, token, jwt).await;
+            Some(user.and_then(|user| Ok((user, common(audiences, shared.tokens.audiences())?))))
+        }
+        _ => Some(call_webhook(shared, &settings, settings.webhook.as_ref()?, token, audiences).await),
+    }
+}
+
+fn common(requested: &[String], valid: &[String]) -> Result<Vec<String>, String> {
+    let common: Vec<String> = requested.iter().filter(|audience| valid.contains(audience)).cloned().collect();
+    if common.is_empty() { Err(format!("the token is not valid for the audiences {requested:?}")) } else { Ok(common) }
+}
+
+async fn call_webhook(
+    shared: &ServerState,
+    settings: &Authentication,
+    connection: &Connection,
+    token: &str,
+    audiences: &[String],
+) -> Review {
+    let spec = json!({ "token": token, "audiences": audiences });
+    let request = json!({ "apiVersion": "authentication.k8s.io/v1", "kind": "TokenReview", "spec": spec }).to_string();
+    if let Some(known) = settings.reviews.get(&request) {
+        return known;
+    }
+    let calling = async {
+        let _permit = WEBHOOK_CALLS.acquire().await;
+        webhook::post(shared, connection, request.clone().into(), WEBHOOK_TIMEOUT).await.and_then(webhook::successful)
+    };
+    let response = tokio::time::timeout(WEBHOOK_TIMEOUT, calling).await.unwrap_or_else(|_| Err("timed out".to_owned()));
+    let response = response.and_then(|body| serde_json::from_slice::<Value>(&body).map_err(|error| error.to_string()));
+    let response = response.map_err(|why| format!("failed to call the token webhook: {why}"))?;
+    let review = read_status(&response["status"], audiences, shared.tokens.audiences());
+    settings.reviews.insert(&request, review.clone(), if review.is_ok() { ACCEPTED_TTL } else { REJECTED_TTL });
+    review
+}
+
+/// A webhook that returns no audiences vouches only for the API's `own`.
+fn read_status(status: &Value, requested: &[String], own: &[String]) -> Review {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let texts = |value: &Value| value.as_array().into_iter().flatten().map(text).collect::<Vec<_>>();
+    let info = &status["user"];
+    if status["authenticated"] != true || text(&info["username"]).is_empty() {
+        return Err(format!("the token webhook rejected the token: {:.256}", text(&status["error"])));
+    }
+    let extra = info["extra"].as_object().into_iter().flatten().map(|(key, values)| (key.to_string(), texts(values)));
+    let (name, uid) = (text(&info["username"]), text(&info["uid"]));
+    let mut user = User { name, uid, groups: texts(&info["groups"]), extra: extra.collect() };
+    user.authenticated();
+    let valid = texts(&status["audiences"]);
+    Ok((user, common(requested, if valid.is_empty() { own } else { &valid })?))
+}
