@@ -109,6 +109,7 @@ impl Api {
             Some(running) => running.server.set_serving(&secrets)?,
             None => {
                 let server = ApiServer::new(self.context.raft.clone(), settings, &secrets)?;
+                server.set_linter(crate::lint::lint);
                 server.set_kubelets(Arc::new(NodeStreams::new(self.context.clone())));
                 server.set_monitoring_backend(Arc::new(HistoryClient::new(self.context.clone())));
                 server.set_image_backend(Arc::new(PushedImages(self.context.clone())));

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::dns::{Change, Object, Server, ServerConfig, SharedZone, Upstream, Zone};
+use ::dns::{Change, Custom, Object, Server, ServerConfig, SharedZone, Upstream, Zone};
 use api_json::Value;
 use futures::future::BoxFuture;
 use net_pod::dataplane::{DataplaneNode, ObjectKind};
@@ -17,6 +17,7 @@ use tokio::sync::Mutex;
 use tracing::{info, warn};
 
 use self::metrics::MetricsPort;
+use crate::proxy::routes::custom_dns::{self, CustomDns};
 use crate::proxy::state::{DataPlaneState, Follower};
 
 /// Resync interval. Another process may have removed the addresses from `lo` or changed the name servers.
@@ -113,6 +114,10 @@ impl Dns {
             let kind = match object.kind {
                 ObjectKind::Service => Object::Service,
                 ObjectKind::EndpointSlice => Object::EndpointSlice,
+                _ if object == custom_dns::object() => {
+                    set_custom(zone, json.as_deref());
+                    continue;
+                }
                 _ => continue,
             };
             match json.map(|json| serde_json::from_slice::<Value>(&json)).transpose() {
@@ -135,6 +140,16 @@ impl Dns {
         let removed = tokio::task::spawn_blocking(move || host_routes::remove_local_addresses(&addresses)).await;
         if let Err(error) = removed.map_err(std::io::Error::other).flatten() {
             warn!(%error, "failed to remove the DNS addresses");
+        }
+    }
+}
+
+fn set_custom(zone: &SharedZone, json: Option<&[u8]>) {
+    let files = json.map(|json| serde_json::from_slice::<CustomDns>(json).unwrap_or_default().corefiles);
+    match files.as_ref().map(Custom::parse).transpose() {
+        Ok(parsed) => zone.set_custom(parsed.map(|(custom, _)| custom)),
+        Err((key, error)) => {
+            warn!(key, error, "ConfigMap coredns-custom is invalid; keeping the previous DNS settings")
         }
     }
 }

@@ -17,6 +17,7 @@ mod dns;
 mod errors;
 mod images;
 pub mod kubelet;
+pub mod lint;
 pub mod membership;
 pub mod monitoring;
 pub mod node;

@@ -5,10 +5,12 @@
 //! wire format comes from a library (`hickory-proto`), because a server that runs on every node must bound its own
 //! memory and connections.
 
+pub mod custom;
 pub mod metrics;
 pub mod server;
 pub mod zone;
 
+pub use custom::Custom;
 pub use metrics::Metrics;
 pub use server::{Server, ServerConfig, SharedZone, StartError, Upstream};
 pub use zone::{Change, Object, Zone};

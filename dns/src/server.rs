@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::info;
 
+use crate::Custom;
 use crate::metrics::Metrics;
 use crate::zone::{Change, Zone};
 
@@ -80,6 +81,11 @@ impl SharedZone {
     /// Applies an object change, which the next query sees.
     pub fn apply(&self, change: Change<'_>) {
         self.0.write().apply(change);
+    }
+
+    /// Sets or removes the administrator's host entries, rewrites and forwarders.
+    pub fn set_custom(&self, custom: Option<Custom>) {
+        self.0.write().custom = custom;
     }
 
     /// Replaces the whole zone.

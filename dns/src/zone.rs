@@ -10,6 +10,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use api_json::Value;
 
+use crate::Custom;
+
 mod answer;
 mod read;
 #[cfg(test)]
@@ -56,6 +58,8 @@ pub struct Zone {
     reverse: HashMap<IpAddr, BTreeSet<String>>,
     /// Incremented with every change.
     serial: u32,
+    /// The administrator's additions, which the server consults first.
+    pub(crate) custom: Option<Custom>,
 }
 
 /// A Service and its slices. Either may arrive first.
@@ -76,6 +80,7 @@ impl Zone {
             owners: HashMap::new(),
             reverse: HashMap::new(),
             serial: 1,
+            custom: None,
         }
     }
 

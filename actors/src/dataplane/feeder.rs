@@ -169,7 +169,7 @@ impl Feeder {
         }
         info!("sent all Services to the data plane");
         let mut policies = self.policies.session();
-        policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
+        policies.set_feed(known.clone());
         loop {
             let [services, slices, pods, excluded] = &mut changes;
             let changed = async {
@@ -202,7 +202,7 @@ impl Feeder {
                     if std::mem::replace(&mut *self.aliases.lock(), aliases.clone()) != aliases {
                         return Ok(());
                     }
-                    policies.set_dns(known.as_deref().map(dns).unwrap_or_default());
+                    policies.set_feed(known.clone());
                 }
                 Update::Policies(sent) => send_all(orders, sent).await?,
                 Update::Objects((kind, informer), keys) => {

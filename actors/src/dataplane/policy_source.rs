@@ -22,12 +22,18 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use super::feeder;
 use crate::context::Published;
+use crate::context::feed::Feed;
 
 /// Namespace and name of a pseudo-pod that stands for cluster DNS. Policies conventionally select DNS pods by
 /// `DNS_LABEL`, but here every node serves DNS itself.
 const DNS: (&str, &str) = ("kube-system", "the cluster's DNS");
 const DNS_LABEL: (&str, &str) = ("k8s-app", "kube-dns");
+
+/// The same for the ingress proxies.
+const INGRESS: (&str, &str) = ("kube-system", "the cluster's ingress");
+const INGRESS_LABEL: (&str, &str) = ("app.kubernetes.io/name", "mesh-ingress");
 
 /// How long to wait for cluster-wide policies. A voter of an earlier release never sends any.
 const CLUSTER_POLICY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,7 +62,10 @@ struct PeerInformers {
 /// The policy state of one data plane connection.
 pub(super) struct PolicySession<'a> {
     source: &'a PolicySource,
-    dns: Vec<IpAddr>,
+    /// The members, from which the pseudo-pods get their addresses.
+    feed: Option<Arc<Feed>>,
+    /// Whether the compiler has the pseudo-pods of `feed`.
+    has_pseudo_pods: bool,
     compiler: Compiler,
     policies: Changes,
     /// Policies that may have changed.
@@ -106,7 +115,8 @@ impl PolicySource {
     pub(super) fn session(&self) -> PolicySession<'_> {
         PolicySession {
             source: self,
-            dns: Vec::new(),
+            feed: None,
+            has_pseudo_pods: false,
             compiler: Compiler::default(),
             policies: self.policies.changes(),
             pending: BTreeSet::new(),
@@ -136,9 +146,9 @@ impl PolicySource {
 }
 
 impl PolicySession<'_> {
-    /// Sets the cluster DNS addresses. Takes effect in the next call of [`PolicySession::next`].
-    pub(super) fn set_dns(&mut self, dns: Vec<IpAddr>) {
-        self.dns = dns;
+    /// Sets the members and the cluster DNS addresses. Takes effect in the next call of [`PolicySession::next`].
+    pub(super) fn set_feed(&mut self, feed: Option<Arc<Feed>>) {
+        (self.feed, self.has_pseudo_pods) = (feed, false);
     }
 
     /// Waits for the next messages to send. This method is cancel safe.
@@ -182,12 +192,16 @@ impl PolicySession<'_> {
             self.compiler.set_cluster_policy(name, serde_json::from_slice(json).ok().as_ref());
         }
         self.cluster = cluster;
-        let (key, dns) = cluster_dns(&self.dns);
-        self.compiler.set_pod(key, Some(dns));
+        if let (Some(feed), false) = (&self.feed, std::mem::replace(&mut self.has_pseudo_pods, true)) {
+            for (key, pod) in [cluster_dns(&feeder::dns(feed)), ingress_proxies(feed)] {
+                self.compiler.set_pod(key, Some(pod));
+            }
+        }
         following.compile(&self.source.kubelet, &mut self.compiler);
         let changes = self.compiler.changes();
         if !self.compiler.has_policies() {
             self.compiler = Compiler::default();
+            self.has_pseudo_pods = false;
             self.cluster.clear();
             self.following = None;
             *self.source.informers.lock() = None;
@@ -288,6 +302,13 @@ impl Subscriptions {
 pub(crate) fn cluster_policies(published: Option<&Published>) -> BTreeMap<String, Arc<[u8]>> {
     let all = published.into_iter().flatten().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy);
     all.map(|(object, json)| (object.name.clone(), json.clone())).collect()
+}
+
+fn ingress_proxies(feed: &Feed) -> (Key, Pod) {
+    let ranges = feed.members.iter().flat_map(|member| member.pod_ranges.iter().copied());
+    let labels = vec![(INGRESS_LABEL.0.to_owned(), INGRESS_LABEL.1.to_owned())];
+    let pod = Pod { labels, addresses: ranges.map(net_pod::pod::ingress_address).collect(), ..Pod::default() };
+    ((INGRESS.0.to_owned(), INGRESS.1.to_owned()), pod)
 }
 
 /// Returns the pseudo-pod for cluster DNS.

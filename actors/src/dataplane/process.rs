@@ -74,6 +74,11 @@ impl Process {
         let mut tasks = JoinSet::new();
         tasks.spawn(api.clone().accept_control(handover));
         tasks.spawn(api.clone().run());
+        tasks.spawn(crate::proxy::ingress::observe::run(
+            ingress.observer(),
+            settings.data_dir.clone(),
+            settings.state_dir.clone(),
+        ));
         tasks.spawn(async move {
             let error = server.run(listener).await;
             warn!(%error, "the data plane's control socket failed");

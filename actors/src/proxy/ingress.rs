@@ -2,6 +2,7 @@
 //! reachability. Without routes it holds no state and listens on no port.
 
 mod backends;
+pub(crate) mod observe;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,12 +13,13 @@ use backends::Backends;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
-use ingress_proxy::{Certificates, Proxy};
+use ingress_proxy::{Certificates, Network, Observer, Proxy};
 use ingress_routes::regex::budget::RegexCache;
 use ingress_routes::{Name, Source, Table};
 use ipnet::IpNet;
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
+use net_pod::pod::ingress_address;
 use net_pod::services::{GATEWAY_PORT, HostPorts, PROXY_MARK, Protocol, Topology};
 use supervisor::{Error, Next, Rules, Work};
 use tokio::sync::Mutex;
@@ -63,6 +65,10 @@ impl Ingress {
         Self { state, proxy: Proxy::marked(Some(PROXY_MARK)).translated_to(GATEWAY_PORT), config: Mutex::default() }
     }
 
+    pub(crate) fn observer(&self) -> Arc<Observer> {
+        self.proxy.observer()
+    }
+
     /// Shuts down, waiting briefly for in-flight requests.
     pub(crate) async fn shutdown(&self) {
         self.proxy.drain(DRAIN_TIMEOUT).await;
@@ -99,6 +105,10 @@ impl Ingress {
         let table = (routes_changed || !config.unavailable.is_empty()).then(|| config.table());
         if let Some(table) = &table {
             backends_changed |= config.backends.set_services(table.services(), &self.state);
+        }
+        if let Some(node) = self.state.node() {
+            let sources = node.pod_ranges.iter().copied().map(ingress_address).collect();
+            self.proxy.set_network(Network { pods: node.all_pod_ranges, services: node.service_ranges, sources });
         }
         let topology = self.topology();
         if backends_changed || (config.topology != topology && !config.sources.is_empty()) {

@@ -138,6 +138,7 @@ impl Tunnels {
             };
             let overlay = Overlay::start(config, peers)?;
             host_routes::route_services(&info.service_ranges, &overlay_addresses(&info))?;
+            host_routes::add_ingress_addresses(&info.pod_ranges)?;
             Ok(overlay)
         };
         let overlay = tokio::task::spawn_blocking(start).await??;

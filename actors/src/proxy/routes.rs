@@ -6,7 +6,9 @@
 //! serves. The control process passes the result on to the data plane.
 
 mod claims;
+pub(crate) mod custom_dns;
 mod follow;
+pub(crate) mod ingresses;
 mod policies;
 mod publish;
 mod reader;

@@ -25,13 +25,16 @@ pub(crate) enum Follower {
 impl Follower {
     const ALL: [Self; 4] = [Self::Services, Self::Dns, Self::Policies, Self::Ingress];
 
-    /// Returns whether this part consumes objects of `kind`.
-    fn follows(self, kind: ObjectKind) -> bool {
+    /// Returns whether this part consumes an object.
+    fn follows(self, object: &ObjectRef) -> bool {
+        let kind = object.kind;
         let (is_policy, is_route) = (ObjectKind::POLICIES.contains(&kind), ObjectKind::ROUTES.contains(&kind));
         match self {
             _ if kind == ObjectKind::Network => false,
             Self::Policies => is_policy,
             Self::Ingress => !is_policy,
+            // The routes without a namespace hold cluster-wide settings.
+            Self::Dns if is_route => object.namespace.is_empty(),
             Self::Services | Self::Dns => !is_policy && !is_route,
         }
     }
@@ -79,8 +82,7 @@ impl DataPlaneState {
     pub(crate) fn new(persisted: Option<PersistedState>) -> Self {
         let synced = persisted.is_some();
         let persisted = persisted.unwrap_or_default();
-        let of =
-            |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object.kind)).cloned();
+        let of = |follower: Follower| persisted.objects.keys().filter(move |object| follower.follows(object)).cloned();
         Self {
             changed: Mutex::new(Follower::ALL.map(|follower| of(follower).collect())),
             policies_synced: watch::Sender::new(of(Follower::Policies).next().is_some()),
@@ -153,7 +155,7 @@ impl DataPlaneState {
             };
             drop(before);
             let mut changed = self.changed.lock();
-            for follower in Follower::ALL.into_iter().filter(|follower| follower.follows(object.kind)) {
+            for follower in Follower::ALL.into_iter().filter(|follower| follower.follows(&object)) {
                 changed[follower as usize].insert(object.clone());
             }
             true
@@ -213,7 +215,7 @@ impl DataPlaneState {
     /// Marks all objects as changed for a follower that restarts.
     pub(crate) fn mark_all_changed(&self, follower: Follower) {
         let persisted = self.persisted.lock();
-        let objects = persisted.objects.keys().filter(|object| follower.follows(object.kind));
+        let objects = persisted.objects.keys().filter(|object| follower.follows(object));
         self.changed.lock()[follower as usize].extend(objects.cloned());
     }
 

@@ -79,7 +79,9 @@ async fn handle(shared: &Arc<ServerState>, session: &Session, request: Request<I
     let upgrade = parts.extensions.remove::<OnUpgrade>();
     let mut head = Head::of(parts);
     if head.path == dashboard::sign_in::PATH {
-        return Box::pin(dashboard::sign_in::handle(shared, &head, body)).await;
+        let mut response = Box::pin(dashboard::sign_in::handle(shared, &head, body)).await;
+        response.headers_mut().insert("audit-id", header_value(&head.audit_id));
+        return response;
     }
     if let Some(file) = dashboard::handle(&head) {
         return file;

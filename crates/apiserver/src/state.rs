@@ -44,8 +44,8 @@ use crate::response::cache::Cache;
 use crate::service_allocation::Pools;
 
 /// Checks a new or changed object against what Mesh's own components support. The arguments are the cluster state, the
-/// object and its previous version. Returns warnings, and records errors that reject the write.
-pub type Linter = fn(&store::View, &Value, Option<&Value>, &mut api::field::Errors) -> Vec<String>;
+/// kind, the object and its previous version. Returns warnings, and records errors that reject the write.
+pub type Linter = fn(&store::View, &api::kinds::Kind, &Value, Option<&Value>, &mut api::field::Errors) -> Vec<String>;
 
 /// The shared state of an API server.
 #[derive(Debug)]

@@ -2,12 +2,11 @@
 //! Events.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 //!
-//! [`ingress_routes::ingress`] parses the Ingresses, and the nodes serve them.
+//! Each voter translates the Ingresses for the proxies, and enqueues one here when the report on it changes.
 
 use api::kinds::ingress::INGRESS;
-use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
-use api::kinds::read::{items, text};
+use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::{Value, json};
@@ -24,7 +23,6 @@ pub const CONTROLLER: Controller = Controller {
     account: "ingress-controller",
     watches: &[
         Watch { kinds: Kinds::One(&INGRESS), keys: change::itself },
-        Watch { kinds: Kinds::One(&INGRESS_CLASS), keys: |_, keys| keys.push(ALL) },
         Watch { kinds: Kinds::One(&NODE), keys: |change, keys| node_addresses::of_node(change, ALL, keys) },
         Watch { kinds: Kinds::One(&SERVICE), keys: |change, keys| node_addresses::of_service(change, ALL, keys) },
     ],
@@ -50,16 +48,11 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 /// Updates an Ingress's status and records warnings. Warnings are repeated whenever the Ingress's own key runs
 /// (`warn`), so that they do not expire while they apply.
 fn sync_ingress(view: &dyn View, object: &Value, ingress_addresses: &[IngressAddress], warn: bool) -> Vec<Action> {
-    let class = view.get(&INGRESS_CLASS, "", ingress::class(object));
-    let ours = class.is_some_and(|class| text(&class, "/spec/controller") == ingress::CONTROLLER);
-    if !ours || meta::is_being_deleted(object) {
-        return Vec::new();
-    }
-    let reading = ingress::read(object);
-    let desired: Vec<Value> = match &reading.refused {
-        Some(_) => Vec::new(),
-        None => ingress_addresses.iter().filter_map(status_entry).collect(),
-    };
+    let (name, evaluator) = (Name::new(meta::namespace(object), meta::name(object)), view.gateway_evaluator());
+    let report = evaluator.findings.ingresses.get(&name).filter(|report| report.class == ingress::class(object));
+    let Some(report) = report.filter(|_| !meta::is_being_deleted(object)) else { return Vec::new() };
+    let desired: Vec<Value> =
+        ingress_addresses.iter().filter(|_| !report.is_refused()).filter_map(status_entry).collect();
     let write = (items(object, "/status/loadBalancer/ingress") != desired).then(|| Action::Patch {
         target: Target::of(&INGRESS, object),
         part: "status",
@@ -68,22 +61,12 @@ fn sync_ingress(view: &dyn View, object: &Value, ingress_addresses: &[IngressAdd
     });
     let is_new = write.is_some();
     let taken = ingress_address::describe_conflicts(ingress_addresses, &ingress::PORTS)
-        .filter(|_| reading.refused.is_none() && (warn || is_new));
-    let refused = reading.refused.filter(|_| warn).map(|why| warning(object, "Refused", format!("not served: {why}")));
-    let ignored = (warn && is_new && !reading.ignored.is_empty()).then(|| {
-        warning(
-            object,
-            "AnnotationsIgnored",
-            format!("unsupported annotations are ignored: {}", reading.ignored.join(", ")),
-        )
-    });
+        .filter(|_| !report.is_refused() && (warn || is_new));
     let taken = taken.map(|message| warning(object, "PortTaken", message));
-    let invalid = reading.invalid_paths.map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
-    let key = gateway::Key { plural: INGRESS.plural, name: Name::new(meta::namespace(object), meta::name(object)) };
-    let rejected = view.gateway_evaluator().findings.rejections.get(&key).map(|one| one.messages()).unwrap_or_default();
-    let partial =
-        invalid.into_iter().chain(rejected).filter(|_| warn).map(|(reason, why)| warning(object, reason, why));
-    write.into_iter().chain(refused).chain(partial).chain(ignored).chain(taken).collect()
+    let rejection = evaluator.findings.rejections.get(&gateway::Key { plural: INGRESS.plural, name });
+    let messages = report.messages().into_iter().chain(rejection.into_iter().flat_map(|one| one.messages()));
+    let warnings = messages.filter(|_| warn).map(|(reason, why)| warning(object, reason, why));
+    write.into_iter().chain(warnings).chain(taken).collect()
 }
 
 /// Returns the status entry for an address, or `None` if Services occupy both ports.
@@ -120,13 +103,20 @@ mod tests {
     }
 
     fn world(annotations: Value, class: &str) -> World {
+        world_with(annotations, class, gateway::GatewayEvaluator::default())
+    }
+
+    /// The Ingress was last read with the class `mesh`.
+    fn world_with(annotations: Value, class: &str, mut evaluator: gateway::GatewayEvaluator) -> World {
+        let read = json!({ "metadata": { "annotations": annotations }, "spec": { "ingressClassName": "mesh" } });
+        evaluator.findings.ingresses.insert(Name::new("d", "web"), ingress::read(&read).report);
         let backend = json!({ "service": { "name": "web", "port": { "number": 80 } } });
         let internal =
             |ip: &str| json!([{ "type": "Hostname", "address": "n" }, { "type": "InternalIP", "address": ip }]);
         let both =
             json!([{ "type": "InternalIP", "address": "10.0.0.2" }, { "type": "ExternalIP", "address": "192.0.2.2" }]);
         World::default()
-            .with(&INGRESS_CLASS, "", "mesh", json!({ "spec": { "controller": "mesh.dev/ingress" } }))
+            .with_evaluator(evaluator)
             .with(&NODE, "", "a", node("True", internal("10.0.0.1")))
             .with(&NODE, "", "b", node("True", both))
             .with(&NODE, "", "c", node("Unknown", internal("10.0.0.3")))
@@ -175,18 +165,19 @@ mod tests {
     #[test]
     fn warns_about_unsupported_parts() {
         let key = Key::new("d", "web");
-        let guarded = world(json!({ "nginx.ingress.kubernetes.io/auth-url": "http://a" }), "mesh");
+        let guarded = world(json!({ "nginx.ingress.kubernetes.io/auth-url": "a" }), "mesh");
         let [warning] = &guarded.planned(&CONTROLLER, &key)[..] else { panic!("expected one action") };
         assert!(
             warning.starts_with("event Refused: not served: annotation nginx.ingress.kubernetes.io/auth-url"),
             "{warning}"
         );
         assert_eq!(guarded.planned(&CONTROLLER, &ALL), [""; 0]);
-        let odd = world(json!({ "nginx.ingress.kubernetes.io/limit-rps": "1" }), "mesh");
+        let odd = world(json!({ "nginx.ingress.kubernetes.io/mirror-host": "a" }), "mesh");
         let all = odd.planned(&CONTROLLER, &key);
         assert_eq!(
             all[1],
-            "event AnnotationsIgnored: unsupported annotations are ignored: nginx.ingress.kubernetes.io/limit-rps"
+            "event AnnotationsIgnored: annotation nginx.ingress.kubernetes.io/mirror-host is ignored: not supported (use an \
+             HTTPRoute with a RequestMirror filter)"
         );
     }
 
@@ -202,7 +193,7 @@ mod tests {
             .findings
             .rejections
             .insert(gateway::Key { plural: INGRESS.plural, name: Name::new("d", "web") }, rejection);
-        let warning = world(json!({}), "mesh").with_evaluator(evaluator).planned(&CONTROLLER, &Key::new("d", "web"));
+        let warning = world_with(json!({}), "mesh", evaluator).planned(&CONTROLLER, &Key::new("d", "web"));
         assert!(warning[0].ends_with(r#"{"ingress":[{"ip":"192.0.2.2"}]}}}"#), "{warning:?}");
         assert!(
             warning[1].starts_with("event HostnameConflict: host a.test is not served: it belongs to namespace other")

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -35,12 +36,18 @@ pub(crate) fn text(text: impl Into<Bytes>) -> Body {
 /// A body that holds a value until it is sent or dropped.
 struct Holding<T> {
     body: Body,
-    _held: T,
+    held: T,
+    count: fn(&mut T, usize),
 }
 
 /// Keeps `held` alive until the body is sent or dropped.
 pub(crate) fn until_sent(body: Body, held: impl Send + Unpin + 'static) -> Body {
-    Holding { body, _held: held }.boxed_unsync()
+    counted(body, held, |_, _| {})
+}
+
+/// Like [`until_sent`], and passes the size of each part to `count`.
+pub(crate) fn counted<T: Send + Unpin + 'static>(body: Body, held: T, count: fn(&mut T, usize)) -> Body {
+    Holding { body, held, count }.boxed_unsync()
 }
 
 impl<T: Unpin> HttpBody for Holding<T> {
@@ -48,7 +55,45 @@ impl<T: Unpin> HttpBody for Holding<T> {
     type Error = Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        let bytes = frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()).map_or(0, Bytes::len);
+        (self.count)(&mut self.held, bytes);
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// A response body that fails if the backend sends nothing for too long.
+struct WithReadTimeout {
+    body: Body,
+    limit: Duration,
+    /// Runs only while waiting for the backend, not for a slow client.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+pub(crate) fn with_read_timeout(body: Body, limit: Duration) -> Body {
+    WithReadTimeout { body, limit, timer: None }.boxed_unsync()
+}
+
+impl HttpBody for WithReadTimeout {
+    type Data = Bytes;
+    type Error = Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Error>>> {
+        let (frame, limit) = (Pin::new(&mut self.body).poll_frame(cx), self.limit);
+        if frame.is_ready() {
+            self.timer = None;
+            return frame;
+        }
+        ready!(self.timer.get_or_insert_with(|| Box::pin(sleep(limit))).as_mut().poll(cx));
+        Poll::Ready(Some(Err("timed out reading the response body".into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -94,12 +139,17 @@ pub(crate) struct ForwardedBody {
     copies: Vec<(mpsc::Sender<Bytes>, Arc<AtomicBool>)>,
     left: Option<u64>,
     idle_timer: Option<Pin<Box<Sleep>>>,
+    pub(crate) progress: Progress,
 }
+
+/// When a part of a request body was last forwarded, and whether it was the last part.
+pub(crate) type Progress = Arc<Mutex<(Instant, bool)>>;
 
 impl ForwardedBody {
     /// `limit` is the maximum size in bytes.
     pub(crate) fn new(body: Incoming, limit: Option<u64>) -> Self {
-        Self { body, copies: Vec::new(), left: limit, idle_timer: None }
+        let progress = Arc::new(Mutex::new((Instant::now(), body.is_end_stream())));
+        Self { body, copies: Vec::new(), left: limit, idle_timer: None, progress }
     }
 
     /// Returns a copy of the body for a mirror.
@@ -127,6 +177,7 @@ impl HttpBody for ForwardedBody {
         if let Some(idle_timer) = &mut self.idle_timer {
             idle_timer.as_mut().reset(Instant::now() + IDLE_TIMEOUT);
         }
+        *self.progress.lock() = (Instant::now(), frame.is_none() || self.body.is_end_stream());
         let frame = frame.map(|frame| frame.map_err(Error::from));
         let length =
             frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref().map(Bytes::len)).unwrap_or_default();

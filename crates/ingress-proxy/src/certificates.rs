@@ -7,13 +7,14 @@ use std::sync::{Arc, LazyLock};
 use ingress_routes::{Name, host};
 use rustls::ServerConfig;
 use rustls::crypto::ring;
-use rustls::server::{ClientHello, ResolvesServerCert, ResolvesServerCertUsingSni};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ClientHello, NoClientAuth, ResolvesServerCert, ResolvesServerCertUsingSni};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::TlsAcceptor;
 
 use crate::State;
+use crate::client_certificates::AnyCertificate;
 use crate::handler::Client;
 
 /// Why a Secret's certificate cannot be used.
@@ -95,25 +96,28 @@ fn self_signed() -> Option<Arc<CertifiedKey>> {
 /// The TLS configuration of one listener.
 pub(crate) struct Tls {
     state: Arc<State>,
-    /// Clones share the session ticket key, so that sessions can be resumed.
-    config: ServerConfig,
+    /// Without and with a request for a client certificate. Each has its own session ticket key, which its clones share.
+    configs: [ServerConfig; 2],
 }
 
 impl Tls {
     pub(crate) fn new(state: Arc<State>) -> Result<Self, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(ring::default_provider().into())
-            .with_safe_default_protocol_versions()?;
-        let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
-        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-        config.ticketer = ring::Ticketer::new()?;
-        Ok(Self { state, config })
+        let config = |verifier: Arc<dyn ClientCertVerifier>| {
+            let builder = ServerConfig::builder_with_provider(ring::default_provider().into());
+            let builder = builder.with_safe_default_protocol_versions()?.with_client_cert_verifier(verifier);
+            let mut config = builder.with_cert_resolver(Arc::new(ResolvesServerCertUsingSni::new()));
+            config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+            config.ticketer = ring::Ticketer::new()?;
+            Ok::<_, rustls::Error>(config)
+        };
+        Ok(Self { state, configs: [config(Arc::new(NoClientAuth))?, config(AnyCertificate::new())?] })
     }
 
-    /// Returns an acceptor with the certificates for the address and port that the client connected to.
-    pub(crate) fn acceptor(&self, client: &Client) -> TlsAcceptor {
-        let mut config = self.config.clone();
+    /// Returns the configuration with the certificates for the address and port that the client connected to.
+    pub(crate) fn config(&self, client: &Client, wants_certificate: bool) -> Arc<ServerConfig> {
+        let mut config = self.configs[usize::from(wants_certificate)].clone();
         config.cert_resolver =
             Arc::new(Resolver { state: self.state.clone(), gateway: client.gateway, port: client.port });
-        Arc::new(config).into()
+        Arc::new(config)
     }
 }

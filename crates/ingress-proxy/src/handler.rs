@@ -3,16 +3,21 @@
 //! Status codes follow other proxies: 404 without a matching rule, 403 for a denied client, 413 for an oversized body,
 //! 500 for an invalid backend, 502 if the backend fails, 503 without a ready endpoint, and 504 on a timeout.
 
+mod access;
+mod auth_request;
+mod balance;
 mod cors;
 mod exchange;
 mod redirect;
 mod retry;
 mod upgrade;
+mod variables;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use access::Grant;
 use cors::CorsDecision;
 use http::header::{self, HeaderMap, HeaderValue};
 use http::request::Parts;
@@ -21,12 +26,16 @@ use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::{Body as HttpBody, Incoming};
 use hyper::upgrade::OnUpgrade;
+use ingress_routes::options::Options;
 use ingress_routes::source::{BackendProtocol, Filter, ToHttps};
 use ingress_routes::{Backend, RouteMatch, RouteRequest, host};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 
-use crate::body::{Body, ForwardedBody, text};
+use crate::body::{self, Body, ForwardedBody, text};
+use crate::client_certificates::Presented;
+use crate::forwarded::Origin;
+use crate::observe::Observation;
 use crate::{State, headers};
 
 /// A client connection.
@@ -42,6 +51,8 @@ pub(crate) struct Client {
     pub(crate) secure: bool,
     /// The SNI name.
     pub(crate) server_name: Option<Arc<str>>,
+    /// Its certificates, or `None` if the handshake did not request any.
+    pub(crate) certificates: Option<Arc<Presented>>,
     /// Its permit under the connection limit.
     pub(crate) _permit: Arc<OwnedSemaphorePermit>,
 }
@@ -59,14 +70,28 @@ impl From<ErrorResponse> for Response<Body> {
 }
 
 /// Handles a request, usually by forwarding it to a backend.
-pub(crate) async fn handle_request(state: &Arc<State>, client: &Client, request: Request<Incoming>) -> Response<Body> {
-    try_handle(state, client, request).await.unwrap_or_else(Response::from)
+pub(crate) async fn handle_request(
+    state: &Arc<State>,
+    client: &Client,
+    mut request: Request<Incoming>,
+) -> Response<Body> {
+    if let Ok(id) = HeaderValue::try_from(format!("{:032x}", rand::random::<u128>())) {
+        request.headers_mut().entry("x-request-id").or_insert(id);
+    }
+    let table = state.table.load_full();
+    let origin = Origin::of(client, request.headers(), &table.settings);
+    let mut observation = state.observer.begin(&request, origin, table.settings.access_log);
+    drop(table);
+    let response = try_handle(state, client, origin, request, &mut observation).await;
+    observation.finish(response.unwrap_or_else(Response::from))
 }
 
 async fn try_handle(
     state: &Arc<State>,
     client: &Client,
+    origin: Origin,
     request: Request<Incoming>,
+    observation: &mut Observation,
 ) -> Result<Response<Body>, ErrorResponse> {
     let authority = authority(&request)?;
     let host = host::of_authority(authority.to_str().unwrap_or_default());
@@ -79,13 +104,14 @@ async fn try_handle(
         headers: request.headers(),
     };
     let found = find(state, client, &route_request)?;
-    let rule = found.rule.clone();
-    let within = |ranges: &[ipnet::IpNet]| ranges.iter().any(|range| range.contains(&client.address));
-    if within(&rule.refused_clients) || !(rule.clients.is_empty() || within(&rule.clients)) {
-        return Err(ErrorResponse(StatusCode::FORBIDDEN, "access from this address is denied"));
-    }
+    observation.routed(&found);
+    let rule = &found.rule;
+    let cx =
+        BackendRequest { state, client, origin, found: &found, options: &rule.object.options, authority, host: &host };
+    let is_allowlisted = cx.check_address()?;
     let to_https = match rule.to_https {
-        _ if client.secure => false,
+        _ if origin.secure => false,
+        _ if found.client_ca().is_some_and(|ca| !ca.optional) => true,
         ToHttps::Never => false,
         ToHttps::Always => true,
         ToHttps::WithCertificate => state.certificate(client.gateway, HTTPS, &host).is_some(),
@@ -93,16 +119,12 @@ async fn try_handle(
     if to_https {
         return Ok(redirect::to_https(&host, request.uri()));
     }
-    let backend_request = BackendRequest { state, client, found: &found, host: authority };
-    let grant = CorsDecision::of(&rule.filters, &request);
-    if let Some(response) = grant.as_ref().and_then(CorsDecision::preflight) {
+    let cors = CorsDecision::of(&rule.filters, &request);
+    if let Some(response) = cors.as_ref().and_then(CorsDecision::preflight) {
         return Ok(response);
     }
-    let response = match local_response(&rule.filters, client, &host, request.uri(), &found) {
-        Some(response) => response,
-        None => backend_request.dispatch_with_timeout(request).await.unwrap_or_else(Response::from),
-    };
-    Ok(grant.iter().fold(response, |response, grant| grant.apply(response)))
+    let response = cx.admit_and_dispatch(request, is_allowlisted).await;
+    Ok(cors.iter().fold(response, |response, cors| cors.apply(response)))
 }
 
 /// Returns the rule for a request. On node addresses any connection may serve any host, because many objects share
@@ -127,13 +149,13 @@ fn find(state: &State, client: &Client, route_request: &RouteRequest<'_>) -> Res
 /// Returns the response of a filter that responds without a backend, if there is one.
 fn local_response(
     filters: &[Filter],
-    client: &Client,
+    origin: Origin,
     host: &str,
     uri: &Uri,
     found: &RouteMatch,
 ) -> Option<Response<Body>> {
     filters.iter().find_map(|filter| match filter {
-        Filter::Redirect(to) => Some(redirect::from_filter(to, client, host, uri, found)),
+        Filter::Redirect(to) => Some(redirect::from_filter(to, origin, host, uri, found)),
         // The regular expression matches only valid tokens.
         Filter::Challenge(thumbprint) => {
             let token = found.captures.get(1).map_or("", String::as_str);
@@ -177,43 +199,71 @@ fn authority(request: &Request<Incoming>) -> Result<HeaderValue, ErrorResponse> 
 struct BackendRequest<'a> {
     state: &'a Arc<State>,
     client: &'a Client,
+    origin: Origin,
     found: &'a RouteMatch,
-    host: HeaderValue,
+    options: &'a Options,
+    /// The host as the client sent it.
+    authority: HeaderValue,
+    /// The host without the port, in lower case.
+    host: &'a str,
 }
 
 impl BackendRequest<'_> {
-    async fn dispatch_with_timeout(&self, request: Request<Incoming>) -> Result<Response<Body>, ErrorResponse> {
+    async fn admit_and_dispatch(&self, request: Request<Incoming>, is_allowlisted: bool) -> Response<Body> {
+        let limits = &self.options.limits;
+        let Some(active) = self.state.limiter.admit(&self.found.rule.object.name, self.origin.address, limits) else {
+            let status = StatusCode::from_u16(limits.status).unwrap_or(StatusCode::TOO_MANY_REQUESTS);
+            return ErrorResponse(status, "too many requests from this address").into();
+        };
+        let grant = match self.authenticate(&request, is_allowlisted).await {
+            Ok(grant) => grant,
+            Err(denial) => return *denial,
+        };
+        let redirect =
+            self.options.redirect.as_ref().map(|(status, to)| redirect::to(*status, &self.expand(to, &request)));
+        let local = || local_response(&self.found.rule.filters, self.origin, self.host, request.uri(), self.found);
+        let mut response = match redirect.or_else(local) {
+            Some(response) => response,
+            None => self.dispatch_with_timeout(request, &grant).await.unwrap_or_else(Response::from),
+        };
+        grant.add_cookies(&mut response);
+        if limits.concurrent.is_some() { response.map(|body| body::until_sent(body, active)) } else { response }
+    }
+
+    async fn dispatch_with_timeout(
+        &self,
+        request: Request<Incoming>,
+        grant: &Grant,
+    ) -> Result<Response<Body>, ErrorResponse> {
         match self.found.rule.request_timeout.filter(|limit| *limit > 0).map(Duration::from_millis) {
-            None => self.dispatch(request).await,
-            Some(limit) => timeout(limit, self.dispatch(request)).await.unwrap_or(Err(TIMED_OUT)),
+            None => self.dispatch(request, grant).await,
+            Some(limit) => timeout(limit, self.dispatch(request, grant)).await.unwrap_or(Err(TIMED_OUT)),
         }
     }
 
     /// Selects a backend and applies its filters, which may respond themselves.
-    async fn dispatch(&self, request: Request<Incoming>) -> Result<Response<Body>, ErrorResponse> {
-        let rule = &self.found.rule;
-        let backend = rule
-            .choose(|total| rand::random_range(0..total))
-            .ok_or(ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "no backend is set"))?;
+    async fn dispatch(&self, request: Request<Incoming>, grant: &Grant) -> Result<Response<Body>, ErrorResponse> {
+        let backend = self.choose_backend(request.headers());
+        let backend = backend.ok_or(ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "no backend is set"))?;
         if backend.service.name.is_empty() {
             return Err(ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR, "the backend is missing or not permitted"));
         }
-        let host = host::of_authority(self.host.to_str().unwrap_or_default());
-        let grant = CorsDecision::of(&backend.filters, &request);
-        if let Some(response) = grant.as_ref().and_then(CorsDecision::preflight) {
+        let cors = CorsDecision::of(&backend.filters, &request);
+        if let Some(response) = cors.as_ref().and_then(CorsDecision::preflight) {
             return Ok(response);
         }
-        let response = match local_response(&backend.filters, self.client, &host, request.uri(), self.found) {
+        let response = match local_response(&backend.filters, self.origin, self.host, request.uri(), self.found) {
             Some(response) => response,
-            None => self.forward(backend, request).await.unwrap_or_else(Response::from),
+            None => self.forward(backend, request, grant).await.unwrap_or_else(Response::from),
         };
-        Ok(grant.iter().fold(response, |response, grant| grant.apply(response)))
+        Ok(cors.iter().fold(response, |response, cors| cors.apply(response)))
     }
 
     async fn forward(
         &self,
         backend: &Backend,
         mut request: Request<Incoming>,
+        grant: &Grant,
     ) -> Result<Response<Body>, ErrorResponse> {
         let rule = &self.found.rule;
         let too_large = rule.body_limit.is_some_and(|limit| request.body().size_hint().lower() > limit);
@@ -221,13 +271,23 @@ impl BackendRequest<'_> {
             return Err(exchange::TOO_LARGE);
         }
         let upgrade = upgrade::requested(&mut request);
+        let (preference, own_headers) =
+            (self.preference(&request), self.expand_headers(&self.options.request_headers, &request));
         let (mut head, body) = request.into_parts();
         let trailers = head.headers.get(header::TE).is_some_and(|value| value == "trailers");
         headers::strip(&mut head.headers);
-        headers::set_forwarded(&mut head.headers, self.client, &self.host);
+        headers::set_forwarded(&mut head.headers, self.origin, &self.authority);
+        headers::replace(&mut head.headers, &own_headers);
+        grant.apply(&mut head.headers);
         // The server itself sends 100 Continue when the body is first read.
         head.headers.remove(header::EXPECT);
-        let mut host = self.host.clone();
+        let mut host = head
+            .headers
+            .get(header::HOST)
+            .filter(|_| own_headers.contains_key(header::HOST))
+            .unwrap_or(&self.authority)
+            .clone();
+        head.uri = redirect::with_prefixes(self.options, head.uri, &mut head.headers).ok_or(BAD_PATH)?;
         for filter in rule.filters.iter().chain(&backend.filters) {
             match filter {
                 Filter::RequestHeaders(change) => headers::change(&mut head.headers, change),
@@ -249,15 +309,19 @@ impl BackendRequest<'_> {
                 exchange::mirror(self.state, &mirror.backend, head.clone(), body.copy(), &host);
             }
         }
+        let progress = rule.object.is_ingress.then(|| body.progress.clone());
         let body = body.boxed_unsync();
         let sent = exchange::OutboundRequest {
             head,
             body,
             host,
             trailers,
+            preference,
+            progress,
             upgrade: upgrade.as_ref().map(|(name, _)| name.clone()),
         };
-        let response = self.send_with_retries(backend, sent).await?;
+        let mut response = self.send_with_retries(backend, sent).await?;
+        self.set_affinity_cookie(preference, &mut response);
         Ok(self.relay(backend, response, upgrade.map(|(_, client)| client)))
     }
 
@@ -271,7 +335,11 @@ impl BackendRequest<'_> {
                 headers::change(response.headers_mut(), change);
             }
         }
-        response.map(|body| body.map_err(Into::into).boxed_unsync())
+        let response = response.map(|body| body.map_err(Into::into).boxed_unsync());
+        match self.found.rule.backend_timeout.filter(|limit| *limit > 0 && self.found.rule.object.is_ingress) {
+            Some(limit) => response.map(|body| body::with_read_timeout(body, Duration::from_millis(limit))),
+            None => response,
+        }
     }
 }
 
@@ -281,14 +349,15 @@ const BAD_PATH: ErrorResponse = ErrorResponse(StatusCode::INTERNAL_SERVER_ERROR,
 fn prepare_head(head: &mut Parts, host: &HeaderValue, protocol: BackendProtocol, trailers: bool) -> Option<()> {
     let path = head.uri.path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
     head.extensions.clear();
-    if protocol == BackendProtocol::H2c {
+    if matches!(protocol, BackendProtocol::H2c | BackendProtocol::H2) {
         head.version = Version::HTTP_2;
         head.headers.remove(header::HOST);
         if trailers {
             head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
         }
         let authority = if host.is_empty() { "localhost" } else { host.to_str().ok()? };
-        head.uri = Uri::builder().scheme("http").authority(authority).path_and_query(path).build().ok()?;
+        let scheme = if protocol == BackendProtocol::H2 { "https" } else { "http" };
+        head.uri = Uri::builder().scheme(scheme).authority(authority).path_and_query(path).build().ok()?;
         return Some(());
     }
     head.version = Version::HTTP_11;

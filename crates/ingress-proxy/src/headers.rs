@@ -3,7 +3,7 @@
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use ingress_routes::source::HeaderChange;
 
-use crate::handler::Client;
+use crate::forwarded::Origin;
 
 /// Headers that apply to a single connection.
 const HOP_BY_HOP: [HeaderName; 8] = [
@@ -18,7 +18,8 @@ const HOP_BY_HOP: [HeaderName; 8] = [
 ];
 
 /// Name prefixes of the forwarding headers, which only the proxy may set.
-const FORWARDING_PREFIXES: &[&str] = &["x-forwarded-", "x-real-ip", "forwarded"];
+const FORWARDING_PREFIXES: &[&str] =
+    &["x-forwarded-", "x-real-ip", "forwarded", "x-original-forwarded-for", "x-scheme"];
 
 /// Removes hop-by-hop headers, including those listed in `Connection`.
 pub(crate) fn strip(headers: &mut HeaderMap) {
@@ -28,23 +29,46 @@ pub(crate) fn strip(headers: &mut HeaderMap) {
     named.iter().chain(&HOP_BY_HOP).for_each(|name| _ = headers.remove(name));
 }
 
-/// Sets the forwarding headers and removes any that the client sent. Some servers treat `_` as `-`, so both spellings
-/// are removed.
-pub(crate) fn set_forwarded(headers: &mut HeaderMap, client: &Client, host: &HeaderValue) {
-    let is_ours = |name: &&HeaderName| {
-        let plain = name.as_str().replace('_', "-");
-        FORWARDING_PREFIXES.iter().any(|start| plain.starts_with(start))
-    };
-    let forged: Vec<HeaderName> = headers.keys().filter(is_ours).cloned().collect();
-    forged.iter().for_each(|name| _ = headers.remove(name));
-    let scheme = HeaderValue::from_static(if client.secure { "https" } else { "http" });
-    if let Ok(address) = HeaderValue::from_str(&client.address.to_string()) {
+/// Removes the headers whose names match. Some servers treat `_` as `-`, so both spellings are removed.
+pub(crate) fn remove_matching(headers: &mut HeaderMap, matches: impl Fn(&str) -> bool) {
+    let found: Vec<HeaderName> =
+        headers.keys().filter(|name| matches(&name.as_str().replace('_', "-"))).cloned().collect();
+    found.iter().for_each(|name| _ = headers.remove(name));
+}
+
+/// Sets the forwarding headers as ingress-nginx does, and removes any that the client sent.
+pub(crate) fn set_forwarded(headers: &mut HeaderMap, origin: Origin, host: &HeaderValue) {
+    let original = headers.get("x-forwarded-for").cloned();
+    let host = headers.get("x-forwarded-host").filter(|_| origin.is_forwarded).unwrap_or(host).clone();
+    // CGI applications would read `Proxy` as the HTTP_PROXY variable (CVE-2016-5385).
+    remove_matching(headers, |name| name == "proxy" || FORWARDING_PREFIXES.iter().any(|start| name.starts_with(start)));
+    if let Ok(address) = HeaderValue::from_str(&origin.address.to_string()) {
         headers.insert("x-forwarded-for", address.clone());
         headers.insert("x-real-ip", address);
     }
-    headers.insert("x-forwarded-host", host.clone());
-    headers.insert("x-forwarded-port", client.port.into());
-    headers.insert("x-forwarded-proto", scheme);
+    headers.extend(original.map(|value| (HeaderName::from_static("x-original-forwarded-for"), value)));
+    headers.insert("x-forwarded-host", host);
+    headers.insert("x-forwarded-port", origin.port.into());
+    for name in ["x-forwarded-proto", "x-forwarded-scheme", "x-scheme"] {
+        headers.insert(name, HeaderValue::from_static(origin.scheme()));
+    }
+}
+
+/// Replaces every spelling of each header in `new`. An empty value only removes the header.
+pub(crate) fn replace(headers: &mut HeaderMap, new: &HeaderMap) {
+    if !new.is_empty() {
+        remove_matching(headers, |name| new.keys().any(|own| own.as_str().replace('_', "-") == name));
+        new.iter()
+            .filter(|(_, value)| !value.is_empty())
+            .for_each(|(name, value)| _ = headers.append(name, value.clone()));
+    }
+}
+
+/// Returns the value of a cookie.
+pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    let all = headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+    all.filter_map(|pair| std::str::from_utf8(pair).ok())
+        .find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
 
 /// Applies a header modifier filter.
@@ -59,8 +83,6 @@ pub(crate) fn change(headers: &mut HeaderMap, change: &HeaderChange) {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]
@@ -73,17 +95,16 @@ mod tests {
             ("x_real_ip", "10.0.0.1"),
             ("x-forwarded-user", "admin"),
             ("forwarded", "for=10.0.0.1"),
+            ("x-forwarded-host", "b.test"),
+            ("proxy", "http://b.test"),
             ("te", "trailers"),
             ("accept", "*/*"),
         ] {
             headers.append(name, HeaderValue::from_static(value));
         }
-        let permit = Arc::new(tokio::sync::Semaphore::new(1)).try_acquire_owned().unwrap();
-        let address = "192.0.2.7".parse().unwrap();
-        let client =
-            Client { address, gateway: None, port: 443, secure: true, server_name: None, _permit: Arc::new(permit) };
+        let origin = Origin { address: "192.0.2.7".parse().unwrap(), port: 443, secure: true, is_forwarded: false };
         strip(&mut headers);
-        set_forwarded(&mut headers, &client, &HeaderValue::from_static("a.test"));
+        set_forwarded(&mut headers, origin, &HeaderValue::from_static("a.test"));
         let mut left: Vec<_> =
             headers.iter().map(|(name, value)| format!("{name}={}", value.to_str().unwrap())).collect();
         left.sort_unstable();
@@ -95,7 +116,10 @@ mod tests {
                 "x-forwarded-host=a.test",
                 "x-forwarded-port=443",
                 "x-forwarded-proto=https",
+                "x-forwarded-scheme=https",
+                "x-original-forwarded-for=10.0.0.1",
                 "x-real-ip=192.0.2.7",
+                "x-scheme=https",
             ]
         );
     }

@@ -5,10 +5,16 @@
 
 mod body;
 mod certificates;
+mod client_certificates;
+mod external;
+mod forwarded;
 mod handler;
 mod headers;
+mod limits;
 mod listen;
+mod observe;
 mod passthrough;
+mod passwords;
 mod pool;
 mod serve;
 #[cfg(test)]
@@ -25,9 +31,10 @@ pub use certificates::{CertificateError, Certificates};
 use ingress_routes::Table;
 use ipnet::IpNet;
 pub use listen::bind_shared;
+pub use observe::{Observer, Sample};
 use serve::Mode;
 use tokio::sync::Semaphore;
-pub use upstreams::{UpstreamEndpoint, Upstreams};
+pub use upstreams::{Network, UpstreamEndpoint, Upstreams};
 
 /// Maximum concurrent client connections. Others wait in the listen backlog. Each may need a second file descriptor for
 /// a pod, and the process has 20,000.
@@ -45,6 +52,11 @@ struct State {
     connection_permits: Arc<Semaphore>,
     /// Permits for mirrored requests.
     mirror_permits: Arc<Semaphore>,
+    network: ArcSwap<Network>,
+    external: external::ExternalHosts,
+    passwords: passwords::Verifier,
+    limiter: Arc<limits::Limiter>,
+    observer: Arc<Observer>,
 }
 
 /// The ingress proxy.
@@ -72,6 +84,11 @@ impl Proxy {
             certificates: ArcSwap::default(),
             connection_permits: Arc::new(Semaphore::new(CONNECTIONS_MAX)),
             mirror_permits: Arc::new(Semaphore::new(MIRRORS_MAX)),
+            network: ArcSwap::default(),
+            external: external::ExternalHosts::default(),
+            passwords: passwords::Verifier::default(),
+            limiter: Arc::default(),
+            observer: Arc::default(),
         });
         Self { listeners: listen::Listeners::new(state.clone(), mark), state, translated: None }
     }
@@ -100,9 +117,20 @@ impl Proxy {
         dead: &[IpNet],
     ) {
         let before = self.state.upstreams.load_full();
-        let next = Arc::new(before.next(endpoints));
+        let next = Arc::new(before.next(endpoints, &self.state.network.load()));
         self.state.upstreams.store(next.clone());
         before.cancel_dead(&next, dead);
+    }
+
+    /// Sets the cluster's addresses. Endpoints that are already known keep their source address.
+    pub fn set_network(&self, network: Network) {
+        self.state.network.store(Arc::new(network));
+    }
+
+    /// Returns the access log and request metrics.
+    #[must_use]
+    pub fn observer(&self) -> Arc<Observer> {
+        self.state.observer.clone()
     }
 
     /// Switches to new certificates.

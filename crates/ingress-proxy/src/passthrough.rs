@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use crate::State;
+use crate::upstreams::Preference;
 
 /// Maximum bytes read to find the SNI name: one TLS record.
 const HELLO_BYTES: usize = 17 << 10;
@@ -60,8 +61,7 @@ pub(crate) async fn pass(state: &Arc<State>, rule: &Rule, mut client: Replayed) 
     let Some(backend) = rule.choose(|total| rand::random_range(0..total)) else { return };
     let mut tried = Vec::new();
     while tried.len() < TRIES {
-        let upstreams = state.upstreams.load_full();
-        let next = upstreams.get(&backend.service, &backend.port).and_then(|known| known.choose(&tried));
+        let next = state.upstream(backend).await.and_then(|known| known.choose(&tried, Preference::RoundRobin));
         let Some((endpoint, _)) = next else { return };
         if let Ok(Ok(mut stream)) = timeout(CONNECT_TIMEOUT, endpoint.connect()).await {
             if let Err(error) = copy_bidirectional(&mut client, &mut stream).await {

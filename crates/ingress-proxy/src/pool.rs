@@ -6,7 +6,7 @@
 
 pub(crate) mod tls;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,10 +16,12 @@ use hyper::body::Incoming;
 use hyper::client::conn::{TrySendError, http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use ingress_routes::source::BackendProtocol;
+use nix::sys::socket::{setsockopt, sockopt};
 use parking_lot::Mutex;
+use rustls_pki_types::ServerName;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -32,10 +34,10 @@ const IDLE_MAX: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Connect timeout while other endpoints remain. A dead machine sends no reset.
-const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1200);
+pub(crate) const FAILOVER_CONNECT_TIMEOUT: Duration = Duration::from_millis(1200);
 
 /// Connect timeout for the last endpoint.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a failed endpoint is avoided. By then this node knows whether its machine is dead.
 const FAILURE_PENALTY: Duration = Duration::from_secs(5);
@@ -49,12 +51,17 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// A backend endpoint and its connections.
 pub(crate) struct Endpoint {
     pub(crate) address: SocketAddr,
+    /// Identifies the endpoint in cookies, on every node.
+    pub(crate) id: u64,
+    source: Option<IpAddr>,
+    server_name: ServerName<'static>,
     /// Cancelled when the endpoint's node is dead, which aborts waiting requests.
     pub(crate) lost: CancellationToken,
     idle: Mutex<Vec<Idle>>,
     /// Whether the task that closes idle connections is running.
     closing: AtomicBool,
-    http2: tokio::sync::Mutex<Option<http2::SendRequest<Body>>>,
+    /// The HTTP/2 connections without and with TLS.
+    http2: [tokio::sync::Mutex<Option<http2::SendRequest<Body>>>; 2],
     since: Instant,
     /// The time until which it is avoided, in milliseconds after `since`.
     avoid_until: AtomicU64,
@@ -87,13 +94,18 @@ impl From<TrySendError<Request<Body>>> for Failure {
 }
 
 impl Endpoint {
-    pub(crate) fn new(address: SocketAddr) -> Self {
+    /// `host` is the name to send in TLS handshakes.
+    pub(crate) fn new(address: SocketAddr, source: Option<IpAddr>, host: Option<&str>) -> Self {
+        let named = host.and_then(|host| ServerName::try_from(host.to_owned()).ok());
         Self {
             address,
+            id: crate::upstreams::stable_hash(&address.to_string()),
+            source,
+            server_name: named.unwrap_or(ServerName::IpAddress(address.ip().into())),
             lost: CancellationToken::new(),
             idle: Mutex::default(),
             closing: AtomicBool::new(false),
-            http2: tokio::sync::Mutex::default(),
+            http2: Default::default(),
             since: Instant::now(),
             avoid_until: AtomicU64::new(0),
         }
@@ -114,16 +126,17 @@ impl Endpoint {
         self.avoid_until.store(until, Ordering::Relaxed);
     }
 
-    /// Sends a request and returns when the response headers arrive.
+    /// Sends a request and returns when the response headers arrive. `limit` is the time allowed for connecting.
     pub(crate) async fn send(
         self: &Arc<Self>,
         request: Request<Body>,
         protocol: BackendProtocol,
-        others: bool,
+        limit: Duration,
     ) -> Result<Response<Incoming>, Failure> {
-        let limit = if others { FAILOVER_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         match protocol {
-            BackendProtocol::H2c => self.send_http2(request, limit).await,
+            BackendProtocol::H2c | BackendProtocol::H2 => {
+                self.send_http2(request, protocol == BackendProtocol::H2, limit).await
+            }
             BackendProtocol::Http1 | BackendProtocol::Https => {
                 self.send_http1(request, protocol == BackendProtocol::Https, limit).await
             }
@@ -155,12 +168,17 @@ impl Endpoint {
         Ok(self.release_after(sender, secure, response))
     }
 
-    async fn send_http2(&self, request: Request<Body>, limit: Duration) -> Result<Response<Incoming>, Failure> {
-        let mut shared = self.http2.lock().await;
+    async fn send_http2(
+        &self,
+        request: Request<Body>,
+        secure: bool,
+        limit: Duration,
+    ) -> Result<Response<Incoming>, Failure> {
+        let mut shared = self.http2[usize::from(secure)].lock().await;
         let open = shared.as_ref().filter(|sender| !sender.is_closed()).cloned();
         let mut sender = match open {
             Some(sender) => sender,
-            None => match timeout(limit, self.open_http2()).await {
+            None => match timeout(limit, self.open_http2(secure)).await {
                 Ok(Ok(sender)) => shared.insert(sender).clone(),
                 Ok(Err(error)) => return Err(Failure { error, unsent: Some(request) }),
                 Err(late) => return Err(Failure { error: late.into(), unsent: Some(request) }),
@@ -222,7 +240,14 @@ impl Endpoint {
     }
 
     pub(crate) async fn connect(&self) -> Result<TcpStream, Error> {
-        let stream = TcpStream::connect(self.address).await?;
+        let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        if let Some(source) = self.source {
+            // Without this option, every endpoint would share one range of source ports.
+            setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
+            // The address is missing while the overlay starts. The kernel then chooses one.
+            let _ = socket.bind((source, 0).into());
+        }
+        let stream = socket.connect(self.address).await?;
         stream.set_nodelay(true)?;
         let socket = SockRef::from(&stream);
         socket.set_tcp_user_timeout(Some(USER_TIMEOUT))?;
@@ -232,21 +257,35 @@ impl Endpoint {
 
     async fn open_http1(&self, secure: bool) -> Result<http1::SendRequest<Body>, Error> {
         let stream = self.connect().await?;
-        if secure { handshake(tls::connect(self.address, stream).await?).await } else { handshake(stream).await }
+        if secure {
+            handshake(tls::connect_to(self.server_name.clone(), stream).await?).await
+        } else {
+            handshake(stream).await
+        }
     }
 
-    async fn open_http2(&self) -> Result<http2::SendRequest<Body>, Error> {
-        let mut builder = http2::Builder::new(TokioExecutor::new());
-        builder
-            .timer(TokioTimer::new())
-            .keep_alive_interval(KEEP_ALIVE)
-            .keep_alive_timeout(KEEP_ALIVE)
-            .adaptive_window(true);
-        let (sender, connection) = builder.handshake(TokioIo::new(self.connect().await?)).await?;
-        // Senders observe any connection error.
-        tokio::spawn(async move { drop(connection.await) });
-        Ok(sender)
+    async fn open_http2(&self, secure: bool) -> Result<http2::SendRequest<Body>, Error> {
+        let stream = self.connect().await?;
+        match secure {
+            true => handshake_http2(tls::connect_http2(self.server_name.clone(), stream).await?).await,
+            false => handshake_http2(stream).await,
+        }
     }
+}
+
+async fn handshake_http2(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> Result<http2::SendRequest<Body>, Error> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE)
+        .adaptive_window(true);
+    let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
+    // Senders observe any connection error.
+    tokio::spawn(async move { drop(connection.await) });
+    Ok(sender)
 }
 
 impl Idle {

@@ -19,11 +19,13 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
 use tracing::debug;
 
 use crate::certificates::Tls;
+use crate::client_certificates::Presented;
 use crate::handler::{Client, handle_request};
-use crate::{State, passthrough};
+use crate::{State, forwarded, passthrough};
 
 /// Timeout for a TLS handshake and for an HTTP/2 ping.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -125,11 +127,20 @@ impl Server {
         }
     }
 
-    async fn connection(self: Arc<Self>, stream: TcpStream, client: SocketAddr, permit: OwnedSemaphorePermit) {
+    async fn connection(self: Arc<Self>, mut stream: TcpStream, client: SocketAddr, permit: OwnedSemaphorePermit) {
         // The connection works without these options.
         let _ = stream.set_nodelay(true);
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(USER_TIMEOUT));
-        let Some(client) = self.client(&stream, client, permit) else { return };
+        let Some(mut client) = self.client(&stream, client, permit) else { return };
+        let table = self.state.table.load_full();
+        let has_header = table.settings.proxy_protocol && table.settings.trusts(client.address);
+        drop(table);
+        if has_header {
+            match timeout(CLIENT_TIMEOUT, forwarded::read_proxy_header(&mut stream)).await {
+                Ok(Ok(address)) => client.address = address.unwrap_or(client.address),
+                failed => return debug!(?failed, proxy = %client.address, "expected a PROXY protocol header"),
+            }
+        }
         match (client.secure, self.check_port(&client, Table::has_passthrough)) {
             (false, _) => self.serve(stream, client).await,
             (true, true) => self.pass_or_terminate(stream, client).await,
@@ -153,6 +164,7 @@ impl Server {
             port,
             secure,
             server_name: None,
+            certificates: None,
             _permit: Arc::new(permit),
         })
     }
@@ -179,11 +191,18 @@ impl Server {
         if !self.check_port(&client, Table::terminates) {
             return;
         }
-        let handshake = self.tls.acceptor(&client).accept(stream);
+        let handshake = async {
+            let start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+            let name = start.client_hello().server_name().map(host::of_authority);
+            let wants =
+                |table: &Table| table.wants_client_certificate(client.port, name.as_deref().unwrap_or_default());
+            let wants = self.state.table.load().at(client.gateway, client.port).is_some_and(wants);
+            Ok::<_, std::io::Error>((start.into_stream(self.tls.config(&client, wants)).await?, name, wants))
+        };
         match timeout(CLIENT_TIMEOUT, handshake).await {
-            Ok(Ok(stream)) => {
-                let server_name = stream.get_ref().1.server_name().map(|name| Arc::from(host::of_authority(name)));
-                self.serve(stream, Client { server_name, ..client }).await;
+            Ok(Ok((stream, name, wants))) => {
+                let certificates = wants.then(|| Presented::new(stream.get_ref().1.peer_certificates()));
+                self.serve(stream, Client { server_name: name.map(Arc::from), certificates, ..client }).await;
             }
             Ok(Err(error)) => debug!(%error, "TLS handshake failed"),
             Err(_) => debug!("TLS handshake timed out"),

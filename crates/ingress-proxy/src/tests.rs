@@ -18,6 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use super::*;
 use crate::body::{Body, empty, text};
 
+mod annotations;
 mod gateways;
 mod protection;
 
@@ -44,6 +45,13 @@ async fn backend(name: &'static str, mut request: Request<Incoming>) -> Result<R
         return Ok(Response::new(BodyExt::boxed_unsync(StreamBody::new(futures::stream::iter(frames)))));
     }
     Ok(match request.uri().path() {
+        "/auth" => {
+            let user = request.headers().get("cookie").filter(|_| request.headers().contains_key("x-original-url"));
+            let response =
+                Response::builder().status(if user.is_some() { 202 } else { 401 }).header("set-cookie", "fresh=1");
+            response.header("x-user", user.map_or(&b""[..], HeaderValue::as_bytes)).body(text("sign in")).unwrap()
+        }
+        "/sink" => Response::new(text(request.into_body().collect().await.unwrap().to_bytes())),
         "/never" => std::future::pending().await,
         "/echo" => Response::new(request.into_body().map_err(Into::into).boxed_unsync()),
         "/grpc" => {
@@ -98,7 +106,7 @@ fn rule(path: &str, name: &str, protocol: BackendProtocol) -> Rule {
     let (service, port) = service(name);
     Rule {
         matches: vec![Match { path: PathMatch::Prefix(path.into()), ..Match::default() }],
-        backends: vec![Backend { service, port, weight: 1, speaks: protocol, filters: Vec::new() }],
+        backends: vec![Backend { service, port, weight: 1, speaks: protocol, ..Backend::default() }],
         ..Rule::default()
     }
 }

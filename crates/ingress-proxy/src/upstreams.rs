@@ -1,7 +1,7 @@
 //! The current endpoints of each Service port.
 
 use std::collections::{BTreeMap, HashMap};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -20,10 +20,39 @@ pub struct UpstreamEndpoint {
     pub protocol: Option<BackendProtocol>,
 }
 
+/// The cluster's addresses.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// The pod CIDRs.
+    pub pods: Vec<IpNet>,
+    /// The Service CIDRs.
+    pub services: Vec<IpNet>,
+    /// The source addresses for connections to pods, by which network policies recognize the proxy.
+    pub sources: Vec<IpAddr>,
+}
+
+impl Network {
+    fn source(&self, to: IpAddr) -> Option<IpAddr> {
+        let source = self.sources.iter().copied().find(|source| source.is_ipv4() == to.is_ipv4());
+        source.filter(|_| self.pods.iter().any(|range| range.contains(&to)))
+    }
+}
+
+/// How to select among endpoints.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) enum Preference {
+    #[default]
+    RoundRobin,
+    /// The endpoint with this ID, if it is available.
+    Endpoint(u64),
+    /// Rendezvous hashing, which gives the same endpoint on every node and moves few keys when endpoints change.
+    Hash(u64),
+}
+
 /// The endpoints and connection pools of all Service ports.
 #[derive(Debug, Default)]
 pub struct Upstreams {
-    services: HashMap<(Name, Port), Upstream>,
+    services: HashMap<(Name, Port), Arc<Upstream>>,
     endpoints: HashMap<SocketAddr, Arc<Endpoint>>,
 }
 
@@ -38,20 +67,24 @@ pub(crate) struct Upstream {
 
 impl Upstreams {
     /// Builds the next version. Unchanged endpoints keep their connections.
-    pub(crate) fn next(&self, targets: BTreeMap<(Name, Port), Vec<UpstreamEndpoint>>) -> Self {
+    pub(crate) fn next(&self, targets: BTreeMap<(Name, Port), Vec<UpstreamEndpoint>>, network: &Network) -> Self {
         let mut endpoints: HashMap<SocketAddr, Arc<Endpoint>> = HashMap::new();
         let mut endpoint = |target: &UpstreamEndpoint| {
             let known = || self.endpoints.get(&target.address).cloned();
-            let made = || known().unwrap_or_else(|| Arc::new(Endpoint::new(target.address)));
+            let made = || {
+                known().unwrap_or_else(|| {
+                    Arc::new(Endpoint::new(target.address, network.source(target.address.ip()), None))
+                })
+            };
             endpoints.entry(target.address).or_insert_with(made).clone()
         };
-        let upstream = |targets: Vec<UpstreamEndpoint>,
-                        endpoint: &mut dyn FnMut(&UpstreamEndpoint) -> Arc<Endpoint>| Upstream {
-            protocol: targets.first().and_then(|target| target.protocol),
-            endpoints: targets.iter().map(endpoint).collect(),
-            next: AtomicUsize::new(rand::random::<u16>().into()),
+        let mut upstream = |targets: Vec<UpstreamEndpoint>| {
+            Upstream::new(
+                targets.iter().map(&mut endpoint).collect(),
+                targets.first().and_then(|target| target.protocol),
+            )
         };
-        let services = targets.into_iter().map(|(port, targets)| (port, upstream(targets, &mut endpoint))).collect();
+        let services = targets.into_iter().map(|(port, targets)| (port, upstream(targets))).collect();
         Self { services, endpoints }
     }
 
@@ -63,21 +96,46 @@ impl Upstreams {
     }
 
     /// Returns the endpoints of a Service port, or `None` if it does not exist.
-    pub(crate) fn get(&self, service: &Name, port: &Port) -> Option<&Upstream> {
-        self.services.get(&(service.clone(), port.clone()))
+    pub(crate) fn get(&self, service: &Name, port: &Port) -> Option<Arc<Upstream>> {
+        self.services.get(&(service.clone(), port.clone())).cloned()
     }
 }
 
 impl Upstream {
-    /// Selects an untried endpoint round-robin, preferring one that has not failed recently. Also returns whether
-    /// others remain.
-    pub(crate) fn choose(&self, tried: &[SocketAddr]) -> Option<(Arc<Endpoint>, bool)> {
+    pub(crate) fn new(endpoints: Vec<Arc<Endpoint>>, protocol: Option<BackendProtocol>) -> Arc<Self> {
+        Arc::new(Self { endpoints, protocol, next: AtomicUsize::new(rand::random::<u16>().into()) })
+    }
+
+    pub(crate) fn endpoints(&self) -> &[Arc<Endpoint>] {
+        &self.endpoints
+    }
+
+    /// Selects an untried endpoint, preferring one that has not failed recently. Also returns whether others remain.
+    pub(crate) fn choose(&self, tried: &[SocketAddr], preference: Preference) -> Option<(Arc<Endpoint>, bool)> {
         let (count, first) = (self.endpoints.len(), self.next.fetch_add(1, Ordering::Relaxed));
         let turn = || (0..count).map(|at| &self.endpoints[first.wrapping_add(at) % count]);
         let mut left = turn().filter(|one| !tried.contains(&one.address));
         let any = left.next()?;
         let others = left.next().is_some();
-        let good = turn().find(|one| !tried.contains(&one.address) && !one.failed_recently());
-        Some((good.unwrap_or(any).clone(), others))
+        let good = || turn().filter(|one| !tried.contains(&one.address) && !one.failed_recently());
+        let preferred = match preference {
+            Preference::RoundRobin => None,
+            Preference::Endpoint(id) => good().find(|one| one.id == id),
+            Preference::Hash(key) => good().max_by_key(|one| mix(one.id ^ key)),
+        };
+        Some((preferred.or_else(|| good().next()).unwrap_or(any).clone(), others))
     }
+}
+
+/// A hash that is the same on every node and in every release.
+pub(crate) fn stable_hash(text: &str) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
+    digest.as_ref().first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
+/// The finalizer of SplitMix64.
+fn mix(value: u64) -> u64 {
+    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    value ^ (value >> 31)
 }

@@ -10,11 +10,14 @@ pub mod gateway;
 pub mod host;
 pub mod ingress;
 pub mod ingress_address;
+pub mod options;
 pub mod path;
 pub mod regex;
 pub mod registry;
+pub mod settings;
 pub mod source;
 pub mod table;
+pub mod template;
 
 pub use ingress_address::IngressAddress;
 pub use source::{Backend, Listener, Name, Port, Protocol, Route, Rule, Source};

@@ -23,7 +23,9 @@ pub fn canonical(path: &str) -> Cow<'_, str> {
     Cow::Owned(format!("/{}{}", elements.join("/"), if has_trailing_slash { "/" } else { "" }))
 }
 
-pub(crate) fn decode(path: &str) -> String {
+/// Percent-decodes text.
+#[must_use]
+pub fn decode(path: &str) -> String {
     let bytes = path.as_bytes();
     let digit = |at: usize| bytes.get(at).and_then(|byte| char::from(*byte).to_digit(16));
     let (mut decoded, mut at) = (Vec::with_capacity(bytes.len()), 0);
@@ -54,6 +56,15 @@ pub fn encode(path: &str) -> String {
         }
     }
     encoded
+}
+
+/// Percent-encodes text for use as a query value.
+#[must_use]
+pub fn escape(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    text.bytes()
+        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
+        .collect()
 }
 
 /// Returns the rest of `path` if it starts with the whole segments of `prefix`.

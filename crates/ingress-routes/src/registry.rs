@@ -11,14 +11,17 @@ use imbl::{OrdMap, OrdSet};
 use crate::claims::{CONFIG_MAP, Claim, Claimant, Grant, Ledger, Sharing};
 use crate::gateway::Key;
 use crate::host;
+use crate::ingress::Report;
 use crate::regex::budget::{self, NAMESPACE_BYTES, TOTAL_BYTES};
-use crate::source::Source;
+use crate::source::{Name, Source};
 
 /// The results that the controllers report in statuses and events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Findings {
     /// Objects that are not served in full.
     pub rejections: OrdMap<Key, Rejection>,
+    /// The Ingresses that Mesh serves.
+    pub ingresses: OrdMap<Name, Report>,
     /// Names of the workers that may not serve Ingresses and Gateways.
     pub excluded_nodes: OrdSet<String>,
 }

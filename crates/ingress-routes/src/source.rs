@@ -3,14 +3,20 @@
 //! **Wire format**: voters send sources to nodes as JSON, and the data plane persists them. Fields are only ever added.
 //! A new feature raises [`LEVEL`] if a node that ignored it would expose a protected path.
 
+mod filter;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use api_json::{Value, json};
+pub use filter::{Cors, Filter, HeaderChange, Mirror, PathChange, Redirect, Rewrite};
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use crate::claims::{Claim, Claimant, Grant};
+use crate::options::{Canary, Options};
+use crate::settings::ProxySettings;
 
 /// The feature level that this version supports. Data planes of the first release drop a source of a higher level,
 /// which hands its paths to other rules. Prefer to express a protection with level 1 features.
@@ -35,6 +41,15 @@ pub struct Source {
     /// The hosts that the object claims. [`crate::registry`] removes the denied ones and fills in the terms of the others.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub claims: Vec<(Claim, Grant)>,
+    /// What an Ingress's annotations add to all of its rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub options: Option<Arc<Options>>,
+    /// The paths of a canary Ingress, which has no routes.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub canaries: Vec<Canary>,
+    /// The cluster-wide settings. One source has them, and nothing else.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub settings: Option<ProxySettings>,
     /// The memory that its regular expressions take in a data plane, in bytes. Only voters use it.
     #[serde(skip)]
     pub regex_bytes: usize,
@@ -60,6 +75,7 @@ impl Source {
         };
         let mut value: Value = serde_json::from_slice(json)?;
         outline(&mut value);
+        value.as_object_mut().map(|fields| fields.remove("options"));
         each(&mut value, "dedicated").for_each(outline);
         Ok(Self { needs: u32::MAX, ..api_json::from_value(value)? })
     }
@@ -178,13 +194,37 @@ pub struct Rule {
     pub backends: Vec<Backend>,
     /// Timeout for the whole request in milliseconds, or `None` for no limit.
     pub request_timeout: Option<u64>,
-    /// Timeout for one backend's response headers, in milliseconds.
+    /// Timeout for one backend's response headers in milliseconds. For an Ingress, it starts when the request has been
+    /// sent, and also applies between the parts of the response body.
     pub backend_timeout: Option<u64>,
     /// Maximum request body size in bytes.
     pub body_limit: Option<u64>,
     /// The retry policy for requests that reached a backend.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
+    /// The path of an Ingress's rule, as written.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// Whether the first filter responds with 503 only for the sake of data planes that ignore [`Source::options`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub guarded: bool,
+    /// Set in a [`crate::Table`]: what the rule shares with the other rules of its object.
+    #[serde(skip)]
+    pub object: Arc<RuleObject>,
+    /// Set in a [`crate::Table`]: the canary that takes some of the rule's requests.
+    #[serde(skip)]
+    pub canary: Option<Arc<Canary>>,
+}
+
+/// The object that a rule comes from.
+#[derive(Debug, Default, PartialEq)]
+pub struct RuleObject {
+    /// The name of an Ingress, or the resource and name of a route, such as `httproutes/web`.
+    pub name: Name,
+    /// The options of an Ingress.
+    pub options: Arc<Options>,
+    /// Whether the object is an Ingress.
+    pub is_ingress: bool,
 }
 
 impl Rule {
@@ -194,10 +234,19 @@ impl Rule {
         *self = Self { matches, filters: vec![Filter::Respond(503)], ..Self::default() };
     }
 
+    /// Makes data planes that ignore [`Source::options`] respond with 503.
+    pub(crate) fn guard(&mut self) {
+        self.filters.insert(0, Filter::Respond(503));
+        self.guarded = true;
+    }
+
     /// Returns whether the rule denies some or all clients.
-    pub(crate) fn is_restricted(&self) -> bool {
+    #[must_use]
+    pub fn is_restricted(&self) -> bool {
         let mut filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
+        let access = &self.object.options.access;
         !self.clients.is_empty()
+            || access.is_restricted()
             || !self.refused_clients.is_empty()
             || filters.any(|filter| matches!(filter, Filter::Respond(_)))
     }
@@ -280,107 +329,6 @@ pub struct ValueMatch {
     pub regex: bool,
 }
 
-/// An action on a request or its response.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum Filter {
-    /// Modifies the request headers.
-    RequestHeaders(HeaderChange),
-    /// Modifies the response headers.
-    ResponseHeaders(HeaderChange),
-    /// Responds with a redirect.
-    Redirect(Redirect),
-    /// Rewrites the host or path sent to the backend.
-    Rewrite(Rewrite),
-    /// Sends a copy to another backend and ignores its response.
-    Mirror(Mirror),
-    /// Responds with this status without contacting a backend.
-    #[serde(rename = "answer")]
-    Respond(u16),
-    /// Responds to an ACME challenge with the captured token and this account thumbprint (RFC 8555, section 8.1).
-    Challenge(String),
-    /// Applies a CORS policy.
-    Cors(Cors),
-}
-
-/// A CORS policy. In each list, `*` matches everything.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Cors {
-    /// The allowed origins, as `scheme://host[:port]`. The host may start with a wildcard.
-    pub origins: Vec<String>,
-    /// The allowed methods.
-    pub methods: Vec<String>,
-    /// The allowed request headers.
-    pub headers: Vec<String>,
-    /// The exposed response headers.
-    pub exposed: Vec<String>,
-    /// Whether credentials are allowed.
-    pub credentials: bool,
-    /// How long a browser may cache a preflight response, in seconds.
-    pub max_age: u64,
-}
-
-/// Header modifications, applied in the order set, add, remove.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct HeaderChange {
-    /// Headers to replace.
-    pub set: Vec<(String, String)>,
-    /// Headers to append.
-    pub add: Vec<(String, String)>,
-    /// Headers to remove.
-    pub remove: Vec<String>,
-}
-
-/// A redirect target. Unset parts are taken from the request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Redirect {
-    /// `http` or `https`.
-    pub scheme: Option<String>,
-    /// The host.
-    pub host: Option<String>,
-    /// The port.
-    pub port: Option<u16>,
-    /// The path.
-    pub path: Option<PathChange>,
-    /// The status code.
-    pub status: u16,
-}
-
-/// A rewrite of the request sent to the backend.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Rewrite {
-    /// The new host.
-    pub host: Option<String>,
-    /// The new path.
-    pub path: Option<PathChange>,
-}
-
-/// A path modification.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub enum PathChange {
-    /// Replaces the whole path.
-    Full(String),
-    /// Replaces the matched prefix.
-    Prefix(String),
-    /// Replaces the whole path, expanding `$1` and so on to the captures of the path's regular expression.
-    Captures(String),
-}
-
-/// Request mirroring.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub struct Mirror {
-    /// The backend that receives the copies.
-    pub backend: Backend,
-    /// The number of requests per million to mirror.
-    pub per_million: u32,
-}
-
 /// A Service's port.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -395,6 +343,9 @@ pub struct Backend {
     pub speaks: BackendProtocol,
     /// Filters that apply only to this backend.
     pub filters: Vec<Filter>,
+    /// The host outside the cluster that serves the port, in place of the Service's endpoints.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub external: Option<String>,
 }
 
 /// A port of a Service, by number or name.
@@ -424,6 +375,8 @@ pub enum BackendProtocol {
     H2c,
     /// HTTPS without certificate verification.
     Https,
+    /// HTTP/2 over TLS without certificate verification. Older data planes cannot decode it, and block the Ingress.
+    H2,
 }
 
 #[cfg(test)]

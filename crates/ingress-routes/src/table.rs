@@ -19,10 +19,12 @@ use matcher::Matcher;
 
 use crate::claims::{Claimant, Ledger};
 use crate::host;
+use crate::options::{Canary, ClientCa};
 use crate::path::canonical;
 use crate::regex::budget::{self, RegexCache};
 use crate::regex::{OutOfSteps, Steps};
-use crate::source::{Dedicated, Filter, LEVEL, Listener, Match, Name, Protocol, Route, Rule, Source};
+use crate::settings::ProxySettings;
+use crate::source::{Dedicated, Filter, LEVEL, Listener, Match, Name, Protocol, Route, Rule, RuleObject, Source};
 
 /// A compiled routing table.
 #[derive(Debug, Default)]
@@ -34,6 +36,16 @@ pub struct Table {
     addresses: HashMap<(IpAddr, u16), Name>,
     /// The owners of hosts. Empty in a Gateway's own table.
     claims: Ledger,
+    /// The cluster-wide settings.
+    pub settings: ProxySettings,
+}
+
+/// What the rules of one source are compiled with.
+struct Compilation<'a> {
+    object: Arc<RuleObject>,
+    /// All canaries, by namespace, host and path.
+    canaries: &'a HashMap<(&'a str, &'a str, &'a str), Arc<Canary>>,
+    cache: &'a mut RegexCache,
 }
 
 #[derive(Debug, Default)]
@@ -46,6 +58,8 @@ struct PortTable {
     hosts: HashMap<String, Vec<Entry>>,
     /// TLS passthrough entries by host pattern.
     streams: HashMap<String, Vec<Entry>>,
+    /// The entries of Ingresses that require client certificates, by host pattern.
+    client_cas: HashMap<String, Vec<Entry>>,
 }
 
 /// One match of one rule.
@@ -81,7 +95,7 @@ pub struct RouteRequest<'a> {
 }
 
 /// The result of routing a request.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RouteMatch {
     /// The matching rule.
     pub rule: Arc<Rule>,
@@ -89,10 +103,22 @@ pub struct RouteMatch {
     pub rest: String,
     /// The captures of the path's regular expression, starting with the whole match.
     pub captures: Vec<String>,
+    /// The host pattern that matched.
+    pub host: String,
+    /// The object whose client certificate requirement applies, which can be another Ingress of the host.
+    pub client_ca: Option<Arc<RuleObject>>,
+}
+
+impl RouteMatch {
+    /// Returns the requirement for client certificates.
+    #[must_use]
+    pub fn client_ca(&self) -> Option<&ClientCa> {
+        self.client_ca.as_ref()?.options.access.client_ca.as_ref()
+    }
 }
 
 impl Table {
-    /// Builds a table from sources and the names of their objects.
+    /// Builds a table from sources and the names of their objects, which have the form `namespace/plural/name`.
     pub fn new<'a>(sources: impl IntoIterator<Item = (&'a str, &'a Source)>) -> Self {
         Self::with_cache(sources, &mut RegexCache::default())
     }
@@ -103,20 +129,28 @@ impl Table {
         sources.sort_by_key(|(name, source)| (source.created.as_str(), *name));
         let mut table = Self::default();
         cache.start();
-        for (_, source) in &sources {
+        let mut canaries = HashMap::new();
+        for (name, source) in &sources {
+            let namespace = name.split('/').next().unwrap_or_default();
+            for canary in &source.canaries {
+                canaries.entry((namespace, &*canary.host, &*canary.path)).or_insert_with(|| Arc::new(canary.clone()));
+            }
+        }
+        for (name, source) in &sources {
+            let cx = &mut Compilation { object: Arc::new(object(name, source)), canaries: &canaries, cache };
             if source.needs <= LEVEL {
-                table.add(source, cache);
+                table.add(source, cx);
             } else {
                 let mut blocked = Source::clone(source);
                 blocked.rules_mut().for_each(Rule::block);
-                table.add(&blocked, cache);
+                table.add(&blocked, cx);
             }
         }
         // A CA validates a host at whichever address it resolves to, so every Gateway needs the challenge routes.
         let challenges = sources.iter().flat_map(|(_, source)| &source.routes).filter(|route| is_challenge(route));
         let challenges: Vec<Route> = challenges.cloned().collect();
         for own in table.gateways.values_mut() {
-            own.route(&challenges, cache);
+            own.route(&challenges, &mut Compilation { object: Arc::default(), canaries: &canaries, cache });
             own.rank();
         }
         cache.finish();
@@ -124,11 +158,12 @@ impl Table {
         table
     }
 
-    fn add(&mut self, source: &Source, cache: &mut RegexCache) {
+    fn add(&mut self, source: &Source, cx: &mut Compilation<'_>) {
+        source.settings.iter().for_each(|settings| self.settings = settings.clone());
         source.claims.iter().for_each(|(claim, grant)| self.claims.insert(claim.clone(), grant.clone()));
         self.listen(&source.listeners);
-        self.route(&source.routes, cache);
-        source.dedicated.iter().for_each(|part| self.dedicate(part, cache));
+        self.route(&source.routes, cx);
+        source.dedicated.iter().for_each(|part| self.dedicate(part, cx));
     }
 
     fn rank(&mut self) {
@@ -137,13 +172,13 @@ impl Table {
         hosts.for_each(|entries| entries.sort_by(|one, other| other.matcher.rank.cmp(&one.matcher.rank)));
     }
 
-    fn dedicate(&mut self, part: &Dedicated, cache: &mut RegexCache) {
+    fn dedicate(&mut self, part: &Dedicated, cx: &mut Compilation<'_>) {
         for (ip, listener) in part.addresses.iter().flat_map(|ip| part.listeners.iter().map(move |one| (ip, one))) {
             self.addresses.entry((*ip, listener.port)).or_insert_with(|| part.gateway.clone());
         }
         let own = self.gateways.entry(part.gateway.clone()).or_default();
         own.listen(&part.listeners);
-        own.route(&part.routes, cache);
+        own.route(&part.routes, cx);
     }
 
     fn listen(&mut self, listeners: &[Listener]) {
@@ -158,15 +193,20 @@ impl Table {
         }
     }
 
-    fn route(&mut self, routes: &[Route], cache: &mut RegexCache) {
+    fn route(&mut self, routes: &[Route], cx: &mut Compilation<'_>) {
         for route in routes {
             let scope = Arc::new(Scope { except: route.except.clone(), claimant: route.claimant.clone() });
             for rule in &route.rules {
-                let (rule, matchers) = compile(rule.clone(), is_challenge(route), cache);
+                let is_client_ca = rule.guarded && rule.matches.iter().any(|one| one.whole_host);
+                let (rule, matchers) = compile(cx.link(route, rule.clone()), is_challenge(route), cx.cache);
                 for (port, host) in route.ports.iter().flat_map(|port| route.hosts.iter().map(move |host| (port, host)))
                 {
                     let port = self.ports.entry(*port).or_default();
-                    let hosts = if route.passthrough { &mut port.streams } else { &mut port.hosts };
+                    let hosts = match (route.passthrough, is_client_ca) {
+                        (true, _) => &mut port.streams,
+                        (_, true) => &mut port.client_cas,
+                        _ => &mut port.hosts,
+                    };
                     let entries = hosts.entry(host.clone()).or_default();
                     entries.extend(matchers.iter().map(|matcher| Entry {
                         matcher: matcher.clone(),
@@ -230,6 +270,17 @@ impl Table {
         entries.flat_map(|entry| entry.rule.backends()).map(|backend| backend.service.clone()).collect()
     }
 
+    /// Returns whether the TLS handshake for an SNI name must request a client certificate.
+    #[must_use]
+    pub fn wants_client_certificate(&self, port: u16, host: &str) -> bool {
+        host::patterns(host).any(|pattern| self.client_ca(port, &pattern, host).is_some())
+    }
+
+    fn client_ca(&self, port: u16, pattern: &str, host: &str) -> Option<&Arc<RuleObject>> {
+        let entries = self.ports.get(&port)?.client_cas.get(pattern)?;
+        self.candidates(entries, pattern, host).next().map(|entry| &entry.rule.object)
+    }
+
     /// Returns whether this port has TLS passthrough routes.
     #[must_use]
     pub fn has_passthrough(&self, port: u16) -> bool {
@@ -257,15 +308,21 @@ impl Table {
     pub fn find(&self, request: &RouteRequest<'_>) -> Option<RouteMatch> {
         let (hosts, path) = (&self.ports.get(&request.port)?.hosts, canonical(request.path));
         let mut steps = Steps::default();
-        let found = host::patterns(request.host)
-            .find_map(|pattern| self.choose(hosts.get(&pattern)?, &pattern, request, &path, &mut steps).transpose())?;
+        let (found, host) = host::patterns(request.host).find_map(|pattern| {
+            let found = self.choose(hosts.get(&pattern)?, &pattern, request, &path, &mut steps).transpose()?;
+            Some((found, pattern))
+        })?;
         let Ok(entry) = found else {
             let mut rule = Rule::default();
             rule.block();
-            return Some(RouteMatch { rule: rule.into(), rest: String::new(), captures: Vec::new() });
+            return Some(RouteMatch { rule: rule.into(), ..RouteMatch::default() });
         };
         let (rest, captures) = entry.matcher.split(&path);
-        Some(RouteMatch { rule: entry.rule.clone(), rest, captures })
+        let own = Some(&entry.rule.object).filter(|object| object.options.access.client_ca.is_some());
+        // A CA that validates the host has no client certificate.
+        let of_host = || self.client_ca(request.port, &host, request.host).filter(|_| !entry.matcher.is_challenge());
+        let client_ca = own.or_else(of_host).cloned();
+        Some(RouteMatch { rule: entry.rule.clone(), rest, captures, host, client_ca })
     }
 
     /// Selects the entry for a request among those of one host pattern.
@@ -311,6 +368,32 @@ impl Table {
     }
 }
 
+fn object(name: &str, source: &Source) -> RuleObject {
+    let (namespace, name) = name.split_once('/').unwrap_or(("", name));
+    let ingress = name.strip_prefix("ingresses/");
+    let options = source.options.clone().unwrap_or_default();
+    RuleObject { name: Name::new(namespace, ingress.unwrap_or(name)), options, is_ingress: ingress.is_some() }
+}
+
+impl Compilation<'_> {
+    /// Connects a rule to its object's options and its canary.
+    fn link(&self, route: &Route, mut rule: Rule) -> Rule {
+        // A blocked rule, a redirect to another host and an ACME responder have no backends, and need no options.
+        if rule.backends.is_empty() && !rule.guarded {
+            let RuleObject { name, is_ingress, .. } = &*self.object;
+            rule.object = Arc::new(RuleObject { name: name.clone(), options: Arc::default(), is_ingress: *is_ingress });
+            return rule;
+        }
+        if rule.guarded && !rule.filters.is_empty() {
+            rule.filters.remove(0);
+        }
+        let key = (self.object.name.namespace.as_str(), route.hosts.first().map_or("", String::as_str), &*rule.path);
+        rule.canary = self.canaries.get(&key).filter(|_| self.object.is_ingress).cloned();
+        rule.object = self.object.clone();
+        rule
+    }
+}
+
 /// Compiles a rule's matches. The rule is blocked if one of its expressions cannot be compiled.
 fn compile(mut rule: Rule, is_challenge: bool, cache: &mut RegexCache) -> (Arc<Rule>, Vec<Arc<Matcher>>) {
     let mut matchers = |rule: &Rule| -> Option<Vec<Arc<Matcher>>> {
@@ -343,14 +426,15 @@ impl Rule {
         })
     }
 
-    /// Iterates over all backends, including mirrors.
+    /// Iterates over all backends, including mirrors, the canary and the authentication server.
     pub fn backends(&self) -> impl Iterator<Item = &crate::Backend> {
         let filters = self.filters.iter().chain(self.backends.iter().flat_map(|backend| &backend.filters));
         let mirrors = filters.filter_map(|filter| match filter {
             Filter::Mirror(mirror) => Some(&mirror.backend),
             _ => None,
         });
-        self.backends.iter().chain(mirrors)
+        let auth = self.object.options.access.external.iter().flat_map(|auth| &auth.backend);
+        self.backends.iter().chain(mirrors).chain(auth).chain(self.canary.iter().map(|canary| &canary.backend))
     }
 }
 

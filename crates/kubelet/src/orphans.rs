@@ -19,6 +19,9 @@ const DIRS_MAX: usize = 10_000;
 /// How long a log stays in place after its pod is gone, so that readers can reach its end.
 const LOG_GRACE: Duration = Duration::from_secs(60);
 
+/// The log directory of the ingress proxy, which is named like that of a pod.
+pub const INGRESS_LOGS: &str = "kube-system_mesh-ingress_ingress";
+
 /// Returns the UIDs of the pods that have a directory.
 pub fn pod_dirs(pods: &Path) -> BTreeSet<Uid> {
     let entries = fs::read_dir(pods).into_iter().flatten().flatten().take(DIRS_MAX);
@@ -40,7 +43,7 @@ pub fn logs(kubelet: &KubeletContext) -> Option<BTreeSet<String>> {
         let name = entry.file_name().into_string().ok()?;
         // `<namespace>_<name>_<uid>`
         let uid = name.rsplit('_').next().unwrap_or_default();
-        (!known.contains(uid) && is_old(&entry.path())).then_some(name)
+        (!known.contains(uid) && name != INGRESS_LOGS && is_old(&entry.path())).then_some(name)
     });
     Some(gone.collect())
 }

@@ -25,6 +25,8 @@ pub(super) struct Key {
     pub(super) kind: u16,
     /// The DO (DNSSEC OK) and CD (checking disabled) flags.
     pub(super) flags: (bool, bool),
+    /// The servers that a forwarding rule names, if any.
+    pub(super) servers: Vec<std::net::SocketAddr>,
 }
 
 /// A bounded cache of responses.
@@ -106,7 +108,7 @@ mod tests {
     use crate::server::message::name;
 
     fn key(name: &str) -> Key {
-        Key { name: name.into(), kind: 1, flags: (false, false) }
+        Key { name: name.into(), kind: 1, flags: (false, false), servers: Vec::new() }
     }
 
     fn message(ttl: u32) -> Arc<Message> {

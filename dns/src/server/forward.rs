@@ -93,20 +93,30 @@ impl Forwarder {
         }
     }
 
-    /// Resolves a query from the cache or from upstream.
+    /// Resolves a query from the cache or from `servers`, which default to the upstream servers.
     ///
     /// # Errors
     /// Fails if no server responds.
-    pub(super) async fn resolve(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
-        let key =
-            Key { name: labels(&query.name).join("."), kind: query.query_type.into(), flags: (dnssec, unchecked) };
+    pub(super) async fn resolve(
+        &self,
+        query: Query,
+        servers: Vec<SocketAddr>,
+        dnssec: bool,
+        unchecked: bool,
+    ) -> Outcome {
+        let key = Key {
+            name: labels(&query.name).join("."),
+            kind: query.query_type.into(),
+            flags: (dnssec, unchecked),
+            servers,
+        };
         if let Some(answer) = self.cache.lock().get(&key, Instant::now()) {
             self.metrics.cached.inc();
             return Ok(answer);
         }
         match self.start_flight(&key) {
             Ok(flight) => {
-                let fetched = timeout(DEADLINE, self.fetch(query, dnssec, unchecked)).await;
+                let fetched = timeout(DEADLINE, self.fetch(query, &key.servers, dnssec, unchecked)).await;
                 let outcome = fetched.unwrap_or(Err(Unanswered));
                 match &outcome {
                     Ok(answer) => self.cache.lock().put(key, answer, Instant::now()),
@@ -133,9 +143,9 @@ impl Forwarder {
         Ok(Flight { forwarder: self, key: key.clone(), result })
     }
 
-    async fn fetch(&self, query: Query, dnssec: bool, unchecked: bool) -> Outcome {
+    async fn fetch(&self, query: Query, servers: &[SocketAddr], dnssec: bool, unchecked: bool) -> Outcome {
         self.metrics.forwarded.inc();
-        let servers = self.in_order();
+        let servers = self.in_order(servers);
         let mut left = std::iter::repeat_n(&servers, ROUNDS).flatten().copied().peekable();
         let (mut pending, mut waiting, mut last) = (FuturesUnordered::new(), Vec::new(), None);
         loop {
@@ -167,8 +177,9 @@ impl Forwarder {
     }
 
     /// Returns the servers, with recently slow ones last.
-    fn in_order(&self) -> Vec<SocketAddr> {
-        let (mut servers, slow) = (self.upstream.read().servers.clone(), self.slow.lock());
+    fn in_order(&self, own: &[SocketAddr]) -> Vec<SocketAddr> {
+        let mut servers = if own.is_empty() { self.upstream.read().servers.clone() } else { own.to_vec() };
+        let slow = self.slow.lock();
         servers.sort_by_key(|server| slow.get(server).is_some_and(|since| since.elapsed() < SLOW_PENALTY));
         servers
     }

@@ -1,10 +1,13 @@
 //! Resolves a query from the cluster zone, and from upstream if necessary.
 
+use std::net::SocketAddr;
+
 use hickory_proto::op::{Message, Query, ResponseCode};
-use hickory_proto::rr::Record as WireRecord;
+use hickory_proto::rr::{Name, Record as WireRecord};
 
 use super::Shared;
 use super::message::{Question, labels, name};
+use crate::custom::Lookup;
 use crate::zone::{Answer, Data, Kind, Record, Zone};
 
 /// Maximum CNAMEs followed within the zone. More indicate a loop.
@@ -24,6 +27,10 @@ pub(super) struct PendingQuery {
     query: Query,
     /// The CNAME records that precede the upstream answers.
     aliases: Vec<WireRecord>,
+    /// The name that the answers must have, if the query's name is a rewrite of it.
+    original: Option<Name>,
+    /// Empty for the node's own name servers.
+    servers: Vec<SocketAddr>,
 }
 
 /// Resolves as much as possible from the zone.
@@ -32,10 +39,13 @@ pub(super) fn resolve_locally(zone: &Zone, question: &Question) -> Resolution {
     let mut aliases: Vec<Record> = Vec::new();
     for _ in 0..MAX_CNAMES {
         let borrowed: Vec<&str> = current.iter().map(String::as_str).collect();
-        let answer = zone.answer(&borrowed, question.kind());
+        let Lookup { answer, rewritten, servers } = match &zone.custom {
+            Some(custom) => custom.lookup(zone, &borrowed, question.kind()),
+            None => Lookup { answer: zone.answer(&borrowed, question.kind()), rewritten: None, servers: Vec::new() },
+        };
         let own = (!aliases.is_empty()).then(|| current.join("."));
         match answer {
-            Answer::Foreign => return forward(question, aliases, own),
+            Answer::Foreign => return forward(question, aliases, own, rewritten.as_deref(), servers),
             Answer::Alias(target) => {
                 aliases.push(Record { name: own, data: Data::Cname(target.clone()) });
                 if question.kind() == Kind::Cname {
@@ -59,16 +69,23 @@ pub(super) fn resolve_locally(zone: &Zone, question: &Question) -> Resolution {
     Resolution::Done(question.reply(ResponseCode::ServFail))
 }
 
-fn forward(question: &Question, aliases: Vec<Record>, own: Option<String>) -> Resolution {
+fn forward(
+    question: &Question,
+    aliases: Vec<Record>,
+    own: Option<String>,
+    rewritten: Option<&str>,
+    servers: Vec<SocketAddr>,
+) -> Resolution {
     let target = match own {
         None => Some(question.query().name.clone()),
         Some(own) => name(&own),
     };
-    match target {
+    let original = target.clone().filter(|_| rewritten.is_some());
+    match rewritten.map_or(target, name) {
         Some(target) => {
             let query = Query::query(target, question.query().query_type);
             let aliases = aliases.into_iter().filter_map(|record| question.record(record)).collect();
-            Resolution::Forward(PendingQuery { query, aliases })
+            Resolution::Forward(PendingQuery { query, aliases, original, servers })
         }
         None => Resolution::Done(question.reply(ResponseCode::ServFail)),
     }
@@ -105,12 +122,24 @@ fn rotate_addresses(records: &mut [Record], message: &mut Message) {
 
 /// Completes the response from upstream.
 pub(super) async fn resolve_upstream(shared: &Shared, question: &Question, pending: PendingQuery) -> Message {
-    let answer = shared.forwarder.resolve(pending.query, question.wants_dnssec(), question.is_unchecked()).await;
+    let forwarded = pending.query.name.clone();
+    let answer = shared
+        .forwarder
+        .resolve(pending.query, pending.servers, question.wants_dnssec(), question.is_unchecked())
+        .await;
     let Ok(answer) = answer else { return question.reply(ResponseCode::ServFail) };
     let mut message = question.reply(answer.metadata.response_code);
-    message.metadata.authentic_data = answer.metadata.authentic_data && pending.aliases.is_empty();
+    message.metadata.authentic_data =
+        answer.metadata.authentic_data && pending.aliases.is_empty() && pending.original.is_none();
     message.answers = pending.aliases;
     message.answers.extend(answer.answers.iter().cloned());
+    if let Some(original) = pending.original {
+        message
+            .answers
+            .iter_mut()
+            .filter(|record| record.name == forwarded)
+            .for_each(|record| record.name = original.clone());
+    }
     message.authorities = answer.authorities.clone();
     message.additionals = answer.additionals.clone();
     message

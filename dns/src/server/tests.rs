@@ -103,6 +103,21 @@ async fn stopping_server_answers_queued_queries() {
 }
 
 #[tokio::test]
+async fn rewritten_names_and_stub_domains_resolve() {
+    let ((cluster, _internet), corp) = (servers().await, server("corp.test", &[]).await);
+    service(&corp, "git", &json!({ "type": "ClusterIP", "clusterIPs": ["192.0.2.9"] }));
+    let rewrites = "rewrite name web.test web.shop.svc.cluster.local\nrewrite name www.test www.shop.svc.example.com";
+    let stub = format!("corp.test {{\n forward . {}\n}}", corp.addresses()[0]);
+    let files = [("a.override".to_owned(), rewrites.to_owned()), ("b.server".to_owned(), stub)];
+    cluster.zone().set_custom(Some(crate::Custom::parse(&files.into()).expect("valid").0));
+    for (name, address) in
+        [("web.test", "10.43.0.7"), ("www.test", "192.0.2.80"), ("git.shop.svc.corp.test", "192.0.2.9")]
+    {
+        check(&cluster, name, RecordType::A, ResponseCode::NoError, &[&format!("{name}. {address}")]).await;
+    }
+}
+
+#[tokio::test]
 async fn answers_for_the_cluster_and_forwards_the_rest() {
     let (cluster, _internet) = servers().await;
     let (ok, none) = (ResponseCode::NoError, ResponseCode::NXDomain);

@@ -86,6 +86,12 @@ impl Netlink {
         self.call(Message::NewAddress(message::address(link, address)), NLM_F_CREATE | NLM_F_REPLACE).map(drop)
     }
 
+    /// Adds an address that only sockets bound to it use.
+    pub(crate) fn add_deprecated_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
+        self.call(Message::NewAddress(message::deprecated_address(link, address)), NLM_F_CREATE | NLM_F_REPLACE)
+            .map(drop)
+    }
+
     /// Removes an address from a link. Succeeds if the link does not have it.
     pub(crate) fn delete_address(&mut self, link: u32, address: IpAddr) -> io::Result<()> {
         match ignore_not_found(self.call(Message::DelAddress(message::address(link, address)), 0).map(drop)) {

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io, thread};
 
-pub use addresses::overlay_address;
+pub use addresses::{ingress_address, overlay_address};
 pub use ipam::FILE as ADDRESSES;
 use ipam::Ipam;
 use ipnet::IpNet;

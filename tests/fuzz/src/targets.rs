@@ -46,6 +46,8 @@ pub const TARGETS: &[Target] = &[
     settings::DURATION,
     settings::ACCESS,
     settings::ID_TOKEN,
+    settings::COREFILE,
+    routes::ANNOTATIONS,
     routes::REGEX,
     routes::SOURCE,
     expressions::EXPRESSION,

@@ -99,7 +99,7 @@ impl Backends {
 
 fn ports_of(json: &[u8]) -> Vec<ServicePort> {
     let service: Value = serde_json::from_slice(json).unwrap_or_default();
-    // The author of an ExternalName Service could point it anywhere, including at the node itself.
+    // A route names the target of an ExternalName Service itself, if it may use it.
     if text(&service, "/spec/type") == "ExternalName" {
         return Vec::new();
     }

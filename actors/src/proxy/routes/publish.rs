@@ -14,14 +14,16 @@ use apiserver::object;
 use controllers::gateway::key;
 use futures::StreamExt;
 use futures::stream::select_all;
+use imbl::ordmap::DiffItem;
 use ingress_routes::gateway::{GROUP, PLURALS};
+use ingress_routes::ingress::MIDDLEWARE_GROUPS;
 use network_policy::cluster;
 use store::{Freshness, Scope, Storage, View};
 use supervisor::Error;
 
 use super::claims::{CLAIMS, ClaimWriter, ENFORCED};
-use super::reader::{PendingChanges, RouteReader, sharing_key};
-use super::workers;
+use super::reader::{PendingChanges, RouteReader};
+use super::{custom_dns, ingresses, workers};
 use crate::context::Context;
 use crate::controllers::Queues;
 use crate::controllers::snapshot::{Snapshot, SnapshotCache};
@@ -38,7 +40,9 @@ pub(super) async fn run(context: &Context, queues: &Queues) -> Result<(), Error>
     // Watch whole API groups, to cover kinds that are defined later.
     let groups = [GROUP, cluster::GROUP].map(|group| format!("{group}/").into());
     let own = [CLAIMS, ENFORCED, membership::keys::MEMBERS].map(Into::into);
-    let prefixes = kinds.into_iter().chain(groups).chain(own).chain([object::prefix(&NODE, ""), sharing_key()]);
+    let middlewares = MIDDLEWARE_GROUPS.map(|group| api::key::resource(group, "middlewares").into());
+    let single = [object::prefix(&NODE, ""), ingresses::settings_key(), custom_dns::key()];
+    let prefixes = kinds.into_iter().chain(groups).chain(own).chain(middlewares).chain(single);
     let watch = |prefix| context.raft.watch(Scope { prefix, index: None }, view.revision());
     let mut changes = select_all(prefixes.map(watch).collect::<Result<Vec<_>, _>>()?);
     let (mut reader, cache) = (RouteReader::default(), SnapshotCache::default());
@@ -96,10 +100,14 @@ fn publish(
         let excluded = context.members(view).into_iter().filter(|member| !workers::may_serve(view, member));
         reader.exclude(excluded.map(|member| member.name.clone()).collect());
     }
-    let status_changed = reader.read(view, &Snapshot::new(view.clone(), context, cache, None), changed);
+    let mut status_changed = reader.read(view, &Snapshot::new(view.clone(), context, cache, None), changed);
     // Subscribers wait only for the excluded nodes to change.
     let other_nodes = context.gateway_evaluator.send_if_modified(|known| {
         let is_changed = known.findings.excluded_nodes != reader.evaluator.findings.excluded_nodes;
+        status_changed.extend(known.findings.ingresses.diff(&reader.evaluator.findings.ingresses).map(|change| {
+            let (DiffItem::Add(name, _) | DiffItem::Update { new: (name, _), .. } | DiffItem::Remove(name, _)) = change;
+            ingress_routes::gateway::Key { plural: INGRESS.plural, name: name.clone() }
+        }));
         known.clone_from(&reader.evaluator);
         is_changed
     });

@@ -6,30 +6,28 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::sync::Arc;
 
 use api::kinds::Kind;
-use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
 use api::kinds::node::NODE;
-use api::kinds::read::text;
 use api::kinds::secret::{SECRET, decoded as part_of};
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
 use apiserver::object;
-use controllers::View as _;
 use controllers::gateway::{GatewayView, relevant_state};
 use ingress_routes::acme::{self, DesiredCertificates};
-use ingress_routes::claims::{self as sharing, Claim, Sharing};
+use ingress_routes::claims::{Claim, Sharing};
 use ingress_routes::gateway::{GROUP, GatewayEvaluator, Key};
 use ingress_routes::registry::{Registry, Rejection};
+use ingress_routes::settings::ProxySettings;
 use ingress_routes::{Name, Source, ingress};
 use net_pod::dataplane::ObjectKind;
 use net_pod::dataplane::wire::ObjectRef;
 use store::{Event, Record, View};
-use tracing::warn;
 
 use super::claims::{self, CLAIMS, ENFORCED};
+use super::ingresses::{Ingresses, lookup, settings_key};
 use super::policies::Policies;
-use super::{ExcludedNodes, workers};
+use super::{ExcludedNodes, custom_dns, workers};
 use crate::context::{Published, RequestedCertificates};
 use crate::controllers::acme::{ACCOUNT, NAMESPACE};
 use crate::controllers::snapshot::Snapshot;
@@ -38,7 +36,9 @@ use crate::controllers::snapshot::Snapshot;
 #[derive(Debug, Default)]
 pub(super) struct PendingChanges {
     ingresses: BTreeSet<Name>,
+    /// The IngressClasses or the settings.
     classes: bool,
+    dns: bool,
     policies: bool,
     others: BTreeSet<Key>,
     /// Stored host claims, by their keys.
@@ -52,7 +52,8 @@ pub(super) struct PendingChanges {
 impl PendingChanges {
     /// Marks everything as changed.
     pub(super) fn all(view: &View) -> Self {
-        let mut all = Self { classes: true, policies: true, ownership: true, workers: true, ..Self::default() };
+        let mut all =
+            Self { classes: true, dns: true, policies: true, ownership: true, workers: true, ..Self::default() };
         for record in view.range(&format!("{GROUP}/"), None) {
             let parts = api::key::parse(&record.key);
             all.others.extend(parts.and_then(|parts| Key::new(parts.plural, parts.namespace, parts.name)));
@@ -61,7 +62,7 @@ impl PendingChanges {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        let is_flagged = self.classes || self.policies || self.ownership || self.workers;
+        let is_flagged = self.classes || self.dns || self.policies || self.ownership || self.workers;
         !is_flagged && self.ingresses.is_empty() && self.others.is_empty() && self.claims.is_empty()
     }
 }
@@ -79,8 +80,7 @@ pub(super) struct RouteReader {
     pub(super) registry: Registry,
     /// The revision that was read last.
     revision: u64,
-    /// The IngressClasses that this controller serves.
-    classes: BTreeSet<String>,
+    ingresses: Ingresses,
     /// The Secrets that each object refers to. `named_by` is the reverse index.
     names: BTreeMap<ObjectRef, BTreeSet<Name>>,
     named_by: BTreeMap<Name, BTreeSet<ObjectRef>>,
@@ -96,7 +96,10 @@ impl RouteReader {
             changed.claims.extend(claims::read(subject).map(|(claim, _)| (subject.key.clone(), claim)));
             return;
         }
-        changed.ownership |= &*subject.key == ENFORCED || subject.key == sharing_key();
+        changed.ownership |= &*subject.key == ENFORCED || subject.key == settings_key();
+        changed.classes |= subject.key == settings_key();
+        changed.dns |= subject.key == custom_dns::key();
+        changed.ingresses.extend(self.ingresses.dependents(&subject.key));
         changed.workers |= subject.key.starts_with(membership::keys::MEMBERS);
         let Some(parts) = api::key::parse(&subject.key) else { return };
         changed.workers |= parts.plural == NODE.plural && workers::is_relabelled(event);
@@ -122,20 +125,18 @@ impl RouteReader {
 
     /// Rereads the changed objects. Returns those whose status may have changed.
     pub(super) fn read(&mut self, view: &View, snapshot: &Snapshot<'_>, mut changed: PendingChanges) -> BTreeSet<Key> {
-        if changed.classes && self.read_classes(view) {
+        if changed.dns {
+            self.publish(&custom_dns::object(), custom_dns::encode(view));
+        }
+        if changed.classes && self.ingresses.read_settings(view) {
+            self.publish_settings();
             let prefix = object::prefix(&INGRESS, "");
             let all = view.range(&prefix, None).filter_map(|one| api::key::parse(&one.key));
             changed.ingresses.extend(all.map(|one| Name::new(one.namespace, one.name)));
         }
         let secrets = changed.others.iter().filter(|key| key.plural == SECRET.plural);
         let mut secrets: BTreeSet<Name> = secrets.map(|key| key.name.clone()).collect();
-        for name in changed.ingresses {
-            let ingress = snapshot.get(&INGRESS, &name.namespace, &name.name);
-            let read = ingress.filter(|one| self.classes.contains(ingress::class(one))).map(|one| read(&one));
-            let (source, named, acme_requests) = read.unwrap_or_default();
-            self.set(route(INGRESS.plural, &name), named, acme_requests, &mut secrets);
-            self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
-        }
+        changed.ingresses.into_iter().for_each(|name| self.read_ingress(view, name, &mut secrets));
         let mut status_changed = self.evaluator.update(&GatewayView(snapshot), changed.others);
         for key in &status_changed {
             let gateway =
@@ -167,6 +168,30 @@ impl RouteReader {
         status_changed
     }
 
+    fn read_ingress(&mut self, view: &View, name: Name, secrets: &mut BTreeSet<Name>) {
+        let (object, parsed) = self.ingresses.read(view, &name).unzip();
+        let (source, report) = parsed.map(|parsed| (parsed.source, parsed.report)).unzip();
+        let reports = &mut self.evaluator.findings.ingresses;
+        match report {
+            Some(report) => reports.insert(name.clone(), report),
+            None => reports.remove(&name),
+        };
+        // A canary has no listeners, and uses the certificates of its primary.
+        let object =
+            object.filter(|_| source.as_ref().is_some_and(|source| !source.listeners.is_empty())).unwrap_or_default();
+        let named = ingress::secrets(&object).map(|secret| Name::new(meta::namespace(&object), secret)).collect();
+        self.set(route(INGRESS.plural, &name), named, acme::of_ingress(&object), secrets);
+        self.register(view, INGRESS.group, Key { plural: INGRESS.plural, name }, source);
+    }
+
+    fn publish_settings(&mut self) {
+        let settings =
+            Some(self.ingresses.settings.proxy.clone()).filter(|settings| *settings != ProxySettings::default());
+        let json = settings
+            .and_then(|settings| serde_json::to_vec(&Source { settings: Some(settings), ..Source::default() }).ok());
+        self.publish(&route("settings", &Name::new(NAMESPACE, "proxy")), json);
+    }
+
     /// Sets the workers that may not serve.
     pub(super) fn exclude(&mut self, excluded_nodes: BTreeSet<String>) {
         self.evaluator.findings.excluded_nodes = excluded_nodes.iter().cloned().collect();
@@ -182,11 +207,7 @@ impl RouteReader {
     }
 
     fn read_ownership(&mut self, view: &View) {
-        let config_map = view.get(&sharing_key()).map(|record| object::decode(record));
-        let (sharing, invalid) = Sharing::read(&config_map.unwrap_or_default());
-        for line in invalid {
-            warn!(line, "ignoring a line of shared-hosts in ConfigMap mesh-ingress: expected HOST: NAMESPACE");
-        }
+        let (sharing, _) = Sharing::read(&lookup(view, &settings_key()).unwrap_or_default());
         self.registry.set_policy(sharing, view.get(ENFORCED).is_some());
         // From the same view: enforcement without the claims that were stored before it would deny them.
         for (claim, grant) in view.range(CLAIMS, None).filter_map(|record| claims::read(record)) {
@@ -206,17 +227,6 @@ impl RouteReader {
             None => rejections.remove(key),
         };
         before != rejection
-    }
-
-    /// Rereads the IngressClasses. Returns whether the served set changed.
-    fn read_classes(&mut self, view: &View) -> bool {
-        let prefix = object::prefix(&INGRESS_CLASS, "");
-        let classes = view.range(&prefix, None).map(|record| object::decode(record));
-        let ours = classes.filter(|class| text(class, "/spec/controller") == ingress::CONTROLLER);
-        let ours: BTreeSet<String> = ours.map(|class| meta::name(&class).to_owned()).collect();
-        let is_changed = self.classes != ours;
-        self.classes = ours;
-        is_changed
     }
 
     /// Sets the Secrets and ACME certificates that one object requests. Adds the affected Secrets to `secrets`.
@@ -293,11 +303,6 @@ impl RouteReader {
     }
 }
 
-/// Returns the key of the ConfigMap that lists shared hosts.
-pub(super) fn sharing_key() -> store::Key {
-    object::key(&CONFIG_MAP, NAMESPACE, sharing::CONFIG_MAP)
-}
-
 fn is_account(name: &Name) -> bool {
     (name.namespace.as_str(), name.name.as_str()) == (NAMESPACE, ACCOUNT)
 }
@@ -310,17 +315,6 @@ fn of<'a>(view: &'a View, kind: &Kind, name: &Name) -> Option<&'a Arc<Record>> {
 fn route(plural: &str, name: &Name) -> ObjectRef {
     let Name { namespace, name } = name;
     ObjectRef { kind: ObjectKind::Route, namespace: namespace.clone(), name: format!("{plural}/{name}") }
-}
-
-/// Returns an Ingress's routes, the Secrets that it refers to and the ACME certificates that it requests.
-fn read(object: &Value) -> (Option<Source>, BTreeSet<Name>, DesiredCertificates) {
-    let reading = ingress::read(object);
-    // A canary is not served at all.
-    if reading.source.listeners.is_empty() {
-        return Default::default();
-    }
-    let secrets = ingress::secrets(object).map(|name| Name::new(meta::namespace(object), name));
-    (Some(reading.source), secrets.collect(), acme::of_ingress(object))
 }
 
 /// Serializes a TLS Secret for the data plane, with the Secret's field names.

@@ -10,7 +10,7 @@ use net_pod::dataplane::wire::ObjectRef;
 use serde::{Deserialize, Serialize};
 use supervisor::Error;
 
-use super::{ExcludedNodes, changes, workers};
+use super::{changes, workers};
 use crate::context::{Context, Published};
 
 /// Approximate frame size in bytes. A single larger object exceeds it.
@@ -78,8 +78,8 @@ pub async fn serve(context: &Context, caller: Caller, mut channel: Channel) -> R
 /// Removes the routes as well as the keys. Without its certificate, a proxy would serve a TLS host in clear text
 /// instead of redirecting.
 fn without_ingress(all: &Published) -> Published {
-    let excluded = ExcludedNodes::object();
-    let rest = all.iter().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy || **object == excluded);
+    // The routes without a namespace are the excluded nodes and the DNS settings.
+    let rest = all.iter().filter(|(object, _)| object.kind == ObjectKind::ClusterPolicy || object.namespace.is_empty());
     rest.map(|(object, json)| (object.clone(), json.clone())).collect()
 }
 

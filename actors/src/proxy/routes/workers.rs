@@ -27,7 +27,7 @@ pub(crate) struct ExcludedNodes {
 }
 
 impl ExcludedNodes {
-    /// Returns its name among the routes. It is the only route without a namespace.
+    /// Returns its name among the routes.
     pub(crate) fn object() -> ObjectRef {
         ObjectRef { kind: ObjectKind::Route, namespace: String::new(), name: "excluded-nodes".into() }
     }

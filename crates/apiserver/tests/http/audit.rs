@@ -37,9 +37,9 @@ fn summary(event: &Value) -> String {
 async fn files_and_webhook_receive_what_the_policy_selects() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::with(|config| config.audit_log.directory = Some(directory.path().into())).await;
-    let (sender, mut received) = mpsc::unbounded_channel();
+    let (sender, mut received) = mpsc::channel(100);
     let url = serve(&cluster.authority, move |_, _, list| {
-        list["items"].as_array().unwrap().iter().for_each(|event| sender.send(event.clone()).unwrap());
+        list["items"].as_array().unwrap().iter().for_each(|event| sender.try_send(event.clone()).unwrap());
         (200, Value::Null)
     });
     let files = json!({ "policy.yaml": POLICY, "webhook.kubeconfig": kubeconfig(&cluster.authority, &url.await) });

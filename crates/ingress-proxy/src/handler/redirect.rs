@@ -3,13 +3,14 @@
 
 use http::header::{self, HeaderValue};
 use http::uri::PathAndQuery;
-use http::{Response, StatusCode, Uri};
+use http::{HeaderMap, Response, StatusCode, Uri};
 use ingress_routes::RouteMatch;
-use ingress_routes::path::encode;
+use ingress_routes::options::Options;
+use ingress_routes::path::{canonical, encode};
 use ingress_routes::source::{PathChange, Redirect};
 
-use super::Client;
 use crate::body::{Body, empty};
+use crate::forwarded::Origin;
 
 /// Redirects to the same URL over HTTPS. Status 308 preserves the method.
 pub(super) fn to_https(host: &str, uri: &Uri) -> Response<Body> {
@@ -18,18 +19,43 @@ pub(super) fn to_https(host: &str, uri: &Uri) -> Response<Body> {
 }
 
 /// Builds the redirect that a filter specifies.
-pub(super) fn from_filter(to: &Redirect, client: &Client, host: &str, uri: &Uri, found: &RouteMatch) -> Response<Body> {
-    let own = if client.secure { "https" } else { "http" };
-    let scheme = to.scheme.as_deref().unwrap_or(own);
+pub(super) fn from_filter(to: &Redirect, origin: Origin, host: &str, uri: &Uri, found: &RouteMatch) -> Response<Body> {
+    let scheme = to.scheme.as_deref().unwrap_or(origin.scheme());
     let usual = if scheme == "https" { 443 } else { 80 };
     // Without an explicit port, a new scheme uses its default port. Otherwise the client's port is kept.
-    let port = to.port.unwrap_or(if to.scheme.is_some() { usual } else { client.port });
+    let port = to.port.unwrap_or(if to.scheme.is_some() { usual } else { origin.port });
     let port = if port == usual { String::new() } else { format!(":{port}") };
     let changed = to.path.as_ref().and_then(|change| changed(change, uri, found));
     let path = changed.as_ref().unwrap_or(uri).path_and_query().map_or("/", PathAndQuery::as_str);
     let host = to.host.as_deref().unwrap_or(host);
     let status = StatusCode::from_u16(to.status).unwrap_or(StatusCode::FOUND);
     redirect_to(status, &format!("{scheme}://{}{port}{path}", written(host)))
+}
+
+/// Redirects to a URL.
+pub(super) fn to(status: u16, location: &str) -> Response<Body> {
+    redirect_to(StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND), location)
+}
+
+/// Removes and adds the path prefixes that `options` name, and reports a removed one in `X-Forwarded-Prefix`.
+pub(super) fn with_prefixes(options: &Options, uri: Uri, headers: &mut HeaderMap) -> Option<Uri> {
+    if options.strip_prefixes.is_empty() && options.add_prefix.is_empty() {
+        return Some(uri);
+    }
+    // A path with dot segments could otherwise climb out of the added prefix.
+    let normal = canonical(uri.path());
+    let is_literal = !ingress_routes::path::decode(uri.path()).split('/').any(|segment| segment == "..");
+    let path = if is_literal { uri.path().to_owned() } else { encode(&normal) };
+    let stripped = options.strip_prefixes.iter().find_map(|prefix| Some((prefix, path.strip_prefix(prefix.as_str())?)));
+    if let Some((prefix, _)) = stripped {
+        headers.insert("x-forwarded-prefix", prefix.try_into().ok()?);
+    }
+    let rest = stripped.map_or(&*path, |(_, rest)| rest);
+    // Removing `/app` from `/app../x` leaves a dot segment.
+    let rest = Some(rest.strip_prefix('/').unwrap_or(rest))
+        .filter(|rest| ingress_routes::path::decode(rest).split('/').next() != Some(".."))?;
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    format!("{}/{rest}{query}", options.add_prefix.trim_end_matches('/')).parse().ok()
 }
 
 /// Adds brackets to an IPv6 address.
@@ -87,15 +113,13 @@ fn expand_captures(target: &str, captures: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]
     fn path_changes_preserve_query() {
         let check = |change: PathChange, expect: &str| {
             let captures = ["/app/a b", "/", "a b"].map(str::to_owned).to_vec();
-            let found = RouteMatch { rule: Arc::default(), rest: "/a b".into(), captures };
+            let found = RouteMatch { rest: "/a b".into(), captures, ..RouteMatch::default() };
             let uri = changed(&change, &"/app/a%20b?x=1".parse().unwrap(), &found).unwrap();
             assert_eq!(uri.to_string(), expect);
         };

@@ -30,12 +30,14 @@ impl BackendRequest<'_> {
         let Some(retry) = self.found.rule.retry.as_ref().filter(|_| is_small) else {
             return self.exchange(backend, sent).await;
         };
-        let OutboundRequest { head, body, host, trailers, upgrade } = sent;
+        let OutboundRequest { head, body, host, trailers, upgrade, preference, .. } = sent;
         let buffered = body.collect().await.map_err(|error| to_error_response(&error))?.to_bytes();
         let mut left = retry.attempts.min(ATTEMPTS_MAX);
         loop {
             let (body, host, upgrade) = (text(buffered.clone()), host.clone(), upgrade.clone());
-            match self.exchange(backend, OutboundRequest { head: head.clone(), body, host, trailers, upgrade }).await {
+            let sent =
+                OutboundRequest { head: head.clone(), body, host, trailers, upgrade, preference, progress: None };
+            match self.exchange(backend, sent).await {
                 result if left == 0 || !is_retried(retry, &head.method, &result) => return result,
                 _ => left -= 1,
             }

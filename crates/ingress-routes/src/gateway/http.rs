@@ -83,7 +83,14 @@ impl Reader<'_> {
         let filters = items(reference, "/filters").iter().map(|filter| self.filter(filter)).collect();
         let service = if fault.is_none() { service } else { Default::default() };
         self.read.unresolved = self.read.unresolved.take().or(fault);
-        Backend { service, port: Port::Number(port.unwrap_or_default()), weight, speaks: self.speaks, filters }
+        Backend {
+            service,
+            port: Port::Number(port.unwrap_or_default()),
+            weight,
+            speaks: self.speaks,
+            filters,
+            external: None,
+        }
     }
 
     fn filter(&mut self, filter: &Value) -> Filter {

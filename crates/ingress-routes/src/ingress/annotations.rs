@@ -1,16 +1,16 @@
-//! The supported ingress-nginx annotations. See
-//! <https://kubernetes.github.io/ingress-nginx/user-guide/nginx-configuration/annotations/>.
+//! Reads an Ingress's annotations, and decides what follows from one that is invalid or unsupported.
 //!
-//! An unsupported or invalid annotation that may restrict access blocks the Ingress, whose paths then respond with 503.
-//! Any other unknown annotation has no effect.
+//! If such an annotation may restrict access, the Ingress is blocked and its paths respond with 503. Any other has no
+//! effect. Both are reported.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use api::meta;
 use api_json::Value;
-use ipnet::IpNet;
 
-use crate::source::{BackendProtocol, ToHttps};
+use crate::options::{Canary, Options};
+use crate::settings::boolean;
+use crate::source::{BackendProtocol, Rule, ToHttps};
 
 /// The ingress-nginx annotation prefix.
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
@@ -54,6 +54,8 @@ const ACCESS_CONTROL: &[&str] = &[
     "policies",
     "skipper-filter",
     "canary",
+    "backend-protocol",
+    "entrypoints",
     "waf",
     "jwt",
     "oidc",
@@ -74,16 +76,15 @@ const TLS_ONLY: &[(&str, &str)] = &[
     ("konghq.com/protocols", "https"),
 ];
 
-/// The annotation that names the entry points on which Traefik serves an Ingress.
-const ENTRY_POINTS: &str = "traefik.ingress.kubernetes.io/router.entrypoints";
-
-/// Annotations that are silently ignored. They either look like access control but restrict nothing by themselves, or
-/// they tune nginx internals.
+/// ingress-nginx annotations that make no difference in Mesh, whatever their value.
 const NEUTRAL: &[&str] = &[
-    "auth-realm",
     "auth-cache-key",
     "auth-cache-duration",
-    "enable-access-log",
+    "auth-keepalive",
+    "auth-keepalive-requests",
+    "auth-keepalive-share-vars",
+    "auth-keepalive-timeout",
+    "affinity-mode",
     "enable-rewrite-log",
     "proxy-buffering",
     "proxy-buffers-number",
@@ -91,8 +92,6 @@ const NEUTRAL: &[&str] = &[
     "proxy-busy-buffers-size",
     "proxy-max-temp-file-size",
     "proxy-request-buffering",
-    "proxy-connect-timeout",
-    "proxy-send-timeout",
     "proxy-http-version",
     "client-body-buffer-size",
     "service-upstream",
@@ -100,164 +99,146 @@ const NEUTRAL: &[&str] = &[
     "connection-proxy-header",
 ];
 
+/// Parts of annotation names, each with the alternative to suggest.
+const ALTERNATIVES: &[(&str, &str)] = &[
+    ("mirror", "use an HTTPRoute with a RequestMirror filter"),
+    ("next-upstream", "use an HTTPRoute with a retry policy"),
+    ("headers", "use more_set_headers in a configuration-snippet, or an HTTPRoute"),
+    ("access-log", "set access-log in ConfigMap kube-system/mesh-ingress"),
+    ("default-backend", "use spec.defaultBackend"),
+    ("canary-by-header-pattern", "use canary-by-header-value"),
+    ("", "use the equivalent that docs/networking/ingress-annotations.md lists, or install that controller"),
+];
+
+/// An annotation that is not honoured.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    /// The annotation's name.
+    pub annotation: String,
+    /// The reason.
+    pub why: String,
+    /// Whether its value is malformed. Otherwise it is unsupported, or an object that it names is unusable.
+    pub is_invalid: bool,
+    /// The consequence.
+    pub effect: Effect,
+}
+
+/// The consequence of an annotation that is not honoured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Effect {
+    /// The Ingress is served without it.
+    Ignored,
+    /// The Ingress's paths respond with 503.
+    BlocksPaths,
+    /// All paths of the Ingress's hosts respond with 503.
+    BlocksHosts,
+}
+
 /// The combined effect of an Ingress's annotations.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Annotations {
-    /// `whitelist-source-range`, `allowlist-source-range`.
-    pub clients: Vec<IpNet>,
-    /// `denylist-source-range`.
-    pub denied_clients: Vec<IpNet>,
-    /// `ssl-redirect`, `force-ssl-redirect`.
-    pub to_https: ToHttps,
-    /// `backend-protocol`.
-    pub backend_protocol: BackendProtocol,
-    /// `use-regex`, which `rewrite-target` implies.
-    pub regex: bool,
-    /// `rewrite-target`.
-    pub rewrite: Option<String>,
-    /// `upstream-vhost`.
-    pub host: Option<String>,
-    /// `proxy-read-timeout`, in milliseconds.
-    pub backend_timeout: Option<u64>,
-    /// `proxy-body-size`, in bytes.
-    pub body_limit: Option<u64>,
-    /// The names of annotations that have no effect.
-    pub ignored: Vec<String>,
-    /// Why the Ingress must not be served.
-    pub refused: Option<String>,
-    /// Whether the rejection applies to every path of its hosts.
-    pub whole_host: bool,
-    /// `canary`.
-    pub canary: bool,
+#[derive(Debug, Default)]
+pub(super) struct Behaviour {
+    /// What every rule starts from.
+    pub(super) rule: Rule,
+    pub(super) options: Options,
+    /// Whether serving the Ingress without `options` is unsafe even though they deny no request.
+    pub(super) needs_guard: bool,
+    pub(super) backend_protocol: BackendProtocol,
+    /// Whether paths are regular expressions.
+    pub(super) regex: bool,
+    /// Further hosts for the first rule.
+    pub(super) aliases: Vec<String>,
+    pub(super) app_root: Option<String>,
+    pub(super) www_redirect: bool,
+    pub(super) passthrough: bool,
+    pub(super) canary: Option<Canary>,
 }
 
-impl Default for Annotations {
-    fn default() -> Self {
-        Self {
-            clients: Vec::new(),
-            denied_clients: Vec::new(),
-            to_https: ToHttps::WithCertificate,
-            backend_protocol: BackendProtocol::Http1,
-            regex: false,
-            rewrite: None,
-            host: None,
-            backend_timeout: None,
-            body_limit: None,
-            ignored: Vec::new(),
-            refused: None,
-            whole_host: false,
-            canary: false,
-        }
+/// The annotations that have not been read yet, and the problems found so far. An empty annotation counts as absent.
+pub(super) struct Annotations<'a> {
+    unread: BTreeMap<&'a str, &'a str>,
+    problems: Vec<Problem>,
+}
+
+/// Adds ingress-nginx's prefix to a name that has none.
+fn qualified(name: &str) -> String {
+    if name.contains('/') { name.to_owned() } else { format!("{NGINX}{name}") }
+}
+
+impl<'a> Annotations<'a> {
+    pub(super) fn of(object: &'a Value) -> Self {
+        let all = meta::annotations(object).map(|(name, value)| (name, value.trim()));
+        Self { unread: all.filter(|(_, value)| !value.is_empty()).collect(), problems: Vec::new() }
     }
-}
 
-impl Annotations {
-    /// Parses the annotations of an Ingress.
-    #[must_use]
-    pub fn read(ingress: &Value) -> Self {
-        let mut all = Self::default();
-        for (name, value) in meta::annotations(ingress) {
-            let result = match name.strip_prefix(NGINX) {
-                Some(known) => all.apply(known, value.trim()),
-                None => all.apply_foreign(name, value.trim()),
-            };
-            let Err(why) = result else { continue };
-            let whole_host = HOST_ACCESS_CONTROL.iter().any(|word| name.contains(word));
-            if all.refused.is_none() || (whole_host && !all.whole_host) {
-                all.refused = Some(format!("annotation {name}: {why}"));
+    pub(super) fn text(&mut self, name: &str) -> Option<&'a str> {
+        self.unread.remove(&*qualified(name))
+    }
+
+    /// Returns the parsed value, or records why it is malformed.
+    pub(super) fn parse<T>(&mut self, name: &str, parse: impl FnOnce(&'a str) -> Result<T, String>) -> Option<T> {
+        parse(self.text(name)?).map_err(|why| self.record(name, why, true)).ok()
+    }
+
+    /// Like [`Self::parse`], for a value that can be unusable without being malformed.
+    pub(super) fn resolve<T>(&mut self, name: &str, resolve: impl FnOnce(&'a str) -> Result<T, String>) -> Option<T> {
+        resolve(self.text(name)?).map_err(|why| self.unusable(name, why)).ok()
+    }
+
+    pub(super) fn flag(&mut self, name: &str) -> bool {
+        self.parse(name, boolean).unwrap_or_default()
+    }
+
+    pub(super) fn number<T: std::str::FromStr>(&mut self, name: &str) -> Option<T> {
+        self.parse(name, |text| text.parse().map_err(|_| "must be a whole number".to_owned()))
+    }
+
+    pub(super) fn has_problem(&self, name: &str) -> bool {
+        self.problems.iter().any(|problem| problem.annotation == qualified(name))
+    }
+
+    /// Records that an annotation is unsupported, or names an object that cannot be used.
+    pub(super) fn unusable(&mut self, name: &str, why: impl Into<String>) {
+        self.record(name, why.into(), false);
+    }
+
+    /// Records that part of an annotation has no effect, and that the rest is safe without it.
+    pub(super) fn ignored(&mut self, name: &str, why: String) {
+        self.problems.push(Problem { annotation: qualified(name), why, is_invalid: false, effect: Effect::Ignored });
+    }
+
+    fn record(&mut self, name: &str, why: String, is_invalid: bool) {
+        let mentions = |words: &[&str]| words.iter().any(|word| name.contains(word));
+        let effect = match (mentions(HOST_ACCESS_CONTROL), mentions(ACCESS_CONTROL)) {
+            (true, _) => Effect::BlocksHosts,
+            (_, true) => Effect::BlocksPaths,
+            _ => Effect::Ignored,
+        };
+        self.problems.push(Problem { annotation: qualified(name), why, is_invalid, effect });
+    }
+
+    /// Returns all problems, including the annotations of ingress controllers that nothing has read.
+    pub(super) fn finish(mut self, behaviour: &mut Behaviour) -> Vec<Problem> {
+        for (name, value) in std::mem::take(&mut self.unread) {
+            let is_for_controller = [NGINX].iter().chain(OTHERS).any(|prefix| name.starts_with(prefix));
+            let is_neutral = name.strip_prefix(NGINX).is_some_and(|name| NEUTRAL.contains(&name));
+            if TLS_ONLY.contains(&(name, value)) {
+                behaviour.rule.to_https = ToHttps::Always;
+            } else if is_for_controller && !is_neutral && !["false", "none"].contains(&value) {
+                let alternative =
+                    ALTERNATIVES.iter().find(|(part, _)| name.contains(part)).map_or("", |(_, text)| text);
+                self.unusable(name, format!("not supported ({alternative})"));
             }
-            all.whole_host |= whole_host;
-            all.canary |= name.strip_prefix(NGINX) == Some("canary") && value.trim() == "true";
         }
-        all
-    }
-
-    /// Reads an annotation that is not ingress-nginx's.
-    fn apply_foreign(&mut self, name: &str, value: &str) -> Result<(), String> {
-        if TLS_ONLY.contains(&(name, value)) {
-            self.to_https = ToHttps::Always;
-        } else if name == ENTRY_POINTS && !value.is_empty() {
-            let has = |names: [&str; 2]| value.split(',').any(|one| names.contains(&one.trim()));
-            match (has(["web", "http"]), has(["websecure", "https"])) {
-                (true, _) => {}
-                (false, true) => self.to_https = ToHttps::Always,
-                // It may be a port that only an internal network reaches.
-                (false, false) => return Err(format!("{value:?} is not supported here; web and websecure are")),
-            }
-        } else if OTHERS.iter().any(|domain| name.starts_with(domain))
-            && restricts_access(name)
-            && !["", "false", "none"].contains(&value)
-        {
-            return Err(UNKNOWN.to_owned());
-        }
-        Ok(())
-    }
-
-    fn apply(&mut self, name: &str, value: &str) -> Result<(), String> {
-        match name {
-            "whitelist-source-range" | "allowlist-source-range" => self.clients.extend(ranges(value)?),
-            "denylist-source-range" => self.denied_clients.extend(ranges(value)?),
-            "ssl-redirect" if value == "false" && self.to_https != ToHttps::Always => self.to_https = ToHttps::Never,
-            "force-ssl-redirect" if value == "true" => self.to_https = ToHttps::Always,
-            "ssl-redirect" | "force-ssl-redirect" => {}
-            "use-regex" => self.regex |= value == "true",
-            "rewrite-target" if !value.is_empty() => {
-                self.rewrite = Some(value.to_owned());
-                self.regex = true;
-            }
-            "upstream-vhost" if !value.is_empty() => self.host = Some(value.to_owned()),
-            "backend-protocol" => self.backend_protocol = parse_protocol(value)?,
-            "proxy-read-timeout" => {
-                self.backend_timeout =
-                    value.trim_end_matches('s').parse().ok().map(|seconds: u64| seconds.saturating_mul(1000))
-            }
-            "proxy-body-size" => self.body_limit = size(value).filter(|size| *size > 0),
-            _ if value.is_empty() || value == "false" || NEUTRAL.contains(&name) => {}
-            _ if restricts_access(name) => return Err(UNKNOWN.to_owned()),
-            _ => self.ignored.push(format!("{NGINX}{name}")),
-        }
-        Ok(())
+        self.problems
     }
 }
 
-const UNKNOWN: &str = "not supported, and it may restrict access";
-
-fn restricts_access(name: &str) -> bool {
-    ACCESS_CONTROL.iter().chain(HOST_ACCESS_CONTROL).any(|word| name.contains(word))
+/// Parses a header or cookie name.
+pub(super) fn token(text: &str) -> Result<String, String> {
+    text.parse::<http::HeaderName>().map(|_| text.to_owned()).map_err(|_| format!("{text:?} is not a valid name"))
 }
 
-/// Parses comma-separated addresses and CIDRs. An empty list allows all clients, as in ingress-nginx.
-fn ranges(list: &str) -> Result<BTreeSet<IpNet>, String> {
-    let items = list.split(',').map(str::trim).filter(|one| !one.is_empty());
-    if !list.is_empty() && items.clone().next().is_none() {
-        return Err(format!("{list:?} names no addresses"));
-    }
-    let range = |one: &str| one.parse::<IpNet>().or_else(|_| one.parse().map(|ip: std::net::IpAddr| IpNet::from(ip)));
-    items.map(|one| range(one).map_err(|_| format!("{one:?} is not an IP address or CIDR"))).collect()
-}
-
-fn parse_protocol(value: &str) -> Result<BackendProtocol, String> {
-    match value.to_ascii_uppercase().as_str() {
-        "" | "HTTP" | "AUTO_HTTP" => Ok(BackendProtocol::Http1),
-        "GRPC" => Ok(BackendProtocol::H2c),
-        "HTTPS" => Ok(BackendProtocol::Https),
-        _ => Err(format!("{value:?} is not supported here; HTTP, HTTPS and GRPC are")),
-    }
-}
-
-/// Parses an nginx size, such as `8m` or `512k`. 0 means no limit.
-fn size(value: &str) -> Option<u64> {
-    let lower = value.to_ascii_lowercase();
-    let (number, unit) = match lower.strip_suffix(['k', 'm', 'g']) {
-        Some(number) => (
-            number,
-            match lower.as_bytes().last() {
-                Some(b'k') => 10,
-                Some(b'm') => 20,
-                _ => 30,
-            },
-        ),
-        None => (lower.as_str(), 0),
-    };
-    number.trim().parse::<u64>().ok()?.checked_mul(1 << unit)
+/// Parses text that becomes part of a header value.
+pub(super) fn line(text: &str) -> Result<String, String> {
+    if text.contains(char::is_control) { Err("must be one line of text".to_owned()) } else { Ok(text.to_owned()) }
 }

@@ -87,8 +87,10 @@ fn a_protected_path_never_falls_through() {
 #[test]
 fn blocked_path_reports_reason() {
     let blocked = reading("web", (ALLOWLIST, "/admin/(?!login)"));
-    assert!(blocked.invalid_paths.is_some_and(|why| why.contains("\"/admin/(?!login)\" is rejected: look-around")));
-    assert!(reading("web", (BASIC_AUTH, "/")).refused.is_some_and(|why| why.contains("auth-type")));
+    assert!(
+        blocked.report.invalid_paths.is_some_and(|why| why.contains("\"/admin/(?!login)\" is rejected: look-around"))
+    );
+    assert!(reading("web", (BASIC_AUTH, "/")).report.messages()[0].1.contains("auth-type"));
 }
 
 #[test]

@@ -4,6 +4,7 @@ use api_json::json;
 
 use super::*;
 use crate::Table;
+use crate::source::Rewrite;
 use crate::table::RouteRequest;
 
 fn ingress(annotations: Value, spec: Value) -> Value {
@@ -82,33 +83,6 @@ fn acme_challenges_are_not_redirected() {
     assert_eq!((rule.to_https, rule.clients.len()), (ToHttps::Never, 2));
     let table = Table::new([("web", &web.source), ("solver", &solver.source)]);
     check(&table, &[("a.test/.well-known/acme-challenge/t", "solver"), ("a.test/.well-known/x", "rest")]);
-}
-
-#[test]
-fn annotations_apply_or_are_reported() {
-    let check = |name: &str, value: &str, expect: Result<&dyn Fn(&Rule) -> bool, &str>| {
-        let reading = read(&ingress(json!({ name: value }), site()));
-        match expect {
-            Ok(test) => assert!(test(&reading.source.routes[0].rules[1]), "{name}: {reading:?}"),
-            Err(why) => {
-                assert!(reading.refused.as_ref().is_some_and(|reason| reason.contains(why)), "{name}: {reading:?}")
-            }
-        }
-    };
-    let nginx = |name: &str| format!("{NGINX}{name}");
-    const NGINX: &str = "nginx.ingress.kubernetes.io/";
-    check(&nginx("ssl-redirect"), "false", Ok(&|rule| rule.to_https == ToHttps::Never));
-    check(&nginx("force-ssl-redirect"), "true", Ok(&|rule| rule.to_https == ToHttps::Always));
-    check(&nginx("whitelist-source-range"), "10.0.0.0/8, 192.0.2.1", Ok(&|rule| rule.clients.len() == 2));
-    check(&nginx("proxy-body-size"), "8m", Ok(&|rule| rule.body_limit == Some(8 << 20)));
-    check(&nginx("proxy-read-timeout"), "3600", Ok(&|rule| rule.backend_timeout == Some(3_600_000)));
-    check(&nginx("backend-protocol"), "GRPC", Ok(&|rule| rule.backends[0].speaks == BackendProtocol::H2c));
-    check(&nginx("auth-url"), "http://auth", Err("auth-url"));
-    check(&nginx("whitelist-source-range"), "office", Err("office"));
-    check(&nginx("configuration-snippet"), "deny all;", Err("snippet"));
-    check("traefik.ingress.kubernetes.io/router.middlewares", "d-basic@kubernetescrd", Err("middlewares"));
-    let reading = read(&ingress(json!({ nginx("limit-rps"): "5", "helm.sh/authors": "x" }), site()));
-    assert_eq!((reading.refused, reading.ignored), (None, vec![nginx("limit-rps")]));
 }
 
 #[test]

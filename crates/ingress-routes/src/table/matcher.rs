@@ -121,6 +121,12 @@ impl Matcher {
         Ok(true)
     }
 
+    /// Whether it matches only ACME challenges.
+    pub(super) fn is_challenge(&self) -> bool {
+        matches!(self.rank.class, Class::Challenge | Class::Solver)
+            || matches!(&self.path, PathTest::Prefix(path) if path.starts_with(CHALLENGES))
+    }
+
     /// Returns the path's regular expression, unless it is the ACME responder's.
     pub(super) fn user_regex(&self) -> Option<&Regex> {
         match &self.path {

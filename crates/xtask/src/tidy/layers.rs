@@ -66,7 +66,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("tls-insecure", &["clock"]),
     ("scheduler", &["api", "api-openapi", "api-cel"]),
     ("ingress-routes", &["api"]),
-    ("ingress-proxy", &["ingress-routes", "tls-compat", "tls-insecure"]),
+    ("ingress-proxy", &["clock", "ingress-routes", "tls-compat", "tls-insecure"]),
     ("controllers", &["api", "api-openapi", "auth", "ingress-routes", "scheduler"]),
     ("container-types", &[]),
     ("kubelet-core", &["api", "api-openapi", "container-types"]),

@@ -31,7 +31,13 @@ const ROOTS: &[&str] = &["/metadata/", "/spec/", "/status/"];
 const FILES: &[&str] = &["/etc/", "/proc/", "/sys/"];
 
 /// Directories whose code reads its own types or custom resources.
-const EXEMPT: &[&str] = &["crates/store/", "crates/mesh/", "crates/xtask/", "crates/ingress-routes/src/gateway"];
+const EXEMPT: &[&str] = &[
+    "crates/store/",
+    "crates/mesh/",
+    "crates/xtask/",
+    "crates/ingress-routes/src/gateway",
+    "crates/ingress-routes/src/ingress/middlewares.rs",
+];
 
 /// The fields of each type and their shapes, from the schema table.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use ipnet::IpNet;
 use netlink_packet_route::AddressFamily;
-use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope};
+use netlink_packet_route::address::{AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo};
 use netlink_packet_route::link::{InfoData, InfoKind, InfoVeth, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use netlink_packet_route::neighbour::{NeighbourAddress, NeighbourAttribute, NeighbourMessage, NeighbourState};
 use netlink_packet_route::route::{
@@ -69,6 +69,14 @@ pub(super) fn address(link: u32, address: IpAddr) -> AddressMessage {
     // The address is unique, and duplicate address detection would make it unusable for a second.
     message.header.flags = AddressHeaderFlags::Nodad;
     message.attributes = vec![AddressAttribute::Local(address), AddressAttribute::Address(address)];
+    message
+}
+
+/// An address that the kernel never chooses as a source by itself, unless it has no other.
+pub(super) fn deprecated_address(link: u32, own: IpAddr) -> AddressMessage {
+    let (mut message, mut lifetimes) = (address(link, own), CacheInfo::default());
+    lifetimes.ifa_valid = u32::MAX;
+    message.attributes.push(AddressAttribute::CacheInfo(lifetimes));
     message
 }
 

@@ -18,6 +18,12 @@ pub fn overlay_address(range: IpNet) -> Option<IpAddr> {
     (last(range) > OVERLAY).then(|| at(range, OVERLAY))
 }
 
+/// Returns the address from which the node's ingress proxy connects to pods. The overlay address would not identify the
+/// proxy, because NodePort traffic is translated to it.
+pub fn ingress_address(range: IpNet) -> IpAddr {
+    range.network()
+}
+
 /// The allocator for one CIDR.
 #[derive(Debug)]
 pub(super) struct Pool {

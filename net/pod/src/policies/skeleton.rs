@@ -1,7 +1,7 @@
 //! The static part of the policy table: the hooks and the maps to pods' chains. Does no I/O.
 //!
-//! Traffic from a node to its own pods is always allowed, because probes depend on it. Traffic from a pod to its own
-//! node is subject only to cluster-wide rules. Cluster DNS is the exception. Each node serves it where upstream uses
+//! Traffic from a node to its own pods is always allowed, because probes depend on it. The ingress proxy does not count
+//! as the node. Traffic from a pod to its own node is subject only to cluster-wide rules. Cluster DNS is the exception. Each node serves it where upstream uses
 //! pods, so queries are checked like any other connection.
 
 use std::fmt::Write;
@@ -10,6 +10,7 @@ use ipnet::IpNet;
 use net_cluster::key::sha256;
 
 use super::chain::Direction;
+use crate::pod::ingress_address;
 use crate::services::chain::{digit, header};
 use crate::services::skeleton::ranges;
 use crate::services::{Family, NodeNetwork};
@@ -45,7 +46,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     let (mut forwarded, mut names) = (vec![ESTABLISHED.to_owned()], Vec::new());
     // Accept loopback traffic, because the node's overlay address is inside its pod CIDR.
     let mut received = [ESTABLISHED, "iifname lo accept", NEIGHBOUR_DISCOVERY].map(str::to_owned).to_vec();
-    let mut sets = String::new();
+    let (mut sets, mut sent) = (String::new(), Vec::new());
     for family in Family::ALL {
         let (ip, digit) = (header(family), digit(family));
         let address = match family {
@@ -64,6 +65,14 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
             chain(&format!("of_{map}"), "", vec![format!("{ip} {side} vmap @{map}"), "drop".into()]);
             forwarded.push(format!("{ip} {side} {own} jump of_{map}"));
         }
+        let proxy: Vec<IpNet> = node_network.own_pods.iter().map(|range| ingress_address(*range).into()).collect();
+        let proxied = |proxy| {
+            format!(
+                "{ip} saddr {proxy} ct state new oifname != lo {ip} daddr {own} jump of_{}{digit}",
+                Direction::Ingress.map()
+            )
+        };
+        sent.extend(ranges(&proxy, family).map(proxied));
         let dns: Vec<IpNet> = node_network.own_services.iter().copied().map(IpNet::from).collect();
         if let Some(dns) = ranges(&dns, family) {
             names.push(format!("ct state new {ip} saddr {own} {ip} daddr {dns} jump of_egress{digit}"));
@@ -74,6 +83,7 @@ pub(super) fn text(node_network: &NodeNetwork) -> String {
     }
     chain("forwarded", "type filter hook forward priority 0; policy accept;", forwarded);
     chain("received", "type filter hook input priority 0; policy accept;", received);
+    chain("sent", "type filter hook output priority 0; policy accept;", sent);
     // Runs before the DNS port may be translated to the server's actual port.
     chain("names", "type filter hook prerouting priority -105; policy accept;", names);
     sets + &out

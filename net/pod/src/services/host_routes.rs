@@ -9,7 +9,7 @@ use ipnet::IpNet;
 use super::frontend::Family;
 use crate::netlink::{LOOPBACK, Netlink, Route, Target};
 use crate::overlay::OVERLAY_LINK;
-use crate::pod::enable_ipv6;
+use crate::pod::{enable_ipv6, ingress_address};
 
 /// Routes the host's own Service traffic to the overlay device. DNAT then applies before the packets leave, and their
 /// source is an address that pods on all nodes can reply to.
@@ -26,6 +26,16 @@ pub fn route_services(ranges: &[IpNet], overlay: &[IpAddr]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Adds the ingress proxy's source addresses for this node's pod CIDRs to the overlay device.
+///
+/// # Errors
+/// Fails on a netlink error, or with `NotFound` if there is no overlay.
+pub fn add_ingress_addresses(ranges: &[IpNet]) -> io::Result<()> {
+    let mut netlink = Netlink::open()?;
+    let link = netlink.link(OVERLAY_LINK)?.ok_or(io::ErrorKind::NotFound)?;
+    ranges.iter().try_for_each(|range| netlink.add_deprecated_address(link, ingress_address(*range)))
 }
 
 /// Undoes [`route_services`] for removed Service CIDRs.

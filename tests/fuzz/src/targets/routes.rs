@@ -49,3 +49,26 @@ pub(super) const SOURCE: Target = Target {
         ])
     },
 };
+
+/// Annotations, as `name=value` pairs separated by `|`.
+pub(super) const ANNOTATIONS: Target = Target {
+    name: "Ingress annotations",
+    run: |bytes| {
+        let (input, backend) = (text(bytes), json!({ "service": { "name": "web" } }));
+        let mut ingress = json!({ "metadata": { "annotations": {} }, "spec": { "defaultBackend": backend } });
+        for (name, value) in input.split('|').filter_map(|pair| pair.split_once('=')) {
+            ingress["metadata"]["annotations"][&*format!("nginx.ingress.kubernetes.io/{name}")] = value.into();
+        }
+        let source = ingress_routes::ingress::read(&ingress).source;
+        let sent = serde_json::to_vec(&source).expect("JSON");
+        assert_eq!(Source::decode(&sent).ok().as_ref(), Some(&source), "a data plane receives what a voter read");
+        find(&source, "/");
+    },
+    seeds: || {
+        texts(&[
+            "auth-url=https://a.test:1/${uri}x|auth-signin=https://$host/?a|auth-response-headers=a, b",
+            "configuration-snippet=more_set_headers 'a: \\'b'; # c\nproxy_set_header d $http_e;",
+            "limit-rpm=6|proxy-body-size=8m|proxy-read-timeout=5s|enable-cors=1|server-alias=*.a.test|affinity=cookie",
+        ])
+    },
+};

@@ -63,3 +63,21 @@ pub(super) const ID_TOKEN: Target = Target {
         ])
     },
 };
+
+/// The fragments of `coredns-custom`.
+pub(super) const COREFILE: Target = Target {
+    name: "Corefile",
+    run: |bytes| {
+        for key in ["a.server", "a.override"] {
+            if let Err((_, why)) = dns::Custom::parse(&[(key.to_owned(), text(bytes))].into()) {
+                assert!(why.starts_with("line "), "an error names its line: {why}");
+            }
+        }
+    },
+    seeds: || {
+        texts(&[
+            "a.test:53 10.0.0.0/8 {\n hosts {\n ::1 b.a.test\n }\n forward . 192.0.2.1 {\n except c.a.test\n }\n}",
+            "rewrite stop name regex (.*)a {1}b\ntemplate IN A a.test {\n answer \"{{ .Name }} 60 IN A 192.0.2.1\"\n}",
+        ])
+    },
+};

@@ -22,7 +22,7 @@ pub(super) fn check(cx: &Context<'_>, new: &Value, old: Option<&Value>) -> Resul
             errors = access::validate(new, &cx.shared.config);
         }
     } else if let Some(lint) = cx.shared.linter.get().filter(|_| target.sub.is_none()) {
-        cx.request.warnings.add(lint(cx.view, new, old, &mut errors));
+        cx.request.warnings.add(lint(cx.view, target.kind, new, old, &mut errors));
     }
     decode::reject_if_invalid(target.kind, meta::name(new), &errors)
 }

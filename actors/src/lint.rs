@@ -1,0 +1,68 @@
+//! Checks an object, when it is written, for settings that Mesh's own components cannot honour.
+
+use api::field::{Errors, Path};
+use api::kinds::Kind;
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::ingress::INGRESS;
+use api::kinds::ingress_class::INGRESS_CLASS;
+use api::meta;
+use api_json::Value;
+use apiserver::object;
+use ingress_routes::ingress;
+use ingress_routes::settings::Settings;
+use store::View;
+
+use crate::proxy::routes::custom_dns::{self, CustomDns};
+use crate::proxy::routes::ingresses;
+
+/// The [`apiserver::state::Linter`]. An invalid value that was already stored gets only a warning, so that the object
+/// can still be updated.
+pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
+    if std::ptr::eq(kind, &INGRESS) {
+        return lint_ingress(view, new, old, errors);
+    }
+    if !std::ptr::eq(kind, &CONFIG_MAP) || old.is_some_and(|old| old["data"] == new["data"]) {
+        return Vec::new();
+    }
+    let key = object::key(kind, meta::namespace(new), meta::name(new));
+    let mut reject =
+        |key: &str, why: String| errors.push(api::field::Kind::Invalid, &Path::new("data").key(key), None, why);
+    if key == ingresses::settings_key() {
+        Settings::read(new).1.into_iter().for_each(|(key, why)| reject(&key, why));
+    } else if key == custom_dns::key() {
+        match dns::Custom::parse(&CustomDns::of(new).corefiles) {
+            Ok((_, warnings)) => return warnings,
+            Err((key, why)) => reject(&key, why),
+        }
+    } else if key == object::key(kind, "kube-system", "coredns") {
+        return vec![
+            "Mesh's DNS server does not read this ConfigMap; put your changes in kube-system/coredns-custom".into(),
+        ];
+    }
+    Vec::new()
+}
+
+fn lint_ingress(view: &View, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
+    let ((settings, _, served), class) = (ingresses::read_settings(view), ingress::class(new));
+    if !served.contains(class) {
+        let is_known =
+            class.is_empty() || served.is_empty() || view.get(&object::key(&INGRESS_CLASS, "", class)).is_some();
+        let warning = format!(
+            "IngressClass {class:?} does not exist; to have Mesh serve it, add it to adopt-classes in ConfigMap \
+             kube-system/mesh-ingress"
+        );
+        return if is_known { Vec::new() } else { vec![warning] };
+    }
+    let mut report = ingress::read_in(new, &settings, &|key| ingresses::lookup(view, key)).report;
+    report.problems.retain(|problem| {
+        let value = meta::annotation(new, &problem.annotation);
+        let is_rejected =
+            problem.is_invalid && old.is_none_or(|old| meta::annotation(old, &problem.annotation) != value);
+        if is_rejected {
+            let (metadata, value) = (Path::new("metadata"), value.unwrap_or_default());
+            errors.invalid(&metadata.child("annotations").key(&problem.annotation), value, &problem.why);
+        }
+        !is_rejected
+    });
+    report.messages().into_iter().map(|(_, message)| message).collect()
+}

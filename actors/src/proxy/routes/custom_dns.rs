@@ -1,0 +1,42 @@
+//! Sends the ConfigMap `coredns-custom` to every node's DNS server. It is encoded as a route without rules, which older
+//! releases ignore.
+
+use std::collections::BTreeMap;
+
+use api::kinds::config_map::CONFIG_MAP;
+use api::kinds::read::entries;
+use api_json::Value;
+use apiserver::object;
+use net_pod::dataplane::ObjectKind;
+use net_pod::dataplane::wire::ObjectRef;
+use serde::{Deserialize, Serialize};
+use store::View;
+
+/// The ConfigMap's keys and values.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct CustomDns {
+    pub(crate) corefiles: BTreeMap<String, String>,
+}
+
+impl CustomDns {
+    pub(crate) fn of(config_map: &Value) -> Self {
+        let files = entries(config_map, "/data")
+            .map(|(key, text)| (key.to_owned(), text.as_str().unwrap_or_default().to_owned()));
+        Self { corefiles: files.collect() }
+    }
+}
+
+/// Returns the ConfigMap's storage key.
+pub(crate) fn key() -> store::Key {
+    object::key(&CONFIG_MAP, "kube-system", "coredns-custom")
+}
+
+/// Returns its name among the routes.
+pub(crate) fn object() -> ObjectRef {
+    ObjectRef { kind: ObjectKind::Route, namespace: String::new(), name: "coredns-custom".into() }
+}
+
+pub(super) fn encode(view: &View) -> Option<Vec<u8>> {
+    serde_json::to_vec(&CustomDns::of(&object::decode(view.get(&key())?))).ok()
+}

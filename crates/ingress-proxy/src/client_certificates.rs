@@ -1,0 +1,166 @@
+//! Client certificate authentication.
+//!
+//! The handshake only proves that the client has the certificate's key. The chain is verified for each request, because
+//! one connection can serve several hosts and can outlive a change of CA.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use ingress_routes::options::ClientCa;
+use ingress_routes::path::escape;
+use parking_lot::Mutex;
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use x509_parser::x509::X509Name;
+
+/// The prefix of the headers that describe the certificate to the backend.
+pub(crate) const HEADER_PREFIX: &str = "ssl-client-";
+
+/// How long the result of a verification is reused on a connection, in seconds.
+const VERIFIED_SECONDS: i64 = 60;
+
+/// Requests a certificate in the handshake, and accepts any.
+#[derive(Debug)]
+pub(crate) struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl AnyCertificate {
+    pub(crate) fn new() -> Arc<Self> {
+        Arc::new(Self(ring::default_provider().signature_verification_algorithms))
+    }
+}
+
+type Checked<T> = Result<T, rustls::Error>;
+
+impl ClientCertVerifier for AnyCertificate {
+    fn client_auth_mandatory(&self) -> bool {
+        false
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Checked<ClientCertVerified> {
+        Ok(ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Checked<HandshakeSignatureValid> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Checked<HandshakeSignatureValid> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
+
+/// The certificates that a client presented when it was asked for them.
+#[derive(Debug)]
+pub(crate) struct Presented {
+    chain: Vec<CertificateDer<'static>>,
+    /// The CA that last accepted the chain, and when.
+    accepted: Mutex<Option<(ClientCa, i64)>>,
+}
+
+impl Presented {
+    pub(crate) fn new(chain: Option<&[CertificateDer<'static>]>) -> Arc<Self> {
+        Arc::new(Self { chain: chain.unwrap_or_default().to_vec(), accepted: Mutex::default() })
+    }
+
+    fn verify(&self, leaf: &CertificateDer<'_>, ca: &ClientCa) -> Result<(), String> {
+        let now = clock::unix_seconds();
+        if self
+            .accepted
+            .lock()
+            .as_ref()
+            .is_some_and(|(known, at)| known == ca && (0..VERIFIED_SECONDS).contains(&(now - at)))
+        {
+            return Ok(());
+        }
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.pem.as_bytes()).flatten());
+        let revoked = CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
+        let verifier = builder
+            .with_crls(revoked.map_err(|error| error.to_string())?)
+            .build()
+            .map_err(|error| error.to_string())?;
+        let intermediates = &self.chain[1..self.chain.len().min(ca.depth.saturating_add(1))];
+        let time = UnixTime::since_unix_epoch(std::time::Duration::from_secs(now.unsigned_abs()));
+        verifier.verify_client_cert(leaf, intermediates, time).map_err(|error| error.to_string())?;
+        *self.accepted.lock() = Some((ca.clone(), now));
+        Ok(())
+    }
+}
+
+/// Returns the headers for the backend, or `None` if the request is denied.
+pub(crate) fn check(presented: Option<&Presented>, ca: &ClientCa) -> Option<HeaderMap> {
+    let mut fields = vec![("verify", "NONE".to_owned())];
+    match presented.and_then(|presented| Some((presented, presented.chain.first()?))) {
+        None if ca.optional => {}
+        None => return None,
+        Some((presented, leaf)) => {
+            fields[0].1 = match presented.verify(leaf, ca) {
+                Ok(()) => "SUCCESS".to_owned(),
+                Err(why) if ca.allows_unverified => format!("FAILED:{why}"),
+                Err(_) => return None,
+            };
+            let (_, parsed) = x509_parser::parse_x509_certificate(leaf).ok()?;
+            fields.extend([
+                ("subject-dn", distinguished(parsed.subject())),
+                ("issuer-dn", distinguished(parsed.issuer())),
+            ]);
+            fields.extend(ca.forwards_certificate.then(|| ("cert", escape(&pem(leaf)))));
+        }
+    }
+    let header = |(name, value): (&str, String)| {
+        Some((format!("{HEADER_PREFIX}{name}").parse::<http::HeaderName>().ok()?, value.try_into().ok()?))
+    };
+    fields.into_iter().map(header).collect()
+}
+
+/// Formats a name as in RFC 4514. Escaping keeps one attribute from passing for two.
+fn distinguished(name: &X509Name<'_>) -> String {
+    let escaped = |byte: &u8| match byte {
+        b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => format!("\\{}", char::from(*byte)),
+        b' '..=b'~' => char::from(*byte).to_string(),
+        _ => format!("\\{byte:02X}"),
+    };
+    let attributes = name.iter_attributes().map(|attribute| {
+        let kind = x509_parser::objects::oid2abbrev(attribute.attr_type(), x509_parser::objects::oid_registry());
+        let kind =
+            kind.map_or_else(|_| attribute.attr_type().to_id_string(), |kind| kind.replace("Email", "emailAddress"));
+        format!("{kind}={}", attribute.as_slice().iter().map(escaped).collect::<String>())
+    });
+    attributes.collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>().join(",")
+}
+
+fn pem(certificate: &[u8]) -> String {
+    let lines = certificate
+        .chunks(48)
+        .map(|chunk| base64::Engine::encode(&base64::engine::general_purpose::STANDARD, chunk) + "\n");
+    format!("-----BEGIN CERTIFICATE-----\n{}-----END CERTIFICATE-----\n", lines.collect::<String>())
+}

@@ -1,0 +1,190 @@
+//! Host entries, rewrites, templates and forwarders from the Corefile fragments of k3s's `coredns-custom` ConfigMap.
+//!
+//! As in CoreDNS, the server block with the longest matching zone handles a query, and runs its plugins in a fixed order:
+//! rewrite, template, hosts, the cluster zone (only in the default block), and forward.
+
+mod corefile;
+mod plugins;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use regex::Regex;
+
+use crate::zone::{Answer, Data, Kind, Record, Zone};
+
+/// The parsed fragments. Names are in lower case without a trailing dot, and the root zone is empty.
+#[derive(Clone, Debug, Default)]
+pub struct Custom {
+    /// The plugins of the `.override` files.
+    default: Block,
+    /// The blocks of the `.server` files, by zone.
+    servers: HashMap<String, Arc<Block>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Block {
+    rewrites: Vec<Rewrite>,
+    templates: Vec<Template>,
+    addresses: HashMap<String, Vec<IpAddr>>,
+    /// Host names by the name of their address's PTR record.
+    pointers: HashMap<String, Vec<String>>,
+    forwards: Vec<Forward>,
+    /// Whether a `hosts` without `fallthrough` keeps other names from being forwarded.
+    hosts_end_lookup: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Rewrite {
+    from: Pattern,
+    to: String,
+    /// Whether later rewrites also apply.
+    continues: bool,
+}
+
+/// Matched against a name with its trailing dot.
+#[derive(Clone, Debug)]
+enum Pattern {
+    Exact(String),
+    Prefix(String),
+    Suffix(String),
+    Substring(String),
+    Regex(Regex),
+}
+
+#[derive(Clone, Debug)]
+struct Template {
+    /// `None` matches every type.
+    kind: Option<Kind>,
+    zones: Vec<String>,
+    matches: Vec<Regex>,
+    answer: Answer,
+}
+
+#[derive(Clone, Debug)]
+struct Forward {
+    zone: String,
+    except: Vec<String>,
+    /// Empty for the node's own name servers.
+    servers: Vec<SocketAddr>,
+}
+
+/// How to resolve a name.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Lookup {
+    /// [`Answer::Foreign`] if the query must be forwarded.
+    pub(crate) answer: Answer,
+    /// The name to forward in place of the queried one.
+    pub(crate) rewritten: Option<String>,
+    /// The servers to forward to. Empty for the node's own name servers.
+    pub(crate) servers: Vec<SocketAddr>,
+}
+
+fn is_within(name: &str, zone: &str) -> bool {
+    zone.is_empty() || name.strip_suffix(zone).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+impl Custom {
+    /// Parses the ConfigMap's data. Also returns warnings about the parts that have no effect.
+    ///
+    /// # Errors
+    /// Returns the key of an invalid fragment, and the line and reason.
+    pub fn parse(files: &BTreeMap<String, String>) -> Result<(Self, Vec<String>), (String, String)> {
+        let (mut custom, mut parser) = (Self::default(), plugins::Parser::default());
+        for (key, text) in files {
+            parser.file.clone_from(key);
+            let read = match key.rsplit_once('.') {
+                Some((_, "override")) => {
+                    corefile::parse(text).and_then(|all| parser.plugins(&all, &mut custom.default))
+                }
+                Some((_, "server")) => {
+                    corefile::parse(text).and_then(|all| all.iter().try_for_each(|one| parser.server(one, &mut custom)))
+                }
+                _ => {
+                    parser.warnings.push(format!("{key} is ignored: a key must end in .server or .override"));
+                    continue;
+                }
+            };
+            read.map_err(|why| (key.clone(), why))?;
+        }
+        Ok((custom, parser.warnings))
+    }
+
+    /// Looks up a name, given as lower-case labels.
+    pub(crate) fn lookup(&self, zone: &Zone, labels: &[&str], kind: Kind) -> Lookup {
+        let name = labels.join(".");
+        let mut parents = std::iter::successors(Some(&*name), |name| Some(name.split_once('.')?.1));
+        let server = parents.find_map(|zone| self.servers.get(zone));
+        let block = server.map_or(&self.default, |block| block);
+        let rewritten = block.rewrite(&name);
+        let name = rewritten.as_deref().unwrap_or(&name);
+        let forward = block
+            .forwards
+            .iter()
+            .find(|one| is_within(name, &one.zone) && !one.except.iter().any(|zone| is_within(name, zone)));
+        let answer = block.answer(name, kind).unwrap_or_else(|| match (server, &rewritten) {
+            (None, None) => zone.answer(labels, kind),
+            // A template may define the name for another type, which NXDOMAIN would deny.
+            (Some(_), None) if forward.is_none() && !block.templates.is_empty() => Answer::NoData,
+            (Some(_), None) if forward.is_none() || block.hosts_end_lookup => Answer::NoName,
+            (Some(_), None) => Answer::Foreign,
+            // The target of a rewrite is usually a Service, whichever block has it.
+            (_, Some(name)) => zone.answer(&name.split('.').collect::<Vec<_>>(), kind),
+        });
+        Lookup { answer, servers: forward.map(|one| one.servers.clone()).unwrap_or_default(), rewritten }
+    }
+}
+
+impl Block {
+    fn rewrite(&self, name: &str) -> Option<String> {
+        let mut result: Option<String> = None;
+        for Rewrite { from, to, continues } in &self.rewrites {
+            let name = format!("{}.", result.as_deref().unwrap_or(name));
+            let new = match from {
+                Pattern::Exact(exact) => (name == *exact).then(|| to.clone()),
+                Pattern::Prefix(prefix) => name.strip_prefix(prefix).map(|rest| format!("{to}{rest}")),
+                Pattern::Suffix(suffix) => name.strip_suffix(suffix).map(|rest| format!("{rest}{to}")),
+                Pattern::Substring(part) => name.contains(part).then(|| name.replace(part, to)),
+                Pattern::Regex(regex) => regex.captures(&name).map(|groups| {
+                    let groups = groups.iter().map(|group| group.map_or("", |group| group.as_str())).enumerate();
+                    groups.fold(to.clone(), |to, (number, group)| to.replace(&format!("{{{number}}}"), group))
+                }),
+            };
+            // The limit keeps a chain of rewrites from growing without bound. A longer name is invalid anyway.
+            let Some(new) = new.filter(|new| new.len() <= 254) else { continue };
+            result = Some(new.trim_end_matches('.').to_owned());
+            if !continues {
+                break;
+            }
+        }
+        result
+    }
+
+    fn answer(&self, name: &str, kind: Kind) -> Option<Answer> {
+        let applies = |one: &&Template| {
+            one.kind.is_none_or(|own| own == kind)
+                && (one.zones.is_empty() || one.zones.iter().any(|zone| is_within(name, zone)))
+                && (one.matches.is_empty() || one.matches.iter().any(|regex| regex.is_match(&format!("{name}."))))
+        };
+        let data: Vec<Data> =
+            match (self.templates.iter().find(applies), self.addresses.get(name), self.pointers.get(name)) {
+                (Some(Template { answer: Answer::Found { records, .. }, .. }), ..) => {
+                    records.iter().map(|one| one.data.clone()).collect()
+                }
+                (Some(template), ..) => return Some(template.answer.clone()),
+                (_, Some(addresses), _) => addresses.iter().copied().map(Data::Address).collect(),
+                (.., Some(names)) => names.iter().cloned().map(Data::Ptr).collect(),
+                _ => return None,
+            };
+        let is_requested = |data: &Data| match data {
+            Data::Address(address) => kind == if address.is_ipv4() { Kind::A } else { Kind::Aaaa },
+            _ => kind == Kind::Ptr,
+        };
+        let records: Vec<Record> =
+            data.into_iter().filter(is_requested).map(|data| Record { name: None, data }).collect();
+        Some(if records.is_empty() { Answer::NoData } else { Answer::Found { records, additional: Vec::new() } })
+    }
+}
