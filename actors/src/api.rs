@@ -130,6 +130,7 @@ impl Api {
         let (server, desired) = (self.context.api.borrow().clone(), Some((term, secrets.api_authority_pem())));
         if let Some(server) = server.filter(|_| *self.bootstrapped.lock() != desired) {
             server.server.bootstrap(&secrets.api_authority_pem()).await?;
+            server.bootstrapped.cancel();
             *self.bootstrapped.lock() = desired;
         }
         Ok(())

@@ -78,6 +78,8 @@ pub struct Config {
     pub pods_listen: SocketAddr,
     /// Directory of static pod manifests.
     pub static_pods: PathBuf,
+    /// Directory of manifests that this node applies to the cluster while it is a voter.
+    pub manifests: PathBuf,
     /// Directory in which device plugins, such as those for GPUs, register with the kubelet.
     pub device_plugins: PathBuf,
     /// Kubelet API endpoint, TCP, which serves logs and resource usage.
@@ -92,6 +94,9 @@ pub struct Config {
     /// A simulated machine, for running many nodes in one process. Not a user setting.
     #[serde(skip)]
     pub machine: Option<Machine>,
+    /// The controllers that `mesh test` turns off. Not a user setting.
+    #[serde(skip)]
+    pub disabled_controllers: Vec<&'static str>,
     /// API server settings.
     pub api: apiserver::Config,
     /// Raft settings.
@@ -125,12 +130,14 @@ impl Default for Config {
             pod_logs: PathBuf::from("/var/log"),
             pods_listen: (Ipv4Addr::UNSPECIFIED, 7444).into(),
             static_pods: PathBuf::from("/etc/mesh/pods"),
+            manifests: PathBuf::from("/etc/mesh/manifests"),
             device_plugins: PathBuf::from("/var/lib/kubelet/device-plugins"),
             kubelet_listen: (Ipv4Addr::UNSPECIFIED, 10250).into(),
             allow_external_ips: false,
             containerd: Containerd::default(),
             chaos_hooks: None,
             machine: None,
+            disabled_controllers: Vec::new(),
             api: apiserver::Config::default(),
             consensus: consensus::Config::default(),
         }

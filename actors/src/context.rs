@@ -107,6 +107,8 @@ impl std::fmt::Debug for Context {
 pub struct Serving {
     /// The server that handles connections.
     pub server: apiserver::ApiServer,
+    /// Cancelled once this server has created the cluster's default objects, which only the leader does.
+    pub(crate) bootstrapped: CancellationToken,
     stop: CancellationToken,
     tasks: Arc<tokio::sync::Mutex<tokio::task::JoinSet<()>>>,
 }
@@ -118,7 +120,7 @@ impl Serving {
         let mut tasks = tokio::task::JoinSet::new();
         let (background, stopped) = (server.clone(), stop.clone());
         tasks.spawn(async move { background.run_background(stopped).await });
-        Self { server, stop, tasks: Arc::new(tasks.into()) }
+        Self { server, bootstrapped: CancellationToken::new(), stop, tasks: Arc::new(tasks.into()) }
     }
 
     /// Returns whether the server is shutting down and accepts no new connections.

@@ -34,6 +34,11 @@ use snapshot::SnapshotCache;
 /// Deadline for reconciling one key. A plan is bounded, and each of its writes waits for one commit.
 const DEADLINE: Duration = Duration::from_secs(60);
 
+/// Returns the names that [`crate::Config::disabled_controllers`] can hold.
+pub fn names() -> impl Iterator<Item = &'static str> {
+    CONTROLLERS.iter().map(|controller| controller.name).chain(["scheduler"])
+}
+
 /// The controllers' work queues.
 #[derive(Clone, Debug)]
 pub struct Queues {
@@ -51,7 +56,9 @@ impl Queues {
             let handle = system.host(rules, move || Runner::new(controller, context.clone(), cache.clone()));
             (controller, handle)
         };
-        Self { controllers: CONTROLLERS.iter().map(host).collect(), cache }
+        let enabled =
+            CONTROLLERS.iter().filter(|controller| !context.config.disabled_controllers.contains(&controller.name));
+        Self { controllers: enabled.map(host).collect(), cache }
     }
 
     /// Enqueues one key for a controller.

@@ -18,6 +18,7 @@ mod errors;
 mod images;
 pub mod kubelet;
 pub mod lint;
+pub mod manifests;
 pub mod membership;
 pub mod monitoring;
 pub mod node;

@@ -143,6 +143,17 @@ impl Node {
         &self.context
     }
 
+    /// Waits until this node, as the leader, has created the cluster's default objects and can serve the API.
+    pub async fn bootstrapped_api(&self) -> apiserver::ApiServer {
+        let serving =
+            self.context.api.subscribe().wait_for(Option::is_some).await.ok().and_then(|serving| serving.clone());
+        // The context keeps the sender alive.
+        let Some(serving) = serving else { return std::future::pending().await };
+        serving.bootstrapped.cancelled().await;
+        serving.server.ready().await;
+        serving.server
+    }
+
     /// Returns how the node became a member.
     pub fn origin(&self) -> &Origin {
         &self.origin

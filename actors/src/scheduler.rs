@@ -61,7 +61,8 @@ impl Scheduler {
 
     fn refresh(&self) {
         let mut running = self.running.lock();
-        let Some(term) = self.context.leading() else {
+        let is_enabled = !self.context.config.disabled_controllers.contains(&"scheduler");
+        let Some(term) = self.context.leading().filter(|_| is_enabled) else {
             *running = None;
             return;
         };

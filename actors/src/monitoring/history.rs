@@ -3,6 +3,7 @@
 //! queries.
 
 mod events;
+mod host;
 mod logs;
 mod metrics;
 mod objects;

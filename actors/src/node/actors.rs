@@ -14,7 +14,7 @@ use crate::membership::{peers, voters};
 use crate::pki::token_secrets;
 use crate::proxy::routes;
 use crate::store::consistency_check;
-use crate::{api, component_metrics, dataplane, kubelet, scheduler};
+use crate::{api, component_metrics, dataplane, kubelet, manifests, scheduler};
 
 /// How to start one actor, and what wakes it.
 pub(super) struct Actor {
@@ -48,6 +48,7 @@ pub(super) const ACTORS: &[Actor] = &[
         wakes_on: &[],
     },
     Actor { start: |node| node.host(event_ttl::rules(), event_ttl::EventExpiry::new), wakes_on: &[] },
+    Actor { start: |node| node.host(manifests::rules(), manifests::Manifests::new), wakes_on: &[] },
     Actor { start: |node| node.host(token_secrets::RULES, token_secrets::SecretTokens::new), wakes_on: &[] },
     Actor {
         start: |node| node.host(csr_signer::rules(), csr_signer::CertificateRequests),

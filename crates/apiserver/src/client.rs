@@ -196,6 +196,26 @@ impl Client {
         self.object(Verb::Patch, target, Vec::new(), Body::Decoded(patch.clone()), patch_type).await
     }
 
+    /// Applies a manifest server-side, taking over conflicting fields. Returns the warnings.
+    ///
+    /// # Errors
+    /// The API error.
+    pub async fn apply(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        object: &Value,
+        dry_run: bool,
+    ) -> Result<Vec<String>, ApiError> {
+        let parameters = [("force", "true"), ("fieldManager", &self.agent), ("dryRun", "All")];
+        let query = owned(&parameters[..2 + usize::from(dry_run)]);
+        let (target, body) =
+            (Target::new(kind, namespace, api::meta::name(object)), Body::Encoded(object.to_string().into()));
+        let request = self.request(Verb::Patch, target, query, body, BodyType::Apply);
+        let warnings = request.warnings.clone();
+        pipeline::run(&self.shared, request).await.map(|_| warnings.take())
+    }
+
     /// Deletes an object. `options` is a `DeleteOptions` or null.
     ///
     /// # Errors
@@ -236,8 +256,19 @@ impl Client {
         body: Body,
         body_type: BodyType,
     ) -> Result<Payload, ApiError> {
+        pipeline::run(&self.shared, self.request(verb, target, query, body, body_type)).await.map(|reply| reply.payload)
+    }
+
+    fn request(
+        &self,
+        verb: Verb,
+        target: Target,
+        query: Vec<(String, String)>,
+        body: Body,
+        body_type: BodyType,
+    ) -> Request {
         let conversions = Conversions::of(target.kind);
-        let request = Request {
+        Request {
             user: Arc::clone(&self.user),
             verb,
             target,
@@ -252,8 +283,7 @@ impl Client {
             lifetime: self.shared.request_lifetime(None),
             conversions,
             audit: AuditTrail::default(),
-        };
-        pipeline::run(&self.shared, request).await.map(|reply| reply.payload)
+        }
     }
 }
 

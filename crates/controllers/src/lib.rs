@@ -35,6 +35,7 @@ pub mod gateway;
 pub mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;
+pub mod k3s_compat;
 pub mod load_balancer;
 pub mod metrics_services;
 pub mod namespace;
@@ -121,6 +122,7 @@ pub const CONTROLLERS: &[Controller] = &[
     gateway::CONTROLLER,
     ingress::CONTROLLER,
     job::CONTROLLER,
+    k3s_compat::CONTROLLER,
     load_balancer::CONTROLLER,
     metrics_services::CONTROLLER,
     namespace::CONTROLLER,

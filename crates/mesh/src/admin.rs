@@ -10,7 +10,7 @@ mod addresses;
 pub(crate) mod api_probe;
 mod backup;
 pub(crate) mod client;
-mod credentials;
+pub(crate) mod credentials;
 pub(crate) mod images;
 mod paths;
 pub(crate) mod ping;

@@ -135,6 +135,9 @@ pub(crate) enum Command {
     /// Run a multi-node test cluster on this machine, with one network namespace per node
     #[command(subcommand)]
     Dev(dev::DevCommand),
+    /// Start a throwaway API server with controllers for a test suite, and print its kubeconfig. It runs no pods, needs no
+    /// root, and stops when its parent exits
+    Test(crate::command::test::TestArgs),
     /// Measure latency and packet loss to another member, on both its control and pod endpoints
     Ping {
         /// Name or ID of a member, as shown by `mesh status`
@@ -155,6 +158,9 @@ pub(crate) enum Command {
         /// Run the preflight checks for a new node instead: kernel, cgroups, containerd, ports, disk and clock
         #[arg(long)]
         pre: bool,
+        /// Check a file or directory of manifests instead, and report what will behave differently on Mesh. Needs no cluster
+        #[arg(long, value_name = "PATH", conflicts_with = "pre")]
+        manifests: Option<PathBuf>,
         /// Output format
         #[arg(short, long, value_enum, default_value_t = Output::Table)]
         output: Output,

@@ -4,6 +4,7 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod chaos;
 mod check;
+mod check_manifests;
 mod completion;
 pub(crate) mod dataplane;
 mod dev;
@@ -25,6 +26,7 @@ mod revoke;
 mod rotate;
 pub(crate) mod snapshot;
 pub(crate) mod status;
+pub(crate) mod test;
 pub(crate) mod token;
 mod ui;
 pub(crate) mod uninstall;
@@ -62,7 +64,9 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
             cli_runtime()?.block_on(ping::run(&node, count, interval, &client_args))
         }
         Command::Inspect(asked) => cli_runtime()?.block_on(inspect::run(asked)),
-        Command::Check { pre, output, node } => cli_runtime()?.block_on(check::run(pre, output, &node)),
+        Command::Test(args) => test::run(&args),
+        Command::Check { manifests: Some(path), output, .. } => check_manifests::run(&path, output),
+        Command::Check { pre, output, node, .. } => cli_runtime()?.block_on(check::run(pre, output, &node)),
         Command::Chaos(chaos) => cli_runtime()?.block_on(chaos::run(chaos)),
         Command::Down { output, here } => cli_runtime()?.block_on(down::run(output, here)),
         Command::Dataplane { takes_api: true, .. } => Ok(()),

@@ -18,6 +18,7 @@ mod legacy;
 mod memory;
 mod telemetry;
 mod text;
+mod throwaway;
 
 use clap::Parser;
 
@@ -27,7 +28,7 @@ fn main() -> std::process::ExitCode {
     }
     malloc_tuning::tune_allocator();
     let cli = cli::Cli::parse();
-    telemetry::install(&cli.log);
+    telemetry::install(&cli.log, matches!(cli.command, cli::Command::Test(_) | cli::Command::Check { .. }));
     let written =
         || out::failure().map_or(Ok(()), |error| Err(anyhow::anyhow!("failed to write to standard output: {error}")));
     match command::run(cli).and_then(|()| written()) {

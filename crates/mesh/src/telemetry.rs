@@ -11,11 +11,12 @@ const DEFAULT: &str = "warn,mesh=info,actors=info,supervisor=info,kubelet=info,a
 /// The default filter on a terminal, where only problems should interrupt a command's output.
 const AT_TERMINAL: &str = "warn,openraft=error";
 
-/// Installs the log subscriber. An invalid filter prints a warning and falls back to the default.
-pub(crate) fn install(filter: &str) {
+/// Installs the log subscriber. An invalid filter prints a warning and falls back to the default. `is_quiet` logs
+/// only problems by default, as on a terminal.
+pub(crate) fn install(filter: &str, is_quiet: bool) {
     let colours = std::io::stderr().is_terminal();
     let chosen = match filter {
-        "" if colours => AT_TERMINAL,
+        "" if colours || is_quiet => AT_TERMINAL,
         "" => DEFAULT,
         filter => filter,
     };

@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::files::sources;
+use crate::pipeline::{Labels, Pipeline};
 use crate::search::{Span, each_line};
 use crate::{LogMatcher, LogQuery, LogQueryError, SearchResult, Source, level};
 
@@ -31,10 +32,13 @@ pub struct CountQuery {
     pub bytes: bool,
     /// Also group by log level.
     pub levels: bool,
+    /// Also group by these labels, as the pipeline sets them. Grouping by all would give most lines their own series.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<String>,
 }
 
 /// The counts of one source.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct SourceCounts {
     /// The source.
@@ -45,10 +49,16 @@ pub struct SourceCounts {
     pub level: String,
     /// Step indexes with their line or byte counts. Empty steps are omitted.
     pub values: Vec<(usize, u64)>,
+    /// The values of [`CountQuery::labels`] that differ from the stream's. An empty value removes the label.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub labels: Labels,
+    /// The unwrapped values with their times in Unix milliseconds, in place of `values`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub samples: Vec<(i64, f64)>,
 }
 
 /// The result of a count query. A large one is sent in several parts.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
     /// The counts by source.
@@ -73,7 +83,7 @@ impl Counts {
                 parts.push(Self::default());
                 size = 0;
             }
-            size += one.values.len() + 20;
+            size += one.values.len() + 2 * one.samples.len() + 20;
             parts.last_mut().into_iter().for_each(|part| part.series.push(one.clone()));
         }
         parts
@@ -85,14 +95,22 @@ impl Counts {
 #[derive(Debug)]
 pub struct Tally<'a> {
     count: &'a CountQuery,
-    series: BTreeMap<(usize, bool, &'static str), BTreeMap<usize, i64>>,
+    series: BTreeMap<(usize, bool, &'static str, Labels), Accumulated>,
+    /// The number of samples, plus a share for the labels of each series.
+    size: usize,
+}
+
+#[derive(Debug, Default)]
+struct Accumulated {
+    changes: BTreeMap<usize, i64>,
+    samples: Vec<(i64, f64)>,
 }
 
 impl<'a> Tally<'a> {
     /// Creates an empty tally.
     #[must_use]
     pub fn new(count: &'a CountQuery) -> Self {
-        Self { count, series: BTreeMap::new() }
+        Self { count, series: BTreeMap::new(), size: 0 }
     }
 
     /// Returns the time range of the lines that count for any step.
@@ -103,8 +121,37 @@ impl<'a> Tally<'a> {
         Some((from, Timestamp::from_nanosecond(last + 1).ok()?))
     }
 
-    /// Counts a line.
-    pub fn add(&mut self, source: usize, is_error: bool, time: &[u8], text: &[u8]) {
+    /// Counts a line if it passes the pipeline.
+    fn add_through(
+        &mut self,
+        pipeline: Option<&Pipeline>,
+        (index, source): (usize, &Source),
+        is_error: bool,
+        time: &[u8],
+        text: &[u8],
+    ) {
+        let Some(pipeline) = pipeline else { return self.add((index, is_error, Labels::new()), time, text, None) };
+        let Some(mut entry) = pipeline.run(source, is_error, text).filter(|_| self.check_size().is_ok()) else {
+            return;
+        };
+        let stream = source.stream_labels(is_error);
+        let changed = self
+            .count
+            .labels
+            .iter()
+            .map(|name| (name, entry.labels.remove(name)))
+            .filter(|(name, value)| stream.get(*name) != value.as_ref());
+        let labels = changed.map(|(name, value)| (name.clone(), value.unwrap_or_default())).collect();
+        self.add((index, is_error, labels), time, entry.text.as_bytes(), entry.sample);
+    }
+
+    fn add(
+        &mut self,
+        (source, is_error, labels): (usize, bool, Labels),
+        time: &[u8],
+        text: &[u8],
+        sample: Option<f64>,
+    ) {
         let time = std::str::from_utf8(time).ok().and_then(|time| time.parse::<Timestamp>().ok());
         let Some(at) = time.and_then(|time| i64::try_from(time.as_nanosecond()).ok()) else { return };
         let CountQuery { start, step, range, steps, .. } = *self.count;
@@ -117,13 +164,19 @@ impl<'a> Tally<'a> {
         }
         let level = if self.count.levels { level::of(text) } else { "" };
         let weight = if self.count.bytes { i64::try_from(text.len()).unwrap_or(i64::MAX) } else { 1 };
-        let changes = self.series.entry((source, is_error, level)).or_default();
+        let label_size: usize = labels.iter().map(|(name, value)| 20 + (name.len() + value.len()) / 8).sum();
+        let Accumulated { changes, samples } = self.series.entry((source, is_error, level, labels)).or_default();
+        self.size +=
+            usize::from(sample.is_some()) + if changes.is_empty() && samples.is_empty() { label_size } else { 0 };
+        if let Some(sample) = sample {
+            return samples.push((at.div_euclid(1_000_000), sample));
+        }
         *changes.entry(first).or_default() += weight;
         *changes.entry(end).or_default() -= weight;
     }
 
     fn check_size(&self) -> Result<(), LogQueryError> {
-        let numbers = self.series.len().saturating_mul(self.count.steps);
+        let numbers = self.series.len().saturating_mul(self.count.steps).saturating_add(self.size);
         if numbers > NUMBERS_MAX { Err(LogQueryError::TooMuch) } else { Ok(()) }
     }
 
@@ -134,7 +187,10 @@ impl<'a> Tally<'a> {
     pub fn counts(self, sources: &[Source], late: bool) -> Result<Counts, LogQueryError> {
         self.check_size()?;
         let steps = self.count.steps;
-        let one = |((source, is_error, level), changes): ((usize, bool, &str), BTreeMap<usize, i64>)| {
+        let one = |((source, is_error, level, labels), Accumulated { changes, samples }): (
+            (usize, bool, &str, Labels),
+            _,
+        )| {
             let (mut values, mut now) = (Vec::new(), 0_i64);
             let mut changes = changes.into_iter().peekable();
             while let Some((at, change)) = changes.next() {
@@ -143,7 +199,7 @@ impl<'a> Tally<'a> {
                 let there = u64::try_from(now).unwrap_or_default();
                 values.extend((at..next).filter(|_| there > 0).map(|step| (step, there)));
             }
-            SourceCounts { source: sources[source].clone(), is_error, level: level.to_owned(), values }
+            SourceCounts { source: sources[source].clone(), is_error, level: level.to_owned(), values, labels, samples }
         };
         Ok(Counts { series: self.series.into_iter().map(one).collect(), late })
     }
@@ -163,7 +219,9 @@ pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> 
     for (index, (source, logs)) in found.iter().enumerate() {
         let span = span.of_source(source, &matcher);
         for log in logs.iter().filter(|log| log.overlaps(from, to)) {
-            let add = |time: &[u8], is_error: bool, text: &[u8]| tally.add(index, is_error, time, text);
+            let add = |time: &[u8], is_error: bool, text: &[u8]| {
+                tally.add_through(matcher.pipeline.as_ref(), (index, source), is_error, time, text)
+            };
             late = late || is_late() || !each_line(&log.read().unwrap_or_default(), &span, &matcher, &is_late, add);
             tally.check_size()?;
         }
@@ -177,10 +235,16 @@ pub fn count(root: &Path, node: &str, count: &CountQuery, is_late: impl Fn() -> 
 /// Fails if there would be too many values.
 pub fn of(result: &SearchResult, count: &CountQuery) -> Result<Counts, LogQueryError> {
     let mut tally = Tally::new(count);
-    result
-        .lines
-        .iter()
-        .for_each(|line| tally.add(line.source, line.is_error, line.time.as_bytes(), line.text.as_bytes()));
+    let pipeline = Pipeline::of(&count.lines.filters, &mut api::matcher::Regexes::default())?;
+    for crate::Line { time, source, is_error, text } in &result.lines {
+        tally.add_through(
+            pipeline.as_ref(),
+            (*source, &result.sources[*source]),
+            *is_error,
+            time.as_bytes(),
+            text.as_bytes(),
+        );
+    }
     tally.counts(&result.sources, result.late)
 }
 
@@ -203,7 +267,7 @@ mod tests {
         let mut tally = Tally::new(&count);
         for second in seconds {
             let time = Timestamp::from_second(*second).expect("a time").to_string();
-            tally.add(0, false, time.as_bytes(), b"abc");
+            tally.add((0, false, Labels::new()), time.as_bytes(), b"abc", None);
         }
         let counts = tally.counts(&[Source::default()], false).expect("within the limit");
         assert_eq!(counts.series.first().map_or(&[][..], |one| &one.values), expect, "{range} {seconds:?}");
@@ -216,6 +280,33 @@ mod tests {
         check(20, false, &[5, 25], &[(0, 1), (1, 1), (2, 1)]);
         check(5, true, &[16, 20, 21], &[(1, 6)]);
         check(100, false, &[1, 1], &[(0, 2), (1, 2), (2, 2)]);
+    }
+
+    #[test]
+    fn groups_by_parsed_labels_and_returns_unwrapped_samples() {
+        let line = |text: &str| crate::Line {
+            time: "1970-01-01T00:00:01Z".into(),
+            text: text.into(),
+            ..crate::Line::default()
+        };
+        let lines = ["code=200 id=1 ms=5", "code=200 id=2 ms=7", "code=500 id=3"].map(line).into();
+        let result = SearchResult { sources: vec![Source::default()], lines, ..SearchResult::default() };
+        let counts = |query: &str| {
+            let lines = LogQuery { filters: crate::logql::parse(query).unwrap().1, ..LogQuery::default() };
+            let count = CountQuery {
+                lines,
+                start: SECOND,
+                step: 1,
+                steps: 1,
+                range: SECOND,
+                labels: vec!["code".into()],
+                ..CountQuery::default()
+            };
+            let all = of(&result, &count).unwrap().series.into_iter();
+            all.map(|one| format!("{} {:?} {:?}", one.labels["code"], one.values, one.samples)).collect::<Vec<_>>()
+        };
+        assert_eq!(counts("{} | logfmt"), ["200 [(0, 2)] []", "500 [(0, 1)] []"]);
+        assert_eq!(counts("{} | logfmt | unwrap ms"), ["200 [] [(1000, 5.0), (1000, 7.0)]"]);
     }
 
     #[test]

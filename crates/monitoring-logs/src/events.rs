@@ -81,7 +81,9 @@ fn text(mut event: Value) -> String {
 pub fn line(event: Value, log_matcher: &LogMatcher) -> Option<(Source, Line)> {
     let (source, time) = (source(&event), last_seen(&event)?);
     let text = is_selected(&event, &source, log_matcher).then(|| text(event))?;
-    log_matcher.matches_text(text.as_bytes()).then(|| (source, Line { time: time_text(time), text, ..Line::default() }))
+    log_matcher
+        .matches_line(&source, false, text.as_bytes())
+        .then(|| (source, Line { time: time_text(time), text, ..Line::default() }))
 }
 
 /// Whether an event's labels match, and the event belongs to the current namespace of its name.
@@ -168,7 +170,9 @@ impl<'a> EventSearch<'a> {
                 continue;
             };
             let source = source(&event);
-            if is_selected(&event, &source, self.log_matcher) && self.log_matcher.matches_text(entry.content) {
+            if is_selected(&event, &source, self.log_matcher)
+                && self.log_matcher.matches_line(&source, false, entry.content)
+            {
                 self.push(source, time, &String::from_utf8_lossy(entry.content));
             }
         }

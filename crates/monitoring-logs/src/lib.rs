@@ -13,6 +13,7 @@ mod files;
 pub mod labels;
 pub mod level;
 pub mod logql;
+pub mod pipeline;
 mod query;
 mod result;
 pub mod retention;

@@ -1,13 +1,13 @@
 //! A LogQL parser for log queries such as `{app="web"} |= "error"` ([`parse`]), and for metric queries, whose outer
 //! expressions are PromQL ([`parse_metric_query`]). See <https://grafana.com/docs/loki/latest/query/>.
-//!
-//! Parser stages, formatting stages and `unwrap` are not supported, and the error names the stage.
 
 mod metric_query;
+mod stages;
 
 use api::matcher::{MATCHERS_MAX, VALUE_BYTES_MAX};
 use jiff::SignedDuration;
 pub use metric_query::{RangeAggregation, is_metric_query, parse_metric_query, placeholder};
+pub(crate) use stages::compile;
 
 use crate::{Filter, Matcher, Operator};
 
@@ -16,6 +16,9 @@ const QUERY_BYTES_MAX: usize = 16 << 10;
 
 /// Prefix of the labels that only parser stages produce. `drop` may name them.
 const ERRORS: &str = "__error";
+
+const LINE_FILTERS: [(&str, Operator); 4] =
+    [("|=", Operator::Is), ("|~", Operator::Matches), ("!=", Operator::IsNot), ("!~", Operator::MatchesNot)];
 
 /// An invalid or unsupported query.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,7 +30,7 @@ pub struct ParseError {
     pub why: String,
 }
 
-/// Parses a log query into label matchers and line filters.
+/// Parses a log query into label matchers and filters. The stages from the first parser or formatter on are one filter.
 ///
 /// # Errors
 /// Fails if the query is invalid or uses an unsupported stage.
@@ -40,11 +43,13 @@ pub fn parse(query: &str) -> Result<(Vec<Matcher>, Vec<Filter>), ParseError> {
 struct Parser<'a> {
     query: &'a str,
     at: usize,
+    /// Whether the last pipeline has an `unwrap` stage.
+    has_unwrap: bool,
 }
 
 impl<'a> Parser<'a> {
     fn new(query: &'a str) -> Result<Self, ParseError> {
-        let rest = Self { query, at: 0 };
+        let rest = Self { query, at: 0, has_unwrap: false };
         if query.len() > QUERY_BYTES_MAX {
             return Err(rest.error(&format!("the query is longer than {QUERY_BYTES_MAX} bytes")));
         }
@@ -70,13 +75,7 @@ impl<'a> Parser<'a> {
         }
         let mut filters = Vec::new();
         loop {
-            let operators = [
-                ("|=", Operator::Is),
-                ("|~", Operator::Matches),
-                ("!=", Operator::IsNot),
-                ("!~", Operator::MatchesNot),
-            ];
-            if let Some(operator) = self.one_of(&operators) {
+            if let Some(operator) = self.one_of(&LINE_FILTERS) {
                 filters.push(self.filter(operator)?);
             } else if !self.stage(&mut matchers)? {
                 break;
@@ -85,6 +84,11 @@ impl<'a> Parser<'a> {
         }
         // Grafana adds an empty filter to every query that has none yet.
         filters.retain(|filter| !(filter.pattern.is_empty() && filter.operator == Operator::Is));
+        let start = self.at;
+        self.has_unwrap = false;
+        self.pipeline(None)?;
+        filters
+            .extend(Some(self.query[start..self.at].trim()).filter(|text| !text.is_empty()).map(Filter::of_pipeline));
         Ok((matchers, filters))
     }
 
@@ -123,7 +127,9 @@ impl<'a> Parser<'a> {
                     return Ok(true);
                 }
             }
-        } else if let Ok(matcher) = self.matcher() {
+        } else if let Ok(matcher) = self.matcher()
+            && !["or", "and", ","].iter().any(|joint| self.take(joint))
+        {
             // A label that only a parser could produce is absent, so nothing matches, as in Loki.
             matchers.push(matcher);
             return Ok(true);
@@ -225,12 +231,8 @@ impl<'a> Parser<'a> {
         if count > MATCHERS_MAX { Err(self.error(&format!("more than {MATCHERS_MAX} conditions"))) } else { Ok(()) }
     }
 
-    fn unknown_stage(&mut self) -> ParseError {
-        if !self.take("|") {
-            return self.error("a filter such as |= \"text\" is expected");
-        }
-        let word = self.word();
-        self.error(&format!("the stage {word:?} is not supported: only the filters |=, !=, |~ and !~ are"))
+    fn unknown_stage(&self) -> ParseError {
+        self.error("a filter such as |= \"text\" is expected")
     }
 
     fn error(&self, why: &str) -> ParseError {
@@ -274,6 +276,7 @@ mod tests {
         check(r#"{a="b"} |= "x y" != `z` |~ "a\\d\"" !~ "q""#, r#"aIsb Isx y IsNotz Matchesa\d" MatchesNotq"#);
         check(r#"{a="b"} |= """#, "aIsb");
         check("{}", "");
+        check("{} |= `a` | json | b > 1 |= `c` ", "Isa Matches(?pipeline)| json | b > 1 |= `c`");
         check("# {c}\n{a=\"b\"} # d\n# e\n|= `#` #", "aIsb Is#");
         check("{} |= `a.` or `b` !~ `(?i)c` or `d.`", r"Matchesa\.|b MatchesNot(?:(?i)c)|(?:d.)");
     }
@@ -282,8 +285,9 @@ mod tests {
     fn errors_name_what_is_unsupported() {
         check(r#"{a="b"}[5m]"#, "parse error at col 8: a filter such as |= \"text\" is expected");
         check(
-            r#"{a="b"} | json"#,
-            "parse error at col 15: the stage \"json\" is not supported: only the filters |=, !=, |~ and !~ are",
+            r#"{a="b"} | unpack"#,
+            "parse error at col 17: the stage \"unpack\" is not supported: use json, logfmt, pattern, regexp, line_format, \
+             label_format, drop, keep, unwrap or a filter",
         );
         check("", "parse error at col 1: a selector such as {namespace=\"default\"} is expected");
         check(&format!("{{}}{}", " ".repeat(16_383)), "parse error at col 1: the query is longer than 16384 bytes");

@@ -72,6 +72,9 @@ pub enum LogQueryError {
     /// The result would be too large.
     #[error("the result would have too many values; use a shorter time range, a larger step or fewer containers")]
     TooMuch,
+    /// A pipeline stage is invalid.
+    #[error("pipeline: {0}")]
+    Pipeline(String),
     /// A matcher or filter is invalid.
     #[error(transparent)]
     Matcher(#[from] MatcherError),

@@ -37,7 +37,36 @@ impl Source {
     pub fn all_labels(&self) -> BTreeMap<String, String> {
         let own = self.labels.iter().map(|(key, value)| (sanitize_name(key), value.clone()));
         let location = self.location_labels().into_iter().filter(|(_, value)| !value.is_empty());
-        own.chain(location.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
+        let derived = self.promtail_labels().into_iter().map(|(name, value)| (name.to_owned(), value));
+        derived.chain(own).chain(location.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
+    }
+
+    /// Returns the labels of the source's stdout or stderr stream.
+    #[must_use]
+    pub fn stream_labels(&self, is_error: bool) -> BTreeMap<String, String> {
+        let mut labels = self.all_labels();
+        if !self.container.is_empty() {
+            labels.insert("stream".to_owned(), if is_error { "stderr" } else { "stdout" }.to_owned());
+        }
+        labels
+    }
+
+    /// Returns the labels that Promtail's chart derives for a container. A pod label of the same name takes precedence.
+    pub(crate) fn promtail_labels(&self) -> Vec<(&'static str, String)> {
+        let label = |name: &str| {
+            [&format!("app.kubernetes.io/{name}"), name].into_iter().find_map(|key| self.labels.get(key)).cloned()
+        };
+        let app = self.labels.get("app.kubernetes.io/name").or(self.labels.get("app")).unwrap_or(&self.pod);
+        let all = [
+            ("app", Some(app.clone())),
+            ("service_name", Some(app.clone())),
+            ("job", Some(format!("{}/{app}", self.namespace))),
+            ("instance", label("instance")),
+            ("component", label("component")),
+            ("node_name", Some(self.node.clone())),
+        ];
+        let set = all.into_iter().filter_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)));
+        set.filter(|_| !self.container.is_empty()).collect()
     }
 
     fn location_labels(&self) -> [(&'static str, &str); 4] {
@@ -46,7 +75,7 @@ impl Source {
 }
 
 /// Replaces the characters that Prometheus does not allow in a label name with underscores.
-fn sanitize_name(key: &str) -> String {
+pub(crate) fn sanitize_name(key: &str) -> String {
     let mut sanitized: String = key.chars().map(|one| if one.is_ascii_alphanumeric() { one } else { '_' }).collect();
     if sanitized.starts_with(|first: char| first.is_ascii_digit()) {
         sanitized.insert(0, '_');

@@ -67,7 +67,9 @@ pub fn search(
         }
         let (span, bytes) = (collector.span.of_source(&sources[source], &log_matcher), log.read().unwrap_or_default());
         late = !each_line(&bytes, &span, &log_matcher, &is_late, |time, is_error, text| {
-            collector.push(source, time, is_error, text)
+            if log_matcher.passes_pipeline(&sources[source], is_error, text) {
+                collector.push(source, time, is_error, text);
+            }
         });
         if late {
             break;
@@ -99,7 +101,7 @@ impl Span {
     }
 }
 
-/// Calls `take` for each matching line with its time, whether it is from stderr, and its text. Returns `false` if
+/// Calls `take` for each line that passes the filters before the pipeline, with its time, whether it is from stderr, and its text. Returns `false` if
 /// `is_late` stopped it early.
 pub(crate) fn each_line(
     bytes: &[u8],

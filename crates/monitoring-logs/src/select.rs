@@ -8,13 +8,14 @@ use api::selector::Labels;
 use memchr::memmem;
 use regex::bytes;
 
+use crate::pipeline::Pipeline;
 use crate::{Creation, Filter, LogQuery, LogQueryError, Source, level};
 
 /// The label for stdout or stderr, which applies to lines rather than containers.
 const STREAM: &str = "stream";
 
 /// The label for a line's log level.
-const LEVEL: &str = "detected_level";
+pub(crate) const LEVEL: &str = "detected_level";
 
 /// Regex budget of a query that follows logs. It is smaller than that of a search, because it is held for much longer.
 const FOLLOW_REGEXES_BYTES_MAX: usize = 2 << 20;
@@ -30,6 +31,7 @@ pub struct LogMatcher {
     /// `None` if the query does not filter by level.
     of_levels: Option<Matchers>,
     filters: Vec<LineFilter>,
+    pub(crate) pipeline: Option<Pipeline>,
 }
 
 #[derive(Debug)]
@@ -63,8 +65,10 @@ impl LogMatcher {
             filters: query
                 .filters
                 .iter()
+                .filter(|filter| filter.pipeline().is_none())
                 .map(|filter| LineFilter::new(filter, &mut regexes))
                 .collect::<Result<_, _>>()?,
+            pipeline: Pipeline::of(&query.filters, &mut regexes)?,
         })
     }
 
@@ -73,10 +77,10 @@ impl LogMatcher {
         self.created.get(namespace).copied()
     }
 
-    /// Returns whether [`LogMatcher::matches_text`] runs a regex, and so can be slow.
+    /// Returns whether [`LogMatcher::matches_line`] runs a regex or a parser, and so can be slow.
     #[must_use]
     pub fn has_regex_filters(&self) -> bool {
-        self.filters.iter().any(|filter| matches!(filter, LineFilter::Expression(..)))
+        self.pipeline.is_some() || self.filters.iter().any(|filter| matches!(filter, LineFilter::Expression(..)))
     }
 
     /// Returns whether the query includes a namespace.
@@ -88,9 +92,11 @@ impl LogMatcher {
     #[must_use]
     pub fn matches(&self, source: &Source) -> bool {
         let labels: Vec<(&String, &String)> = source.labels.iter().collect();
+        let derived = source.promtail_labels();
+        let derived = |name: &str| derived.iter().find(|(own, _)| *own == name).map(|(_, value)| value.as_str());
         self.matches_namespace(&source.namespace)
             && self.selector.matches(&labels)
-            && self.matchers.matches(|name| source.label(name))
+            && self.matchers.matches(|name| source.label(name).or_else(|| derived(name)))
     }
 
     /// Returns whether stdout (or stderr, if `is_error` is set) matches.
@@ -100,9 +106,18 @@ impl LogMatcher {
         self.of_streams.matches(|_| Some(name))
     }
 
-    /// Returns whether a line's text matches.
+    /// Returns whether a line passes the filters and the pipeline.
     #[must_use]
-    pub fn matches_text(&self, text: &[u8]) -> bool {
+    pub fn matches_line(&self, source: &Source, is_error: bool, text: &[u8]) -> bool {
+        self.matches_text(text) && self.passes_pipeline(source, is_error, text)
+    }
+
+    pub(crate) fn passes_pipeline(&self, source: &Source, is_error: bool, text: &[u8]) -> bool {
+        self.pipeline.as_ref().is_none_or(|pipeline| pipeline.run(source, is_error, text).is_some())
+    }
+
+    /// Returns whether a line passes the filters before the pipeline.
+    pub(crate) fn matches_text(&self, text: &[u8]) -> bool {
         let passes = self.filters.iter().all(|filter| match filter {
             LineFilter::Text(is_positive, finder) => finder.find(text).is_some() == *is_positive,
             LineFilter::Expression(is_positive, expression) => expression.is_match(text) == *is_positive,
@@ -169,6 +184,7 @@ mod tests {
         check("", &[matcher("app", Operator::Matches, "w.b")], true);
         check("", &[matcher("app", Operator::Matches, "we")], false);
         check("", &[matcher("app_kubernetes_io_part_of", Operator::Is, "shop")], true);
+        check("", &[matcher("job", Operator::Is, "prod/web"), matcher("node_name", Operator::Is, "n1")], true);
         check("", &[matcher("namespace", Operator::IsNot, "prod")], false);
         check("", &[matcher("tier", Operator::MatchesNot, ".+")], true);
         check("", &[matcher("stream", Operator::Is, "stderr"), matcher("node", Operator::Is, "n1")], true);

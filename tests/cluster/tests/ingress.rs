@@ -2,6 +2,9 @@
 //! dies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 
+#[path = "ingress/from_k3s.rs"]
+mod from_k3s;
+
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::process::{Child, Command, Stdio};
@@ -34,7 +37,7 @@ const START: &[KubectlCase] = &[
     becomes("get -n a ingress plain", &["mesh", "plain.test", "10."]),
     becomes(
         "get -n a events",
-        &["Refused", "annotation nginx.ingress.kubernetes.io/auth-url: not supported, and it may restrict access"],
+        &["Refused", "annotation nginx.ingress.kubernetes.io/configuration-snippet: deny all is not supported"],
     ),
 ];
 
@@ -311,6 +314,7 @@ fn external_requests_reach_pods_through_every_node() {
         yielded(&sandbox, &kubectl)
     });
     steps.step("Gateways with dedicated addresses share a port and a host", || dedicated(&sandbox, &kubectl));
+    from_k3s::steps(&mut steps, &sandbox, &kubectl);
     steps.step("a node dies, and no request fails", || dead_node(&sandbox));
     steps.step("an ACME server issues a certificate for an annotated Ingress", || certified(&sandbox, &kubectl));
     steps.step("without Ingresses the proxy does not listen", || {

@@ -216,7 +216,7 @@ async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sen
         };
         entries.split(|byte| *byte == b'\n').for_each(|entry| assembler.push(entry, &mut take));
         let turn = filtering.lock().await;
-        let lines = filtered(&log_filter, lines).await;
+        let lines = filtered(&log_filter, source.clone(), lines).await;
         drop(turn);
         let sent = match lines {
             Ok(lines) if lines.is_empty() => continue,
@@ -233,12 +233,15 @@ async fn read(follower: Follower, source: Source, log: PathBuf, parts: mpsc::Sen
 /// Applies the line filters to lines given as time, whether from stderr, and text. Regexes run off the serving threads.
 async fn filtered(
     log_filter: &Arc<LogMatcher>,
+    source: Source,
     lines: Vec<(Vec<u8>, bool, Vec<u8>)>,
 ) -> Result<Vec<Line>, NodeQueryError> {
     let (is_slow, log_filter) = (log_filter.has_regex_filters(), log_filter.clone());
     let filter = move |is_cancelled: &dyn Fn() -> bool| -> Vec<Line> {
-        let lines =
-            lines.into_iter().take_while(|_| !is_cancelled()).filter(|(_, _, text)| log_filter.matches_text(text));
+        let lines = lines
+            .into_iter()
+            .take_while(|_| !is_cancelled())
+            .filter(|(_, is_error, text)| log_filter.matches_line(&source, *is_error, text));
         let line = |(time, is_error, text): (Vec<u8>, bool, Vec<u8>)| {
             let [time, text] = [time, text].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
             Line { time, source: 0, is_error, text }

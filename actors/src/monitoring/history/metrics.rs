@@ -1,6 +1,7 @@
 //! Samples and stores the resource usage of this node and its pods, and serves queries about it.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,10 +19,11 @@ use supervisor::Error;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::{debug, warn};
 
-use super::Part;
 use super::objects::{ObjectRecorder, Objects};
 use super::workers::Workers;
+use super::{Part, host};
 use crate::context::{Context, MetricStore};
+use crate::proxy::ingress;
 
 /// Sampling interval.
 const PERIOD: Duration = Duration::from_secs(30);
@@ -37,15 +39,6 @@ const LABEL_SETS_MAX: usize = 200_000;
 
 /// Reads stored metrics. A job is one hour of one query, so long queries take turns with short ones.
 static READERS: Workers = Workers::new(2);
-
-/// Pressure stall information: file, line prefix and metric name.
-const PRESSURES: &[(&str, &str, &str)] = &[
-    ("cpu", "some", "node_pressure_cpu_waiting_seconds_total"),
-    ("memory", "some", "node_pressure_memory_waiting_seconds_total"),
-    ("memory", "full", "node_pressure_memory_stalled_seconds_total"),
-    ("io", "some", "node_pressure_io_waiting_seconds_total"),
-    ("io", "full", "node_pressure_io_stalled_seconds_total"),
-];
 
 /// The stores that samples are written to.
 #[derive(Clone)]
@@ -91,12 +84,13 @@ async fn collect(
 ) -> Result<(), Error> {
     let accounts = stats.collect().await?;
     let objects = Objects::now(context, kubelet).await?;
-    let files = files.clone();
+    let (files, state_dir) = (files.clone(), context.config.state_dir.clone());
     let write = move || {
         let at = accounts.at.as_millisecond();
         // Write the object metrics first, so that they are complete for every timestamp in the store.
         files.objects.lock().record(at, objects)?;
-        let metrics = stats::samples(&accounts, &pressures());
+        let others = [host::samples(Path::new("/")), ingress::observe::read_metrics(&state_dir)].concat();
+        let metrics = stats::samples(&accounts, &others);
         let mut store = files.store.lock();
         store.append(at, &metrics)?;
         if let Some(limits) = limits {
@@ -110,21 +104,6 @@ async fn collect(
 fn limits(retention: Retention) -> Limits {
     let age = i64::try_from(retention.age.as_millis()).unwrap_or(i64::MAX);
     Limits { since: clock::now().as_millisecond().saturating_sub(age), bytes: retention.bytes }
-}
-
-/// Returns the total stall times in seconds, if the kernel supports PSI.
-fn pressures() -> Vec<(&'static str, f64)> {
-    let read = |(file, row, name): &(&str, &str, &'static str)| {
-        let text = std::fs::read_to_string(format!("/proc/pressure/{file}")).ok()?;
-        Some((*name, stall_seconds(&text, row)?))
-    };
-    PRESSURES.iter().filter_map(read).collect()
-}
-
-/// Parses `some avg10=0.00 avg60=0.00 avg300=0.00 total=<microseconds>`.
-fn stall_seconds(text: &str, row: &str) -> Option<f64> {
-    let row = text.lines().find(|line| line.starts_with(row))?;
-    Some(row.split_once("total=")?.1.trim().parse::<f64>().ok()? / 1e6)
 }
 
 /// Runs a query, yielding one chunk per hour. Yields nothing if this node stores no metrics.
@@ -186,18 +165,4 @@ async fn labels(hours: Vec<Hour>, choice: Arc<SeriesSelector>) -> Part {
         Bytes::from(Block { ticks: Vec::new(), runs: runs.collect() }.encode())
     });
     encoding.await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_pressure_stall_total() {
-        let text = "some avg10=0.00 avg60=0.12 avg300=0.00 total=2500000\nfull avg10=0.00 avg60=0.00 avg300=0.00 total=1000000\n";
-        assert_eq!(
-            [stall_seconds(text, "some"), stall_seconds(text, "full"), stall_seconds("", "some")],
-            [Some(2.5), Some(1.0), None]
-        );
-    }
 }

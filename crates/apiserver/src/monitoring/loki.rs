@@ -8,7 +8,9 @@ pub(super) mod tail;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ::monitoring_logs::pipeline::{Labels, Pipeline};
 use ::monitoring_logs::{Filter, LINES_MAX, LogQuery, Matcher, Operator, SearchResult, logql};
+use api::matcher::Regexes;
 use api_json::{Value, json};
 use http::Response;
 use jiff::{SignedDuration, Timestamp};
@@ -157,37 +159,50 @@ async fn lines(req: &MonitoringRequest<'_>, query: &str) -> Result<Vec<u8>, ApiE
     let newest = !req.query.get("direction").is_some_and(|direction| direction.eq_ignore_ascii_case("forward"));
     let (since, until) = span(req)?;
     let options = LogQuery { limit, newest, since: Some(since), until: Some(until), ..LogQuery::default() };
+    let pipeline = compile(req, filters.clone()).await?;
     let (found, all_warnings) = Scope::of(req, matchers, filters, false).await?.search(req, &options).await?;
     let _lines = req.tenant.reserve(found.text_bytes())?;
-    let encoding = req.evaluate(move |_| {
+    let encoding = req.evaluate(move |budget| {
         let mut data = json!({ "resultType": "streams", "stats": {} });
-        data["result"] = streams(found, limit, newest).into();
-        Vec::from(render::encode(Encoding::Json, &success((data, all_warnings))))
+        data["result"] =
+            streams(found, pipeline.as_ref(), (limit, newest), &|bytes| budget.reserve(bytes).is_ok())?.into();
+        Some(Vec::from(render::encode(Encoding::Json, &success((data, all_warnings)))))
     });
-    encoding.await
+    encoding.await?.ok_or_else(|| ApiError::bad_request("the result is too large; use a lower limit or fewer labels"))
 }
 
-/// Returns the labels of a source's stdout or stderr stream.
-fn labels(source: &::monitoring_logs::Source, is_error: bool) -> BTreeMap<String, String> {
-    let mut labels = source.all_labels();
-    if !source.container.is_empty() {
-        labels.insert("stream".to_owned(), if is_error { "stderr" } else { "stdout" }.to_owned());
-    }
-    labels
+async fn compile(req: &MonitoringRequest<'_>, filters: Vec<Filter>) -> Result<Option<Pipeline>, ApiError> {
+    let compiled = req.evaluate(move |_| Pipeline::of(&filters, &mut Regexes::default())).await?;
+    compiled.map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
-/// Groups lines by stream. Like Loki, returns at most `limit` lines, even if more have the same timestamp.
-fn streams(mut found: SearchResult, limit: usize, newest: bool) -> Vec<Value> {
+/// Groups lines by stream. Like Loki, returns at most `limit` lines, even if more have the same timestamp. Returns `None`
+/// if `reserve` denies the memory for the pipeline's output.
+fn streams(
+    mut found: SearchResult,
+    pipeline: Option<&Pipeline>,
+    (limit, newest): (usize, bool),
+    reserve: &dyn Fn(usize) -> bool,
+) -> Option<Vec<Value>> {
     if newest {
         found.lines.reverse();
     }
-    let mut streams: BTreeMap<(usize, bool), Vec<Value>> = BTreeMap::new();
+    let mut streams: BTreeMap<(usize, bool, Option<Labels>), Vec<Value>> = BTreeMap::new();
     for line in found.lines.into_iter().take(limit) {
         let nanos = line.time.parse::<Timestamp>().unwrap_or_default().as_nanosecond().to_string();
-        streams.entry((line.source, line.is_error)).or_default().push(json!([nanos, line.text]));
+        let entry = pipeline
+            .and_then(|pipeline| pipeline.run(&found.sources[line.source], line.is_error, line.text.as_bytes()));
+        if entry
+            .as_ref()
+            .is_some_and(|entry| !reserve(entry.text.len() + monitoring_promql::labels_bytes(&entry.labels)))
+        {
+            return None;
+        }
+        let (labels, text) = entry.map_or((None, line.text), |entry| (Some(entry.labels), entry.text));
+        streams.entry((line.source, line.is_error, labels)).or_default().push(json!([nanos, text]));
     }
-    let stream = |((source, is_error), values): ((usize, bool), Vec<Value>)| json!({ "stream": labels(&found.sources[source], is_error), "values": values });
-    streams.into_iter().map(stream).collect()
+    let stream = |((source, is_error, labels), values): ((usize, bool, Option<Labels>), Vec<Value>)| json!({ "stream": labels.unwrap_or_else(|| found.sources[source].stream_labels(is_error)), "values": values });
+    Some(streams.into_iter().map(stream).collect())
 }
 
 /// The label sets of the log sources in a time range, and the size of their files.
@@ -263,14 +278,14 @@ mod tests {
         };
         let lines = vec![line("1970-01-01T00:00:01Z", false, "a"), line("1970-01-01T00:00:02Z", true, "b")];
         let found = SearchResult { sources: vec![source], lines, ..SearchResult::default() };
-        let given = json!(streams(found.clone(), 5, true));
-        let labels = |stream: &str| json!({ "app": "web", "namespace": "d", "container": "c", "stream": stream });
+        let given = json!(streams(found.clone(), None, (5, true), &|_| true));
+        let labels = |stream: &str| json!({ "app": "web", "job": "d/web", "service_name": "web", "namespace": "d", "container": "c", "stream": stream });
         let expect = json!([
             { "stream": labels("stdout"), "values": [["1000000000", "a"]] },
             { "stream": labels("stderr"), "values": [["2000000000", "b"]] },
         ]);
         assert_eq!(given, expect);
-        assert_eq!(json!(streams(found, 1, true)), json!([expect[1]]));
+        assert_eq!(json!(streams(found, None, (1, true), &|_| true)), json!([expect[1]]));
     }
 
     #[test]

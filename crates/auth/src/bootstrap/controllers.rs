@@ -182,6 +182,16 @@ pub const CONTROLLERS: &[(&str, &[RuleSpec])] = &[
         ],
     ),
     (
+        // Mesh-specific: creates the StorageClass and node labels that manifests for k3s rely on.
+        "k3s-compat-controller",
+        &[
+            on(READ, "", "persistentvolumeclaims,pods,nodes"),
+            on(READ, "apps", "daemonsets"),
+            on("patch", "", "nodes"),
+            on("get,create", "storage.k8s.io", "storageclasses"),
+        ],
+    ),
+    (
         // Mesh-specific: publishes the addresses of the Ingresses in its class.
         "ingress-controller",
         &[

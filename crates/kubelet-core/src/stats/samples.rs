@@ -2,6 +2,8 @@
 //!
 //! The `id` and `name` labels are omitted, so a container's series continue across restarts.
 
+use std::collections::BTreeMap;
+
 use super::cadvisor::{CGROUP_METRICS, NETWORK_METRICS};
 use super::exposition::unix;
 use super::kubelet_metrics::VOLUME_METRICS;
@@ -19,9 +21,9 @@ const MILLIS: f64 = 1000.0;
 const JOB: (&str, &str) = ("job", "kubelet");
 const PATHS: [&str; 2] = ["/metrics", "/metrics/cadvisor"];
 
-/// Returns the samples to store. `machine` holds additional host metrics by name.
+/// Returns the samples to store. `others` holds more of them, with their names under `__name__`.
 #[must_use]
-pub fn samples<'a>(stats: &'a NodeStats, machine: &[(&'a str, f64)]) -> Vec<Sample<'a>> {
+pub fn samples<'a>(stats: &'a NodeStats, others: &'a [(BTreeMap<String, String>, f64)]) -> Vec<Sample<'a>> {
     let mut samples = Vec::new();
     let mut add = |name: &'a str, labels: &[(&'a str, &'a str)], value: f64| {
         let base_labels = [("__name__", name), ("instance", &stats.node), ("node", &stats.node)];
@@ -67,7 +69,10 @@ pub fn samples<'a>(stats: &'a NodeStats, machine: &[(&'a str, f64)]) -> Vec<Samp
             value(claim).into_iter().for_each(|value| add(name, &labels, value as f64));
         }
     }
-    machine.iter().for_each(|(name, value)| add(name, &[], *value));
+    for (labels, value) in others {
+        let own = labels.iter().filter(|(label, _)| *label != "__name__").map(|(label, value)| (&**label, &**value));
+        add(labels.get("__name__").map_or("", |name| name), &own.collect::<Vec<_>>(), *value);
+    }
     add("machine_cpu_cores", &[], stats.cpus as f64);
     add("machine_memory_bytes", &[], stats.memory.0 as f64);
     add("node_memory_MemTotal_bytes", &[], stats.memory.0 as f64);

@@ -134,7 +134,8 @@ fn reports_pod_usage_for_metrics_api() {
 #[test]
 fn samples_have_dashboard_labels() {
     let node_stats = node_stats(10, 2_500_400_000);
-    let all_samples = samples(&node_stats, &[("node_pressure_cpu_waiting_seconds_total", 1.5)]);
+    let others = [([("__name__".into(), "node_pressure_cpu_waiting_seconds_total".into())].into(), 1.5)];
+    let all_samples = samples(&node_stats, &others);
     let value = |selector: &[(&str, &str)]| {
         let has = |labels: &[(&str, &str)]| selector.iter().all(|label| labels.contains(label));
         let found: Vec<f64> = all_samples.iter().filter(|(labels, _)| has(labels)).map(|(_, value)| *value).collect();

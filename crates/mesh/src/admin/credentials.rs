@@ -31,7 +31,7 @@ pub(super) fn holder(user: Option<String>, groups: Vec<String>, ttl_seconds: Opt
 }
 
 /// Issues a kubeconfig for this identity.
-pub(super) async fn kubeconfig(context: &Context, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
+pub(crate) async fn kubeconfig(context: &Context, server: Option<String>, holder: KubeconfigUser) -> Result<Value> {
     let secrets = voter_secrets(context).await?;
     let (server, others) = match server {
         Some(server) => (server, Vec::new()),

@@ -10,6 +10,7 @@ const EXEMPT: &[(&str, &str)] = &[
     ("mesh backup", "-o is the output file; `mesh backup verify` describes a backup"),
     ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
     ("mesh completion", "prints a shell script"),
+    ("mesh test", "prints a kubeconfig, or runs a command"),
     ("mesh manual", "writes files"),
     ("mesh dataplane", "a long-running process that only logs"),
 ];

@@ -285,6 +285,7 @@ impl Node<'_> {
             command.arg("--config").arg(self.sandbox.config());
         }
         command.env("MESH_POD_LOGS", self.persistent_dir().join("var-log"));
+        command.env("MESH_MANIFESTS", self.persistent_dir().join("manifests"));
         command.env("MESH_STATIC_PODS", self.persistent_dir().join("static-pods"));
         command.env("MESH_DEVICE_PLUGINS", self.persistent_dir().join("kubelet/device-plugins"));
         // The host's D-Bus would report the host's shutdown. With a bus per node, a test can shut down one node alone.

@@ -13,6 +13,18 @@ const COUNTS: &[(&str, bool, bool)] = &[
     ("bytes_rate", true, true),
 ];
 
+/// The range functions of unwrapped values, which PromQL has too.
+const OF_SAMPLES: &[&str] = &[
+    "sum_over_time",
+    "avg_over_time",
+    "min_over_time",
+    "max_over_time",
+    "last_over_time",
+    "stddev_over_time",
+    "stdvar_over_time",
+    "quantile_over_time",
+];
+
 /// Maximum number of range aggregations per query.
 const COUNTS_MAX: usize = 10;
 
@@ -31,12 +43,14 @@ pub struct RangeAggregation {
     pub bytes: bool,
     /// Divide by the range in seconds.
     pub per_second: bool,
+    /// The labels that identify a series of unwrapped samples, if the aggregation has a `by` clause.
+    pub by: Option<Vec<String>>,
 }
 
 /// Returns whether a query is a metric query rather than a log query.
 #[must_use]
 pub fn is_metric_query(query: &str) -> bool {
-    !Parser { query, at: 0 }.take("{")
+    !Parser { query, at: 0, has_unwrap: false }.take("{")
 }
 
 /// Returns the placeholder metric name for the aggregation at `index`.
@@ -72,35 +86,70 @@ pub fn parse_metric_query(query: &str) -> Result<(String, Vec<RangeAggregation>)
         }
         let function = &rest.left()[..word];
         let about = rest.left()[word..].trim_start().strip_prefix('(').map(str::trim_start);
-        if !about.is_some_and(|about| about.starts_with('{')) {
+        rest.at += word;
+        if !about.is_some_and(|about| about.starts_with('{') || function == "quantile_over_time") {
             left.push_str(function);
-            rest.at += word;
             continue;
         }
-        let Some((_, bytes, per_second)) = COUNTS.iter().find(|(known, ..)| *known == function) else {
-            return Err(rest.error(&format!(
-                "{function:?} of lines is not supported: only count_over_time, rate, bytes_over_time and bytes_rate are"
-            )));
-        };
-        rest.at += word;
-        rest.take("(");
-        let (matchers, filters) = rest.lines()?;
-        if !rest.take("[") {
-            return Err(rest.unknown_stage());
-        }
-        let range = rest.duration("]")?;
-        let mut offset = if rest.take("offset") { rest.duration(")")? } else { SignedDuration::ZERO };
-        if offset.is_zero() && !rest.take(")") {
-            return Err(rest.error("expected \")\""));
-        }
-        offset = offset.max(SignedDuration::ZERO);
-        left.push_str(&placeholder(counts.len()));
-        counts.push(RangeAggregation { matchers, filters, range, offset, bytes: *bytes, per_second: *per_second });
+        let (promql, aggregation) = rest.range_aggregation(function, &placeholder(counts.len()))?;
+        left.push_str(&promql);
+        counts.push(aggregation);
         if counts.len() > COUNTS_MAX {
             return Err(rest.error(&format!("more than {COUNTS_MAX} counts")));
         }
     }
     Ok((left, counts))
+}
+
+impl Parser<'_> {
+    /// Parses the arguments of `function`. Also returns the PromQL that replaces the call.
+    fn range_aggregation(&mut self, function: &str, name: &str) -> Result<(String, RangeAggregation), ParseError> {
+        let count = COUNTS.iter().find(|(known, ..)| *known == function);
+        if count.is_none() && !OF_SAMPLES.contains(&function) {
+            return Err(self.error(&format!("{function:?} is not a supported range aggregation")));
+        }
+        self.take("(");
+        let parameter = self.left().split('{').next().unwrap_or_default().to_owned();
+        self.at += parameter.len();
+        let (matchers, filters) = self.lines()?;
+        let samples = self.has_unwrap;
+        if if samples { count.is_some() && function != "rate" } else { count.is_none() } {
+            return Err(
+                self.error(&format!("{function} {} unwrap", if samples { "cannot be used with" } else { "requires" }))
+            );
+        }
+        if !self.take("[") {
+            return Err(self.unknown_stage());
+        }
+        let range = self.duration("]")?;
+        let offset = if self.take("offset") { self.duration(")")? } else { SignedDuration::ZERO };
+        if offset.is_zero() && !self.take(")") {
+            return Err(self.error("expected \")\""));
+        }
+        let (by, (_, bytes, per_second)) =
+            (if samples { self.grouping()? } else { None }, count.copied().unwrap_or_default());
+        let selector = format!("{name}[{}ms] offset {}ms", range.as_millis().max(1), offset.as_millis());
+        let promql = match (samples, per_second) {
+            (false, _) => name.to_owned(),
+            (true, true) => format!("(sum_over_time({selector}) / {})", range.as_secs_f64()),
+            (true, false) => format!("{function}({parameter}{selector})"),
+        };
+        Ok((
+            promql.replace(" offset 0ms", ""),
+            RangeAggregation { matchers, filters, range, offset, bytes, per_second, by },
+        ))
+    }
+
+    fn grouping(&mut self) -> Result<Option<Vec<String>>, ParseError> {
+        let before = self.at;
+        if self.word() != "by" || !self.take("(") {
+            self.at = before;
+            return Ok(None);
+        }
+        let (names, _) = self.left().split_once(')').ok_or_else(|| self.error("expected \")\""))?;
+        self.at += names.len() + 1;
+        Ok(Some(names.split(',').map(|name| name.trim().to_owned()).collect()))
+    }
 }
 
 #[cfg(test)]
@@ -130,19 +179,15 @@ mod tests {
             r#"topk(5, rate( {a="b",c=~"d"} [5m] offset 1h)) / sum(bytes_rate({a="b"} | detected_level="error" [1d]))"#,
             "topk(5, lines_0) / sum(lines_1); a,c 0 5m 1h false true; a,detected_level 0 24h 0s true true",
         );
+        check(r#"rate({a="b"} | json [5m])"#, "lines_0; a 1 5m 0s false true");
         check(
-            r#"rate({a="b"} | json [5m])"#,
-            "parse error at col 20: the stage \"json\" is not supported: only the filters |=, !=, |~ and !~ are",
+            r#"quantile_over_time(0.9, {a="b"} | logfmt | unwrap c [1m] offset 1s) by (d) > 1"#,
+            "quantile_over_time(0.9, lines_0[60000ms] offset 1000ms) > 1; a 1 1m 1s false false",
         );
-        check(
-            r#"max_over_time({a="b"} [5m])"#,
-            "parse error at col 1: \"max_over_time\" of lines is not supported: only count_over_time, rate, bytes_over_time and bytes_rate are",
-        );
+        check("rate({} | unwrap c [2s])", "(sum_over_time(lines_0[2000ms]) / 2);  1 2s 0s false true");
+        check(r#"max_over_time({a="b"} [5m])"#, "parse error at col 23: max_over_time requires unwrap");
         check(r#"rate({a="b"} [x])"#, "parse error at col 15: a duration such as 5m is expected, not \"x\"");
-        check(
-            r#"sum({a="b"})"#,
-            "parse error at col 1: \"sum\" of lines is not supported: only count_over_time, rate, bytes_over_time and bytes_rate are",
-        );
+        check(r#"sum({a="b"})"#, "parse error at col 4: \"sum\" is not a supported range aggregation");
         check("a{b=\"c\"}", "parse error at col 2: expected count_over_time, rate, bytes_over_time or bytes_rate");
     }
 }

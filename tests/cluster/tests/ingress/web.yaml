@@ -50,7 +50,7 @@ spec:
 ---
 apiVersion: networking.k8s.io/v1
 kind: Ingress
-metadata: { name: guarded, annotations: { nginx.ingress.kubernetes.io/auth-url: "http://auth.example" } }
+metadata: { name: guarded, annotations: { nginx.ingress.kubernetes.io/configuration-snippet: "deny all;" } }
 spec:
   rules:
     - host: guarded.test

@@ -44,7 +44,11 @@ pub(super) const QUERIES: Target = Target {
     name: "PromQL and LogQL",
     run: |bytes| {
         let query = text(bytes);
-        let _ = monitoring_logs::logql::parse(&query);
+        if let Ok((_, filters)) = monitoring_logs::logql::parse(&query)
+            && let Ok(Some(pipeline)) = monitoring_logs::pipeline::Pipeline::of(&filters, &mut Default::default())
+        {
+            let _ = pipeline.run(&monitoring_logs::Source::default(), false, bytes);
+        }
         let _ = monitoring_logs::logql::parse_metric_query(&query);
         let Ok(query) = Query::parse(&query) else { return };
         let grid = Grid { start: 60_000, step: 1000, count: 3 };
@@ -59,6 +63,8 @@ pub(super) const QUERIES: Target = Target {
             r#"histogram_quantile(0.9, a) or topk(2, max_over_time(a[1m:1s])) > bool 3"#,
             r#"label_replace(a, "x", "$1", "le", "(.*)") - clamp_max(a, 2) ^ 2"#,
             r#"{app="web"} |= "error" !~ `a.*b`"#,
+            r#"{a="é"} | logfmt | pattern `<a> <_>|<b>` | json c="d[0]" | (a > 1s or b="") | line_format "{{.a|trim}}""#,
+            r#"quantile_over_time(0.5, {} | label_format a=b | unwrap bytes(a) [1m]) by (a)"#,
         ])
     },
 };

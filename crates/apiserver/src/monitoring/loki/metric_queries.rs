@@ -10,7 +10,7 @@ use ::monitoring_logs::{LINES_MAX, LogQuery, SearchResult};
 use jiff::SignedDuration;
 use monitoring_promql::{Budget, Grid, Labels, NAME, POINT_BYTES, Query, QueryError, Series, Value, labels_bytes};
 
-use super::{Scope, labels, parse_error, span};
+use super::{Scope, parse_error, span};
 use crate::monitoring::encode::{self, QueryKind};
 use crate::monitoring::fan_out::{self, Encoded};
 use crate::monitoring::{MonitoringRequest, events, times};
@@ -86,9 +86,12 @@ async fn run(req: &MonitoringRequest<'_>, query: &str, (kind, grid): (QueryKind,
     let bad_query = |error: QueryError| ApiError::bad_request(error.to_string());
     let parsed = Query::parse(&left).map_err(bad_query)?;
     let level = ["detected_level", "level"].into_iter().find(|label| left.contains(label));
+    let words = left.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').filter(|word| !word.is_empty());
+    let named: BTreeSet<&str> = words.collect();
     let mut fetched = Vec::new();
     for counted in counts {
-        fetched.push(fetch(req, counted, level, grid).await?);
+        let labels = counted.by.clone().unwrap_or_else(|| named.iter().map(|word| (*word).to_owned()).collect());
+        fetched.push(fetch(req, counted, (level, labels), grid).await?);
     }
     let evaluating = req.evaluate(move |budget| {
         let (mut series, mut warnings) = (Vec::new(), BTreeSet::new());
@@ -114,6 +117,8 @@ struct Fetched {
     divisor: f64,
     /// The label for a line's level, if the query uses one.
     level: Option<&'static str>,
+    /// The labels that identify a series, if not all do.
+    by: Option<Vec<String>>,
     /// The nodes' counts of log lines.
     lines: Encoded,
     /// Events, which are counted here.
@@ -123,11 +128,11 @@ struct Fetched {
 async fn fetch(
     req: &MonitoringRequest<'_>,
     counted: RangeAggregation,
-    level: Option<&'static str>,
+    (level, labels): (Option<&'static str>, Vec<String>),
     grid: Grid,
 ) -> Result<Fetched, ApiError> {
-    let RangeAggregation { matchers, filters, range, offset, bytes, per_second } = counted;
-    let scope = Scope::of(req, matchers, filters, false).await?;
+    let RangeAggregation { matchers, filters, range, offset, bytes, per_second, by, .. } = counted;
+    let scope = Scope::of(req, matchers, filters.clone(), false).await?;
     let nanos = |duration: SignedDuration| i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX);
     let count = CountQuery {
         start: grid.start.saturating_mul(NANOS_PER_MILLI).saturating_sub(nanos(offset)),
@@ -136,7 +141,8 @@ async fn fetch(
         range: nanos(range),
         bytes,
         levels: level.is_some(),
-        ..CountQuery::default()
+        labels,
+        lines: LogQuery { filters, ..LogQuery::default() },
     };
     let (mut lines, mut events) = (Encoded::default(), None);
     if let Some(selected) = scope.lines {
@@ -152,7 +158,7 @@ async fn fetch(
         let reservation = req.tenant.reserve(found.text_bytes())?;
         events = Some((found, reservation));
     }
-    Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, lines, events })
+    Ok(Fetched { count, divisor: if per_second { range.as_secs_f64() } else { 1.0 }, level, by, lines, events })
 }
 
 impl Fetched {
@@ -164,7 +170,7 @@ impl Fetched {
         budget: &Budget,
         warnings: &mut BTreeSet<String>,
     ) -> Result<Vec<Series>, QueryError> {
-        let Self { count, divisor, level, lines, events } = self;
+        let Self { count, divisor, level, by, lines, events } = self;
         let of_events = events.map(|(found, _)| count::of(&found, &count)).transpose();
         let of_events = of_events.map_err(|error| QueryError::Failed(error.to_string()))?;
         warnings.extend(lines.warnings);
@@ -179,10 +185,15 @@ impl Fetched {
                 );
             }
             for one in counts.series {
-                let mut labels = labels(&one.source, one.is_error);
+                let mut labels = one.source.stream_labels(one.is_error);
+                labels.extend(level.map(|label| (label.to_owned(), one.level)).into_iter().chain(one.labels));
+                labels.retain(|label, value| !value.is_empty() && by.as_ref().is_none_or(|by| by.contains(label)));
                 labels.insert(NAME.to_owned(), name.to_owned());
-                labels.extend(level.map(|label| (label.to_owned(), one.level)));
-                budget.reserve(labels_bytes(&labels) + grid.count * POINT_BYTES)?;
+                budget.reserve(labels_bytes(&labels) + grid.count.max(one.samples.len()) * POINT_BYTES)?;
+                if !one.samples.is_empty() {
+                    all.entry(labels).or_default().extend(one.samples.into_iter().map(|(at, value)| (at, Some(value))));
+                    continue;
+                }
                 // A step without any lines has no value.
                 let points = all.entry(labels).or_insert_with(|| grid.times().map(|at| (at, None)).collect());
                 for (step, value) in one.values.into_iter().filter(|(_, value)| *value > 0) {
@@ -193,6 +204,7 @@ impl Fetched {
                 }
             }
         }
+        all.values_mut().for_each(|points| points.sort_by_key(|(at, _)| *at));
         Ok(all.into_iter().map(|(labels, points)| Series { labels, points }).collect())
     }
 }

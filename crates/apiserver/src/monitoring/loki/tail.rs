@@ -4,24 +4,31 @@
 //! Events cannot be tailed; `/mesh/v1/events` follows them. Missing nodes are not reported, because the message format
 //! has no field for warnings.
 
+use std::cell::Cell;
 use std::future::ready;
+use std::sync::Arc;
 
+use ::monitoring_logs::pipeline::Pipeline;
 use ::monitoring_logs::{LogQuery, SearchResult, logql};
 use api_json::json;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 
-use super::{Scope, limit, parse_error, span, streams};
+use super::{Scope, compile, limit, parse_error, span, streams};
 use crate::monitoring::logs::live::{LogFollower, LogUpdate};
 use crate::monitoring::logs::{self};
 use crate::monitoring::{MonitoringRequest, permissions};
 use crate::status::ApiError;
 
+/// Maximum bytes that a pipeline may make of the lines of one message. A larger message is dropped.
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+
 /// Returns the message stream, which ends when the caller's credentials are no longer valid.
 pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Result<BoxStream<'static, Bytes>, ApiError> {
     let ((since, _), now) = (span(&req)?, clock::now());
     let lines = tail_query(&req).await?;
+    let pipeline = compile(&req, lines.filters.clone()).await?.map(Arc::new);
     let before = LogQuery { limit: limit(&req)?, newest: true, since: Some(since), until: Some(now), ..lines.clone() };
     let (records, permit) = (req.shared.monitoring.records()?, req.tenant.stream()?);
     let deleted = permissions::any_deleted(&req, &lines.created).await?;
@@ -33,10 +40,10 @@ pub(in crate::monitoring) async fn messages(req: MonitoringRequest<'_>) -> Resul
         })
     });
     let (first, _) = logs::search((&*records, &req.tenant), &before).await?;
-    let first = message(first).map(|first| req.tenant.buffer(first.into())).transpose()?;
+    let first = encode(first, pipeline.clone()).await.map(|first| req.tenant.buffer(first.into())).transpose()?;
     let all = stream::iter(first).chain(live.filter_map(move |found| {
         let _held = &permit;
-        ready(message(found))
+        encode(found, pipeline.clone())
     }));
     Ok(all.take_until(deleted).take_until(req.lifetime.ended()).boxed())
 }
@@ -50,8 +57,18 @@ async fn tail_query(req: &MonitoringRequest<'_>) -> Result<LogQuery, ApiError> {
     }
 }
 
-fn message(found: SearchResult) -> Option<Bytes> {
-    (!found.lines.is_empty()).then(|| json!({ "streams": streams(found, usize::MAX, false) }).to_string().into())
+async fn encode(found: SearchResult, pipeline: Option<Arc<Pipeline>>) -> Option<Bytes> {
+    match pipeline {
+        None => message(found, None),
+        Some(pipeline) => tokio::task::spawn_blocking(move || message(found, Some(&pipeline))).await.ok()?,
+    }
+}
+
+fn message(found: SearchResult, pipeline: Option<&Pipeline>) -> Option<Bytes> {
+    let used = Cell::new(0);
+    let reserve = |bytes: usize| used.replace(used.get() + bytes) + bytes <= OUTPUT_BYTES_MAX;
+    let streams = streams(found, pipeline, (usize::MAX, false), &reserve).filter(|streams| !streams.is_empty())?;
+    Some(json!({ "streams": streams }).to_string().into())
 }
 
 #[cfg(test)]
@@ -67,7 +84,7 @@ mod tests {
         let sources = vec![Source { pod: "p".into(), ..Source::default() }];
         let found = SearchResult { sources, lines: vec![line(1), line(2)], ..SearchResult::default() };
         let expect = r#"{"streams":[{"stream":{"pod":"p"},"values":[["1000000000","a"],["2000000000","a"]]}]}"#;
-        assert_eq!(message(found), Some(expect.into()));
-        assert_eq!(message(SearchResult::default()), None);
+        assert_eq!(message(found, None), Some(expect.into()));
+        assert_eq!(message(SearchResult::default(), None), None);
     }
 }

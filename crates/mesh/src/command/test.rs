@@ -1,0 +1,116 @@
+//! `mesh test`: a throwaway API server with controllers, for the test suites of operators.
+
+use std::ffi::OsString;
+use std::io::Write;
+use std::os::unix::process::ExitStatusExt;
+
+use actors::pki::secrets::KubeconfigUser;
+use anyhow::{Context, Result, anyhow, bail};
+use clap::Args;
+use net_cluster::socket::udp::register_fd;
+use rustix::process::{PidfdFlags, getppid, pidfd_open};
+use supervisor::ActorSystem;
+use tokio::io::Interest;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::admin::credentials;
+use crate::throwaway::Throwaway;
+
+/// The options of `mesh test`.
+#[derive(Debug, Args)]
+pub(crate) struct TestArgs {
+    /// Controllers to run, separated by commas. `*` stands for all, and a leading `-` turns one off, as in
+    /// `*,-deployment,-scheduler`
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
+    controllers: Vec<String>,
+    /// Run this command with KUBECONFIG and USE_EXISTING_CLUSTER set instead of printing a kubeconfig, and exit with its
+    /// status
+    #[arg(last = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+pub(crate) fn run(args: &TestArgs) -> Result<()> {
+    let disabled = disabled(&args.controllers)?;
+    let runtime = std::sync::Arc::new(tokio::runtime::Builder::new_multi_thread().enable_all().build()?);
+    let system = ActorSystem::open(&runtime)?;
+    match runtime.block_on(serve(&system, disabled, &args.command))? {
+        0 => Ok(()),
+        code => std::process::exit(code),
+    }
+}
+
+/// Returns the controllers that a list in the syntax of kube-controller-manager leaves off.
+fn disabled(list: &[String]) -> Result<Vec<&'static str>> {
+    let is_known = |name: &str| ["", "*"].contains(&name) || actors::controllers::names().any(|known| known == name);
+    if let Some(unknown) = list.iter().find(|entry| !is_known(entry.trim_start_matches('-'))) {
+        bail!(
+            "--controllers: unknown controller {unknown:?} (expected {})",
+            actors::controllers::names().collect::<Vec<_>>().join(", ")
+        );
+    }
+    let has = |entry: &str| list.iter().any(|listed| listed == entry);
+    let is_on_by_default = has("*") || list.iter().all(|entry| entry.starts_with('-'));
+    Ok(actors::controllers::names()
+        .filter(|name| has(&format!("-{name}")) || !(is_on_by_default || has(name)))
+        .collect())
+}
+
+/// Returns the exit code.
+async fn serve(system: &ActorSystem, disabled: Vec<&'static str>, command: &[OsString]) -> Result<i32> {
+    // `PR_SET_PDEATHSIG` would fire when the parent's thread exits, and Go's threads come and go.
+    let parent = getppid()
+        .map(|parent| anyhow::Ok(register_fd(pidfd_open(parent, PidfdFlags::empty())?, Interest::READABLE)?))
+        .transpose()?;
+    let [mut interrupt, mut terminate, mut hangup] =
+        [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
+    let cluster = Throwaway::start(system, disabled).await?;
+    let orphaned = async {
+        match &parent {
+            Some(parent) => drop(parent.readable().await),
+            None => std::future::pending().await,
+        }
+    };
+    let interrupted = if command.is_empty() { 0 } else { 1 };
+    let code = tokio::select! {
+        code = hand_over(&cluster, command) => code,
+        error = cluster.node.broken() => Err(anyhow!(error)),
+        () = orphaned => Ok(interrupted),
+        _ = interrupt.recv() => Ok(interrupted),
+        _ = terminate.recv() => Ok(interrupted),
+        _ = hangup.recv() => Ok(interrupted),
+    };
+    cluster.stop().await.and(code)
+}
+
+/// Runs the command, or prints the kubeconfig and never returns.
+async fn hand_over(cluster: &Throwaway, command: &[OsString]) -> Result<i32> {
+    let kubeconfig = credentials::kubeconfig(cluster.node.context(), None, KubeconfigUser::administrator()).await?;
+    let kubeconfig = kubeconfig.as_str().unwrap_or_default();
+    let [program, arguments @ ..] = command else {
+        std::io::stdout().write_all(kubeconfig.as_bytes()).and_then(|()| std::io::stdout().flush())?;
+        // The end of the output signals that the cluster is ready.
+        nix::unistd::dup2_stdout(std::fs::File::create("/dev/null")?)?;
+        return std::future::pending().await;
+    };
+    let path = cluster.directory.path().join("kubeconfig");
+    std::fs::write(&path, kubeconfig)?;
+    let mut child = tokio::process::Command::new(program);
+    child.args(arguments).env("KUBECONFIG", path).env("USE_EXISTING_CLUSTER", "true").kill_on_drop(true);
+    let status = child.status().await.with_context(|| format!("failed to run {}", program.display()))?;
+    Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selects_controllers() {
+        let off = |list: &str| disabled(&list.split(',').map(str::to_owned).collect::<Vec<_>>());
+        assert_eq!(off("*").unwrap(), [""; 0]);
+        assert_eq!(off("*,-scheduler").unwrap(), ["scheduler"]);
+        assert_eq!(off("-namespace").unwrap(), ["namespace"]);
+        assert_eq!(off("namespace").unwrap().len() + 1, actors::controllers::names().count());
+        assert!(off("*,-gc").unwrap_err().to_string().contains("garbage-collector"));
+    }
+}

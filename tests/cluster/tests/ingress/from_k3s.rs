@@ -1,0 +1,89 @@
+//! What manifests that were written for k3s and ingress-nginx rely on.
+
+use anyhow::{Result, ensure};
+use cluster::{Kubectl, KubectlCase, Sandbox, Steps, becomes, eventually, fails, row, with};
+
+use super::{PROPAGATION_LIMIT, expect_on_all};
+
+const MANIFESTS: &str = include_str!("from_k3s.yaml");
+
+const DENY_ALL: &str =
+    "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {podSelector: {}}}";
+
+const ALLOW_PROXY: &str = r#"patch -n a networkpolicy web -p '{"spec":{"ingress":[{"from":[{"namespaceSelector":{"matchLabels":{"kubernetes.io/metadata.name":"kube-system"}},"podSelector":{"matchLabels":{"app.kubernetes.io/name":"mesh-ingress"}}}]}]}}'"#;
+
+const REJECTED: &[KubectlCase] = &[
+    fails(
+        "annotate -n a ingress alias nginx.ingress.kubernetes.io/proxy-body-size=big",
+        "",
+        &["proxy-body-size]", "must be a size"],
+    ),
+    fails(
+        r#"patch -n kube-system configmap mesh-ingress -p '{"data":{"trusted-proxies":"lan"}}'"#,
+        "",
+        &["data[trusted-proxies]"],
+    ),
+    fails(
+        r#"patch -n kube-system configmap coredns-custom -p '{"data":{"a.server":"a {"}}'"#,
+        "",
+        &["data[a.server]", "line 1"],
+    ),
+    becomes("exec -n a deployment/web -- nslookup -type=a nas.home.test.", &["192.0.2.7"]),
+];
+
+pub(super) fn steps(steps: &mut Steps, sandbox: &Sandbox, kubectl: &Kubectl) {
+    steps.step("a voter applies its directory of manifests", || {
+        let directory = sandbox.node_dir("node-2").join("manifests");
+        std::fs::create_dir_all(&directory)?;
+        std::fs::write(directory.join("home.yaml"), MANIFESTS)?;
+        becomes("get events", &["AppliedManifest", "home.yaml"]).run(kubectl, "a")
+    });
+    steps.step("other controllers' classes are served, and follow their Secrets and ExternalName Services", || {
+        expect_on_all(sandbox, "alias.test", "/", "web-")?;
+        expect_on_all(sandbox, "private.test", "/", " 503 ")?;
+        row("create secret generic users -n a --from-literal=auth=ann:{SHA}x", &["created"]).run(kubectl, "a")?;
+        expect_on_all(sandbox, "private.test", "/", " 401 ")
+    });
+    steps.step("invalid settings are rejected, and the valid ones stay", || {
+        REJECTED.iter().try_for_each(|row| row.run(kubectl, "a"))
+    });
+    steps.step("a network policy treats the proxy alike on every node", || {
+        with("apply -n a -f -", DENY_ALL, &["created"]).run(kubectl, "a")?;
+        expect_on_all(sandbox, "alias.test", "/", " 504 ")?;
+        row(ALLOW_PROXY, &["patched"]).run(kubectl, "a")?;
+        expect_on_all(sandbox, "alias.test", "/", "web-")?;
+        row("delete -n a networkpolicy web", &["deleted"]).run(kubectl, "a")
+    });
+    steps.step("requests are logged and counted", || observed(sandbox, kubectl));
+}
+
+fn observed(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
+    row(r#"patch -n kube-system configmap mesh-ingress -p '{"data":{"access-log":"true"}}'"#, &["patched"])
+        .run(kubectl, "a")?;
+    let query = |api: &str, query: &str| {
+        let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        kubectl.prints(&format!("get --raw /mesh/{api}/api/v1/query?query={encoded}"), "", &["success"])
+    };
+    for (api, text, expect) in [
+        (
+            "loki",
+            r#"{pod="mesh-ingress"} | json | status = 401 | line_format "{{.host}} denied""#,
+            "private.test denied",
+        ),
+        (
+            "loki",
+            r#"max_over_time({pod="mesh-ingress"} | json | unwrap status [1m]) by (ingress)"#,
+            r#"{"ingress":"private"}"#,
+        ),
+        ("prometheus", r#"nginx_ingress_controller_requests{namespace="a",ingress="plain"}"#, r#""status":"200""#),
+        ("prometheus", r#"node_cpu_seconds_total{mode="idle"}"#, r#""node":"node-3""#),
+    ] {
+        eventually("the query has a result", 3 * PROPAGATION_LIMIT, || {
+            expect_on_all(sandbox, "private.test", "/", " 401 ")?;
+            let result = query(api, text)?;
+            ensure!(result.contains(expect), "{text}: {result}");
+            Ok(())
+        })?;
+    }
+    Ok(())
+}
