@@ -88,6 +88,11 @@ impl Files {
 
     pub(super) fn write(&mut self, new: &Checkpoint) -> io::Result<()> {
         let dir = self.data_dir.join(DIR);
+        if self.written.is_none() {
+            // After a failed write, the disk says what is left to do. Rewriting everything could fill it. If it cannot be
+            // read either, it is replaced.
+            _ = self.read();
+        }
         match self.written.take() {
             Some(old) => self.write_changes(&dir, &old, new)?,
             // The directory appears all at once, because a part of it would read as a node with fewer pods.
@@ -96,10 +101,13 @@ impl Files {
                 if_exists(fs::remove_dir_all(&partial))?;
                 DirBuilder::new().recursive(true).mode(0o700).create(&partial)?;
                 self.write_changes(&partial, &Checkpoint::default(), new)?;
+                File::open(&partial)?.sync_all()?;
                 let replaced = dir.with_extension("old");
                 if_exists(fs::remove_dir_all(&replaced))?;
                 if_exists(fs::rename(&dir, &replaced))?;
                 fs::rename(&partial, &dir)?;
+                // Otherwise a power cut could keep the removals and lose the rename.
+                File::open(&self.data_dir)?.sync_all()?;
                 if_exists(fs::remove_dir_all(&replaced))?;
                 if_exists(fs::remove_file(self.data_dir.join(SINGLE_FILE)))?;
             }

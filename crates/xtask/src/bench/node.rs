@@ -247,7 +247,9 @@ fn stop_all(dir: &Path) -> Result<()> {
 fn has_exited(pid: u32) -> Result<()> {
     let state = File::open(format!("/proc/{pid}/stat")).and_then(std::io::read_to_string).unwrap_or_default();
     let state = state.rsplit(')').next().unwrap_or_default().trim_start().to_owned();
-    ensure!(state.is_empty() || state.starts_with('Z'), "process {pid} has not exited");
+    // The main thread is a zombie while other threads still hold the process's files.
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+    ensure!(state.is_empty() || state.starts_with('Z') && threads <= 1, "process {pid} has not exited");
     Ok(())
 }
 
