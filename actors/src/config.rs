@@ -87,6 +87,8 @@ pub struct Config {
     /// Whether this node routes a Service's `externalIPs`. Anyone who can write a Service can use them to intercept
     /// traffic (CVE-2020-8554).
     pub allow_external_ips: bool,
+    /// CNI plugins that run after Mesh has attached a pod.
+    pub cni: kubelet::cni::CniSettings,
     /// Container runtime settings.
     pub containerd: Containerd,
     /// File through which `mesh chaos` injects faults. Set it only on test nodes.
@@ -134,6 +136,7 @@ impl Default for Config {
             device_plugins: PathBuf::from("/var/lib/kubelet/device-plugins"),
             kubelet_listen: (Ipv4Addr::UNSPECIFIED, 10250).into(),
             allow_external_ips: false,
+            cni: kubelet::cni::CniSettings::default(),
             containerd: Containerd::default(),
             chaos_hooks: None,
             machine: None,

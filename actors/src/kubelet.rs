@@ -98,6 +98,7 @@ pub fn start(system: &ActorSystem, context: &Arc<Context>, tasks: &mut JoinSet<(
         state_dir: absolute(&context.config.state_dir),
         logs: absolute(&context.config.pod_logs),
         providers: absolute(&context.config.containerd.credential_providers),
+        cni: context.config.cni.clone(),
         static_pods: absolute(&context.config.static_pods),
         device_plugins: absolute(&context.config.device_plugins),
         port: listener.as_ref().and_then(|listener| Some(listener.local_addr().ok()?.port())),

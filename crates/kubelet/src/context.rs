@@ -98,6 +98,8 @@ pub struct KubeletContext {
     pub runtime: Arc<dyn ContainerRuntime>,
     /// The pod network. `None` until it is opened.
     pub network: watch::Sender<Option<Arc<dyn Network>>>,
+    /// The plugins that run after a pod is attached.
+    pub cni: crate::cni::Cni,
     /// The error, if the pod network could not be opened.
     pub network_error: RwLock<Option<String>>,
     /// The cached state of the runtime.
@@ -236,6 +238,14 @@ impl KubeletContext {
     pub fn attachment(&self, uid: &str) -> Option<PodAddresses> {
         let network = self.network.borrow().clone()?;
         network.attachment(uid).map(|found| PodAddresses { namespace: found.netns, addresses: found.addresses })
+    }
+
+    /// Undoes a pod's CNI plugins, and removes its network.
+    pub(crate) async fn detach(&self, uid: &str) -> Result<(), String> {
+        let network = self.network.borrow().clone().ok_or("the pod network is not ready")?;
+        self.cni.delete(uid).await?;
+        network.detach(uid).await?;
+        self.cni.forget(uid)
     }
 
     /// Returns a pod's directory.

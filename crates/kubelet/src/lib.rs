@@ -26,8 +26,10 @@ use supervisor::{Error, Next, Rules, Work};
 use tracing::{debug, warn};
 
 pub mod checkpoint;
+pub mod cni;
 pub mod context;
 pub mod credential_providers;
+mod cri;
 pub mod csi;
 pub mod devices;
 pub mod disk_usage;
@@ -242,7 +244,10 @@ impl Kubelet {
         self.kubelet.devices.observe(&mut observed);
         observed.has_devices = self.kubelet.claims.has(&worker.uid);
         if observed.network.is_none() {
-            observed.network = self.kubelet.attachment(&worker.uid);
+            // If its CNI plugins were interrupted, a pod is attached again before it starts, or detached if it is deleted.
+            let is_wanted = || self.kubelet.pod(&worker.uid).is_some_and(|pod| !api::meta::is_being_deleted(&pod));
+            let is_usable = || !(self.kubelet.cni.is_interrupted(&worker.uid) && is_wanted());
+            observed.network = self.kubelet.attachment(&worker.uid).filter(|_| is_usable());
         }
         observed
     }

@@ -1,6 +1,6 @@
 //! The kubelet's interface to pod networking. [`PodNetwork`] implements it on a real node, and a fake does in tests.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use futures::future::BoxFuture;
 use net_pod::pod::{Attachment, PodNetwork};
@@ -10,6 +10,14 @@ use tokio::sync::watch;
 pub trait Network: Send + Sync + 'static {
     /// Gives a pod a network namespace and IP addresses. `namespace` can name an existing namespace to use.
     fn attach<'a>(&'a self, uid: &'a str, namespace: Option<&'a Path>) -> BoxFuture<'a, Result<Attachment, String>>;
+    /// Does only the first step of [`Network::attach`], and returns the namespace's path. CNI plugins need it.
+    fn create_namespace<'a>(
+        &'a self,
+        _uid: &'a str,
+        _existing: Option<&'a Path>,
+    ) -> BoxFuture<'a, Result<PathBuf, String>> {
+        Box::pin(async { Err("this pod network does not support CNI plugins".to_owned()) })
+    }
     /// Releases a pod's namespace and addresses.
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>>;
     /// Returns all attached pods, including those attached by an earlier process.
@@ -25,6 +33,16 @@ pub trait Network: Send + Sync + 'static {
 impl Network for PodNetwork {
     fn attach<'a>(&'a self, uid: &'a str, namespace: Option<&'a Path>) -> BoxFuture<'a, Result<Attachment, String>> {
         Box::pin(async move { PodNetwork::attach_in(self, uid, namespace).await.map_err(|error| error_chain(&error)) })
+    }
+
+    fn create_namespace<'a>(
+        &'a self,
+        uid: &'a str,
+        existing: Option<&'a Path>,
+    ) -> BoxFuture<'a, Result<PathBuf, String>> {
+        Box::pin(
+            async move { PodNetwork::create_namespace(self, uid, existing).await.map_err(|error| error_chain(&error)) },
+        )
     }
 
     fn detach<'a>(&'a self, uid: &'a str) -> BoxFuture<'a, Result<(), String>> {

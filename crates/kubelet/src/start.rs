@@ -23,6 +23,7 @@ use tokio::sync::{Notify, OnceCell, watch};
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::cni::{Cni, CniSettings};
 use super::context::{KubeletContext, KubeletPaths, Membership};
 use super::credential_providers::CredentialProviders;
 use super::csi::Csi;
@@ -78,6 +79,8 @@ pub struct Setup {
     pub runtime: Arc<dyn ContainerRuntime>,
     /// The pod network. With `None`, the host's pod network is opened once the node's CIDRs are known.
     pub network: Option<Arc<dyn Network>>,
+    /// The CNI settings.
+    pub cni: CniSettings,
     /// The image pull records.
     pub pulled: Arc<PullRecords>,
     /// Fetches images from other nodes.
@@ -119,6 +122,7 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     let (state_dir, static_pods) = (setup.state_dir.clone(), setup.static_pods.clone());
     let dir = setup.device_plugins.parent().unwrap_or(&setup.device_plugins).to_owned();
     let kubelet = Arc::new(kubelet_context(setup));
+    kubelet.cni.install();
     host_files::refresh(&kubelet.node_info);
     log_links::repair_modes(&kubelet.paths.collected, &kubelet.paths.logs);
     let made = kubelet.clone();
@@ -148,6 +152,7 @@ pub fn start(system: &ActorSystem, setup: Setup, tasks: &mut JoinSet<()>) -> Run
     tasks.spawn(node_shutdown::run(kubelet.clone()));
     let context = kubelet.clone();
     tasks.spawn(async move { pod_resources::serve(context, &dir).await });
+    tasks.spawn(super::cri::serve(kubelet.clone(), state_dir.clone()));
     tasks.spawn(follow_membership(state_dir, kubelet.clone(), registered, node.clone()));
     tasks.spawn(wake_node(kubelet.clone(), own, node.clone()));
     Running { context: kubelet, pods, node, evictor }
@@ -164,6 +169,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
     let last_known = PodStore::open(&setup.data_dir, SealKey::from_bytes(setup.disk_key));
     let last_known = Arc::new(last_known);
     KubeletContext {
+        cni: Cni::new(setup.cni.clone(), &setup.data_dir),
         membership: setup.membership,
         cache: RuntimeCache::new(runtime.clone()),
         pulled: setup.pulled,

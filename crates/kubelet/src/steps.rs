@@ -327,14 +327,25 @@ impl<'a> StepExecutor<'a> {
     }
 
     async fn attach(&self) -> Result<(), Failure> {
-        let attachment = self.attach_network().await?;
+        let (cni, uid) = (&self.kubelet.cni, &self.worker.uid);
+        // A reboot or a crash can have left the state of an earlier attempt.
+        if cni.has(uid) {
+            self.detach().await?;
+        }
+        let pod = self.kubelet.pod(uid).ok_or_else(|| Failure("the pod is gone".to_owned()))?;
+        let attached = self.attach_network(cni.begin(&pod)?).await;
+        // An attached pod would start without its plugins.
+        if attached.is_err() && cni.is_interrupted(uid) {
+            self.detach().await?;
+        }
+        let attachment = attached?;
         let network = Network { namespace: attachment.netns, addresses: attachment.addresses };
         self.worker.inner.lock().network = Some(network);
         Ok(())
     }
 
     async fn detach(&self) -> Result<(), Failure> {
-        self.network()?.detach(&self.worker.uid).await?;
+        self.kubelet.detach(&self.worker.uid).await?;
         self.worker.inner.lock().network = None;
         Ok(())
     }

@@ -33,6 +33,7 @@ use super::user_namespaces::UserRanges;
 use super::*;
 use crate::devices::DeviceManager;
 
+mod cri_socket;
 mod shutdown;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -72,6 +73,7 @@ async fn node() -> Node {
     let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
     let kubelet = KubeletContext {
         port: None,
+        cni: crate::cni::Cni::new(crate::cni::CniSettings::default(), dir.path()),
         claims: dra::DraManager::new(dir.path().join("claims.json")),
         csi: csi::Csi::new(kubelet_core::root_dir::Root::new(&dir.path().join("kubelet"))),
         devices: Arc::new(DeviceManager::new(dir.path().join("plugins"), dir.path().join("devices"))),

@@ -24,7 +24,7 @@ pub use ipam::FILE as ADDRESSES;
 use ipam::Ipam;
 use ipnet::IpNet;
 pub(crate) use link::enable_ipv6;
-pub use link::{Congestion, HOST_LINK_PREFIX, enable_route_localnet, is_family_supported};
+pub use link::{Congestion, HOST_LINK_PREFIX, POD_LINK, enable_route_localnet, host_link, is_family_supported};
 pub use mtu::pod_mtu;
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -160,6 +160,20 @@ impl PodNetwork {
     pub async fn attach_in(&self, uid: &str, namespace: Option<&Path>) -> Result<Attachment, PodNetworkError> {
         let namespace = namespace.map(Path::to_owned);
         self.run_locked(uid, move |shared, uid| shared.attach(uid, namespace.as_deref())).await
+    }
+
+    /// Gives a pod only its network namespace, which a later [`PodNetwork::attach`] uses. Returns its path.
+    ///
+    /// # Errors
+    /// It is safe to retry after a [`PodNetworkError`].
+    pub async fn create_namespace(&self, uid: &str, existing: Option<&Path>) -> Result<PathBuf, PodNetworkError> {
+        let existing = existing.map(Path::to_owned);
+        let create = move |shared: &Shared, uid: &str| {
+            let path = shared.path(uid)?;
+            let created = link::namespace(&path, existing.as_deref());
+            created.map(|_| path).map_err(PodNetworkError::io(format!("create the network namespace of pod {uid}")))
+        };
+        self.run_locked(uid, create).await
     }
 
     /// Detaches a pod and frees its addresses, which are reused as late as possible. Succeeds if the pod is not

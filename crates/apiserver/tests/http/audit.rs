@@ -53,8 +53,8 @@ async fn files_and_webhook_receive_what_the_policy_selects() {
     check(&mut admin, request("GET pods"), 200, "").await;
     check(&mut admin, request("DELETE configmaps/a").with("impersonate-user", "ann"), 403, "").await;
     check(&mut admin, request("GET configmaps?watch=1&timeoutSeconds=1"), 200, "ADDED").await;
-    let mut stranger = cluster.connect(&ClientIdentity::Anonymous, Protocol::H1).await;
-    check(&mut stranger, request("GET configmaps/a").with("authorization", "Bearer x"), 401, "").await;
+    let mut anonymous = cluster.connect(&ClientIdentity::Anonymous, Protocol::H1).await;
+    check(&mut anonymous, request("GET configmaps/a").with("authorization", "Bearer x"), 401, "").await;
 
     let expected = [
         "ResponseComplete admin create configmaps a 201 allow dGV4dA== ConfigMap",

@@ -1,5 +1,7 @@
 //! User namespace support (`hostUsers: false`) for the steps that need it.
 
+use std::path::PathBuf;
+
 use container_runtime::UserNamespaceSpec;
 use kubelet_core::model::Pod;
 
@@ -8,6 +10,7 @@ use crate::volumes::mounts::blocking;
 
 /// Upstream's error for a runtime without user namespace support.
 const NO_USERS: &str = "can't set `spec.hostUsers: false`, runtime does not support user namespaces";
+use crate::cni::Chain;
 
 impl StepExecutor<'_> {
     /// Returns the pod's user namespace, or `None` if it uses the host's.
@@ -26,11 +29,16 @@ impl StepExecutor<'_> {
 
     /// Attaches the pod's network. If the pod has a user namespace, that owns the network namespace, so the pod can
     /// change its settings.
-    pub(super) async fn attach_network(&self) -> Result<net_pod::pod::Attachment, Failure> {
+    pub(super) async fn attach_network(&self, chain: Option<Chain>) -> Result<net_pod::pod::Attachment, Failure> {
         let (network, uid) = (self.network()?, &self.worker.uid);
-        let Some(users) = self.users().await? else { return Ok(network.attach(uid, None).await?) };
+        let attach = |existing: Option<PathBuf>| async move {
+            let Some(chain) = chain else { return network.attach(uid, existing.as_deref()).await };
+            let netns = network.create_namespace(uid, existing.as_deref()).await?;
+            self.kubelet.cni.add(uid, chain, netns, network.attach(uid, None)).await
+        };
+        let Some(users) = self.users().await? else { return Ok(attach(None).await?) };
         let held = self.kubelet.runtime.create_userns_network(&users).await?;
-        let attached = network.attach(uid, Some(&held.namespace("net"))).await;
+        let attached = attach(Some(held.namespace("net"))).await;
         // Dropping waits for a process to exit.
         blocking(move || {
             drop(held);

@@ -20,7 +20,7 @@ use crate::overlay::packets_per_batch;
 pub const HOST_LINK_PREFIX: &str = "pod";
 
 /// The name of the pod's end.
-const POD_LINK: &str = "eth0";
+pub const POD_LINK: &str = "eth0";
 
 /// The MAC address of every host end. Each pod sees only its own. Setting it at creation keeps udev from changing it.
 const HOST_MAC: Mac = [0xee; 6];
@@ -50,12 +50,14 @@ pub(super) struct Pod<'a> {
     pub(super) congestion: &'a Congestion,
 }
 
+/// Returns the namespace at `path`. If there is none, mounts `existing` or a new one there.
+pub(super) fn namespace(path: &Path, existing: Option<&Path>) -> io::Result<Namespace> {
+    Namespace::mounted(path)?.map_or_else(|| netns::create(path, existing), Ok)
+}
+
 /// Attaches a pod or repairs its attachment. Changes the calling thread's namespace.
 pub(super) fn attach(pod: &Pod<'_>, node: &Namespace) -> io::Result<()> {
-    let namespace = match Namespace::mounted(pod.path)? {
-        Some(namespace) => namespace,
-        None => netns::create(pod.path, pod.namespace)?,
-    };
+    let namespace = namespace(pod.path, pod.namespace)?;
     namespace.enter()?;
     let mut inside = Netlink::open()?;
     inside.set_up(LOOPBACK, None)?;
@@ -238,7 +240,8 @@ fn found(link: Option<u32>) -> io::Result<u32> {
 }
 
 /// Returns the host end's name: the prefix and 12 hex digits of the UID's hash, which fits the 15-character limit.
-fn host_link(uid: &str) -> String {
+#[must_use]
+pub fn host_link(uid: &str) -> String {
     let digits: String = sha256(&[uid.as_bytes()])[..6].iter().map(|byte| format!("{byte:02x}")).collect();
     format!("{HOST_LINK_PREFIX}{digits}")
 }

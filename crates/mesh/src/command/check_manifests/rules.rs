@@ -36,8 +36,8 @@ const HOST_PATHS: &[(&str, &str)] = &[
     ("/rancher/k3s", "belongs to k3s, and does not exist on a Mesh node"),
     ("/run/k3s", "belongs to k3s, and does not exist on a Mesh node"),
     ("/etc/kubernetes", "belongs to kubeadm, and does not exist on a Mesh node"),
-    ("/cni/", "is not used, because Mesh has its own pod network and calls no CNI plugins"),
-    ("containerd.sock", "does not list Mesh's pods through CRI"),
+    ("/cni/", "is used only on nodes that set cni.chaining, and cannot replace Mesh's pod network"),
+    ("containerd.sock", "does not list Mesh's pods through CRI; use /run/mesh/cri.sock"),
     ("docker.sock", "does not list Mesh's pods"),
 ];
 
@@ -119,6 +119,10 @@ pub(super) fn check(object: &Value, inventory: &Inventory) -> Vec<(State, String
     }));
     let is_traefik =
         meta::api_version(object).starts_with("traefik.") && kind != "Middleware" && !inventory.runs("traefik");
+    let mut annotations =
+        ["/metadata/annotations", "/spec/template/metadata/annotations"].into_iter().flat_map(|at| entries(object, at));
+    let needs_cni =
+        annotations.any(|(name, _)| name.ends_with("gress-bandwidth") || name == "k8s.v1.cni.cncf.io/networks");
     let others = [
         (
             is_traefik,
@@ -147,6 +151,11 @@ pub(super) fn check(object: &Value, inventory: &Inventory) -> Vec<(State, String
             "without timeZone, the schedule is in UTC",
         ),
         (spec.to_string().contains("seLinuxOptions\":{\""), State::Warn, "SELinux labels are not applied"),
+        (
+            needs_cni,
+            State::Warn,
+            "its bandwidth or network annotations need a CNI plugin, and nodes that set cni.chaining",
+        ),
         (spec["os"]["name"] == "windows", State::Fail, "Windows nodes are not supported"),
     ];
     found.extend(
