@@ -29,7 +29,11 @@ const LOG_QUERIES: &[KubectlCase] = &[
         "get --raw '/mesh/loki/api/v1/query?query=sum%20by(app)(count_over_time({app=\"gone\"}%20|=%20\"order\"%20[1h]))'",
         &["\"metric\":{\"app\":\"gone\"}", ",\"20\"]"],
     ),
-    fails("get --raw '/mesh/loki/api/v1/query?query=rate({a=\"b\"}|json[5m])'", "", &["not supported"]),
+    row(
+        "get --raw '/mesh/loki/api/v1/query_range?query={app=\"gone\"}|pattern\"order%20%3Cid%3E%20is%3C_%3E\"|id%3E19'",
+        &["\"order 20 is paid\"", "\"id\":\"20\"", "!order 19"],
+    ),
+    fails("get --raw '/mesh/loki/api/v1/query?query=rate({a=\"b\"}|unpack[5m])'", "", &["not supported"]),
     fails("get --raw /mesh/v1/logs --as=jane", "", &["cannot get resource", "pods/log"]),
     row("create role reader --verb=get --resource=pods/log", &["created"]),
     row("create rolebinding jane --role=reader --user=jane", &["created"]),
