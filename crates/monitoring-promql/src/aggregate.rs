@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::ast::{Aggregate, Grouping};
 use crate::run::Evaluator;
+use crate::statistics::{mean, sum, variance};
 use crate::{Grid, Labels, NAME, QueryError, Row, labels_bytes};
 
 /// Work of sorting or looking up one value, relative to reading it.
@@ -13,14 +14,14 @@ pub(crate) const SORT_WORK: usize = 8;
 type Fold = fn(&[f64], f64) -> f64;
 
 const FOLDS: &[(&str, Fold)] = &[
-    ("sum", |all, _| all.iter().sum()),
-    ("avg", |all, _| all.iter().sum::<f64>() / all.len() as f64),
+    ("sum", |all, _| sum(all.iter().copied())),
+    ("avg", |all, _| mean(all.iter().copied())),
     ("min", |all, _| all.iter().copied().fold(f64::NAN, f64::min)),
     ("max", |all, _| all.iter().copied().fold(f64::NAN, f64::max)),
     ("count", |all, _| all.len() as f64),
     ("group", |_, _| 1.0),
-    ("stddev", |all, _| variance(all).sqrt()),
-    ("stdvar", |all, _| variance(all)),
+    ("stddev", |all, _| variance(all.iter().copied()).sqrt()),
+    ("stdvar", |all, _| variance(all.iter().copied())),
     ("quantile", quantile),
 ];
 
@@ -34,12 +35,6 @@ pub(crate) fn is_known(name: &str) -> bool {
 /// Returns whether the operator takes a parameter.
 pub(crate) fn has_parameter(name: &str) -> bool {
     name == "quantile" || SELECTORS.iter().any(|(known, _)| *known == name)
-}
-
-/// Returns the population variance.
-pub(crate) fn variance(all: &[f64]) -> f64 {
-    let mean = all.iter().sum::<f64>() / all.len() as f64;
-    all.iter().map(|value| (value - mean) * (value - mean)).sum::<f64>() / all.len() as f64
 }
 
 /// Returns the quantile `part` of the values.

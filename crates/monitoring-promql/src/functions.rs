@@ -2,7 +2,7 @@
 //!
 //! See <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::matcher::{MatcherError, Operator};
 use regex::bytes::Captures;
@@ -160,11 +160,16 @@ fn absent(run: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Result<Value, Que
         Expr::Selector(selector) | Expr::Range(selector, _) => selector.matchers.clone(),
         _ => Vec::new(),
     };
-    let equalities = matchers.into_iter().filter(|one| one.operator == Operator::Is && one.label != crate::NAME);
+    let (mut labels, mut seen) = (Labels::new(), BTreeSet::new());
+    for one in matchers.into_iter().filter(|one| one.label != crate::NAME) {
+        // As in Prometheus, a further matcher for the same label removes it.
+        let is_first_equality = one.operator == Operator::Is && seen.insert(one.label.clone());
+        set(&mut labels, &one.label, if is_first_equality { one.value } else { String::new() });
+    }
     let values: Vec<Option<f64>> =
         (0..grid.count).map(|step| rows.iter().all(|row| row.values[step].is_none()).then_some(1.0)).collect();
     let is_some = values.iter().any(Option::is_some);
-    let row = Row { labels: equalities.map(|one| (one.label, one.value)).collect(), values };
+    let row = Row { labels, values };
     Ok(Value::Vector(if is_some { vec![row] } else { Vec::new() }))
 }
 
@@ -299,7 +304,11 @@ fn histogram_quantile(run: &Evaluator<'_>, call: &Call<'_>, grid: Grid) -> Resul
     let rows = histograms.into_iter().map(|(labels, mut buckets)| {
         buckets.sort_by(|(one, _), (other, _)| one.total_cmp(other));
         let values = parts.iter().enumerate().map(|(step, part)| {
-            let there: Vec<(f64, f64)> = buckets.iter().filter_map(|(end, all)| Some((*end, all[step]?))).collect();
+            // Bounds can be equal but spelled differently, such as "1" and "1.0".
+            let merged = buckets.chunk_by(|(one, _), (other, _)| one == other).filter_map(|equal| {
+                Some((equal[0].0, equal.iter().filter_map(|(_, all)| all[step]).reduce(|sum, count| sum + count)?))
+            });
+            let there: Vec<(f64, f64)> = merged.collect();
             (!there.is_empty()).then(|| bucket_quantile(&there, *part))
         });
         Row { values: values.collect(), labels }

@@ -16,6 +16,7 @@ mod plan;
 mod recorded;
 mod run;
 mod series;
+mod statistics;
 mod window;
 
 use api::matcher::MatcherError;

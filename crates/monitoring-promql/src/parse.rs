@@ -47,8 +47,8 @@ const OPERATORS: &[(&str, u8)] = &[
 /// Right-associative, and binds more tightly than a unary sign.
 const POWER: &str = "^";
 
-/// The precedence of a unary sign.
-const SIGN: u8 = 5;
+/// The lowest precedence within the operand of a unary sign: `-a ^ b` is `-(a ^ b)`, but `-a * b` is `(-a) * b`.
+const SIGN: u8 = 6;
 
 /// Parses a query.
 pub(crate) fn parse(query: &str) -> Result<Expr, QueryError> {

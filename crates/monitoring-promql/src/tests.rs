@@ -3,7 +3,7 @@
 mod limits;
 mod rules;
 
-use crate::{Budget, Grid, Labels, Query, Series, Value};
+use crate::{Budget, Grid, Labels, Query, Row, Series, Value};
 
 const MINUTE: i64 = 60_000;
 
@@ -108,6 +108,26 @@ fn functions_over_ranges() {
 }
 
 #[test]
+fn extreme_values_keep_their_precision() {
+    let cases: &[(&str, &[f64], f64)] = &[
+        ("sum_over_time", &[3.0, 1e90, 4.0, -1e90], 7.0),
+        ("sum_over_time", &[1.0, f64::INFINITY], f64::INFINITY),
+        ("avg_over_time", &[3.0, 1e90, 5.0, -1e90], 2.0),
+        ("avg_over_time", &[f64::MAX, f64::MAX], f64::MAX),
+        ("stdvar_over_time", &[0.1, 0.1, 0.1], 0.0),
+        ("stdvar_over_time", &[1.0, 3.0, 5.0, 7.0], 5.0),
+        ("changes", &[f64::NAN, f64::NAN, 1.0], 1.0),
+    ];
+    for (function, values, expected) in cases {
+        let query = Query::parse(&format!("{function}(x[10m])")).unwrap();
+        let grid = Grid { start: 5 * MINUTE, step: 1, count: 1 };
+        let (result, _) = query.run(grid, &[series("__name__=x", values)], &Budget::default()).unwrap();
+        let row = Row { labels: Labels::new(), values: vec![Some(*expected)] };
+        assert_eq!(result, Value::Vector(vec![row]), "{function} of {values:?}");
+    }
+}
+
+#[test]
 fn aggregations() {
     check("sum(mem)", "{} 10");
     check("sum by (node) (mem)", "{node=n1} 6; {node=n2} 4");
@@ -123,6 +143,8 @@ fn aggregations() {
 fn operators_and_vector_matching() {
     check("1 + 2 * 3 ^ 2 ^ 0", "7");
     check("-2 ^ 2", "-4");
+    check("2 ^ -1 * 6", "3");
+    check("12 / -2 * 3", "-18");
     check("10 - 2 - 3", "5");
     check("-mem{pod=\"a\"} / 2", "{node=n1,pod=a} -3");
     check("mem > 5", "{__name__=mem,node=n1,pod=a} 6");
@@ -150,7 +172,10 @@ fn functions() {
     check("clamp_max(mem, 5)", "{node=n1,pod=a} 5; {node=n2,pod=b} 4");
     check("round(mem{pod=\"a\"} / 4)", "{node=n1,pod=a} 2");
     check("absent(nothing{a=\"b\"})", "{a=b} 1");
+    check("absent(nothing{a=\"b\", a=\"c\", d=\"e\", f=\"\"})", "{d=e} 1");
     check("absent(mem)", "");
+    let respelled = "label_replace(h_bucket{le=\"1\"}, \"le\", \"1.0\", \"\", \"\")";
+    check(&format!("histogram_quantile(0.25, h_bucket or {respelled})"), "{} 0.5");
     check("scalar(sum(mem)) + time()", "310");
     check("vector(1)", "{} 1");
     check("sort_desc(mem)", "{__name__=mem,node=n1,pod=a} 6; {__name__=mem,node=n2,pod=b} 4");

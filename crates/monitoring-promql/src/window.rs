@@ -2,7 +2,8 @@
 //!
 //! See <https://prometheus.io/docs/prometheus/latest/querying/functions/>.
 
-use crate::aggregate::{quantile, variance};
+use crate::aggregate::quantile;
+use crate::statistics::{mean, sum, variance};
 
 /// The samples of a series in a range (at least one), and the range's bounds in Unix milliseconds.
 pub(crate) struct Window<'a> {
@@ -27,23 +28,25 @@ pub(crate) const WINDOWS: &[Function] = &[
     ("predict_linear", false, |window, ahead| {
         linear_regression(window, window.end).map(|(slope, now)| now + slope * ahead)
     }),
-    ("avg_over_time", false, |window, _| Some(window.values().sum::<f64>() / window.points.len() as f64)),
-    ("sum_over_time", false, |window, _| Some(window.values().sum())),
+    ("avg_over_time", false, |window, _| Some(mean(window.values()))),
+    ("sum_over_time", false, |window, _| Some(sum(window.values()))),
     ("min_over_time", false, |window, _| window.values().reduce(f64::min)),
     ("max_over_time", false, |window, _| window.values().reduce(f64::max)),
     ("count_over_time", false, |window, _| Some(window.points.len() as f64)),
     ("present_over_time", false, |_, _| Some(1.0)),
     ("last_over_time", true, |window, _| window.values().last()),
     ("first_over_time", true, |window, _| window.values().next()),
-    ("stddev_over_time", false, |window, _| Some(variance(&window.values().collect::<Vec<_>>()).sqrt())),
-    ("stdvar_over_time", false, |window, _| Some(variance(&window.values().collect::<Vec<_>>()))),
+    ("stddev_over_time", false, |window, _| Some(variance(window.values()).sqrt())),
+    ("stdvar_over_time", false, |window, _| Some(variance(window.values()))),
     ("quantile_over_time", false, |window, part| Some(quantile(&window.values().collect::<Vec<_>>(), part))),
-    ("changes", false, |window, _| Some(window.steps(|before, now| before != now))),
+    ("changes", false, |window, _| {
+        Some(window.steps(|before, now| before != now && !(before.is_nan() && now.is_nan())))
+    }),
     ("resets", false, |window, _| Some(window.steps(|before, now| now < before))),
 ];
 
 impl Window<'_> {
-    fn values(&self) -> impl Iterator<Item = f64> {
+    fn values(&self) -> impl ExactSizeIterator<Item = f64> + Clone {
         self.points.iter().map(|(_, value)| *value)
     }
 
