@@ -13,6 +13,7 @@ mod default_ingress_class;
 mod default_toleration_seconds;
 mod dra_admin_access;
 mod dra_status;
+mod hardened;
 mod limit_ranger;
 mod mesh_settings;
 pub mod namespace_lifecycle;
@@ -41,6 +42,7 @@ use api::kinds::pod::POD;
 use api::kinds::priority_class::PRIORITY_CLASS;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::secret::SECRET;
+use api::kinds::service::SERVICE;
 use api::kinds::volume_attributes_class::VOLUME_ATTRIBUTES_CLASS;
 use api_json::Value;
 use store::{Guard, View};
@@ -172,6 +174,19 @@ pub(super) static PLUGINS: &[Plugin] = &[
             default_toleration_seconds::fill(config, view, pod);
             Ok(Vec::new())
         })],
+    },
+    // Upstream has no such plugin.
+    Plugin {
+        name: "HardenedProfile",
+        hooks: &[
+            Mutate(&POD, |_, view, pod| {
+                hardened::default_pod(view, pod);
+                Ok(Vec::new())
+            }),
+            Create(Main(&SERVICE), |cx, new| unguarded(hardened::deny_external_ips(cx, new, None))),
+            Update(Main(&SERVICE), |cx, old, new| unguarded(hardened::deny_external_ips(cx, new, Some(old)))),
+            Create(All, |cx, new| unguarded(hardened::limit_events(cx, new))),
+        ],
     },
     Plugin {
         name: "ServiceAccount",

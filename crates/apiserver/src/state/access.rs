@@ -5,6 +5,7 @@
 
 mod expiring;
 mod files;
+pub(crate) mod hardening;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use tracing::{error, info};
 pub(crate) use self::expiring::Expiring;
 use self::files::SecretFiles;
 pub(crate) use self::files::{Audit, Authentication, Authorization, DashboardClient, IssuerKeys, Provider};
+use self::hardening::{EventRate, Hardening};
 use super::ServerState;
 use crate::config::Config;
 use crate::object;
@@ -33,6 +35,11 @@ pub(crate) trait Settings: Sized {
     /// Parses the Secret. The result is not used if an error is recorded in `files`.
     fn read(files: &SecretFiles<'_>, config: &Config) -> Self;
 
+    /// Returns the settings that the hardened profile uses if the Secret does not exist.
+    fn hardened() -> Option<Arc<Self>> {
+        None
+    }
+
     /// Parses and validates the Secret.
     fn parse(secret: &Value, config: &Config) -> Result<Self, Errors> {
         let files = SecretFiles::new(secret);
@@ -47,11 +54,12 @@ pub(crate) struct Access {
     pub(crate) authentication: Stored<Authentication>,
     pub(crate) authorization: Stored<Authorization>,
     pub(crate) audit: Stored<Audit>,
+    pub(crate) event_rate: EventRate,
 }
 
 /// Returns whether a Secret in [`NAMESPACE`] holds access settings.
 pub(crate) fn is_settings(name: &str) -> bool {
-    [Authentication::NAME, Authorization::NAME, Audit::NAME].contains(&name)
+    [Authentication::NAME, Authorization::NAME, Audit::NAME, Hardening::NAME].contains(&name)
 }
 
 /// Returns the errors in a Secret that holds access settings.
@@ -60,6 +68,7 @@ pub(crate) fn validate(secret: &Value, config: &Config) -> Errors {
         Authentication::NAME => Authentication::parse(secret, config).err(),
         Authorization::NAME => Authorization::parse(secret, config).err(),
         Audit::NAME => Audit::parse(secret, config).err(),
+        Hardening::NAME => Hardening::parse(secret, config).err(),
         _ => None,
     }
     .unwrap_or_default()
@@ -98,6 +107,9 @@ impl<T: Settings> Stored<T> {
     pub(crate) async fn get(&self, shared: &ServerState) -> Option<Arc<T>> {
         if let Ok(view) = shared.storage.read(Freshness::Any).await {
             let record = view.get(&self.key);
+            if record.is_none() && hardening::is_on(&view) {
+                return T::hardened();
+            }
             let modified = record.map(|record| record.modified);
             // A concurrent request may hold an older view.
             let is_stale = |loaded: &Loaded<T>| loaded.modified != modified && loaded.read_at < view.revision();

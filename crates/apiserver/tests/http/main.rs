@@ -10,6 +10,7 @@ mod cluster;
 mod custom;
 mod external_auth;
 mod faulty;
+mod hardening;
 mod identity;
 mod limits;
 mod mock;

@@ -3,6 +3,7 @@
 //!
 //! See <https://kubernetes.io/docs/concepts/security/pod-security-admission/>.
 
+use std::borrow::Cow;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
@@ -15,7 +16,7 @@ use api::meta;
 use api_json::Value;
 use auth::pod_security::existing::PODS_MAX;
 use auth::pod_security::review::{is_significant_update, template};
-use auth::pod_security::{ExistingPods, LevelVersion, Verdict, evaluate_pod, labels, namespace};
+use auth::pod_security::{ExistingPods, LevelVersion, Settings, Verdict, evaluate_pod, labels, namespace};
 use store::{Freshness, Record, View};
 use tracing::info;
 
@@ -23,6 +24,7 @@ use crate::object;
 use crate::request::admission_warnings::{AdmissionWarnings, PendingWarning};
 use crate::request::{Request, decode};
 use crate::state::ServerState;
+use crate::state::access::hardening;
 use crate::state::metrics::PodSecurityEvaluation;
 use crate::status::ApiError;
 
@@ -62,13 +64,15 @@ pub(crate) fn check(
     let (kind, part) = (request.target.kind, request.target.sub.map_or("", |sub| sub.name));
     let is_pod = std::ptr::eq(kind, &POD);
     let pod = match part {
-        "" if std::ptr::eq(kind, &NAMESPACE) => return check_namespace_labels(shared, request, new, old),
+        "" if std::ptr::eq(kind, &NAMESPACE) => {
+            return check_namespace_labels(&settings(shared, view), request, new, old);
+        }
         part if is_pod => Some(new).filter(|_| !IGNORED_SUBRESOURCES.contains(&part)),
         "" => template(kind.group, kind.plural, new),
         _ => None,
     };
     let Some(pod) = pod else { return Ok(()) };
-    let (settings, namespace_name) = (&shared.config.pod_security, meta::namespace(new));
+    let (settings, namespace_name) = (settings(shared, view), meta::namespace(new));
     let record = view.get(&object::key(&NAMESPACE, "", namespace_name));
     let labels = record.map(|record| record.labels.as_slice()).unwrap_or_default();
     let label = |name: &str| labels.iter().find(|(known, _)| **known == *name).map(|(_, value)| &**value);
@@ -111,15 +115,20 @@ pub(crate) fn check(
     Ok(())
 }
 
+fn settings<'a>(shared: &'a ServerState, view: &View) -> Cow<'a, Settings> {
+    let configured = &shared.config.pod_security;
+    if hardening::is_on(view) { Cow::Owned(hardening::pod_security(configured)) } else { Cow::Borrowed(configured) }
+}
+
 fn check_namespace_labels(
-    shared: &ServerState,
+    settings: &Settings,
     request: &Request,
     new: &Value,
     old: Option<&Value>,
 ) -> Result<(), ApiError> {
     let name = meta::name(new);
     let (now, before) = (|key: &str| meta::label(new, key), old.map(|old| move |key: &str| meta::label(old, key)));
-    let verdict = namespace(&shared.config.pod_security, name, now, before);
+    let verdict = namespace(settings, name, now, before);
     decode::reject_if_invalid(&NAMESPACE, name, &verdict.errors)?;
     let stricter = verdict.stricter.map(|level| PendingWarning::Stricter(name.to_owned(), level));
     request.admission_warnings.set(stricter.or(verdict.warning.map(PendingWarning::Warning)));

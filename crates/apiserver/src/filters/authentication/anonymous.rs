@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use http::header;
+use store::Freshness;
 
 use super::{Credentials, Outcome};
 use crate::request::User;
 use crate::state::ServerState;
+use crate::state::access::hardening;
 
 /// Accepts only a request that presents nothing. Invalid credentials must fail instead of becoming anonymous.
 pub(super) fn authenticate<'a>(
@@ -20,6 +22,8 @@ pub(super) fn authenticate<'a>(
     Box::pin(async move {
         let settings = shared.access.authentication.get(shared).await;
         let is_allowed = settings.is_none_or(|settings| settings.anonymous.allows(&credentials.head.path));
-        Ok((is_allowed && !presented).then(|| Arc::new(User::anonymous())))
+        let is_open = hardening::ANONYMOUS_PATHS.contains(&&*credentials.head.path)
+            || shared.storage.read(Freshness::Any).await.is_ok_and(|view| !hardening::is_on(&view));
+        Ok((is_allowed && is_open && !presented).then(|| Arc::new(User::anonymous())))
     })
 }

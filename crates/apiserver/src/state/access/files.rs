@@ -44,7 +44,7 @@ impl<'a> SecretFiles<'a> {
     }
 
     /// The file's content is left out of the error, because it can hold credentials.
-    fn error(&self, name: &str, why: impl Into<String>) {
+    pub(super) fn error(&self, name: &str, why: impl Into<String>) {
         self.errors.borrow_mut().push(api::field::Kind::Invalid, &Path::new("data").key(name), None, why);
     }
 
@@ -58,7 +58,7 @@ impl<'a> SecretFiles<'a> {
         }
     }
 
-    fn text(&self, name: &str) -> Option<String> {
+    pub(super) fn text(&self, name: &str) -> Option<String> {
         let text = self.parse(name, |bytes| api::encoding::decode(bytes).map(|text| text.trim().to_owned()));
         text.filter(|text| !text.is_empty())
     }
@@ -190,6 +190,10 @@ pub(crate) struct Audit {
 
 impl Settings for Audit {
     const NAME: &'static str = "mesh-audit";
+
+    fn hardened() -> Option<Arc<Self>> {
+        Some(super::hardening::AUDIT.clone())
+    }
 
     fn read(files: &SecretFiles<'_>, _: &Config) -> Self {
         files.require(POLICY);
