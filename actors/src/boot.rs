@@ -227,6 +227,7 @@ async fn assemble(
         requested_certificates: Default::default(),
         pulled: Arc::new(pulled),
         metric_history: Default::default(),
+        volumes: Default::default(),
         streams: Arc::new(LocalStreams::new(runtime.clone(), logs)),
         runtime,
     })

@@ -5,6 +5,7 @@ pub mod counters;
 pub mod events;
 pub mod feed;
 pub mod liveness;
+pub(crate) mod local_volumes;
 pub(crate) mod network;
 pub mod pod_streams;
 pub(crate) mod scheduler_metrics;
@@ -92,6 +93,8 @@ pub struct Context {
     pub pulled: Arc<PullRecords>,
     /// Metric history of this node and its pods. Unset if it runs no pods.
     pub(crate) metric_history: OnceLock<MetricStore>,
+    /// The state of the tasks that back up, move and restore volumes.
+    pub(crate) volumes: local_volumes::LocalVolumes,
     /// Logs, exec and port forwarding for this node's pods.
     pub streams: Arc<pod_streams::LocalStreams>,
 }

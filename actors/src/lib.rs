@@ -31,3 +31,4 @@ pub mod store;
 pub use config::Config;
 pub use consensus::{MembershipError, Status as RaftStatus};
 pub use node::{Node, Origin, StartError, StartMode};
+pub mod volumes;

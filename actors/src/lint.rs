@@ -1,10 +1,15 @@
 //! Checks an object, when it is written, for settings that Mesh's own components cannot honour.
 
+mod volumes;
+
 use api::field::{Errors, Path};
 use api::kinds::Kind;
 use api::kinds::config_map::CONFIG_MAP;
 use api::kinds::ingress::INGRESS;
 use api::kinds::ingress_class::INGRESS_CLASS;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::secret::SECRET;
+use api::kinds::storage_class::STORAGE_CLASS;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
@@ -20,6 +25,12 @@ use crate::proxy::routes::ingresses;
 pub fn lint(view: &View, kind: &Kind, new: &Value, old: Option<&Value>, errors: &mut Errors) -> Vec<String> {
     if std::ptr::eq(kind, &INGRESS) {
         return lint_ingress(view, new, old, errors);
+    }
+    if std::ptr::eq(kind, &STORAGE_CLASS) || std::ptr::eq(kind, &PERSISTENT_VOLUME_CLAIM) {
+        return volumes::policy(std::ptr::eq(kind, &STORAGE_CLASS), new, old, errors);
+    }
+    if std::ptr::eq(kind, &SECRET) {
+        return volumes::settings(new, old, errors);
     }
     if !std::ptr::eq(kind, &CONFIG_MAP) || old.is_some_and(|old| old["data"] == new["data"]) {
         return Vec::new();

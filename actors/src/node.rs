@@ -94,6 +94,7 @@ impl Node {
         context.endpoint.admit(Arc::new(Admission { context: context.clone(), lock: Default::default() }));
         self.kubelet = kubelet::start(system, context, tasks);
         if let Some(kubelet) = &self.kubelet {
+            crate::volumes::node::start(context, &kubelet.context);
             self.actors.push(actors::start_feeder(&parts, kubelet));
         }
         for scope in crate::context::feed::feed_scopes() {
@@ -109,6 +110,7 @@ impl Node {
                     Trigger::AcmeRequests => {
                         tasks.spawn(refresh_on(context.requested_certificates.subscribe(), actors))
                     }
+                    Trigger::VolumeTask => tasks.spawn(refresh_on(context.volumes.task_ended.subscribe(), actors)),
                     Trigger::Liveness => tasks.spawn(refresh_on(context.liveness.live(), actors)),
                 };
             }
@@ -185,6 +187,17 @@ impl Node {
         match &self.kubelet {
             Some(kubelet) => drain::pass(&kubelet.context.api, &self.context.name, options).await,
             None => Ok(drain::Pass::default()),
+        }
+    }
+
+    /// Cordons this node, unless a drain would be rejected.
+    ///
+    /// # Errors
+    /// See [`drain::DrainError`].
+    pub async fn cordon(&self, options: drain::Options) -> Result<(), drain::DrainError> {
+        match &self.kubelet {
+            Some(kubelet) => drain::prepare(&kubelet.context.api, &self.context.name, options).await.map(drop),
+            None => Ok(()),
         }
     }
 

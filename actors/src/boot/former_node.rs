@@ -17,10 +17,11 @@ use crate::data_dir::{DISK_KEY, MEMBERSHIP, UNFINISHED};
 const ARCHIVE: &str = "former";
 
 /// Entries that belong to the machine or its pods, and stay in place for the next node.
-pub(crate) const INHERITED: [&str; 12] = [
+pub(crate) const INHERITED: [&str; 13] = [
     ARCHIVE,
     LOST_AND_FOUND,
     "audit",
+    "backups",
     "claims.json",
     "cni",
     "device-resources",

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use kubelet::context::KubeletPaths;
 use kubelet::volumes::mounts::blocking;
-use kubelet::volumes::persistent;
 use kubelet_core::volume::is_plain;
 use net_cluster::calls::REMOVE_VOLUME;
 use net_cluster::{Channel, Dial, NodeId, Protocol};
@@ -15,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use supervisor::Error;
 use tokio::time::timeout;
 use tracing::info;
+use volume_data::volume_dir::VolumeDir;
 
 use crate::context::Context;
 
@@ -86,8 +86,9 @@ async fn remove_here(context: &Context, handle: &str) -> Result<(), Error> {
     if !is_plain(handle) {
         return Err(format!("{handle:?} is not a volume of this node").into());
     }
-    let path = KubeletPaths::within(&context.config.data_dir, &context.config.pod_logs).volumes.join(handle);
-    blocking(move || persistent::remove(&path)).await?;
+    let path = KubeletPaths::within(&context.config.data_dir, &context.config.pod_logs).volumes;
+    let (dir, lock) = (VolumeDir::new(&path, handle), context.volumes.take_over(handle, Default::default()).await);
+    blocking(move || dir.delete().map(|()| drop(lock))).await?;
     info!(volume = handle, "volume removed");
     Ok(())
 }

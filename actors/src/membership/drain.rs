@@ -62,6 +62,22 @@ pub struct Pass {
 /// # Errors
 /// See [`DrainError`]. A pod that cannot be evicted yet is reported in [`Pass::refused`] instead.
 pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, DrainError> {
+    let (mut report, to_evict) = prepare(api, node, options).await?;
+    report.left = to_evict.iter().map(name).collect();
+    let evictions = to_evict.into_iter().filter(|pod| !meta::is_being_deleted(pod)).map(|pod| evict(api.clone(), pod));
+    let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENCY).collect().await;
+    for result in results {
+        match result? {
+            (pod, EvictionOutcome::Evicted) => report.evicted.push(pod),
+            (pod, EvictionOutcome::Blocked(why)) => report.refused.push((pod, why)),
+            (pod, EvictionOutcome::Gone) => report.left.retain(|left| *left != pod),
+        }
+    }
+    Ok(report)
+}
+
+/// Checks all pods and cordons the node. Returns the pods that are skipped, and those to evict.
+pub(crate) async fn prepare(api: &Api, node: &str, options: Options) -> Result<(Pass, Vec<Value>), DrainError> {
     let pods = pods(api, node).await?;
     let mut report = Pass::default();
     let mut to_evict = Vec::new();
@@ -80,17 +96,7 @@ pub async fn pass(api: &Api, node: &str, options: Options) -> Result<Pass, Drain
         return Err(DrainError::Refused(refused));
     }
     cordon(api, node).await?;
-    report.left = to_evict.iter().map(name).collect();
-    let evictions = to_evict.into_iter().filter(|pod| !meta::is_being_deleted(pod)).map(|pod| evict(api.clone(), pod));
-    let results: Vec<_> = stream::iter(evictions).buffer_unordered(CONCURRENCY).collect().await;
-    for result in results {
-        match result? {
-            (pod, EvictionOutcome::Evicted) => report.evicted.push(pod),
-            (pod, EvictionOutcome::Blocked(why)) => report.refused.push((pod, why)),
-            (pod, EvictionOutcome::Gone) => report.left.retain(|left| *left != pod),
-        }
-    }
-    Ok(report)
+    Ok((report, to_evict))
 }
 
 /// The outcome of an eviction request.

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use ::api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use apiserver::object;
 use store::Scope;
 use supervisor::{ActorSystem, Handle, Rules, Work};
 
@@ -14,7 +16,7 @@ use crate::membership::{peers, voters};
 use crate::pki::token_secrets;
 use crate::proxy::routes;
 use crate::store::consistency_check;
-use crate::{api, component_metrics, dataplane, kubelet, manifests, scheduler};
+use crate::{api, component_metrics, dataplane, kubelet, manifests, scheduler, volumes};
 
 /// How to start one actor, and what wakes it.
 pub(super) struct Actor {
@@ -31,6 +33,8 @@ pub(super) enum Trigger {
     AcmeRequests,
     /// A member becoming reachable or unreachable.
     Liveness,
+    /// The end of a task that backs up, moves or restores a volume.
+    VolumeTask,
 }
 
 /// The actors, in the order in which they start and stop.
@@ -70,6 +74,17 @@ pub(super) const ACTORS: &[Actor] = &[
     Actor {
         start: |node| node.host(replication::rules(), replication::Replication),
         wakes_on: &[Trigger::Store(records::scope), Trigger::Liveness],
+    },
+    Actor {
+        start: |node| node.host(volumes::leader::rules(), volumes::leader::Coordinator::new),
+        wakes_on: &[
+            Trigger::Store(volumes::records::scope),
+            Trigger::Store(volumes::leader::settings_scope),
+            Trigger::Store(volumes::leader::snapshots_scope),
+            Trigger::Store(|| Scope { prefix: object::prefix(&PERSISTENT_VOLUME, ""), index: None }),
+            Trigger::Liveness,
+            Trigger::VolumeTask,
+        ],
     },
 ];
 

@@ -94,6 +94,9 @@ impl Serve for Rpc {
             _ if crate::images::METHODS.contains(&method) => {
                 Box::pin(async move { crate::images::serve(&context, id, method, channel).await })
             }
+            _ if crate::volumes::METHODS.contains(&method) => {
+                Box::pin(crate::volumes::serve(context, id, method, channel))
+            }
             _ if UNARY_METHODS.contains(&method) => Box::pin(async move { self.handle(caller, method, channel).await }),
             _ => return self.raft.clone().serve(caller, method, channel),
         };

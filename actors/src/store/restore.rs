@@ -21,6 +21,7 @@ use crate::boot::{StartError, first_member, former_node, node_name};
 use crate::config::Config;
 use crate::context::request_id;
 use crate::data_dir::{CLUSTER_KEY, DISK_KEY, DataDir, LOG, MEMBERSHIP, MEMBERSHIP_VERSION, Membership, UNFINISHED};
+use crate::pki::recovery_key;
 use crate::pki::secrets::{Secrets, SecretsError};
 use crate::store::backup::Header;
 use crate::store::backup::archive::{self, ArchiveError};
@@ -151,6 +152,11 @@ impl Restore {
         &self.recovery
     }
 
+    /// Adds a write to the restored state.
+    pub fn add(&mut self, op: store::Op) {
+        self.recovery.command.ops.push(op);
+    }
+
     /// Makes the data directory that of the cluster's only member, and returns its starting revision. With
     /// `new_authorities`, all earlier credentials become invalid, including those in the backup. Blocks.
     ///
@@ -165,6 +171,10 @@ impl Restore {
 
     fn write(self, new_authorities: bool) -> Result<u64, RestoreError> {
         let Self { header, state, mut recovery, identity, data_dir, .. } = self;
+        // With new CAs, the node encrypts the recovery key again from this file.
+        if let Some(key) = recovery_key::open(&state.view(), &SealKey::from_bytes(header.cluster_key)) {
+            data_dir.write(recovery_key::FILE, format!("{}\n", key.expose()).as_bytes())?;
+        }
         let (key, secrets) = match new_authorities {
             true => {
                 let key = SealKey::random(&mut rand::rng());
@@ -222,7 +232,12 @@ pub fn verify(path: &Path, progress: impl FnMut(u64)) -> Result<Verified, Restor
     }
     Secrets::open(&view, &SealKey::from_bytes(header.cluster_key))?;
     let members = member::members(&view).into_iter().map(|member| member.name).collect();
-    let internal = [membership::keys::ALL, crate::proxy::routes::CLAIMS, crate::images::records::PREFIX];
+    let internal = [
+        membership::keys::ALL,
+        crate::proxy::routes::CLAIMS,
+        crate::images::records::PREFIX,
+        crate::context::local_volumes::RECORDS,
+    ];
     let objects = view.len() - internal.iter().map(|prefix| view.count(prefix, None)).sum::<usize>();
     Ok(Verified { header, objects, members })
 }
@@ -233,10 +248,12 @@ fn move_into_place(data_dir: &DataDir, into: &Path) -> Result<(), RestoreError> 
         ("identity", "identity"),
         (CLUSTER_KEY, CLUSTER_KEY),
         (DISK_KEY, DISK_KEY),
+        (recovery_key::FILE, recovery_key::FILE),
         (recover::NEW_LOG, LOG),
         (MEMBERSHIP, MEMBERSHIP),
     ];
-    for (from, to) in moves {
+    for (from, to) in moves.into_iter().filter(|(from, _)| *from != recovery_key::FILE || data_dir.path(from).exists())
+    {
         io(into, std::fs::rename(data_dir.path(from), into.join(to)))?;
     }
     io(into, std::fs::remove_dir(data_dir.path("")))?;

@@ -145,6 +145,7 @@ fn local_class() -> Value {
             "name": storage_class::LOCAL_CLASS, "annotations": { storage_class::DEFAULT_ANNOTATION: "true" },
         },
         "provisioner": storage_class::LOCAL, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
+        "allowVolumeExpansion": true,
     })
 }
 

@@ -77,6 +77,7 @@ const FILES: &[(&str, &[u8])] = files![
     "style.css",
     "table.js",
     "terminal.js",
+    "volumes.js",
     "workloads.js",
     "yaml.js",
 ];

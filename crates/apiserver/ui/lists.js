@@ -9,6 +9,7 @@ import { href, isCustom, listed, permissions, plural } from './kinds.js';
 import { Live } from './live.js';
 import { columns, rows, listStatus } from './table.js';
 import { ago } from './format.js';
+import { HIDDEN_VOLUME_COLUMNS, VOLUME_COLUMNS } from './volumes.js';
 
 /** Creates a filter field for a grid, with `note` next to it. */
 export function filter(grid, note) {
@@ -81,6 +82,8 @@ export function kindPage({ frame, signal, namespace }, kind) {
     if (live.columns !== definitions && live.columns.length) {
       definitions = live.columns;
       grid.columns = columns(definitions, kind.namespaced && !scope);
+      if (!kind.group && kind.resource === 'persistentvolumes')
+        grid.columns = [...grid.columns.filter(({ name }) => !HIDDEN_VOLUME_COLUMNS.includes(name)), ...VOLUME_COLUMNS];
     }
     put(note, listStatus(live, kind.kind, plural(kind)));
     grid.set(

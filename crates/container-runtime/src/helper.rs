@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::{log, pause, user_namespace};
+use crate::{freezer, log, pause, user_namespace};
 
 /// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by containerd and
 /// Mesh, not by users.
@@ -40,6 +40,7 @@ fn run(
         user_namespace::SUBCOMMAND => {
             Some(user_namespace::run_helper(Path::new(argument)).map_err(|error| error.to_string()))
         }
+        freezer::SUBCOMMAND => Some(freezer::run_helper(std::env::args_os().skip(2))),
         _ => None,
     }
 }

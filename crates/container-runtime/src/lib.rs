@@ -9,6 +9,7 @@ mod cgroup;
 mod containerd;
 mod error;
 mod exec;
+pub mod freezer;
 pub mod fuzz;
 mod helper;
 mod host;

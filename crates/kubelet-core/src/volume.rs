@@ -68,6 +68,8 @@ pub enum Source {
     Persistent {
         /// Create the directory with mode 0777 if it is missing.
         create: bool,
+        /// The size in bytes to enforce, if the file system can.
+        size_limit: Option<u64>,
         /// `OnRootMismatch`: apply `fsGroup` only if the top directory does not have it yet.
         on_root_mismatch: bool,
     },

@@ -142,6 +142,8 @@ pub struct KubeletContext {
     pub counters: Mutex<LifecycleCounters>,
     /// Probe results.
     pub probes: Mutex<ProbeCounters>,
+    /// The pods that a backup has frozen.
+    pub pauses: crate::pauses::Pauses,
     /// Whether the node is shutting down.
     pub shutting_down: watch::Sender<bool>,
     /// Notified after every pod sync, which follows every change to a pod.

@@ -46,6 +46,7 @@ pub mod network;
 pub mod node_shutdown;
 pub mod node_status;
 pub mod orphans;
+pub mod pauses;
 pub mod plugin_watcher;
 pub mod pod_manager;
 pub mod pod_resources;

@@ -195,6 +195,7 @@ fn kubelet_context(setup: Setup) -> KubeletContext {
         evictions: Mutex::default(),
         counters: Mutex::default(),
         probes: Mutex::default(),
+        pauses: Default::default(),
         shutting_down: watch::Sender::new(false),
         planned: Notify::new(),
         handle: OnceLock::new(),

@@ -13,6 +13,7 @@ use container_runtime::pushed::is_pushed;
 use container_runtime::{ContainerId, Credentials, Propagation, PullError, Resources, RuntimeError};
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Network, Volumes, start_error};
+use kubelet_core::probe::ProbeResult;
 use kubelet_core::step::{HookAction, Outcome, Step, Target};
 use kubelet_core::volume::VolumeSet;
 use termination_message::{read_termination_message, remove_log};
@@ -82,7 +83,9 @@ impl<'a> StepExecutor<'a> {
         let done = match step {
             Step::PullImage { reference, secrets, any, .. } => return self.pull(reference, secrets, *any).await,
             Step::Probe { target, probe_kind, check, timeout } => {
-                let result = self.prober(target).probe(check, *timeout).await;
+                let (prober, pauses) = (self.prober(target), &self.kubelet.pauses);
+                let is_success = |result: &ProbeResult| *result == ProbeResult::Success;
+                let result = pauses.around(&self.worker.uid, || prober.probe(check, *timeout), is_success).await;
                 let pod = self.worker.inner.lock().pod.clone();
                 self.kubelet.probes.lock().count(pod, &target.name, *probe_kind, &result);
                 return Outcome::Probed(result);

@@ -100,6 +100,7 @@ async fn node() -> Node {
         evictions: Mutex::default(),
         counters: Mutex::default(),
         probes: Mutex::default(),
+        pauses: Default::default(),
         shutting_down: watch::Sender::new(false),
         planned: tokio::sync::Notify::new(),
         handle: OnceLock::new(),

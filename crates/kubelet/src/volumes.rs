@@ -88,11 +88,14 @@ impl VolumeWriter<'_> {
                 let check = *check;
                 blocking(move || host(&volume.path, check)).await
             }
-            Source::Persistent { create, on_root_mismatch } => {
-                let (create, on_root_mismatch) = (*create, *on_root_mismatch);
+            Source::Persistent { create, size_limit, on_root_mismatch } => {
+                let (create, size_limit, on_root_mismatch) = (*create, *size_limit, *on_root_mismatch);
                 let marker = self.kubelet.pod_dir(&self.pod.uid).join("volumes").join(&volume.name);
-                blocking(move || persistent::prepare(&volume.path, &marker, create, on_root_mismatch, volume.fs_group))
-                    .await
+                blocking(move || {
+                    persistent::prepare(&volume.path, &marker, create, on_root_mismatch, volume.fs_group)?;
+                    size_limit.map_or(Ok(()), |bytes| project_quota::limit(&volume.path, bytes).map(drop))
+                })
+                .await
             }
             Source::Nfs { from, options } => nfs::mount(from, options, &volume.path).await,
             // These are mounted earlier by the runtime, or by a driver.

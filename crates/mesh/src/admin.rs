@@ -20,6 +20,7 @@ mod secrets;
 pub(crate) mod server;
 pub(crate) mod status;
 mod tokens;
+mod volumes;
 
 /// File name of the admin socket in the data directory.
 pub(crate) const SOCKET: &str = "mesh.sock";
@@ -98,8 +99,21 @@ pub(crate) enum Request {
         /// Remove it even if it is reachable.
         force: bool,
     },
-    /// Removes this node from the cluster.
+    /// Removes this node from the cluster, unless it has the only copy of a volume.
     Leave,
+    /// Removes this node from the cluster in any case.
+    LeaveDeletingVolumes,
+    /// Makes one attempt to move this node's volumes to other nodes.
+    Evacuate {
+        /// Whether and how to move them.
+        request: actors::volumes::requests::evacuation::Request,
+        /// The options of the drain that follows. The node is cordoned first.
+        options: actors::membership::drain::Options,
+    },
+    /// Lists or acts on local volumes, or on the backups of the cluster's state.
+    Volumes(actors::volumes::requests::Selector, actors::volumes::requests::Action),
+    /// Returns the recovery key.
+    RecoveryKey,
     /// Makes one attempt to evict this node's pods.
     Drain {
         /// Which pods may be evicted despite losing data or not being recreated.

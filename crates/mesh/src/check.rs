@@ -4,6 +4,7 @@
 //! ([`machine`]). Tables of pure functions then turn it into one [`Finding`] per check. Checks never change anything.
 
 mod api;
+pub(crate) mod backups;
 mod consensus;
 pub(crate) mod diagnostics;
 pub(crate) mod firewall;

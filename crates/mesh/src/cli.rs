@@ -239,8 +239,8 @@ pub(crate) enum Command {
     },
     /// Restore a backup into an empty data directory, with this machine as the only member. Run `mesh up` afterwards
     Restore {
-        /// File written by `mesh backup`
-        file: PathBuf,
+        #[command(flatten)]
+        source: crate::command::restore::SourceArgs,
         /// Create new CAs and keys. This invalidates all existing kubeconfigs, ServiceAccount tokens and join tokens
         #[arg(long = "rotate-ca", alias = "new-authorities", overrides_with = "new_authorities")]
         new_authorities: bool,
@@ -250,8 +250,14 @@ pub(crate) enum Command {
         #[command(flatten)]
         node: NodeArgs,
     },
-    /// Drain this node and permanently remove it from the cluster
+    /// List, back up, move and restore local volumes. Run it on a voter
+    #[command(subcommand)]
+    Volume(crate::command::volume::VolumeCommand),
+    /// Move this node's volumes, drain it, and permanently remove it from the cluster
     Leave {
+        /// Do not move local volumes to other nodes. Their data is lost
+        #[arg(long)]
+        delete_volume_data: bool,
         #[command(flatten)]
         drain: DrainArgs,
         #[command(flatten)]
@@ -325,6 +331,12 @@ pub(crate) struct IdentityArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
+    /// List the scheduled backups of the cluster's state
+    List(ClientArgs),
+    /// Take a scheduled backup now, and wait for it
+    Now(ClientArgs),
+    /// Print the recovery key, which decrypts all scheduled backups. Keep it outside the cluster
+    Key(DataDirArgs),
     /// Check that a backup is intact and that this release can restore it, and print a summary
     Verify {
         /// File written by `mesh backup`

@@ -21,7 +21,7 @@ mod ping;
 pub(crate) mod pod_range;
 mod recover;
 mod remove;
-mod restore;
+pub(crate) mod restore;
 mod revoke;
 mod rotate;
 pub(crate) mod snapshot;
@@ -33,6 +33,7 @@ pub(crate) mod uninstall;
 mod up;
 pub(crate) mod upgrade;
 mod verify;
+pub(crate) mod volume;
 
 use std::sync::Arc;
 
@@ -76,17 +77,31 @@ pub(crate) fn run(cli: Cli) -> Result<()> {
         Command::Remove { node, force, client_args } => cli_runtime()?.block_on(remove::run(node, force, &client_args)),
         Command::Recover { yes_lose_data, client_args } => recover::run(yes_lose_data, &client_args),
         Command::Backup { command: Some(BackupCommand::Verify { file, output }), .. } => verify::run(&file, output),
+        Command::Backup { command: Some(BackupCommand::List(args)), .. } => {
+            cli_runtime()?.block_on(volume::list_state_backups(&args))
+        }
+        Command::Backup { command: Some(BackupCommand::Now(args)), .. } => {
+            cli_runtime()?.block_on(volume::back_up_state(&args))
+        }
+        Command::Backup { command: Some(BackupCommand::Key(at)), .. } => {
+            cli_runtime()?.block_on(backup::print_key(&at))
+        }
+        Command::Volume(command) => cli_runtime()?.block_on(volume::run(command)),
         Command::Backup { command: None, output, force, at } => {
             cli_runtime()?.block_on(backup::run(output, force, &at))
         }
         Command::Leader(leader) => cli_runtime()?.block_on(leader::run(leader)),
         Command::Snapshot { client_args } => cli_runtime()?.block_on(snapshot::run(&client_args)),
-        Command::Restore { file, new_authorities, output, node } => restore::run(&file, new_authorities, output, &node),
+        Command::Restore { source, new_authorities, output, node } => {
+            restore::run(&source, new_authorities, output, &node)
+        }
         Command::Rotate(rotate) => cli_runtime()?.block_on(rotate::run(rotate)),
         Command::Revoke { user, file, client_args } => {
             cli_runtime()?.block_on(revoke::run(user, file.as_deref(), &client_args))
         }
-        Command::Leave { drain, client_args } => cli_runtime()?.block_on(leave::run(&drain, &client_args)),
+        Command::Leave { delete_volume_data, drain, client_args } => {
+            cli_runtime()?.block_on(leave::run(&drain, delete_volume_data, &client_args))
+        }
         Command::Upgrade(args) => cli_runtime()?.block_on(upgrade::run(args)),
         Command::Uninstall(args) => cli_runtime()?.block_on(uninstall::run(args)),
         Command::Completion { shell } => completion::complete(shell),

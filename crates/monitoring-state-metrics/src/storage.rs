@@ -2,7 +2,10 @@
 
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::storage_class::STORAGE_CLASS;
+use api::kinds::storage_class::{
+    LOCAL, LOCAL_LAST_BACKUP, LOCAL_LAST_VERIFIED, LOCAL_PROBLEM, LOCAL_USED_BYTES, STORAGE_CLASS,
+};
+use api::meta;
 use api_json::Value;
 
 use crate::read::{Read, Take, labels, list};
@@ -67,6 +70,16 @@ pub(crate) const VOLUMES: KindMetrics = KindMetrics {
             "kube_persistentvolume_status_phase",
             Read::Enum("/status/phase", "phase", &["Pending", "Available", "Bound", "Released", "Failed"]),
         ),
+        Family::of("mesh_volume_used_bytes", Read::By(|one, take| annotation(one, LOCAL_USED_BYTES, take))),
+        Family::of(
+            "mesh_volume_last_backup_timestamp_seconds",
+            Read::By(|one, take| annotation(one, LOCAL_LAST_BACKUP, take)),
+        ),
+        Family::of(
+            "mesh_volume_last_verified_timestamp_seconds",
+            Read::By(|one, take| annotation(one, LOCAL_LAST_VERIFIED, take)),
+        ),
+        Family::of("mesh_volume_problem", Read::By(problem)),
     ]],
 };
 
@@ -86,6 +99,18 @@ pub(crate) const CLASSES: KindMetrics = KindMetrics {
         Family::of("kube_storageclass_labels", Read::By(labels)),
     ]],
 };
+
+/// Reads a local volume's annotation, which is a number or a time.
+fn annotation(one: &Value, key: &str, take: &mut Take<'_>) {
+    let value = |text: &str| text.parse().ok().or_else(|| Some(meta::parse_time(text)?.as_second() as f64));
+    meta::annotation(one, key).and_then(value).into_iter().for_each(|value| take(&[], value));
+}
+
+fn problem(one: &Value, take: &mut Take<'_>) {
+    if one["spec"]["csi"]["driver"] == LOCAL {
+        take(&[], f64::from(meta::annotation(one, LOCAL_PROBLEM).is_some()));
+    }
+}
 
 fn modes(one: &Value, take: &mut Take<'_>) {
     list(one, "/spec/accessModes").filter_map(Value::as_str).for_each(|mode| take(&[("access_mode", mode)], 1.0));

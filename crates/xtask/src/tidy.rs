@@ -30,6 +30,7 @@ const PURE: &[&str] = &[
     "monitoring-promql",
     "ingress-routes",
     "monitoring-state-metrics",
+    "volume-plan",
 ];
 
 /// One rule.

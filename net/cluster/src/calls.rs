@@ -66,6 +66,9 @@ calls! {
     Rpc 0x035 RESOLVE_PUSHED: "the name of a pushed image" => "its manifests, if it exists";
     Rpc 0x036 READ_PUSHED: "the digest of a pushed blob" => "the blob, or empty if the callee lacks it";
     Rpc 0x037 PUSHED_COMPLETE: "nothing" => "whether the callee has the blobs of all pushed images";
+    Rpc 0x038 BACKUP_STORE: "a repository that the leader granted the caller, and one access to it" => "its result";
+    Rpc 0x039 RECEIVE_VOLUME: "a volume that the leader granted the caller to send, then one pass" => "block hashes, then the result";
+    Rpc 0x03a EVACUATE: "whether to move the caller's volumes to other nodes" => "the data that only the caller has";
     Rpc 0x040 ROUTES: "nothing" => "the state that ingress proxies need, then updates until either side closes the stream";
 
     // Between voters.
@@ -84,6 +87,8 @@ calls! {
     Rpc 0x203 PORT_FORWARD: "a pod and a port" => "bytes in both directions";
     Rpc 0x204 RECORDS: "a query of the callee's log or metric history" => "frames, each with a type byte";
     Rpc 0x210 REMOVE_VOLUME: "a volume's directory" => "the error, if it was not removed";
+    Rpc 0x211 VOLUME_TASK: "a task for one of the callee's volumes, which ends if the caller closes the stream" => "its result";
+    Rpc 0x212 GRANT: "the repository or volume that a member may access until the caller closes the stream" => "an acknowledgement";
 
     // Calls from voters during an image push. An API server has already authorized the user.
     Rpc 0x220 MISSING_BLOBS: "a list of blobs" => "those that the callee lacks";

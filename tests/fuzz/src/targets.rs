@@ -47,6 +47,7 @@ pub const TARGETS: &[Target] = &[
     settings::ACCESS,
     settings::ID_TOKEN,
     settings::COREFILE,
+    settings::BACKUP,
     routes::ANNOTATIONS,
     routes::REGEX,
     routes::SOURCE,

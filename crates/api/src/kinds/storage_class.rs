@@ -60,6 +60,45 @@ pub const LOCAL: &str = "local.mesh.dev";
 /// Annotation on a volume of [`LOCAL`] that a pod has used. Its node then no longer creates the directory if it is missing.
 pub const LOCAL_INITIALIZED: &str = "local.mesh.dev/initialized";
 
+/// Annotation on a volume of [`LOCAL`] that was moved or restored, with the name of the node that has the current copy.
+pub const LOCAL_NODE: &str = "local.mesh.dev/node";
+
+/// Annotation that keeps pods that use a volume of [`LOCAL`] from being scheduled.
+pub const LOCAL_HOLD: &str = "local.mesh.dev/hold";
+
+/// The value of [`LOCAL_HOLD`] during a move.
+pub const HOLD_MOVING: &str = "Moving";
+
+/// The value of [`LOCAL_HOLD`] during a restore. It also keeps containers from starting.
+pub const HOLD_RESTORING: &str = "Restoring";
+
+/// Annotation on a new volume of [`LOCAL`] with the name of the VolumeSnapshot that it must be filled from.
+pub const LOCAL_SOURCE: &str = "local.mesh.dev/source";
+
+/// Annotation on a volume of [`LOCAL`] whose size is enforced where the file system can do so.
+pub const LOCAL_LIMITED: &str = "local.mesh.dev/enforce-size";
+
+/// Annotation on a volume of [`LOCAL`] whose pod a drain is waiting for, with the name of the node.
+pub const LOCAL_DRAINING: &str = "local.mesh.dev/draining";
+
+/// The parameter or annotation of a class whose volumes move when their node is drained.
+pub const LOCAL_MOVE_ON_DRAIN: &str = "local.mesh.dev/move-on-drain";
+
+/// Annotation on a volume of [`LOCAL`] with the bytes that it occupies.
+pub const LOCAL_USED_BYTES: &str = "local.mesh.dev/used-bytes";
+
+/// Annotation on a volume of [`LOCAL`] with the time of its newest backup.
+pub const LOCAL_LAST_BACKUP: &str = "local.mesh.dev/last-backup";
+
+/// Annotation on a volume of [`LOCAL`] with the time at which a backup was last read back.
+pub const LOCAL_LAST_VERIFIED: &str = "local.mesh.dev/last-verified";
+
+/// Annotation on a volume of [`LOCAL`] that describes its problems, if it has any.
+pub const LOCAL_PROBLEM: &str = "local.mesh.dev/problem";
+
+/// The API group of VolumeSnapshots.
+pub const SNAPSHOT_GROUP: &str = "snapshot.storage.k8s.io";
+
 /// The name of the built-in class that uses [`LOCAL`].
 pub const LOCAL_CLASS: &str = "local";
 

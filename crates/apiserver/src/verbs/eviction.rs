@@ -23,6 +23,7 @@ use crate::state::ServerState;
 use crate::status::ApiError;
 
 mod budget;
+mod volumes;
 
 /// The condition set on an evicted pod.
 const CONDITION: Condition<'static> = Condition {
@@ -48,7 +49,8 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     options.dry_run |= write.dry_run;
     let commit_options = CommitOptions { dry_run: options.dry_run, ..write.commit_options() };
     // Preconditions only cover budgets that were read. Catch up first, so that a new budget is not missed.
-    shared.storage.read(Freshness::Linearizable).await?;
+    let view = shared.storage.read(Freshness::Linearizable).await?;
+    volumes::check(shared, view, (&target.namespace, &target.name), options.dry_run).await?;
     let mut last_budget = None;
     let decided = {
         let decide = |view: &View| step(shared, view, &request, &options, &mut last_budget);

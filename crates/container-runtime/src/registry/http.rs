@@ -122,7 +122,20 @@ impl Http {
     ///
     /// # Errors
     /// Fails if the connection fails or times out.
-    pub async fn send(&self, uri: &Uri, mut request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
+    pub async fn send(&self, uri: &Uri, request: Request<Full<Bytes>>) -> io::Result<Response<Incoming>> {
+        self.send_within(uri, request, RESPONSE_TIMEOUT).await
+    }
+
+    /// Like [`Http::send`], with a timeout that can allow for a large request body.
+    ///
+    /// # Errors
+    /// Fails if the connection fails or times out.
+    pub async fn send_within(
+        &self,
+        uri: &Uri,
+        mut request: Request<Full<Bytes>>,
+        limit: Duration,
+    ) -> io::Result<Response<Incoming>> {
         let authority = uri.authority().ok_or_else(|| io::Error::other("no host"))?.to_string();
         let headers = request.headers_mut();
         headers.insert(header::HOST, HeaderValue::from_str(&authority).map_err(io::Error::other)?);
@@ -138,7 +151,7 @@ impl Http {
             let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
             *request.uri_mut() = path.parse().map_err(io::Error::other)?;
         }
-        let exchanged = timeout(RESPONSE_TIMEOUT, async {
+        let exchanged = timeout(limit, async {
             match uri.scheme_str() {
                 Some("http") => exchange(connect(proxy.as_ref().map_or(uri, Intercept::uri), 80).await?, request).await,
                 _ => {
@@ -152,9 +165,7 @@ impl Http {
                 }
             }
         });
-        exchanged
-            .await
-            .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {RESPONSE_TIMEOUT:?}")))?
+        exchanged.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}")))?
     }
 }
 

@@ -1,13 +1,15 @@
 //! The built-in provisioner, whose volumes are directories on one node.
 //!
 //! The node creates the directory when a pod first uses it. The scheduler selects the node for the first pod; with
-//! immediate binding, any ready node is used. Capacity is not enforced.
+//! immediate binding, any ready node is used.
 
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA};
 use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, SELECTED_NODE};
 use api::kinds::read::{is_true, items, text};
-use api::kinds::storage_class::LOCAL;
+use api::kinds::storage_class::{
+    HOLD_RESTORING, LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_SOURCE, SNAPSHOT_GROUP,
+};
 use api::{condition, meta};
 use api_json::{Value, json};
 use jiff::Timestamp;
@@ -55,11 +57,21 @@ fn unsupported(claim: &Value) -> Option<&'static str> {
         (text(claim, "/spec/volumeMode") == "Block", "block volumes are not supported: volumeMode must be Filesystem"),
         (given("/spec/selector"), "claim Selector is not supported"),
         (
-            given("/spec/dataSource") || given("/spec/dataSourceRef"),
-            "dataSource is not supported: local volumes start empty",
+            (given("/spec/dataSource") || given("/spec/dataSourceRef")) && snapshot_source(claim).is_none(),
+            "dataSource is not supported unless it is a VolumeSnapshot in the claim's namespace",
         ),
     ];
     checks.into_iter().find(|(is_so, _)| *is_so).map(|(_, why)| why)
+}
+
+/// Returns the name of the VolumeSnapshot that a claim is to be filled from.
+fn snapshot_source(claim: &Value) -> Option<&str> {
+    let source =
+        ["dataSourceRef", "dataSource"].iter().map(|field| &claim["spec"][*field]).find(|source| source.is_object())?;
+    let is_here = ["", meta::namespace(claim)].contains(&source["namespace"].as_str().unwrap_or_default());
+    source["name"]
+        .as_str()
+        .filter(|_| is_here && source["apiGroup"] == SNAPSHOT_GROUP && source["kind"] == "VolumeSnapshot")
 }
 
 /// Selects a ready node. The choice is stable for a claim while the set of nodes is unchanged.
@@ -115,9 +127,16 @@ fn volume(claim: &Value, class: &Value, node: &Value) -> Value {
     let host = meta::label(node, HOSTNAME).unwrap_or_else(|| meta::name(node));
     let here = json!({ "matchExpressions": [{ "key": HOSTNAME, "operator": "In", "values": [host] }] });
     let policy = Some(text(class, "/reclaimPolicy")).filter(|policy| !policy.is_empty()).unwrap_or("Delete");
+    let mut annotations = json!({ PROVISIONED_BY: LOCAL, LOCAL_LIMITED: "true" });
+    if let Some(snapshot) = snapshot_source(claim) {
+        // Marking it as initialized keeps a node on an older release from starting pods with an empty directory.
+        for (key, value) in [(LOCAL_SOURCE, snapshot), (LOCAL_HOLD, HOLD_RESTORING), (LOCAL_INITIALIZED, "true")] {
+            annotations[key] = value.into();
+        }
+    }
     json!({
         "metadata": {
-            "name": name, "annotations": { PROVISIONED_BY: LOCAL },
+            "name": name, "annotations": annotations,
             "finalizers": [persistent_volume::PROTECTION, REMOVE_DATA],
         },
         "spec": {

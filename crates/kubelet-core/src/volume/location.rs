@@ -10,8 +10,9 @@ use std::path::{Path, PathBuf};
 use api::gotext::quote;
 use api::kinds::persistent_volume_claim::BIND_COMPLETED;
 use api::kinds::read::{is_true, items, text};
-use api::kinds::storage_class::{LOCAL, LOCAL_INITIALIZED};
+use api::kinds::storage_class::{HOLD_RESTORING, LOCAL, LOCAL_HOLD, LOCAL_INITIALIZED, LOCAL_LIMITED, LOCAL_NODE};
 use api::meta;
+use api::quantity::Quantity;
 use api_json::Value;
 use serde::Deserialize;
 
@@ -139,7 +140,9 @@ fn bound(
         let options = items(volume, "/spec/mountOptions").iter().filter_map(Value::as_str);
         return Ok(nfs(sources, spec, &source, options.map(str::to_owned).collect()));
     }
-    let persistent = |create| Some(Source::Persistent { create, on_root_mismatch: is_on_root_mismatch(sources) });
+    let persistent = |create, size_limit| {
+        Some(Source::Persistent { create, size_limit, on_root_mismatch: is_on_root_mismatch(sources) })
+    };
     let at = |path: &Path, source| Location { path: path.into(), source, read_only: false };
     if let Some(host) = volume.pointer("/spec/hostPath").filter(|one| one.is_object()) {
         let host = HostPath { path: text(host, "/path").to_owned(), kind: text(host, "/type").to_owned() };
@@ -147,15 +150,25 @@ fn bound(
         return Ok(at(&path, Some(Source::Host { check: check(&host.kind) })));
     }
     if let Some(path) = volume.pointer("/spec/local/path").and_then(Value::as_str) {
-        return Ok(at(Path::new(path), persistent(false)));
+        return Ok(at(Path::new(path), persistent(false, None)));
     }
     let handle = text(volume, "/spec/csi/volumeHandle");
     if driver != LOCAL || !is_plain(handle) {
         return Err(VolumeError::Failed(NO_DRIVER.to_owned()));
     }
+    let name = quote(meta::name(volume));
+    if let Some(node) = meta::annotation(volume, LOCAL_NODE).filter(|node| *node != sources.node.name) {
+        return Err(VolumeError::Failed(format!("volume {name} is now on node {node}")));
+    }
+    if meta::annotation(volume, LOCAL_HOLD) == Some(HOLD_RESTORING) {
+        return Err(VolumeError::Failed(format!("volume {name} is being restored; see the events of its claim")));
+    }
+    let capacity = volume.pointer("/spec/capacity/storage").and_then(|size| Quantity::from_json(size).ok());
+    let size_limit = capacity.filter(|_| meta::annotation(volume, LOCAL_LIMITED) == Some("true"));
+    let size_limit = size_limit.and_then(|size| u64::try_from(size.value()).ok());
     let read_only = is_true(volume, "/spec/csi/readOnly");
     let is_new = meta::annotation(volume, LOCAL_INITIALIZED).is_none();
-    Ok(Location { path: sources.node.volumes_dir.join(handle), source: persistent(is_new), read_only })
+    Ok(Location { path: sources.node.volumes_dir.join(handle), source: persistent(is_new, size_limit), read_only })
 }
 
 /// Returns whether a handle is a single directory name that is neither hidden nor a path traversal.

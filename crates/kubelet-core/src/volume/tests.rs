@@ -193,7 +193,7 @@ fn check_claim(claim: Value, volume: Value, spec: &Value, expect: Result<(&str, 
 fn claim_resolves_to_bound_volume() {
     let spec = json!({"securityContext": {"fsGroup": 7}, "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]});
     let check = |volume: Value, expect| check_claim(json!({}), volume, &spec, expect);
-    let persistent = |make| Source::Persistent { create: make, on_root_mismatch: false };
+    let persistent = |make| Source::Persistent { create: make, size_limit: None, on_root_mismatch: false };
     let ours = |handle: &str| json!({"spec": {"csi": {"driver": "local.mesh.dev", "volumeHandle": handle}}});
     let host = Source::Host { check: HostCheck::Directory };
     check(json!({"spec": {"hostPath": {"path": "/x", "type": "Directory"}}}), Ok(("/x", host, None)));

@@ -1,4 +1,4 @@
-//! Local persistent volume directories: creates them, applies `fsGroup`, and removes them.
+//! Local persistent volume directories: creates them and applies `fsGroup`.
 //!
 //! Containers may write to them concurrently, so every directory is opened from the volume's root without following
 //! symlinks.
@@ -27,8 +27,7 @@ const DIR_BITS: u32 = 0o2770;
 /// Mode of the parent directory of the node's volumes, which only root may enter.
 const VOLUMES: u32 = 0o700;
 
-const MISSING: &str =
-    "the volume's data is missing on this node. Restore the directory, or create it to start with an empty volume";
+const MISSING: &str = "the volume's data is missing on this node. Restore it with `mesh volume restore`, or create the directory to start with an empty volume";
 
 /// Creates a volume's directory if `create` is set, and applies `fsGroup` recursively. This happens once per pod:
 /// `marker` is a directory in the pod's directory that is created afterwards. Blocking.
@@ -58,17 +57,6 @@ pub fn prepare(path: &Path, marker: &Path, create: bool, on_root_mismatch: bool,
         }
     }
     ensure_dir(marker, WORLD_WRITABLE)
-}
-
-/// Removes a volume and its contents. Succeeds if it does not exist. Blocking.
-///
-/// # Errors
-/// Returns the I/O error.
-pub fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
 }
 
 /// Applies `fsGroup` recursively. The root is changed last, so its group shows that the whole tree is done.
@@ -162,9 +150,6 @@ mod tests {
         assert_eq!((gid_and_mode(&root.join("a")).0, gid_and_mode(&root).1), (GROUP, 0o2777));
         assert_eq!((gid_and_mode(&outside).1, gid_and_mode(&root.join("a/out")).0), (0o600, GROUP));
         assert_ne!(gid_and_mode(&outside).0, GROUP);
-        remove(&root).unwrap();
-        remove(&root).unwrap();
-        assert!(!root.exists() && outside.exists());
     }
 
     #[test]

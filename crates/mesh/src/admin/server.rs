@@ -22,7 +22,9 @@ use tokio::time::timeout;
 use tracing::debug;
 
 use super::secrets::voter_secrets;
-use super::{AdminResponse, Down, Request, backup, credentials, images, paths, ping, pod_ranges, raft, status, tokens};
+use super::{
+    AdminResponse, Down, Request, backup, credentials, images, paths, ping, pod_ranges, raft, status, tokens, volumes,
+};
 
 /// Maximum request size in bytes.
 const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -92,7 +94,7 @@ async fn serve_connection(node: &Node, stream: UnixStream) -> Result<Option<Shut
         return Ok(None);
     }
     let shutdown = match request {
-        Request::Leave => Some(ShutdownReason::Left),
+        Request::Leave | Request::LeaveDeletingVolumes => Some(ShutdownReason::Left),
         Request::Down => Some(ShutdownReason::Down),
         _ => None,
     };
@@ -132,7 +134,14 @@ async fn handle(node: &Node, request: Request) -> Result<Value> {
             let removed = removal::remove(context, &node, force).await?;
             Ok(json!({ "name": removed.name, "id": removed.id.to_string() }))
         }
-        Request::Leave => leave(context).await,
+        Request::Leave => leave(context, false).await,
+        Request::LeaveDeletingVolumes => leave(context, true).await,
+        Request::Evacuate { request, options } => {
+            others(context)?;
+            volumes::evacuate(node, request, options).await
+        }
+        Request::Volumes(selector, action) => volumes::handle(context, &selector, &action).await,
+        Request::RecoveryKey => volumes::recovery_key(context).await,
         Request::Drain { options } => {
             others(context)?;
             Ok(api_json::to_value(node.drain(options).await?)?)
@@ -185,8 +194,11 @@ fn others(context: &Context) -> Result<Vec<Arc<net_cluster::Peer>>> {
     Ok(others)
 }
 
-async fn leave(context: &Context) -> Result<Value> {
+async fn leave(context: &Context, deletes_volumes: bool) -> Result<Value> {
     let others = others(context)?;
+    if !deletes_volumes {
+        volumes::ensure_evacuated(context).await?;
+    }
     context.leaving.store(true, Ordering::Relaxed);
     let mut last = anyhow!("no other voter is known");
     // A non-voter cannot commit the removal. The last voter therefore commits its own, after handing its vote to

@@ -57,6 +57,9 @@ pub(crate) struct Status {
     /// The error from contacting containerd. `None` if it responds or the node runs no pods.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) containerd_down: Option<String>,
+    /// The state of local volumes and scheduled backups. Only voters know it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) backups: Option<actors::volumes::requests::Summary>,
     /// The state of this node's actors. Only printed in JSON output.
     pub(crate) actors: Vec<api_json::Value>,
 }
@@ -195,6 +198,9 @@ async fn now(node: &Node) -> Result<Status> {
         members: members.collect(),
         dataplane: dataplane(context).await,
         containerd_down: containerd_down(context).await,
+        backups: actors::volumes::requests::summary(context).await.unwrap_or_else(|error| {
+            Some(actors::volumes::requests::Summary { problems: vec![error.to_string()], ..Default::default() })
+        }),
         actors: node.observe().await.iter().map(observe).collect(),
     })
 }

@@ -4,7 +4,9 @@
 use membership::Role;
 
 use super::machine::Machine;
-use super::{Check, CheckResult, Finding, State, api, consensus, evaluate_all, pods, reachability, resources, warn};
+use super::{
+    Check, CheckResult, Finding, State, api, backups, consensus, evaluate_all, pods, reachability, resources, warn,
+};
 use crate::admin::api_probe::ApiProbes;
 use crate::admin::status::Status;
 
@@ -35,6 +37,7 @@ const CHECKS: &[Check<HealthInput>] = &[
     Check { name: "dataplane", evaluate: |input| pods::dataplane(&input.status) },
     Check { name: "containerd", evaluate: |input| pods::containerd_down(input.status.containerd_down.as_ref()?) },
     Check { name: "disk space", evaluate: |input| resources::space(&input.machine) },
+    Check { name: "backups", evaluate: |input| backups::evaluate(&input.status) },
 ];
 
 /// Returns the checks that warn or fail.

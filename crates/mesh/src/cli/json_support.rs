@@ -8,6 +8,7 @@ use super::Cli;
 /// Commands without `-o json`, each with the reason.
 const EXEMPT: &[(&str, &str)] = &[
     ("mesh backup", "-o is the output file; `mesh backup verify` describes a backup"),
+    ("mesh backup key", "prints one line, which is saved to a file"),
     ("mesh chaos forward", "internal: started by `mesh chaos delay` and `bandwidth`"),
     ("mesh completion", "prints a shell script"),
     ("mesh test", "prints a kubeconfig, or runs a command"),

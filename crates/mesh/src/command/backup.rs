@@ -51,6 +51,15 @@ pub(crate) async fn run(output: Option<PathBuf>, force: bool, at: &DataDirArgs) 
     Ok(())
 }
 
+/// Prints the recovery key of the scheduled backups.
+pub(crate) async fn print_key(at: &DataDirArgs) -> Result<()> {
+    println!("{}", client::call::<String>(&at.data_dir, &Request::RecoveryKey).await?);
+    eprintln!(
+        "This key decrypts every backup, and so every Secret. Keep it outside the cluster, like a root password."
+    );
+    Ok(())
+}
+
 /// Writes to a temporary file next to `path`, syncs it, and renames it into place.
 async fn write(channel: &mut Channel, path: &Path, force: bool) -> Result<u64> {
     let temporary = PathBuf::from(format!("{}.{UNFINISHED}", path.display()));

@@ -1,4 +1,4 @@
-//! `mesh leave`: drains this node, then removes it from the cluster.
+//! `mesh leave`: moves this node's volumes, drains it, and then removes it from the cluster.
 //!
 //! The flags and the order of steps follow `kubectl drain`. `actors::membership::drain` decides what happens to each
 //! pod.
@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use actors::membership::drain::{Options, Pass};
-use anyhow::{Context, Result, bail};
+use actors::volumes::requests::evacuation::{self, Evacuation};
+use anyhow::{Context, Result, bail, ensure};
 use api_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -28,19 +29,53 @@ const PASS_TIMEOUT: Duration = Duration::from_secs(600);
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Leaves the cluster and prints the result.
-pub(crate) async fn run(args: &DrainArgs, client_args: &ClientArgs) -> Result<()> {
-    let (data_dir, name) = (&client_args.at.data_dir, leave(args, &client_args.at.data_dir).await?);
+pub(crate) async fn run(args: &DrainArgs, deletes_volumes: bool, client_args: &ClientArgs) -> Result<()> {
+    let (data_dir, name) = (&client_args.at.data_dir, leave(args, deletes_volumes, &client_args.at.data_dir).await?);
     let message = format!("node {name} has left the cluster; it will now stop and empty {}", data_dir.display());
     client_args.output.print(&json!({ "name": name }), message)
 }
 
 /// Drains the node and removes it from the cluster, after which the node exits by itself. Returns the node's name.
-pub(super) async fn leave(args: &DrainArgs, data_dir: &Path) -> Result<String> {
+pub(super) async fn leave(args: &DrainArgs, deletes_volumes: bool, data_dir: &Path) -> Result<String> {
     if !args.no_drain {
+        if !deletes_volumes {
+            move_volumes(args, data_dir).await.context("this node has not left the cluster")?;
+        }
         drain(args, data_dir, None).await?;
     }
     eprintln!("leaving the cluster");
-    client::call_with_timeout(data_dir, &Request::Leave, LEAVE_TIMEOUT).await
+    let request = if deletes_volumes { Request::LeaveDeletingVolumes } else { Request::Leave };
+    client::call_with_timeout(data_dir, &request, LEAVE_TIMEOUT).await
+}
+
+/// Moves the local volumes to other nodes. Their pods keep running until the copies are nearly complete.
+async fn move_volumes(args: &DrainArgs, data_dir: &Path) -> Result<()> {
+    let options = Options { force: args.force, delete_emptydir_data: args.delete_emptydir_data };
+    let (mut request, mut shown, started) =
+        (evacuation::Request { move_since: None, force: args.force }, Vec::new(), Instant::now());
+    loop {
+        let left: Evacuation =
+            client::call_with_timeout(data_dir, &Request::Evacuate { request, options }, PASS_TIMEOUT).await?;
+        ensure!(
+            left.errors.is_empty(),
+            "{}; or pass --delete-volume-data to give up this node's data",
+            left.errors.join("; ")
+        );
+        if left.volumes.is_empty() {
+            return Ok(());
+        }
+        left.volumes
+            .iter()
+            .filter(|line| !shown.contains(*line))
+            .for_each(|line| eprintln!("volume {}", crate::text::printable(line)));
+        if let Some(seconds) = args.timeout.filter(|seconds| started.elapsed().as_secs() >= seconds.unsigned_abs()) {
+            bail!("after {seconds} s its volumes are still being moved; the moves continue, so try again later");
+        }
+        shown = left.volumes;
+        if request.move_since.replace(request.move_since.unwrap_or(left.revision)).is_some() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
 }
 
 /// Drains this node, or the member `node`.

@@ -1,5 +1,7 @@
 //! `mesh restore`: restores a backup with this machine as the cluster's only member. See `actors::store::restore`.
 
+mod source;
+
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -8,25 +10,36 @@ use anyhow::{Context, Result};
 use api_json::json;
 use indicatif::{HumanBytes, HumanDuration};
 
+pub(crate) use self::source::SourceArgs;
 use super::image::spinner;
 use crate::cli::NodeArgs;
 use crate::config;
 use crate::text::Output;
 
 /// Verifies the backup, prints a summary and writes the data directory.
-pub(crate) fn run(file: &Path, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {
+pub(crate) fn run(source: &SourceArgs, new_authorities: bool, output: Output, args: &NodeArgs) -> Result<()> {
     // This is the only provider in the binary, so an error only means that it is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let config = config::load(args)?;
+    let fetched =
+        source.fetch(&config.data_dir).with_context(|| format!("cannot restore from {}", source.file.display()))?;
+    let in_memory = fetched.as_ref().map(|file| format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(file)));
+    let (file, shown) = (in_memory.as_ref().map_or(&*source.file, Path::new), source.file.display());
     // The file is read twice: once to verify it and once to load it.
     let total = file.metadata().with_context(|| file.display().to_string())?.len().saturating_mul(2);
-    let progress = spinner(format!("reading {}", file.display()));
+    let progress = spinner(format!("reading {shown}"));
     let mut done = 0;
-    let restore = Restore::open(file, &config, |bytes| {
+    let mut restore = Restore::open(file, &config, |bytes| {
         done += bytes;
-        progress.set_message(format!("reading {}, {} of {}", file.display(), HumanBytes(done), HumanBytes(total)));
+        progress.set_message(format!("reading {shown}, {} of {}", HumanBytes(done), HumanBytes(total)));
     })?;
     eprint!("{}", summary(&restore, new_authorities));
+    if source.restores_volumes() {
+        restore.add(actors::volumes::recovery::restore_volumes());
+        eprintln!(
+            "- Once the node runs, it restores the volumes that have backups in S3. `mesh volume list` shows the progress."
+        );
+    }
     progress.set_message("writing the restored state");
     let name = restore.recovery().voter.name.clone();
     let revision = restore.restore(new_authorities)?;

@@ -87,7 +87,7 @@ fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
         1 => "1 problem, see below".to_owned(),
         many => format!("{many} problems, see below"),
     };
-    let head = [
+    let mut head = vec![
         format!("Node     {} ({}), {ready}", status.name, status.id),
         format!(
             "Cluster  {}, {} of {} members reachable",
@@ -107,6 +107,9 @@ fn render(status: &Status, problems: &[Finding], only_here: bool) -> String {
         ),
         format!("Health   {health}; run `mesh check` for details"),
     ];
+    if let Some(backups) = crate::check::backups::describe(status) {
+        head.insert(head.len() - 1, format!("Backups  {backups}"));
+    }
     let below = if problems.is_empty() { String::new() } else { format!("\n\n{}", super::check::render(problems)) };
     format!("{}\n\n{}{}{below}", head.join("\n"), render_members(status), render_reasons(&status.members))
 }

@@ -36,6 +36,9 @@ pub(crate) struct UninstallArgs {
     /// Do not leave the cluster, for example if it is unreachable. The node stays a member until you run `mesh remove`
     #[arg(long, conflicts_with_all = ["timeout", "force", "delete_emptydir_data", "no_drain"])]
     pub(crate) keep_member: bool,
+    /// Do not move local volumes to other nodes first. --no-drain implies this
+    #[arg(long)]
+    pub(crate) delete_volume_data: bool,
     #[command(flatten)]
     pub(crate) drain: DrainArgs,
     /// Output format
@@ -78,7 +81,7 @@ pub(crate) async fn run(args: UninstallArgs) -> Result<()> {
     match &state {
         MemberState::Running { others: 1.., .. } if !args.keep_member => {
             let pid = client::process(&data_dir).await?;
-            let left = leave::leave(&args.drain, &data_dir).await;
+            let left = leave::leave(&args.drain, args.delete_volume_data || args.drain.no_drain, &data_dir).await;
             let name =
                 left.context("nothing was removed (pass --keep-member to uninstall without leaving the cluster)")?;
             report.note(format!("node {name} has left the cluster"));

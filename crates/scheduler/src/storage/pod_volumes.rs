@@ -71,6 +71,9 @@ impl<'a> PodVolumes<'a> {
                 immediate = true;
             }
         }
+        if let Some(held) = volumes.bound.iter().flatten().find(|volume| volume.is_held()) {
+            return Err(format!("persistentvolume {:?} is being moved or restored", held.name()));
+        }
         volumes.waiting.sort_by_key(|one| one.claim.pointer("/spec/resources/requests/storage").map(size));
         if immediate { Err("pod has unbound immediate PersistentVolumeClaims".to_owned()) } else { Ok(volumes) }
     }

@@ -3,6 +3,7 @@
 
 use api::kinds::persistent_volume::fit;
 use api::kinds::read::text;
+use api::kinds::storage_class::LOCAL_HOLD;
 use api::meta;
 use api_json::Value;
 use serde::Deserialize;
@@ -46,6 +47,11 @@ impl Volume {
     /// Returns whether the volume can still be bound.
     pub(super) fn is_free(&self) -> bool {
         !matches!(text(&self.object, "/status/phase"), "Bound" | "Released" | "Failed")
+    }
+
+    /// Returns whether the volume is being moved or restored, so that its node is about to change.
+    pub(super) fn is_held(&self) -> bool {
+        meta::annotation(&self.object, LOCAL_HOLD).is_some()
     }
 
     /// Returns whether the node can mount the volume.

@@ -81,3 +81,24 @@ pub(super) const COREFILE: Target = Target {
         ])
     },
 };
+
+pub(super) const BACKUP: Target = Target {
+    name: "backup settings",
+    run: |bytes| {
+        let text = text(bytes);
+        let (key, value) = text.split_once('=').unwrap_or_default();
+        let _ = volume_plan::policy::Policy::default().set(&format!("local.mesh.dev/{key}"), value, true);
+        if let Ok(s3) = volume_plan::settings::S3::parse(value) {
+            assert_eq!(volume_plan::settings::S3::parse(&s3.url()), Ok(s3), "a URL survives being printed");
+        }
+    },
+    seeds: || {
+        texts(&[
+            "backup=peer, s3",
+            "backup-interval=1h30m",
+            "restore-after=7d",
+            "backup-path=a/b",
+            "=s3:https://h:9000/b/c",
+        ])
+    },
+};

@@ -13,6 +13,7 @@ use super::super::read::{entries, items, text};
 use super::modes;
 use super::warnings::MOUNT_OPTIONS;
 use crate::field::{Errors, Path};
+use crate::kinds::storage_class::{LOCAL, LOCAL_NODE};
 use crate::meta;
 use crate::quantity::Quantity;
 
@@ -194,11 +195,14 @@ fn sources(object: &Value) -> Value {
     Value::Object(all.collect())
 }
 
-/// Node affinity is immutable once set, except for replacing beta labels with their GA names.
+/// Node affinity is immutable once set, except for replacing beta labels with their GA names, and for moving one of
+/// Mesh's local volumes.
 fn affinity_update(new: &Value, old: &Value, errors: &mut Errors) {
     let affinity = |object: &Value| object.pointer("/spec/nodeAffinity").cloned().unwrap_or_default();
     let (mut before, after) = (affinity(old), affinity(new));
-    if before.is_null() {
+    let is_moved = text(old, "/spec/csi/driver") == LOCAL
+        && meta::annotation(old, LOCAL_NODE) != meta::annotation(new, LOCAL_NODE);
+    if before.is_null() || is_moved {
         return;
     }
     rename(&mut before, &after);

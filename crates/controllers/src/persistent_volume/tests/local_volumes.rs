@@ -42,7 +42,10 @@ fn reports_unsupported_claims() {
         "block volumes are not supported: volumeMode must be Filesystem",
     );
     check(json!({ "spec": { "selector": {} } }), "claim Selector is not supported");
-    check(json!({ "spec": { "dataSource": {} } }), "dataSource is not supported: local volumes start empty");
+    check(
+        json!({ "spec": { "dataSource": {} } }),
+        "dataSource is not supported unless it is a VolumeSnapshot in the claim's namespace",
+    );
     let nowhere = World::default().class("x", class(LOCAL, "Immediate")).claimed(annotated_claim(None, json!({})));
     assert_eq!(nowhere.planned(&CONTROLLER, &of_claim()), [why("no eligible node is ready")]);
     assert!(nowhere.plan(&CONTROLLER, &of_claim()).wake_at.is_some());

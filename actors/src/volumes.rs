@@ -1,0 +1,42 @@
+//! Backs up, moves and restores local volumes, and backs up the cluster's state (ADR 108).
+//!
+//! `leader` executes the plans of the `volume-plan` crate by sending tasks to nodes. `node` runs those tasks with the
+//! `volume-data` crate. [`requests`] serves the operator's commands, and [`recovery`] reads a backup without a cluster.
+
+mod inventory;
+pub(crate) mod leader;
+pub(crate) mod node;
+mod placement;
+pub(crate) mod records;
+pub mod recovery;
+pub mod requests;
+mod s3;
+mod snapshots;
+mod wire;
+
+use std::sync::Arc;
+
+use net_cluster::calls::{BACKUP_STORE, EVACUATE, GRANT, RECEIVE_VOLUME, VOLUME_TASK};
+use net_cluster::{Channel, Method, NodeId};
+use supervisor::Error;
+
+use crate::context::Context;
+
+/// The methods that [`serve`] handles.
+pub(crate) const METHODS: [Method; 5] = [BACKUP_STORE, RECEIVE_VOLUME, EVACUATE, VOLUME_TASK, GRANT];
+
+/// Handles a member's call.
+pub(crate) async fn serve(
+    context: Arc<Context>,
+    caller: NodeId,
+    method: Method,
+    channel: Channel,
+) -> Result<(), Error> {
+    match method {
+        BACKUP_STORE => node::peer_store::serve(&context, caller, channel).await,
+        RECEIVE_VOLUME => node::transfer::serve(context, caller, channel).await,
+        EVACUATE => requests::evacuation::serve(&context, caller, channel).await,
+        VOLUME_TASK => node::serve_task(context, channel).await,
+        _ => node::serve_grant(&context, channel).await,
+    }
+}

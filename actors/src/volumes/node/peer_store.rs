@@ -1,0 +1,175 @@
+//! Stores other members' repositories in `<dataDir>/backups`, and accesses those on other members.
+//!
+//! A call is a JSON header and then the content in frames, in each direction. The storing node never has a key.
+
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kubelet_core::volume::is_plain;
+use net_cluster::calls::BACKUP_STORE;
+use net_cluster::{Channel, Dial, NodeId, Protocol};
+use serde::{Deserialize, Serialize};
+use supervisor::Error;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+use volume_data::Store;
+use volume_data::store::{Directory, FILE_BYTES_MAX};
+
+use super::Worker;
+use crate::context::Context;
+use crate::context::local_volumes::Access;
+use crate::volumes::s3::Bridge;
+use crate::volumes::wire;
+
+const FRAME_BYTES: usize = 256 << 10;
+
+/// The timeout for one call. A pack takes this long at 14 KiB/s.
+const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Call {
+    List(String),
+    Read(String, Option<Range<u64>>),
+    /// A path and the length of the content that follows.
+    Write(String, usize),
+    Remove(String),
+    Destroy,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+enum Response {
+    /// The length of the content that follows.
+    Done(usize),
+    NotFound,
+    Failed(String),
+}
+
+/// Returns the directory with the repositories that this node stores.
+pub(in crate::volumes) fn root(context: &Context) -> PathBuf {
+    context.config.data_dir.join("backups")
+}
+
+fn directory(context: &Context, path: &str) -> io::Result<Directory> {
+    let invalid = || io::Error::other(format!("{path:?} is not the path of a repository"));
+    path.split('/').all(is_plain).then(|| Directory(root(context).join(path))).ok_or_else(invalid)
+}
+
+/// Removes what earlier writers left, before a new one starts.
+pub(in crate::volumes) async fn prepare(context: &Context, access: &Access) -> Result<(), Error> {
+    let Access::Repository { path, is_writable: true } = access else { return Ok(()) };
+    let directory = directory(context, path)?;
+    Ok(spawn_blocking(move || directory.remove_unfinished()).await??)
+}
+
+pub(in crate::volumes) async fn serve(context: &Context, caller: NodeId, mut channel: Channel) -> Result<(), Error> {
+    let (path, call): (String, Call) = wire::receive(&mut channel).await?;
+    let has = |is_writable| {
+        context.volumes.granted(caller, &Access::Repository { path: path.clone(), is_writable }).is_some()
+    };
+    if !(has(true) || matches!(call, Call::List(_) | Call::Read(..)) && has(false)) {
+        wire::send(&mut channel, &Response::Failed("it restarted, or the leader changed".into())).await?;
+        return Ok(channel.finish().await?);
+    }
+    let length = if let Call::Write(_, length) = call { length } else { 0 };
+    let (content, store) =
+        (timeout(CALL_TIMEOUT, receive_content(&mut channel, length)).await??, directory(context, &path)?);
+    let result = spawn_blocking(move || match call {
+        Call::List(directory) => Ok(serde_json::to_vec(&store.list(&directory)?)?.into()),
+        Call::Read(path, range) => store.read(&path, range),
+        Call::Write(path, _) => store.write(&path, content).map(|()| Bytes::new()),
+        Call::Remove(path) => store.remove(&path).map(|()| Bytes::new()),
+        Call::Destroy => store.destroy().map(|()| Bytes::new()),
+    });
+    let (response, content) = match result.await? {
+        Ok(content) => (Response::Done(content.len()), content),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => (Response::NotFound, Bytes::new()),
+        Err(error) => (Response::Failed(error.to_string()), Bytes::new()),
+    };
+    timeout(CALL_TIMEOUT, send(&mut channel, &response, &content)).await?
+}
+
+async fn send(channel: &mut Channel, header: &impl Serialize, content: &[u8]) -> Result<(), Error> {
+    wire::send(channel, header).await?;
+    for frame in content.chunks(FRAME_BYTES) {
+        channel.send(frame).await?;
+    }
+    Ok(channel.finish().await?)
+}
+
+async fn receive_content(channel: &mut Channel, length: usize) -> Result<Bytes, Error> {
+    if length > FILE_BYTES_MAX {
+        return Err(format!("{length} bytes exceed the limit for a repository's file").into());
+    }
+    let mut content = Vec::with_capacity(length);
+    while content.len() < length {
+        content.extend(
+            channel.receive_within(length - content.len()).await?.ok_or("the connection closed during a transfer")?,
+        );
+    }
+    Ok(content.into())
+}
+
+/// Returns the store of a repository on a member, which may be this node.
+pub(super) fn open(worker: &Worker, peer: NodeId, path: &str) -> io::Result<Arc<dyn Store>> {
+    if peer == worker.context.id() {
+        return Ok(Arc::new(directory(&worker.context, path)?));
+    }
+    Ok(Arc::new(Remote { context: worker.context.clone(), peer, path: path.to_owned(), bridge: worker.bridge.clone() }))
+}
+
+struct Remote {
+    context: Arc<Context>,
+    peer: NodeId,
+    path: String,
+    bridge: Bridge,
+}
+
+impl Remote {
+    fn call(&self, call: Call, content: &[u8]) -> io::Result<Bytes> {
+        let calling = async {
+            let mut channel = self.context.endpoint.open(self.peer, Protocol::Rpc, BACKUP_STORE).await?;
+            // A node that rejects a write stops reading it, and its response says why.
+            let sent = send(&mut channel, &(&self.path, call), content).await;
+            match wire::receive(&mut channel).await.map_err(|error| sent.err().unwrap_or(error))? {
+                Response::Done(length) => receive_content(&mut channel, length).await.map(Some),
+                Response::NotFound => Ok(None),
+                Response::Failed(why) => Err(why.into()),
+            }
+        };
+        self.bridge.block_on(async {
+            let result: Result<Option<Bytes>, Error> =
+                timeout(CALL_TIMEOUT, calling).await.unwrap_or_else(|_| Err("it did not respond".into()));
+            let found = result
+                .map_err(|error| io::Error::other(format!("the node that stores the backups failed: {error}")))?;
+            found.ok_or_else(|| io::ErrorKind::NotFound.into())
+        })
+    }
+}
+
+impl Store for Remote {
+    fn list(&self, directory: &str) -> io::Result<Vec<(String, u64)>> {
+        Ok(serde_json::from_slice(&self.call(Call::List(directory.to_owned()), &[])?)?)
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        self.call(Call::Read(path.to_owned(), range), &[])
+    }
+
+    fn write(&self, path: &str, content: Bytes) -> io::Result<()> {
+        self.call(Call::Write(path.to_owned(), content.len()), &content).map(drop)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        self.call(Call::Remove(path.to_owned()), &[]).map(drop)
+    }
+
+    fn destroy(&self) -> io::Result<()> {
+        self.call(Call::Destroy, &[]).map(drop)
+    }
+}

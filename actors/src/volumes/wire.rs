@@ -1,0 +1,93 @@
+//! The messages about volumes between members. **Stable format**: JSON whose fields are only added.
+
+use net_cluster::{Channel, NodeId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use supervisor::Error;
+use volume_data::key::RepositoryKey;
+use volume_plan::settings::S3;
+use volume_plan::{Retention, Task};
+
+use crate::context::local_volumes::Access;
+
+/// Maximum size of a message, in bytes. The largest lists a repository's backups.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// A task with everything that its node needs to run it.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct TaskRequest {
+    pub(super) task: Task,
+    pub(super) volume: VolumeRef,
+    /// The member that has the repository or receives the volume.
+    pub(super) peer: Option<NodeId>,
+    pub(super) repository: Option<RepositoryRef>,
+    pub(super) backup: BackupOptions,
+    pub(super) bytes_per_second: u64,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct VolumeRef {
+    /// The name of its directory, or empty for the cluster's state.
+    pub(super) handle: String,
+    pub(super) namespace: String,
+    pub(super) claim: String,
+    pub(super) capacity: u64,
+    pub(super) is_limited: bool,
+    pub(super) is_initialized: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct RepositoryRef {
+    /// The path below the S3 prefix or the peer's backups directory.
+    pub(super) path: String,
+    pub(super) key: RepositoryKey,
+    /// `None` if the repository is on the peer.
+    pub(super) s3: Option<S3>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct BackupOptions {
+    /// The leader's time, in Unix seconds.
+    pub(super) time: i64,
+    pub(super) retention: Retention,
+    /// The pins that are still needed.
+    pub(super) pins: Vec<String>,
+    pub(super) max_pause_millis: u64,
+    pub(super) path: String,
+    /// Whether the last backup failed, perhaps for lack of space.
+    pub(super) is_failing: bool,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Grant {
+    pub(super) member: NodeId,
+    pub(super) access: Access,
+}
+
+pub(super) async fn send(channel: &mut Channel, message: &impl Serialize) -> Result<(), Error> {
+    Ok(channel.send(&serde_json::to_vec(message)?).await?)
+}
+
+pub(super) async fn receive<T: DeserializeOwned>(channel: &mut Channel) -> Result<T, Error> {
+    let frame = channel.receive_within(MESSAGE_BYTES_MAX).await?;
+    Ok(serde_json::from_slice(
+        &frame.ok_or("the node closed the connection; it may have restarted, or run an older release")?,
+    )?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reads_a_stored_request_and_ignores_new_fields() {
+        let stored =
+            r#"{"more":1,"task":{"clean":[7,"SetAside"]},"volume":{"handle":"v"},"backup":{},"bytesPerSecond":0}"#;
+        let request: TaskRequest = serde_json::from_str(stored).unwrap();
+        assert_eq!((request.task, &*request.volume.handle), (Task::Clean(7, volume_plan::CleanupKind::SetAside), "v"));
+    }
+}

@@ -1,0 +1,83 @@
+//! Makes a drain wait while a pod's local volumes are copied, if their class asks for that.
+//!
+//! The eviction is rejected with 429, which `kubectl drain` retries. The leader evicts the pod once the copy is ready.
+
+use api::kinds::Kind;
+use api::kinds::node::NODE;
+use api::kinds::persistent_volume::PERSISTENT_VOLUME;
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+use api::kinds::pod::{POD, claim_name};
+use api::kinds::read::{is_true, items, text};
+use api::kinds::storage_class::{LOCAL, LOCAL_DRAINING, LOCAL_HOLD, LOCAL_MOVE_ON_DRAIN, STORAGE_CLASS};
+use api::meta;
+use api::status::Status;
+use api_json::Value;
+use store::{Command, Guard, Op, RequestId, View};
+
+use crate::object;
+use crate::state::ServerState;
+use crate::status::ApiError;
+
+/// Requests a move of the pod's volumes if the eviction must wait for one.
+///
+/// # Errors
+/// 429 if it must wait.
+pub(super) async fn check(
+    shared: &ServerState,
+    view: View,
+    (namespace, name): (&str, &str),
+    dry_run: bool,
+) -> Result<(), ApiError> {
+    let Some(pod) = get(&view, &POD, namespace, name).filter(|pod| !super::is_exempt(pod)) else { return Ok(()) };
+    let (node, volumes) = (text(&pod, "/spec/nodeName"), to_move(&view, &pod));
+    let Some(first) = volumes.first() else { return Ok(()) };
+    let requested = volumes.iter().filter(|volume| !dry_run && meta::annotation(volume, LOCAL_DRAINING) != Some(node));
+    let (guards, ops): (Vec<Guard>, Vec<Op>) = requested.filter_map(|volume| mark(&view, volume, node)).unzip();
+    drop(view);
+    if !ops.is_empty() {
+        // If a volume has changed in the meantime, the client's next attempt marks it.
+        shared.storage.propose(Command { request: RequestId(rand::random()), guards, ops }).await?;
+    }
+    let claim = text(first, "/spec/claimRef/name");
+    let message =
+        format!("Cannot evict pod until the volume of claim {claim} is copied to another node; see the claim's events");
+    Err(Status::too_many_requests(&message, 0).into())
+}
+
+/// Returns the write that asks the leader to move a volume away from a node.
+fn mark(view: &View, volume: &Value, node: &str) -> Option<(Guard, Op)> {
+    let (record, mut marked) = (view.get(&object::key(&PERSISTENT_VOLUME, "", meta::name(volume)))?, volume.clone());
+    marked["metadata"]["annotations"][LOCAL_DRAINING] = node.into();
+    Some((
+        Guard::Unchanged(record.key.clone(), record.modified),
+        object::put(&PERSISTENT_VOLUME, record.key.clone(), &marked),
+    ))
+}
+
+fn get(view: &View, kind: &Kind, namespace: &str, name: &str) -> Option<Value> {
+    view.get(&object::key(kind, namespace, name)).map(|record| object::decode(record))
+}
+
+/// Returns the volumes that must be copied first. One that is on hold already has been.
+fn to_move(view: &View, pod: &Value) -> Vec<Value> {
+    if !get(view, &NODE, "", text(pod, "/spec/nodeName")).is_some_and(|node| is_true(&node, "/spec/unschedulable")) {
+        return Vec::new();
+    }
+    // A generic ephemeral volume is deleted with its pod.
+    let volumes = items(pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_none());
+    let claims = volumes
+        .filter_map(|volume| get(view, &PERSISTENT_VOLUME_CLAIM, meta::namespace(pod), &claim_name(pod, volume)?));
+    let mut bound: Vec<Value> =
+        claims.filter_map(|claim| get(view, &PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))).collect();
+    bound.retain(|volume| text(volume, "/spec/csi/driver") == LOCAL);
+    if bound.iter().any(|volume| meta::annotation(volume, LOCAL_HOLD).is_some()) {
+        return Vec::new();
+    }
+    let moves = |class: Value| {
+        let value =
+            meta::annotation(&class, LOCAL_MOVE_ON_DRAIN).or_else(|| class["parameters"][LOCAL_MOVE_ON_DRAIN].as_str());
+        value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    };
+    bound.retain(|volume| get(view, &STORAGE_CLASS, "", text(volume, "/spec/storageClassName")).is_some_and(moves));
+    bound
+}

@@ -1,0 +1,190 @@
+//! A restic repository with the backups of one volume, or of the cluster's state.
+//!
+//! There are no restic locks. The leader runs one task per repository at a time, and pruning only marks unused packs at
+//! first, so that a backup from a node that has lost contact cannot refer to removed data.
+
+mod backend;
+mod backup;
+mod node;
+mod restore;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use jiff::Span;
+use ring::digest::{SHA256, digest};
+use rustic_core::repofile::{MasterKey, SnapshotFile, SnapshotId};
+use rustic_core::{
+    CheckOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, OpenStatus, PruneOptions, ReadSubsetOption,
+    RepositoryBackends, RepositoryOptions, RusticResult,
+};
+
+use self::backend::Backend;
+pub use self::backup::{Label, Saved};
+use crate::job::Job;
+use crate::key::RepositoryKey;
+use crate::store::{CONFIG, Store};
+
+/// The size of a pack. Several are in memory at once, and rustic's default grows with the repository.
+const PACK_BYTES: u64 = 8 << 20;
+
+/// How much a sample verification reads back, in bytes.
+const SAMPLE_BYTES: u64 = 64 << 20;
+
+/// How long an unused pack stays after a prune has marked it, in hours.
+const GRACE_HOURS: i64 = 1;
+
+/// The prefix of the tag that exempts a snapshot from retention.
+const PIN_TAG: &str = "pin=";
+
+/// A backup in a repository.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Snapshot {
+    /// restic's snapshot ID.
+    pub id: String,
+    /// When it was taken, in Unix seconds.
+    pub time: i64,
+    /// The total size of its files.
+    pub bytes: u64,
+    /// The name under which it is exempt from retention, if any.
+    pub pin: Option<String>,
+}
+
+impl Snapshot {
+    fn of(file: &SnapshotFile) -> Self {
+        Self {
+            id: file.id.to_hex().to_string(),
+            time: file.time.timestamp().as_second(),
+            bytes: file.summary.as_ref().map_or(0, |summary| summary.total_bytes_processed),
+            pin: file.tags.iter().find_map(|tag| tag.strip_prefix(PIN_TAG)).map(str::to_owned),
+        }
+    }
+}
+
+/// An open repository.
+pub struct Repository {
+    backend: Arc<Backend>,
+    credentials: Credentials,
+    inner: rustic_core::Repository<OpenStatus>,
+}
+
+impl Repository {
+    /// Opens a repository.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::NotFound`] if there is none. Also fails if the key is wrong.
+    pub fn open(store: Arc<dyn Store>, key: &RepositoryKey, job: &Job) -> io::Result<Self> {
+        store.read(CONFIG, None).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => io::Error::new(error.kind(), "there are no backups in this location"),
+            _ => error,
+        })?;
+        let (backend, closed, credentials) = connect(store, key, job)?;
+        let wrong = || {
+            io::Error::other("cannot decrypt the repository: the recovery key is wrong, or its config file is damaged")
+        };
+        let inner = closed.open(&credentials).map_err(|_| backend.take_failure().unwrap_or_else(wrong))?;
+        Ok(Self { backend, credentials, inner })
+    }
+
+    /// Opens a repository, and creates it if there is none.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable or the key is wrong.
+    pub fn open_or_create(store: Arc<dyn Store>, key: &RepositoryKey, job: &Job) -> io::Result<Self> {
+        match Self::open(store.clone(), key, job) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            opened => return opened,
+        }
+        let id: String =
+            digest(&SHA256, key.file.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+        store.write(&format!("keys/{id}"), Bytes::from(key.file.clone()))?;
+        let (backend, closed, credentials) = connect(store, key, job)?;
+        let mut config = ConfigOptions::default();
+        config.set_datapack_size = PACK_BYTES.to_string().parse().ok();
+        (config.set_datapack_growfactor, config.set_treepack_growfactor) = (Some(0), Some(0));
+        let inner = backend.explain(closed.init(&credentials, &KeyOptions::default(), &config))?;
+        Ok(Self { backend, credentials, inner })
+    }
+
+    /// Returns the backups, oldest first.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable or a snapshot is damaged.
+    pub fn snapshots(&self) -> io::Result<Vec<Snapshot>> {
+        Ok(self.snapshot_files()?.iter().map(Snapshot::of).collect())
+    }
+
+    /// Removes backups. Their data stays until the next prunes.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    pub fn forget(&self, ids: &[String]) -> io::Result<()> {
+        let ids = self.run(ids.iter().map(|id| id.parse()).collect::<RusticResult<Vec<SnapshotId>>>())?;
+        self.run(self.inner.delete_snapshots(&ids))
+    }
+
+    /// Marks data that no backup needs, and removes what an earlier prune marked. Without `may_repack` it writes no new
+    /// packs, so it also works on a full disk.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable or the repository is damaged. No backup is affected.
+    pub fn prune(&self, may_repack: bool) -> io::Result<()> {
+        self.prune_after(Span::new().hours(GRACE_HOURS), may_repack)
+    }
+
+    fn prune_after(&self, grace: Span, may_repack: bool) -> io::Result<()> {
+        let options = PruneOptions::default().keep_delete(grace).fast_repack(true);
+        let options = if may_repack { options } else { options.max_repack(LimitOption::Percentage(0)) };
+        let plan = self.run(self.inner.prune_plan(&options))?;
+        self.run(self.inner.prune(&options, plan))
+    }
+
+    /// Checks that every backup's data exists, and reads back all of it or a random sample.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::InvalidData`] if the repository is damaged.
+    pub fn verify(&self, reads_all: bool) -> io::Result<()> {
+        let subset = if reads_all { ReadSubsetOption::All } else { ReadSubsetOption::Size(SAMPLE_BYTES) };
+        let results = self.run(self.inner.check(CheckOptions::default().read_data(true).read_data_subset(subset)))?;
+        // A check reports a failed read as damage.
+        if let Some(failure) = self.backend.take_failure() {
+            return Err(failure);
+        }
+        let first = results.0.iter().find(|(level, _)| format!("{level:?}") == "Error");
+        results.is_ok().map_err(|error| {
+            backend::damaged(first.map_or_else(|| error.display_log(), |(_, error)| error.to_string()))
+        })
+    }
+
+    /// Returns another handle, because loading the index consumes one.
+    fn reopen(&self) -> io::Result<rustic_core::Repository<OpenStatus>> {
+        self.run(closed(&self.backend)?.open(&self.credentials))
+    }
+
+    fn snapshot_files(&self) -> io::Result<Vec<SnapshotFile>> {
+        let mut files = self.run(self.inner.get_all_snapshots())?;
+        files.sort_by_key(|file| file.time.timestamp());
+        Ok(files)
+    }
+
+    fn run<T>(&self, result: RusticResult<T>) -> io::Result<T> {
+        self.backend.explain(result)
+    }
+}
+
+fn connect(
+    store: Arc<dyn Store>,
+    key: &RepositoryKey,
+    job: &Job,
+) -> io::Result<(Arc<Backend>, rustic_core::Repository<()>, Credentials)> {
+    let backend = Arc::new(Backend::new(store, job.clone()));
+    Ok((backend.clone(), closed(&backend)?, Credentials::Masterkey(serde_json::from_str::<MasterKey>(&key.master)?)))
+}
+
+fn closed(backend: &Arc<Backend>) -> io::Result<rustic_core::Repository<()>> {
+    let backends = RepositoryBackends::new(backend.clone(), None);
+    backend.explain(rustic_core::Repository::new(&RepositoryOptions::default().no_cache(true), &backends))
+}

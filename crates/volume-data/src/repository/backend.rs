@@ -1,0 +1,168 @@
+//! Adapts a [`Store`] to rustic.
+//!
+//! rustic saves a snapshot even if it had to skip files. New snapshots therefore stay in memory until the caller has
+//! checked and published them.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
+
+use crate::job::Job;
+use crate::store::{CONFIG, FILE_BYTES_MAX, Store};
+
+/// Consecutive reads from one pack are served from a window of this many bytes, which saves a request per small file.
+const WINDOW_BYTES: u64 = 4 << 20;
+
+/// The number of recent reads that are cached.
+const WINDOWS: usize = 4;
+
+pub(super) struct Backend {
+    store: Arc<dyn Store>,
+    pub(super) job: Job,
+    /// The unpublished snapshots.
+    drafts: Mutex<BTreeMap<Id, Bytes>>,
+    /// The first failure of the store. rustic often hides it behind the error of a closed channel.
+    failure: Mutex<Option<io::Error>>,
+    /// Recent reads from packs, with their offsets, newest first.
+    windows: Mutex<VecDeque<(Id, u64, Bytes)>>,
+}
+
+impl Backend {
+    pub(super) fn new(store: Arc<dyn Store>, job: Job) -> Self {
+        Self { store, job, drafts: Mutex::default(), failure: Mutex::default(), windows: Mutex::default() }
+    }
+
+    /// Writes a draft snapshot to the store.
+    pub(super) fn publish(&self, id: &Id) -> io::Result<()> {
+        let content = self.drafts.lock().get(id).cloned().ok_or(io::ErrorKind::NotFound)?;
+        self.job.check()?;
+        self.store.write(&path(FileType::Snapshot, id), content)
+    }
+
+    pub(super) fn discard_drafts(&self) {
+        self.drafts.lock().clear();
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failure.lock().is_some()
+    }
+
+    pub(super) fn take_failure(&self) -> Option<io::Error> {
+        self.failure.lock().take()
+    }
+
+    /// Records a failure, unless there is an earlier one.
+    pub(super) fn fail(&self, error: io::Error) -> Box<RusticError> {
+        let converted = RusticError::new(ErrorKind::Backend, "{cause}").attach_context("cause", error.to_string());
+        self.failure.lock().get_or_insert(error);
+        converted
+    }
+
+    /// Replaces rustic's error with its cause. If the store worked, the repository's content must be at fault.
+    pub(super) fn explain<T>(&self, result: RusticResult<T>) -> io::Result<T> {
+        result.map_err(|error| self.take_failure().unwrap_or_else(|| damaged(error.display_log())))
+    }
+
+    fn call<T>(&self, bytes: usize, call: impl FnOnce() -> io::Result<T>) -> RusticResult<T> {
+        self.job.throttle(bytes).and_then(|()| call()).map_err(|error| self.fail(error))
+    }
+
+    fn read(&self, kind: FileType, id: &Id, range: Option<std::ops::Range<u64>>) -> RusticResult<Bytes> {
+        let path = path(kind, id);
+        let missing = |error: io::Error| match error.kind() {
+            io::ErrorKind::NotFound => damaged(format_args!("{path} is missing")),
+            _ => error,
+        };
+        let content = self.call(0, || self.store.read(&path, range).map_err(missing))?;
+        self.call(content.len(), || Ok(content))
+    }
+}
+
+pub(super) fn damaged(why: impl Display) -> io::Error {
+    let why = why.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    io::Error::new(io::ErrorKind::InvalidData, format!("the repository is damaged: {why:.400}"))
+}
+
+fn path(kind: FileType, id: &Id) -> String {
+    let id = id.to_hex();
+    match kind {
+        FileType::Config => CONFIG.to_owned(),
+        FileType::Pack => format!("data/{}/{}", &id[..2], id.as_str()),
+        _ => format!("{}/{}", kind.dirname(), id.as_str()),
+    }
+}
+
+impl ReadBackend for Backend {
+    fn location(&self) -> String {
+        "mesh".to_owned()
+    }
+
+    fn list_with_size(&self, kind: FileType) -> RusticResult<Vec<(Id, u32)>> {
+        if kind == FileType::Config {
+            return self.call(0, || match self.store.read(CONFIG, None) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+                config => Ok(vec![(Id::default(), config?.len() as u32)]),
+            });
+        }
+        let parse =
+            |(path, size): (String, u64)| Some((path.rsplit('/').next()?.parse().ok()?, u32::try_from(size).ok()?));
+        let mut found: BTreeMap<Id, u32> =
+            self.call(0, || self.store.list(kind.dirname()))?.into_iter().filter_map(parse).collect();
+        if kind == FileType::Snapshot {
+            found.extend(self.drafts.lock().iter().map(|(id, content)| (*id, content.len() as u32)));
+        }
+        Ok(found.into_iter().collect())
+    }
+
+    fn read_full(&self, kind: FileType, id: &Id) -> RusticResult<Bytes> {
+        let draft = self.drafts.lock().get(id).cloned();
+        draft.map_or_else(|| self.read(kind, id, None), Ok)
+    }
+
+    fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
+        let (start, end) = (u64::from(offset), u64::from(offset) + u64::from(length));
+        let slice = |(pack, at, bytes): &(Id, u64, Bytes)| {
+            let covers = pack == id && *at <= start && end <= at + bytes.len() as u64;
+            covers.then(|| bytes.slice((start - at) as usize..(end - at) as usize))
+        };
+        // The lock is held during the request, so that concurrent readers do not fetch the same window.
+        let mut windows = self.windows.lock();
+        if let Some(found) = windows.iter().find_map(slice) {
+            return Ok(found);
+        }
+        let range = match windows.iter().any(|(pack, ..)| pack == id) {
+            true => start - start % WINDOW_BYTES..end.next_multiple_of(WINDOW_BYTES),
+            false => start..end,
+        };
+        windows.truncate(WINDOWS - 1);
+        windows.push_front((*id, range.start, self.read(kind, id, Some(range))?));
+        slice(&windows[0]).ok_or_else(|| self.fail(damaged(format_args!("{} is truncated", path(kind, id)))))
+    }
+
+    fn warmup_path(&self, kind: FileType, id: &Id) -> String {
+        path(kind, id)
+    }
+}
+
+impl WriteBackend for Backend {
+    fn write_bytes(&self, kind: FileType, id: &Id, _: bool, content: BytesList) -> RusticResult<()> {
+        if content.size() > FILE_BYTES_MAX {
+            return Err(self.fail(io::Error::other("a directory has too many files to be backed up")));
+        }
+        let content = Bytes::from(content.into_vec().concat());
+        if kind == FileType::Snapshot {
+            self.drafts.lock().insert(*id, content);
+            return Ok(());
+        }
+        self.call(content.len(), || self.store.write(&path(kind, id), content))
+    }
+
+    fn remove(&self, kind: FileType, id: &Id, _: bool) -> RusticResult<()> {
+        self.call(0, || self.store.remove(&path(kind, id)))
+    }
+}

@@ -1,0 +1,124 @@
+//! Reads a backup back into a directory or a stream.
+
+use std::collections::HashMap;
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+use rustic_core::IndexedFullStatus;
+use rustic_core::repofile::Node;
+
+use super::backend::damaged;
+use super::node::{ROOT, to_entry};
+use super::{Repository, Snapshot};
+use crate::entry::{Entry, Kind, join};
+use crate::writer::{OpenFile, TreeWriter};
+
+type Indexed = rustic_core::Repository<IndexedFullStatus>;
+
+impl Repository {
+    /// Makes an existing directory equal to a backup, and syncs it to disk. `id` is a prefix of the backup's ID, and an
+    /// empty one selects the newest backup.
+    ///
+    /// # Errors
+    /// Fails if there is no such backup, if it is damaged, or if the directory cannot be written.
+    pub fn restore(&self, id: &str, into: &Path) -> io::Result<Snapshot> {
+        let (snapshot, indexed, root) = self.find(id)?;
+        let entry = to_entry(&root, Vec::new()).ok_or_else(|| damaged("the backup's root is a socket"))?;
+        let mut run =
+            Restore { repository: self, indexed, writer: TreeWriter::new(into, entry)?, links: HashMap::new() };
+        run.children(&root, &[])?;
+        run.writer.finish()?;
+        Ok(snapshot)
+    }
+
+    /// Writes out the file that [`Repository::back_up_stream`] stored. `id` is as for [`Repository::restore`].
+    ///
+    /// # Errors
+    /// Fails if there is no such backup, or if it is damaged.
+    pub fn read_stream(&self, id: &str, name: &str, to: &mut impl Write) -> io::Result<Snapshot> {
+        let (snapshot, indexed, root) = self.find(id)?;
+        let file = self.children(&indexed, &root)?.into_iter().find(|node| node.name == name);
+        let file = file.ok_or_else(|| io::Error::other(format!("the backup has no file {name}")))?;
+        self.run(indexed.dump(&file, to))?;
+        Ok(snapshot)
+    }
+
+    fn find(&self, id: &str) -> io::Result<(Snapshot, Indexed, Node)> {
+        let found = self.snapshot_files()?.into_iter().rfind(|file| file.id.to_hex().starts_with(id));
+        let file = found
+            .ok_or_else(|| io::Error::other(format!("the repository has no backup {id}").trim_end().to_owned()))?;
+        let indexed = self.run(self.reopen()?.to_indexed())?;
+        let root = self.run(indexed.node_from_path(file.tree, Path::new(ROOT)))?;
+        Ok((Snapshot::of(&file), indexed, root))
+    }
+
+    fn children(&self, indexed: &Indexed, directory: &Node) -> io::Result<Vec<Node>> {
+        let tree = directory.subtree.ok_or_else(|| damaged("a directory has no content"))?;
+        Ok(self.run(indexed.get_tree(&tree))?.nodes)
+    }
+}
+
+struct Restore<'a> {
+    repository: &'a Repository,
+    indexed: Indexed,
+    writer: TreeWriter,
+    /// The first path of each file with several hard links.
+    links: HashMap<(u64, u64), Vec<u8>>,
+}
+
+impl Restore<'_> {
+    /// Restores a directory's children. The writer limits the depth of the recursion.
+    fn children(&mut self, directory: &Node, path: &[u8]) -> io::Result<()> {
+        for node in self.repository.children(&self.indexed, directory)? {
+            self.repository.backend.job.check()?;
+            let Some(entry) = to_entry(&node, join(path, node.name().as_bytes())) else { continue };
+            match entry.kind {
+                Kind::File => self.file(&node, entry)?,
+                Kind::Directory => {
+                    let path = entry.path.clone();
+                    self.writer.create(entry)?;
+                    self.children(&node, &path)?;
+                }
+                _ => self.writer.create(entry)?,
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, node: &Node, entry: Entry) -> io::Result<()> {
+        if let Some(group) = entry.link_group() {
+            if let Some(first) = self.links.get(&group) {
+                return self.writer.link(&entry.path, first);
+            }
+            self.links.insert(group, entry.path.clone());
+        }
+        let mut content = Content { file: self.writer.file(entry, false)?, written: 0, repository: self.repository };
+        self.repository.run(self.indexed.dump(node, &mut content))?;
+        if content.written != node.meta.size {
+            return Err(damaged(format_args!("{:?} is incomplete", node.name)));
+        }
+        content.file.close()
+    }
+}
+
+struct Content<'a> {
+    file: OpenFile,
+    written: u64,
+    repository: &'a Repository,
+}
+
+impl Write for Content<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // The failure is recorded, so that a full disk is not reported as a damaged repository.
+        self.file
+            .write_at(self.written, bytes)
+            .map_err(|error| io::Error::other(self.repository.backend.fail(error)))?;
+        self.written += bytes.len() as u64;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

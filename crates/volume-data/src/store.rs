@@ -1,0 +1,186 @@
+//! Where a repository's files are stored.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::space;
+use crate::volume_dir::{create_private, remove, sync};
+
+/// Maximum size of a repository's file, in bytes. Packs are near 8 MiB, unless one directory has very many files.
+pub const FILE_BYTES_MAX: usize = 128 << 20;
+
+/// The name of a repository's configuration file.
+pub(crate) const CONFIG: &str = "config";
+
+/// The directories of a repository, in an order in which removing them never leaves a snapshot without its data.
+pub(crate) const DIRECTORIES: [&str; 4] = ["snapshots", "index", "data", "keys"];
+
+/// The files of one restic repository, by their relative paths.
+pub trait Store: Send + Sync + 'static {
+    /// Returns the paths and sizes of all files below one of the repository's directories.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable. A missing directory is empty.
+    fn list(&self, directory: &str) -> io::Result<Vec<(String, u64)>>;
+
+    /// Reads a file, or the part of `range` that it has.
+    ///
+    /// # Errors
+    /// Fails with [`io::ErrorKind::NotFound`] only if the store works and the file does not exist.
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes>;
+
+    /// Writes a file atomically and durably.
+    ///
+    /// # Errors
+    /// Fails if the file may not have been stored.
+    fn write(&self, path: &str, content: Bytes) -> io::Result<()>;
+
+    /// Removes a file if it exists.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    fn remove(&self, path: &str) -> io::Result<()>;
+
+    /// Removes the whole repository.
+    ///
+    /// # Errors
+    /// Fails if the store is unavailable.
+    fn destroy(&self) -> io::Result<()> {
+        for directory in DIRECTORIES {
+            self.list(directory)?.iter().try_for_each(|(path, _)| self.remove(path))?;
+        }
+        self.remove(CONFIG)
+    }
+}
+
+/// Returns whether a path is one that a repository can have.
+pub(crate) fn is_repository_path(path: &str) -> bool {
+    let is_id = |name: &str| name.len() == 64 && name.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    match path.split('/').collect::<Vec<_>>()[..] {
+        [CONFIG] => true,
+        ["snapshots" | "index" | "keys", name] => is_id(name),
+        ["data", start, name] => is_id(name) && name[..2] == *start,
+        _ => false,
+    }
+}
+
+/// A repository in a local directory, which restic can open as it is. Paths may come from another node.
+#[derive(Clone, Debug)]
+pub struct Directory(pub PathBuf);
+
+impl Directory {
+    fn locate(&self, path: &str) -> io::Result<PathBuf> {
+        let invalid = || io::Error::other(format!("{path:?} is not a file of a repository"));
+        is_repository_path(path).then(|| self.0.join(path)).ok_or_else(invalid)
+    }
+
+    fn collect(&self, directory: &Path, found: &mut Vec<(String, u64)>) -> io::Result<()> {
+        let entries = match fs::read_dir(self.0.join(directory)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
+            let entry = entry?;
+            let (path, metadata) = (directory.join(entry.file_name()), entry.metadata()?);
+            match path.to_str() {
+                _ if metadata.is_dir() => self.collect(&path, found)?,
+                Some(path) if is_repository_path(path) => found.push((path.to_owned(), metadata.len())),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the files of writes that a crash interrupted. Call it only while nothing writes.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn remove_unfinished(&self) -> io::Result<()> {
+        remove(&self.0.join("tmp"))
+    }
+}
+
+impl Store for Directory {
+    fn list(&self, directory: &str) -> io::Result<Vec<(String, u64)>> {
+        if !DIRECTORIES.contains(&directory) {
+            return Err(io::Error::other(format!("{directory:?} is not a directory of a repository")));
+        }
+        let mut found = Vec::new();
+        self.collect(Path::new(directory), &mut found)?;
+        Ok(found)
+    }
+
+    fn read(&self, path: &str, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        let (mut file, range) = (File::open(self.locate(path)?)?, range.unwrap_or(0..u64::MAX));
+        let length = range.end.min(file.metadata()?.len()).saturating_sub(range.start);
+        if length > FILE_BYTES_MAX as u64 {
+            return Err(io::Error::other(format!("{path} is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+        }
+        let mut content = vec![0; length as usize];
+        file.seek(SeekFrom::Start(range.start))?;
+        file.read_exact(&mut content)?;
+        Ok(content.into())
+    }
+
+    fn write(&self, path: &str, content: Bytes) -> io::Result<()> {
+        let (target, unfinished) = (self.locate(path)?, self.0.join("tmp"));
+        let parent = target.parent().unwrap_or(&self.0);
+        create_private(&unfinished)?;
+        create_private(parent)?;
+        let mut file = tempfile::NamedTempFile::new_in(unfinished)?;
+        // Indexes may use the reserve, because freeing space starts with writing one.
+        if path.starts_with("data/") {
+            space::ensure(&file, content.len() as u64)?;
+        }
+        file.write_all(&content)?;
+        file.as_file().sync_all()?;
+        file.persist(&target)?;
+        sync(parent)
+    }
+
+    fn remove(&self, path: &str) -> io::Result<()> {
+        let target = self.locate(path)?;
+        if !target.exists() {
+            return Ok(());
+        }
+        remove(&target)?;
+        // A snapshot or index must not reappear after the data that it refers to is removed.
+        target.parent().filter(|_| !path.starts_with("data/")).map_or(Ok(()), sync)
+    }
+
+    fn destroy(&self) -> io::Result<()> {
+        remove(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_paths_outside_a_repository() {
+        let (dir, id) = (tempfile::tempdir().unwrap(), "ab".repeat(32));
+        let store = Directory(dir.path().join("repository"));
+        for path in [
+            "",
+            "../config",
+            "/config",
+            "keys/..",
+            "keys/x",
+            &format!("data/../{id}"),
+            &format!("data/cd/{id}"),
+            &format!("locks/{id}"),
+        ] {
+            assert!(store.write(path, Bytes::new()).is_err() && store.remove(path).is_err(), "{path}");
+        }
+        assert!(store.list("..").is_err());
+        let path = format!("data/ab/{id}");
+        store.write(&path, "content".into()).unwrap();
+        assert_eq!(store.list("data").unwrap(), [(path.clone(), 7)]);
+        assert_eq!(store.read(&path, Some(3..100)).unwrap(), "tent");
+    }
+}

@@ -1,0 +1,304 @@
+//! Copies a directory tree to another node in passes, each of which sends only what changed since the previous one.
+//!
+//! The sender remembers a complete pass in a manifest. Of a large file, it sends only the blocks whose hashes differ
+//! from the receiver's, so an interrupted copy also resumes cheaply. The copy is exact after a pass without writers.
+//!
+//! **Stable wire format**, version 1: a version byte, then the frames of [`Change`] one way and of [`Reply`] the other.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry as Slot;
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::iter::Peekable;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Entry, Kind, Time, read_frame, write_frame};
+use crate::job::Job;
+use crate::manifest::{self, ManifestWriter};
+use crate::scan::{open_file, scan, settle};
+use crate::writer::{OpenFile, TreeWriter, is_zero};
+
+const VERSION: u8 = 1;
+
+/// The unit in which files are compared and sent, in bytes.
+const BLOCK: u64 = 1 << 20;
+
+/// Comparing costs a round trip, so smaller files are always sent whole.
+const COMPARE_BYTES_MIN: u64 = 4 * BLOCK;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+/// A message from the sender.
+#[derive(Debug, Serialize, Deserialize)]
+enum Change {
+    /// A file that the previous pass sent and that is unchanged.
+    Keep(#[serde(with = "serde_bytes")] Vec<u8>),
+    /// Anything except a regular file.
+    Create(Entry),
+    Link {
+        path: Vec<u8>,
+        to: Vec<u8>,
+    },
+    /// A regular file, followed by its blocks and [`Change::End`]. With `compare`, the receiver first sends its hashes.
+    File {
+        entry: Entry,
+        compare: bool,
+    },
+    Block {
+        offset: u64,
+        #[serde(with = "serde_bytes")]
+        bytes: Vec<u8>,
+    },
+    /// The end of a file or of the tree.
+    End,
+}
+
+/// A message from the receiver.
+#[derive(Debug, Serialize, Deserialize)]
+enum Reply {
+    /// The number of hashes that follow.
+    Blocks(u64),
+    Hash(Vec<u8>),
+    /// The tree is complete and on disk.
+    Done,
+    Failed(String),
+}
+
+/// One pass over a tree.
+#[derive(Clone, Copy, Debug)]
+pub struct Pass<'a> {
+    /// The tree to send.
+    pub root: &'a Path,
+    /// Where the manifest is kept between passes, on the same file system.
+    pub manifest: &'a Path,
+    /// Whether the writers have stopped. A change during the last pass is an error.
+    pub is_last: bool,
+}
+
+/// Sends a tree to [`receive`], and returns the bytes of file content that it sent.
+///
+/// # Errors
+/// Fails if either side fails. The pass can be repeated.
+pub fn send(pass: Pass<'_>, from: impl Read, to: impl Write, job: &Job) -> io::Result<u64> {
+    let previous = File::open(pass.manifest).ok().into_iter().flat_map(manifest::read).map_while(Result::ok);
+    // After an interrupted pass, the receiver's tree no longer matches the manifest.
+    crate::volume_dir::remove(pass.manifest)?;
+    let work = pass.manifest.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    let settled = if pass.is_last { (i64::MAX, 0) } else { settle(work)? };
+    let (file, temporary) = tempfile::NamedTempFile::new_in(work)?.into_parts();
+    let mut sender = Sender {
+        from: BufReader::new(from),
+        to: BufWriter::with_capacity(BUFFER_BYTES, to),
+        previous: previous.peekable(),
+        next: ManifestWriter::new(file),
+        links: HashMap::new(),
+        job,
+        is_last: pass.is_last,
+        sent: 0,
+    };
+    sender.send_tree(&File::open(pass.root)?, settled)?;
+    sender.next.finish()?;
+    // The last pass does not know which files are recent, so its manifest cannot be trusted later.
+    if !pass.is_last {
+        fs::rename(temporary.keep()?, pass.manifest)?;
+    }
+    Ok(sender.sent)
+}
+
+struct Sender<'a, R, W: Write, P: Iterator> {
+    from: BufReader<R>,
+    to: BufWriter<W>,
+    previous: Peekable<P>,
+    next: ManifestWriter,
+    /// The first path of each file with several hard links.
+    links: HashMap<(u64, u64), Vec<u8>>,
+    job: &'a Job,
+    is_last: bool,
+    sent: u64,
+}
+
+impl<R: Read, W: Write, P: Iterator<Item = Entry>> Sender<'_, R, W, P> {
+    fn send_tree(&mut self, root: &File, settled: Time) -> io::Result<()> {
+        self.to.write_all(&[VERSION])?;
+        let is_quiet = scan(root, settled, self.job, &mut |entry, dir, _| self.send_entry(entry, dir))?;
+        if self.is_last && !is_quiet {
+            return Err(still_written());
+        }
+        self.send(&Change::End)?;
+        match self.reply()? {
+            Reply::Done => Ok(()),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    fn send_entry(&mut self, entry: &Entry, dir: &File) -> io::Result<()> {
+        while self.previous.next_if(|old| old.path() < entry.path()).is_some() {}
+        let is_unchanged = self.previous.peek().is_some_and(|old| old == entry && !old.is_recent);
+        let first_link = entry.link_group().and_then(|group| self.links.get(&group)).cloned();
+        match (&entry.kind, first_link) {
+            (_, Some(to)) => self.send(&Change::Link { path: entry.path.clone(), to })?,
+            (kind, _) if is_unchanged && *kind != Kind::Directory => self.send(&Change::Keep(entry.path.clone()))?,
+            (Kind::File, _) => match open_file(dir, Path::new(entry.path().file_name().unwrap_or_default()))? {
+                Some(file) => self.send_file(entry, &file)?,
+                None if self.is_last => return Err(still_written()),
+                None => return Ok(()),
+            },
+            _ => self.send(&Change::Create(entry.clone()))?,
+        }
+        if let Some(Slot::Vacant(slot)) = entry.link_group().map(|group| self.links.entry(group)) {
+            slot.insert(entry.path.clone());
+        }
+        self.next.push(entry)
+    }
+
+    fn send_file(&mut self, entry: &Entry, file: &File) -> io::Result<()> {
+        let (size, compare) = (entry.stamp.size, entry.stamp.size >= COMPARE_BYTES_MIN);
+        self.send(&Change::File { entry: entry.clone(), compare })?;
+        // All hashes are read before any block is sent. Otherwise both sides could wait for the other to read.
+        let differs = if compare { self.compare(file, size)? } else { Vec::new() };
+        for (index, offset) in (0..size).step_by(BLOCK as usize).enumerate() {
+            if differs.get(index) == Some(&false) {
+                continue;
+            }
+            self.job.check()?;
+            let bytes = read_block(file, offset, size)?;
+            if index < differs.len() || !is_zero(&bytes) {
+                self.job.throttle(bytes.len())?;
+                self.sent += bytes.len() as u64;
+                self.send(&Change::Block { offset, bytes })?;
+            }
+        }
+        self.send(&Change::End)
+    }
+
+    /// Returns whether each block that the receiver already has differs.
+    fn compare(&mut self, file: &File, size: u64) -> io::Result<Vec<bool>> {
+        let count = match self.reply()? {
+            Reply::Blocks(count) if count <= size.div_ceil(BLOCK) => count,
+            other => return Err(unexpected(&other)),
+        };
+        let differs = |index: u64| {
+            self.job.check()?;
+            let own = digest(&SHA256, &read_block(file, index * BLOCK, size)?);
+            match self.reply()? {
+                Reply::Hash(hash) => Ok(hash != own.as_ref()),
+                other => Err(unexpected(&other)),
+            }
+        };
+        (0..count).map(differs).collect()
+    }
+
+    fn send(&mut self, change: &Change) -> io::Result<()> {
+        write_frame(&mut self.to, change).map_err(|error| self.explain(error))
+    }
+
+    fn reply(&mut self) -> io::Result<Reply> {
+        self.to.flush().map_err(|error| self.explain(error))?;
+        read_frame(&mut self.from).map_err(|error| crate::context(error, "the receiving node did not reply"))
+    }
+
+    /// A receiver that fails reports why and then stops reading. Returns its reason instead of the write error.
+    fn explain(&mut self, error: io::Error) -> io::Error {
+        if error.kind() == io::ErrorKind::Other {
+            return error;
+        }
+        match read_frame(&mut self.from) {
+            Ok(reply @ Reply::Failed(_)) => unexpected(&reply),
+            _ => crate::context(error, "sending to the receiving node"),
+        }
+    }
+}
+
+fn still_written() -> io::Error {
+    io::Error::other("the volume changed after its pods stopped; stop the process on the host that writes to it")
+}
+
+fn unexpected(reply: &Reply) -> io::Error {
+    match reply {
+        Reply::Failed(why) => io::Error::other(format!("the receiving node failed: {why}")),
+        _ => io::Error::other("the receiving node sent an unexpected reply"),
+    }
+}
+
+/// Reads the block at `offset` of a file of `size` bytes. It is shorter if the file has shrunk.
+fn read_block(file: &File, offset: u64, size: u64) -> io::Result<Vec<u8>> {
+    let (mut bytes, mut length) = (vec![0; BLOCK.min(size - offset) as usize], 0);
+    while length < bytes.len() {
+        match file.read_at(&mut bytes[length..], offset + length as u64)? {
+            0 => bytes.truncate(length),
+            more => length += more,
+        }
+    }
+    Ok(bytes)
+}
+
+/// Receives one pass into a directory. `complete` runs once the tree is on disk, before the sender is told so.
+///
+/// # Errors
+/// Fails if the stream is invalid or the tree cannot be written. The sender gets the message.
+pub fn receive(
+    root: io::Result<PathBuf>,
+    from: impl Read,
+    mut to: impl Write,
+    complete: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
+    let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
+    let result = root.and_then(|root| receive_tree(&root, &mut from, &mut to)).and_then(|()| complete());
+    let reply = result.as_ref().map_or_else(|error| Reply::Failed(error.to_string()), |()| Reply::Done);
+    result.and(reply_with(&mut to, &reply))
+}
+
+fn reply_with(to: &mut impl Write, reply: &Reply) -> io::Result<()> {
+    let mut frame = Vec::new();
+    write_frame(&mut frame, reply)?;
+    to.write_all(&frame)?;
+    to.flush()
+}
+
+fn receive_tree(root: &Path, from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
+    let mut version = [0];
+    from.read_exact(&mut version)?;
+    if version != [VERSION] {
+        return Err(io::Error::other(format!("transfer version {} is not supported; upgrade this node", version[0])));
+    }
+    let Change::Create(entry) = read_frame(from)? else { return Err(out_of_order()) };
+    let mut writer = TreeWriter::new(root, entry)?;
+    loop {
+        match read_frame(from)? {
+            Change::Keep(path) => writer.keep(&path)?,
+            Change::Create(entry) => writer.create(entry)?,
+            Change::Link { path, to } => writer.link(&path, &to)?,
+            Change::File { entry, compare } => receive_file(writer.file(entry, compare)?, compare, from, to)?,
+            Change::Block { .. } => return Err(out_of_order()),
+            Change::End => return writer.finish(),
+        }
+    }
+}
+
+fn receive_file(file: OpenFile, compare: bool, from: &mut impl Read, to: &mut impl Write) -> io::Result<()> {
+    if compare {
+        reply_with(to, &Reply::Blocks(file.kept.div_ceil(BLOCK)))?;
+        for offset in (0..file.kept).step_by(BLOCK as usize) {
+            let hash = digest(&SHA256, &read_block(&file.file, offset, file.kept)?);
+            reply_with(to, &Reply::Hash(hash.as_ref().to_vec()))?;
+        }
+    }
+    loop {
+        match read_frame(from)? {
+            Change::Block { offset, bytes } => file.write_at(offset, &bytes)?,
+            Change::End => return file.close(),
+            _ => return Err(out_of_order()),
+        }
+    }
+}
+
+fn out_of_order() -> io::Error {
+    io::Error::other("the sending node sent an unexpected message")
+}
+
+#[cfg(test)]
+mod tests;

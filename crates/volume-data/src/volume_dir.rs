@@ -1,0 +1,299 @@
+//! The directories of one volume on one node, and the atomic renames that hand the volume over.
+//!
+//! Pods can mount only the live directory, `<volumes>/<handle>`. Copies in transit are in `.work/<handle>`, and
+//! displaced ones in `.set-aside`. Every step can be repeated, also after a power cut.
+//!
+//! Each move or restore has a number that is higher than those of all earlier ones. The node records the last number
+//! that it finished, so a late request from a deposed leader has no effect.
+
+use std::fs::{self, DirBuilder, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+const WORK: &str = ".work";
+
+/// The directory of the copies that were displaced. Mesh never deletes them while the node is a member.
+pub const SET_ASIDE: &str = ".set-aside";
+
+const INCOMING: &str = "incoming";
+const OUTGOING: &str = "outgoing";
+
+/// A marker that the incoming copy is complete.
+const COMPLETE: &str = "complete";
+
+/// The manifest of the last pass that was sent.
+const SENT: &str = "sent";
+
+/// The file with the number of the last finished operation.
+const FINISHED: &str = "finished";
+
+/// The directories of one volume. The caller ensures that only one thread uses them at a time.
+#[derive(Clone, Debug)]
+pub struct VolumeDir {
+    volumes: PathBuf,
+    handle: String,
+}
+
+impl VolumeDir {
+    /// `handle` must be a plain directory name.
+    #[must_use]
+    pub fn new(volumes: &Path, handle: &str) -> Self {
+        Self { volumes: volumes.to_owned(), handle: handle.to_owned() }
+    }
+
+    /// Returns the directory that pods mount.
+    #[must_use]
+    pub fn live(&self) -> PathBuf {
+        self.volumes.join(&self.handle)
+    }
+
+    /// Returns the scratch directory for backups.
+    #[must_use]
+    pub fn staging(&self) -> PathBuf {
+        self.work().join("staging")
+    }
+
+    /// Returns whether the node has the volume's data, even if it is detached.
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        self.live().is_dir() || self.numbered(OUTGOING).is_ok_and(|found| !found.is_empty())
+    }
+
+    /// Prepares a pass of a move, and returns the tree to send and its manifest. A volume that no pod has used yet has
+    /// no directory, and gets one if `may_create` is set.
+    ///
+    /// # Errors
+    /// Fails if the operation is over or the data is missing.
+    pub fn to_send(&self, operation: u64, may_create: bool) -> io::Result<(PathBuf, PathBuf)> {
+        self.begin(operation)?;
+        let (outgoing, live) = (self.path(OUTGOING, operation), self.live());
+        if may_create && !self.exists() {
+            fs::create_dir(&live)?;
+            fs::set_permissions(&live, Permissions::from_mode(0o777))?;
+        }
+        let root = [outgoing, live].into_iter().find(|path| path.is_dir());
+        let missing = || io::Error::other(format!("the volume's directory {} is missing", self.live().display()));
+        Ok((root.ok_or_else(missing)?, self.path(SENT, operation)))
+    }
+
+    /// Renames the live directory, so that no new container can mount it.
+    ///
+    /// # Errors
+    /// Fails if the operation is over or the data is missing.
+    pub fn detach(&self, operation: u64) -> io::Result<()> {
+        self.begin(operation)?;
+        let outgoing = self.path(OUTGOING, operation);
+        if outgoing.exists() { Ok(()) } else { rename(&self.live(), &outgoing) }
+    }
+
+    /// Undoes [`Self::detach`] and ends the operation. Returns the paths of the copies that were set aside.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn reattach(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
+        if self.finished()? >= operation {
+            return Ok(Vec::new());
+        }
+        // An operation that replaced an unfinished move also inherits its detached directory.
+        let outgoing = self.numbered(OUTGOING)?.pop().filter(|(number, _)| *number <= operation);
+        let set_aside = outgoing.map_or(Ok(Vec::new()), |(_, path)| self.replace_live(&path, operation))?;
+        self.finish(operation)?;
+        Ok(set_aside)
+    }
+
+    /// Returns the directory that receives a copy, creating it if necessary. With `is_limited`, its files are counted for
+    /// a project quota.
+    ///
+    /// # Errors
+    /// Fails if the operation is over.
+    pub fn incoming(&self, operation: u64, is_limited: bool) -> io::Result<PathBuf> {
+        self.begin(operation)?;
+        let path = self.path(INCOMING, operation);
+        if self.path(COMPLETE, operation).exists() {
+            if !path.exists() {
+                return Err(io::Error::other("the copy is already installed"));
+            }
+            remove(&self.path(COMPLETE, operation))?;
+            sync(&self.work())?;
+        }
+        create_private(&path)?;
+        if is_limited {
+            // The limit itself is set later, so that a volume that outgrew it elsewhere still arrives.
+            project_quota::limit(&path, 0)?;
+        }
+        Ok(path)
+    }
+
+    /// Records that the incoming copy is complete and on disk.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn mark_complete(&self, operation: u64) -> io::Result<()> {
+        File::create(self.path(COMPLETE, operation))?;
+        sync(&self.work())
+    }
+
+    /// Makes the incoming copy the live one, and ends the operation. Returns the paths of the copies that were set aside.
+    ///
+    /// # Errors
+    /// Fails if there is no complete copy.
+    pub fn install(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
+        if self.finished()? >= operation {
+            return Ok(Vec::new());
+        }
+        if !self.path(COMPLETE, operation).exists() {
+            return Err(io::Error::other("this node has no complete copy of the volume"));
+        }
+        let (incoming, mut set_aside) = (self.path(INCOMING, operation), self.set_aside_outgoing(operation)?);
+        if incoming.exists() {
+            set_aside.extend(self.replace_live(&incoming, operation)?);
+        }
+        self.finish(operation)?;
+        Ok(set_aside)
+    }
+
+    /// Ends an operation and deletes the copy that it was receiving.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn finish(&self, operation: u64) -> io::Result<()> {
+        create_private(&self.work())?;
+        if self.finished()? < operation {
+            let mut file = tempfile::NamedTempFile::new_in(self.work())?;
+            writeln!(file, "{operation}")?;
+            file.as_file().sync_all()?;
+            rename(&file.into_temp_path().keep()?, &self.work().join(FINISHED))?;
+        }
+        for kind in [INCOMING, COMPLETE, SENT] {
+            self.numbered(kind)?
+                .iter()
+                .filter(|(number, _)| *number <= operation)
+                .try_for_each(|(_, path)| remove(path))?;
+        }
+        Ok(())
+    }
+
+    /// Gives up the volume, because the operation made a copy on another node the current one. With `was_moved`, the
+    /// copy that the operation sent is deleted. Any other copy is set aside, and its path is returned.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn retire(&self, operation: u64, was_moved: bool) -> io::Result<Vec<PathBuf>> {
+        if self.finished()? > operation {
+            return Ok(Vec::new());
+        }
+        if was_moved {
+            remove(&self.path(OUTGOING, operation))?;
+        }
+        let mut set_aside = self.set_aside_outgoing(operation)?;
+        set_aside.extend(self.set_aside(&self.live(), operation)?);
+        remove(&self.staging())?;
+        self.finish(operation)?;
+        Ok(set_aside)
+    }
+
+    /// Returns whether this operation or a later one has finished on this node.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn is_finished(&self, operation: u64) -> io::Result<bool> {
+        Ok(self.finished()? >= operation)
+    }
+
+    /// Deletes the volume, except for the copies that were set aside.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    pub fn delete(&self) -> io::Result<()> {
+        remove(&self.live())?;
+        remove(&self.work())
+    }
+
+    fn work(&self) -> PathBuf {
+        self.volumes.join(WORK).join(&self.handle)
+    }
+
+    fn path(&self, kind: &str, operation: u64) -> PathBuf {
+        self.work().join(format!("{kind}-{operation}"))
+    }
+
+    /// Returns the paths of one kind with their operations, oldest first.
+    fn numbered(&self, kind: &str) -> io::Result<Vec<(u64, PathBuf)>> {
+        let names = match fs::read_dir(self.work()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<Vec<_>>>()?,
+        };
+        let numbers =
+            names.iter().filter_map(|name| name.to_str()?.strip_prefix(kind)?.strip_prefix('-')?.parse().ok());
+        let mut found: Vec<(u64, PathBuf)> = numbers.map(|number| (number, self.path(kind, number))).collect();
+        found.sort();
+        Ok(found)
+    }
+
+    fn finished(&self) -> io::Result<u64> {
+        let path = self.work().join(FINISHED);
+        match fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            text => {
+                text?.trim().parse().map_err(|_| io::Error::other(format!("{} is damaged; delete it", path.display())))
+            }
+        }
+    }
+
+    fn begin(&self, operation: u64) -> io::Result<()> {
+        if self.finished()? >= operation {
+            return Err(io::Error::other("this operation is already over"));
+        }
+        create_private(&self.work())
+    }
+
+    fn replace_live(&self, with: &Path, operation: u64) -> io::Result<Vec<PathBuf>> {
+        let set_aside = self.set_aside(&self.live(), operation)?;
+        rename(with, &self.live())?;
+        Ok(set_aside.into_iter().collect())
+    }
+
+    fn set_aside_outgoing(&self, operation: u64) -> io::Result<Vec<PathBuf>> {
+        let older = self.numbered(OUTGOING)?.into_iter().filter(|(number, _)| *number <= operation);
+        older.filter_map(|(_, path)| self.set_aside(&path, operation).transpose()).collect()
+    }
+
+    fn set_aside(&self, path: &Path, operation: u64) -> io::Result<Option<PathBuf>> {
+        if !path.exists() {
+            return Ok(None);
+        }
+        let dir = self.volumes.join(SET_ASIDE);
+        create_private(&dir)?;
+        let mut names = (1_u32..).map(|count| dir.join(format!("{}.{operation}.{count}", self.handle)));
+        let to = names.find(|path| !path.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+        rename(path, &to)?;
+        Ok(Some(to))
+    }
+}
+
+/// Removes a file or a tree without following symlinks. Succeeds if it does not exist.
+pub(crate) fn remove(path: &Path) -> io::Result<()> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        _ => fs::remove_file(path),
+    }
+}
+
+/// Creates a directory and its missing parents, durably and for their owner only.
+pub(crate) fn create_private(path: &Path) -> io::Result<()> {
+    let Some(parent) = path.parent().filter(|_| !path.is_dir()) else { return Ok(()) };
+    create_private(parent)?;
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    sync(parent)
+}
+
+pub(crate) fn sync(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    fs::rename(from, to).map_err(|error| crate::context(error, format_args!("renaming {}", from.display())))?;
+    [to, from].iter().filter_map(|path| path.parent()).try_for_each(sync)
+}

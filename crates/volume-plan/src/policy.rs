@@ -1,0 +1,163 @@
+//! What a StorageClass and a claim request for a volume, with keys that start with `local.mesh.dev/`.
+
+use std::path::{Component, Path};
+
+use api::kinds::read::entries;
+use api::kinds::storage_class::LOCAL_MOVE_ON_DRAIN;
+use api::meta;
+use api_json::Value;
+
+use crate::retention::Retention;
+use crate::values::{HOUR, MINUTE, boolean, millis, seconds};
+
+/// The prefix of the keys.
+pub const PREFIX: &str = "local.mesh.dev/";
+
+/// How a volume is protected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// The number of members that store backups.
+    pub peers: usize,
+    /// Whether backups go to S3.
+    pub s3: bool,
+    /// Seconds between backups.
+    pub interval: i64,
+    /// Which backups are kept.
+    pub retention: Retention,
+    /// How long a backup may pause the pods, in milliseconds.
+    pub max_pause_millis: i64,
+    /// The directory within the volume that is backed up, or empty for all of it.
+    pub path: String,
+    /// Seconds after which a dead node's volume is restored elsewhere.
+    pub restore_after: Option<i64>,
+    /// The invalid settings. They are ignored.
+    pub errors: Vec<String>,
+}
+
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            peers: 0,
+            s3: false,
+            interval: HOUR,
+            retention: Retention::default(),
+            max_pause_millis: 2000,
+            path: String::new(),
+            restore_after: None,
+            errors: Vec::new(),
+        }
+    }
+}
+
+impl Policy {
+    /// Reads a class's parameters, then its annotations, then a claim's annotations. Later values win.
+    #[must_use]
+    pub fn read(class: Option<&Value>, claim: Option<&Value>) -> Self {
+        let parameters = class.into_iter().flat_map(|class| entries(class, "/parameters"));
+        let parameters = parameters.filter_map(|(key, value)| Some((key, value.as_str()?)));
+        let of_class = parameters.chain(class.into_iter().flat_map(meta::annotations)).map(|pair| (true, pair));
+        let mut policy = Self::default();
+        for (is_class, (key, value)) in
+            of_class.chain(claim.into_iter().flat_map(meta::annotations).map(|pair| (false, pair)))
+        {
+            if let Err(why) = policy.set(key, value, is_class) {
+                policy.errors.push(format!("{key} is ignored: it {why}"));
+            }
+        }
+        // The database would start with a dump in place of its files.
+        if !policy.path.is_empty() && policy.restore_after.take().is_some() {
+            policy.errors.push(format!("{PREFIX}restore-after is ignored, because {PREFIX}backup-path is set"));
+        }
+        policy
+    }
+
+    /// Applies one setting. Keys without [`PREFIX`] and empty values are ignored.
+    ///
+    /// # Errors
+    /// Returns what is wrong with it, as a phrase that starts with a verb.
+    pub fn set(&mut self, full_key: &str, value: &str, is_class: bool) -> Result<(), String> {
+        let value = value.trim();
+        let Some(key) = full_key.strip_prefix(PREFIX).filter(|_| !value.is_empty()) else { return Ok(()) };
+        let is_drain = full_key == LOCAL_MOVE_ON_DRAIN;
+        match key {
+            "backup" => (self.peers, self.s3) = destinations(value)?,
+            "backup-interval" => self.interval = seconds(value, MINUTE)?,
+            "max-pause" => self.max_pause_millis = millis(value, 100..=10 * MINUTE * 1000)?,
+            "backup-path" => self.path = relative_path(value)?,
+            _ if !is_class && (is_drain || key == "restore-after") => {
+                return Err("can be set only on a StorageClass".into());
+            }
+            "restore-after" => self.restore_after = Some(seconds(value, 30)?),
+            // The API server reads it, when a pod is evicted.
+            _ if is_drain => drop(boolean(value)?),
+            _ => self.retention.set(key, value).unwrap_or_else(|| Err(UNKNOWN.into()))?,
+        }
+        Ok(())
+    }
+
+    /// Returns whether backups are requested.
+    #[must_use]
+    pub fn has_backups(&self) -> bool {
+        self.peers > 0 || self.s3
+    }
+}
+
+const UNKNOWN: &str = "is not a known setting; the settings are backup, backup-interval, backup-path, keep-last, keep-daily, \
+                       keep-weekly, max-pause, move-on-drain and restore-after";
+
+fn destinations(text: &str) -> Result<(usize, bool), String> {
+    let text = text.to_ascii_lowercase();
+    match text.split(',').map(str::trim).collect::<Vec<_>>()[..] {
+        ["none"] => Ok((0, false)),
+        ["peer"] => Ok((1, false)),
+        ["s3"] => Ok((0, true)),
+        ["peer", "s3"] | ["s3", "peer"] => Ok((1, true)),
+        _ => Err(r#"must be "peer", "s3", "peer,s3" or "none""#.into()),
+    }
+}
+
+fn relative_path(text: &str) -> Result<String, String> {
+    match Path::new(text).components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir)) {
+        true => Ok(text.to_owned()),
+        false => Err("must be a path relative to the volume's root, without \"..\"".into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claim_overrides_class_except_for_restores() {
+        let class = json!({
+            "parameters": { "local.mesh.dev/backup": "peer", "local.mesh.dev/keep-last": "3" },
+            "metadata": { "annotations": { "local.mesh.dev/keep-last": " 5\n", "local.mesh.dev/restore-after": "1h30m" } },
+        });
+        let claim = json!({ "metadata": { "annotations": {
+            "local.mesh.dev/backup": "S3, peer", "local.mesh.dev/restore-after": "1m", "local.mesh.dev/max-pause": "",
+        } } });
+        let policy = Policy::read(Some(&class), Some(&claim));
+        assert_eq!((policy.peers, policy.s3, policy.retention.last, policy.restore_after), (1, true, 5, Some(5400)));
+        assert_eq!(policy.errors, ["local.mesh.dev/restore-after is ignored: it can be set only on a StorageClass"]);
+    }
+
+    #[test]
+    fn invalid_values_say_what_is_allowed() {
+        for (key, value, expected) in [
+            ("backup", "true", "must be \"peer\""),
+            ("backup-interval", "3600", "must be a duration from 1m to 365d"),
+            ("backup-interval", "99999999999999999d", "must be a duration"),
+            ("max-pause", "0s", "from 100ms to 10m"),
+            ("keep-last", "0", "from 1 to 100"),
+            ("backup-path", "a/../..", "relative"),
+            ("backup-path", "/dump", "relative"),
+            ("move-on-drain", "yes", "true or false"),
+            ("backups", "peer", "not a known setting"),
+        ] {
+            let error = Policy::default().set(&format!("{PREFIX}{key}"), value, true).unwrap_err();
+            assert!(error.contains(expected), "{key}: {error}");
+        }
+    }
+}
