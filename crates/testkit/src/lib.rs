@@ -1,3 +1,5 @@
 //! Helpers for tests and the demo. This crate is not part of the `mesh` binary.
 
+pub mod databases;
 pub mod image;
+pub mod s3;

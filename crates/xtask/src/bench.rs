@@ -33,6 +33,7 @@ mod swarm;
 mod times;
 mod traffic;
 mod upstream;
+mod volumes;
 mod wireguard;
 
 use lab::{Lab, Programs};
@@ -114,7 +115,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let binary: &[&str] = if options.mesh.is_some() { &[] } else { &["-p", "mesh", "--bin", "mesh"] };
     let all_start_with = |prefix| chosen.iter().all(|row| row.name.starts_with(prefix));
     let load = match () {
-        () if all_start_with(NAT) => &[],
+        () if all_start_with(NAT) || all_start_with("volume-") => &[],
         () if all_start_with(LIFE.0) => LIFE.1,
         () => BUILT,
     };

@@ -35,6 +35,11 @@ const PREREQUISITES: &[Prerequisite] = &[
         is_met: |root| system::find("helm").is_some() || root.join("target/tools/helm/bin/helm").is_file(),
         tests: "binary(helm)",
     },
+    Prerequisite {
+        name: "SeaweedFS (weed)",
+        is_met: |_| system::find("weed").is_some(),
+        tests: "binary(volumes) & test(/^s3::/)",
+    },
 ];
 
 /// Returns the prerequisites that this machine lacks, and prints them.

@@ -33,6 +33,9 @@ const TEST_PACKAGES: &[RequiredTool] = &[
     RequiredTool { program: "chromium", package: "chromium", reason: "opens the dashboard" },
     RequiredTool { program: "jq", package: "jq", reason: "reads what `mesh logs` prints, as the manual shows" },
     RequiredTool { program: "curl", package: "curl", reason: "calls an example from outside of its cluster" },
+    RequiredTool { program: "restic", package: "restic", reason: "restores backups without Mesh" },
+    RequiredTool { program: "pg_ctlcluster", package: "postgresql", reason: "is the database in the backup tests" },
+    RequiredTool { program: "sqlite3", package: "sqlite3", reason: "is the other database in the backup tests" },
     RequiredTool { program: "pebble", package: "pebble", reason: "is the ACME server for the tests" },
     RequiredTool {
         program: "docker-registry",

@@ -41,7 +41,8 @@ pub struct Command {
 pub fn commands(readme: &str) -> Vec<Command> {
     let mut commands: Vec<Command> = Vec::new();
     let mut within = false;
-    for line in readme.lines() {
+    // A block in a numbered list is indented.
+    for line in readme.lines().map(str::trim_start) {
         match (line.strip_prefix("```"), line.strip_prefix("$ ")) {
             (Some(kind), _) => within = kind == "console",
             (None, Some(line)) if within => commands.push(Command { line: line.to_owned(), output: Vec::new() }),

@@ -7,7 +7,7 @@ use super::fleet::{self, Stage};
 use super::lab::Lab;
 use super::row::{Benchmark, Measurement};
 use super::traffic::{self, NetworkPath};
-use super::{concurrency, costs, death, idle, lifecycle, nat, pods, times};
+use super::{concurrency, costs, death, idle, lifecycle, nat, pods, times, volumes};
 
 /// Units of CPU time.
 const MICROSECONDS: &str = "us";
@@ -104,6 +104,10 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     unreferenced("fleet-roll", "rolling update", FLEET, |lab| fleet::stage(lab, Stage::Roll)),
     unreferenced("fleet-lose", "1/3 killed, to endpoint removal", FLEET, |lab| fleet::stage(lab, Stage::Lose)),
     unreferenced("fleet-failover", "leader killed to next write", FLEET, |lab| fleet::stage(lab, Stage::Failover)),
+    unreferenced("volume-databases", "intact backups under write load", ["backups", ""], volumes::databases),
+    unreferenced("volume-restic", "backup time / restic's, worst case", ["times", ""], volumes::against_restic),
+    unreferenced("volume-move", "downtime when moving 5 GiB", ["s", ""], volumes::downtime),
+    unreferenced("volume-memory", "extra RAM, backup of a million files", ["MiB", ""], volumes::memory),
 ];
 
 const fn request(

@@ -1,0 +1,211 @@
+//! Kills nodes during moves and backups, and tests automatic restores and `mesh leave`.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use cluster::{Program, Steps, eventually};
+use serde_json::Value;
+
+use super::{LIMIT, Site};
+
+const PEER: &str = "local.mesh.dev/backup: peer";
+
+/// Blocks evictions of the counter `a`, which holds a move in the phase `Stopping`.
+const BUDGET: &str = "create pdb a --selector app=a --min-available 1";
+
+fn wait_for(site: &Site, what: &str, is_so: impl Fn(&Value) -> bool) -> Result<()> {
+    eventually(what, LIMIT, || {
+        site.volume("a").and_then(|volume| is_so(&volume).then_some(()).with_context(|| volume.to_string()))
+    })
+}
+
+fn set_rate(site: &Site, rate: &str) -> Result<()> {
+    site.run("-n kube-system delete secret mesh-backup --ignore-not-found")?;
+    site.run(&format!("-n kube-system create secret generic mesh-backup --from-literal rate-limit={rate}")).map(drop)
+}
+
+/// Starts a move without waiting for it.
+fn start_move(site: &Site, to: &str) -> Result<()> {
+    let mut command = site.mesh(&format!("volume move data-a-0 --to {to}")).spawn()?;
+    let started = wait_for(site, "the move starts", |volume| volume["operation"]["to"] == to);
+    command.kill()?;
+    command.wait()?;
+    started
+}
+
+/// Checks that the counter has lost nothing, and that only its own node has a copy.
+fn is_intact(site: &Site, at_least: usize) -> Result<()> {
+    site.settle()?;
+    eventually("the counter continues", LIMIT, || {
+        ensure!(site.count("a")? > at_least);
+        Ok(())
+    })?;
+    let (dir, home) = (site.dir("a")?, site.node_of("a")?);
+    ensure!(fs::read(dir.join("ballast"))? == fs::read(site.sandbox.root().join("ballast"))?, "the ballast differs");
+    let handle = dir.file_name().context("no handle")?;
+    for volumes in site.others(&[&home]).iter().map(|node| site.volumes_dir(node)) {
+        let work = fs::read_dir(volumes.join(".work").join(handle)).into_iter().flatten().flatten();
+        ensure!(
+            !volumes.join(handle).exists() && work.into_iter().all(|entry| !entry.path().is_dir()),
+            "{volumes:?} has a copy"
+        );
+    }
+    Ok(())
+}
+
+fn add_ballast(site: &Site) -> Result<()> {
+    let (mut rng, path) =
+        (std::io::Read::take(fs::File::open("/dev/urandom")?, 8 << 20), site.sandbox.root().join("ballast"));
+    std::io::copy(&mut rng, &mut fs::File::create(&path)?)?;
+    fs::copy(path, site.dir("a")?.join("ballast"))?;
+    Ok(())
+}
+
+#[test]
+fn moves_lose_nothing_when_nodes_die() {
+    let (site, mut steps) = (Site::start("moves", 3).unwrap(), Steps::new());
+    site.counter("a", "").unwrap();
+    add_ballast(&site).unwrap();
+    steps.step("a move carries the pod's last write", || {
+        let (from, before) = (site.node_of("a")?, site.count("a")?);
+        site.mesh(&format!("volume move data-a-0 --to {from}")).run()?.fails_with(&["already on node"])?;
+        site.mesh("volume move data-a-0 --to nowhere").run()?.fails_with(&["nowhere is not a member"])?;
+        site.mesh("volume move data-a-0").run()?.prints(&[&format!("Moved the volume from node {from}")])?;
+        let stopped: usize = fs::read_to_string(site.dir("a")?.join("stopped"))?.trim().parse()?;
+        is_intact(&site, before.max(stopped))
+    });
+    for (phase, victim) in [("Copying", "source"), ("Copying", "leader"), ("Stopping", "target")] {
+        steps.step(&format!("the {victim} dies while {phase}"), || {
+            let (from, before) = (site.node_of("a")?, site.count("a")?);
+            let [to, third] = <[String; 2]>::try_from(site.others(&[&from])).ok().context("not three nodes")?;
+            site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
+            if phase == "Copying" {
+                set_rate(&site, "64Ki")?
+            } else {
+                drop(site.run(BUDGET)?)
+            }
+            start_move(&site, &to)?;
+            let is_held = |one: &Value| {
+                one["operation"]["phase"] == phase && (phase == "Copying" || one["operation"]["failure"].is_string())
+            };
+            wait_for(&site, "the move is under way", is_held)?;
+            let node = [("source", &from), ("target", &to), ("leader", &third)]
+                .into_iter()
+                .find(|one| one.0 == victim)
+                .context("no victim")?
+                .1;
+            site.kill(node)?;
+            eventually("the cluster takes writes", LIMIT, || set_rate(&site, "0"))?;
+            site.run("delete pdb --all")?;
+            if victim != "source" {
+                wait_for(&site, "the move ends without the node", |volume| volume["operation"].is_null())?;
+                ensure!(site.node_of("a")? == *if victim == "target" { &from } else { &to });
+            }
+            site.revive(node)?;
+            is_intact(&site, before)
+        });
+    }
+    steps.step("mesh leave takes the volume along, or refuses", || {
+        let (from, before) = (site.node_of("a")?, site.count("a")?);
+        site.via.replace(site.others(&[&from]).remove(0));
+        site.sandbox.on(&from, "leave --no-drain").run()?.fails_with(&["only copy", "default/data-a-0"])?;
+        site.sandbox.on(&from, "leave").limit(LIMIT).run()?.prints(&["has left"])?;
+        site.becomes("get pod a-0 -o jsonpath={.spec.nodeName}", &["node-", &format!("!{from}")])?;
+        ensure!(site.count("a")? > before);
+        Ok(())
+    });
+    steps.end();
+}
+
+/// Restores a counter's newest backup from its peer with restic, and returns its `log` and `last` numbers.
+fn restore_with_restic(site: &Site) -> Result<(usize, Option<usize>)> {
+    let (volume, into) = (site.volume("a")?, tempfile::tempdir()?);
+    let peer = volume["targets"][0]["location"]["peer"].as_str().context("no peer")?;
+    let repository = volume["repositories"][0].as_str().context("no repository")?.replace(&*site.via.borrow(), peer);
+    let key = site.mesh("backup key").run()?.stdout;
+    let restic = Program::new(Path::new("restic"), &format!("--no-cache --repo {repository} restore latest --target"));
+    restic.arg(into.path()).env("RESTIC_PASSWORD", key.trim()).run()?.prints(&[])?;
+    let read = |name: &str| fs::read_to_string(into.path().join("data").join(name));
+    Ok((read("log")?.lines().count(), read("last")?.trim().parse().ok()))
+}
+
+fn pod_is_thawed_without_mesh(site: &Site) -> Result<()> {
+    let (node, dir) = (site.node_of("a")?, site.dir("a")?);
+    site.via.replace(site.others(&[&node]).remove(0));
+    site.run("annotate pvc data-a-0 local.mesh.dev/max-pause=10m")?;
+    // Opening a file on which another process has a lease blocks, so the backup stays in its pause.
+    let script = "import fcntl, os, signal, sys\nsignal.signal(signal.SIGIO, lambda *_: open(sys.argv[2], 'w'))\n\
+                  fd = os.open(sys.argv[1], os.O_RDWR | os.O_CREAT)\nfcntl.fcntl(fd, fcntl.F_SETLEASE, fcntl.F_WRLCK)\n\
+                  while True: os.write(fd, b'x'); signal.sigtimedwait([], 0.1)";
+    let opened = site.sandbox.root().join("opened");
+    let mut holder =
+        Program::new(Path::new("python3"), "-c").arg(script).arg(dir.join("leased")).arg(&opened).spawn()?;
+    let result = (|| {
+        eventually("the lease is held", LIMIT, || {
+            ensure!(fs::metadata(dir.join("leased"))?.len() > 0);
+            Ok(())
+        })?;
+        let mut backup = site.mesh("volume backup data-a-0").spawn()?;
+        eventually("the backup is in its pause", LIMIT, || {
+            ensure!(opened.exists());
+            Ok(())
+        })?;
+        backup.kill()?;
+        backup.wait()?;
+        let frozen_at = fs::metadata(dir.join("log"))?.len();
+        let state = Path::new("/run/mesh-dev").join(&site.sandbox.name).join(&node).join("mesh/frozen.json");
+        ensure!(state.exists(), "the pod is not frozen");
+        site.sandbox.dev(&format!("kill {node} --only mesh"))?;
+        eventually("the pod writes again", LIMIT, || {
+            ensure!(fs::metadata(dir.join("log"))?.len() > frozen_at + 10);
+            Ok(())
+        })
+    })();
+    holder.kill()?;
+    holder.wait()?;
+    result.and(site.revive(&node))
+}
+
+#[test]
+fn backups_survive_faults_and_restore_automatically() {
+    let (site, mut steps) = (Site::start("backups", 3).unwrap(), Steps::new());
+    site.counter("a", PEER).unwrap();
+    add_ballast(&site).unwrap();
+    steps.step("restic restores one instant from a peer", || {
+        site.mesh("volume backup data-a-0").run()?.prints(&["saved backup", "with a pause of"])?;
+        let (logged, last) = restore_with_restic(&site)?;
+        ensure!(
+            last.is_none_or(|last| last == logged || last + 1 == logged),
+            "{logged} and {last:?} are of different instants"
+        );
+        Ok(())
+    });
+    steps.step("a failing hook is a visible problem, and a dump replaces the pause", || {
+        site.run("annotate pod a-0 'local.mesh.dev/pre-backup-hook=echo no space; exit 3'")?;
+        site.mesh("volume backup data-a-0").run()?.fails_with(&["pre-backup-hook of pod a-0 failed", "no space"])?;
+        site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to node"])?;
+        site.becomes("get --raw /mesh/prometheus/api/v1/query?query=mesh_volume_problem", &["\"1\"]"])?;
+        let hook = "local.mesh.dev/pre-backup-hook=mkdir -p /data/dump && echo 1 | tee /data/dump/log /data/dump/last";
+        site.run(&format!("annotate --overwrite pod a-0 '{hook}' 'local.mesh.dev/post-backup-hook=rm -r /data/dump'"))?;
+        site.run("annotate pvc data-a-0 local.mesh.dev/backup-path=dump")?;
+        site.mesh("volume backup data-a-0").run()?.prints(&["saved backup", "!pause"])?;
+        ensure!(restore_with_restic(&site)? == (1, Some(1)) && !site.dir("a")?.join("dump").exists());
+        site.run("annotate pod a-0 local.mesh.dev/pre-backup-hook- local.mesh.dev/post-backup-hook-")?;
+        site.run("annotate pvc data-a-0 local.mesh.dev/backup-path-").map(drop)
+    });
+    steps.step("the pod resumes if Mesh dies during a pause", || pod_is_thawed_without_mesh(&site));
+    steps.step("a dead node's volume is restored automatically", || {
+        eventually("a backup", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["saved backup"]))?;
+        let (from, saved) = (site.node_of("a")?, restore_with_restic(&site)?.0);
+        site.mesh(&format!("volume restore --node {from}")).run()?.fails_with(&["still has the volume"])?;
+        site.run("annotate sc local local.mesh.dev/restore-after=30s")?;
+        site.kill(&from)?;
+        site.becomes("get events --field-selector reason=VolumeRestored", &["Warning", "old) on node"])?;
+        site.revive(&from)?;
+        is_intact(&site, saved)?;
+        ensure!(fs::read_dir(site.volumes_dir(&from).join(".set-aside"))?.count() == 1);
+        Ok(())
+    });
+    steps.end();
+}

@@ -1,0 +1,110 @@
+//! Backs up to a real S3 server, and recovers from the loss of every machine.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use cluster::{Program, Steps, eventually};
+use testkit::s3::{ACCESS_KEY_ID, S3Server, SECRET_ACCESS_KEY};
+
+use super::{LIMIT, Site};
+
+fn configure(site: &Site, url: &str, secret: &str) -> Result<()> {
+    let data = serde_json::json!({ "s3-url": url, "s3-access-key-id": ACCESS_KEY_ID, "s3-secret-access-key": format!("{secret}\n") });
+    let metadata = serde_json::json!({ "name": "mesh-backup", "namespace": "kube-system" });
+    let object = serde_json::json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data });
+    site.kubectl().prints("apply -f -", &object.to_string(), &[]).map(drop)
+}
+
+fn with_credentials(program: Program, secret: &str) -> Program {
+    program.env("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID).env("AWS_SECRET_ACCESS_KEY", secret).env("NO_PROXY", "*")
+}
+
+fn total_loss(site: &Site, url: &str) -> Result<()> {
+    let (key, root) = (site.mesh("backup key").run()?.stdout, site.sandbox.root());
+    // Windows PowerShell saves the key like this.
+    fs::write(
+        root.join("key"),
+        format!("\u{feff}{}\r\n", key.trim()).encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>(),
+    )?;
+    fs::write(root.join("wrong"), format!("{}{}", &key.trim()[..key.trim().len() - 8], "0".repeat(8)))?;
+    site.mesh("backup now").run()?.prints(&["cluster state: saved backup", "on S3"])?;
+    // This backup is newer than the cluster's, whose record therefore does not list it.
+    site.run("exec a-0 -- sh -c 'echo late > /data/late'")?;
+    site.mesh("volume backup data-a-0").run()?.prints(&["on S3"])?;
+    for node in site.sandbox.names() {
+        site.sandbox.dev(&format!("kill {node}"))?;
+        fs::remove_dir_all(site.sandbox.node_dir(&node).join("data"))?;
+    }
+    let address = site.sandbox.address("node-1")?;
+    let restore = |key: &str, secret: &str| {
+        let command =
+            site.mesh(&format!("restore {url} --name node-1 --advertise {address}")).arg("--recovery-key-file");
+        with_credentials(command.arg(root.join(key)), secret).run()
+    };
+    restore("wrong", SECRET_ACCESS_KEY)?.fails_with(&["the recovery key is wrong"])?;
+    restore("key", "wrong")?.fails_with(&["check the access key, the secret key"])?;
+    restore("key", SECRET_ACCESS_KEY)?.prints(&["only member"])?;
+    site.sandbox.dev("start node-1")?;
+    site.becomes("exec a-0 -- cat /data/late", &["late"])?;
+    site.becomes("exec b-0 -- cat /data/log", &["1\n2\n"])?;
+    eventually("backups continue", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["on S3"]))?;
+    ensure!(site.mesh("backup key").run()?.stdout == key);
+    Ok(())
+}
+
+#[test]
+fn cluster_and_volumes_come_back_from_s3() {
+    let (site, mut steps) = (Site::start("s3", 2).unwrap(), Steps::new());
+    let host = format!("{}.1", site.sandbox.address("node-1").unwrap().rsplit_once('.').unwrap().0).parse().unwrap();
+    let start = || S3Server::start(&site.sandbox.root().join("s3"), host);
+    let mut server = Some(start().unwrap());
+    let url = format!("{}/home/lab", server.as_ref().unwrap().url());
+    for (name, away) in [("a", "node-2"), ("b", "node-1")] {
+        site.run(&format!("cordon {away}")).unwrap();
+        site.counter(name, "local.mesh.dev/backup: s3").unwrap();
+        site.run(&format!("uncordon {away}")).unwrap();
+    }
+    let back_up = || site.mesh("volume backup data-a-0").run();
+    steps.step("each mistake in the settings has a clear error", || {
+        back_up()?.fails_with(&["S3 is not configured"])?;
+        ensure!(configure(&site, "s3://bucket", "x").is_err_and(|error| error.to_string().contains("data[s3-url]")));
+        site.kubectl().fails_with(
+            "annotate pvc data-a-0 local.mesh.dev/keep-last=all",
+            "",
+            &["must be a number from 1 to 100"],
+        )?;
+        configure(&site, &url, "wrong")?;
+        back_up()?.fails_with(&["403", "check the access key, the secret key"])?;
+        site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to S3 failed"]).map(drop)
+    });
+    steps.step("backups resume after the server was killed", || {
+        configure(&site, &url, SECRET_ACCESS_KEY)?;
+        back_up()?.prints(&["saved backup", "on S3"])?;
+        server = None;
+        back_up()?.fails_with(&["cannot reach the S3 server"])?;
+        server = Some(start()?);
+        for claim in ["data-a-0", "data-b-0"] {
+            eventually("a backup", LIMIT, || site.mesh(&format!("volume backup {claim}")).run()?.prints(&["on S3"]))?;
+        }
+        site.mesh("volume verify data-a-0").run()?.prints(&["are intact"]).map(drop)
+    });
+    steps.step("restic reads the repository with the recovery key alone", || {
+        eventually("a reminder", LIMIT, || {
+            site.mesh("status").run()?.prints(&["save the output of `mesh backup key`"])
+        })?;
+        let (volume, key) = (site.volume("a")?, site.mesh("backup key").run()?.stdout);
+        let repository = volume["repositories"][0].as_str().context("no repository")?;
+        let restic = Program::new(
+            Path::new("restic"),
+            &format!("--no-cache --no-lock --repo {repository} dump latest /data/log"),
+        );
+        with_credentials(restic, SECRET_ACCESS_KEY)
+            .env("RESTIC_PASSWORD", key.trim())
+            .run()?
+            .prints(&["1\n2\n"])
+            .map(drop)
+    });
+    steps.step("one command restores the cluster and its volumes", || total_loss(&site, &url));
+    steps.end();
+}
