@@ -33,6 +33,8 @@ pub(crate) struct LocalVolumes {
     pub(crate) kubelet: OnceLock<Weak<KubeletContext>>,
     /// Notified when a task that this node started as the leader has ended.
     pub(crate) task_ended: watch::Sender<()>,
+    /// Held while the recovery key is loaded, because that can write its record and its file.
+    pub(crate) loading_key: tokio::sync::Mutex<()>,
     /// Held while pods are frozen.
     pub(crate) freezing: Mutex<()>,
     /// The lock of each volume in use.

@@ -56,6 +56,7 @@ pub(crate) fn open(view: &View, cluster_key: &SealKey) -> Option<RecoveryKey> {
 /// # Errors
 /// Fails on other members, and if the key cannot be decrypted or stored.
 pub async fn load(context: &Context, is_export: bool) -> Result<RecoveryKey, Error> {
+    let _guard = context.volumes.loading_key.lock().await;
     let view = context.view().await?;
     let cluster_key = context.cluster_key.borrow().as_ref().and_then(|held| Secrets::key_of(&view, held));
     let cluster_key = cluster_key.ok_or("only a voter has the recovery key; `mesh status` lists the voters")?;

@@ -1,9 +1,10 @@
-//! Returns unused memory to the OS. This is the only crate in Mesh with unsafe code.
+//! Returns unused memory to the OS.
 //!
 //! By default glibc creates up to eight arenas per core, and each retains its peak size. See
 //! <https://www.gnu.org/software/libc/manual/html_node/Malloc-Tunable-Parameters.html>.
 
 use std::ops::Range;
+use std::sync::{Mutex, PoisonError};
 
 /// Allocations of at least this size use `mmap` and are returned to the kernel when freed. By default glibc would raise
 /// the threshold, up to 32 MiB, with the first large list request.
@@ -33,6 +34,46 @@ pub fn tune_allocator() {
             #[allow(unsafe_code)]
             let _ = unsafe { libc::mallopt(setting, value) };
         }
+    }
+}
+
+/// The number of [`BufferReuse`] guards.
+static REUSERS: Mutex<usize> = Mutex::new(0);
+
+/// While one of these exists, the allocator keeps freed buffers of a few MiB. Work that allocates one for every file
+/// would otherwise spend most of its time in page faults.
+#[derive(Debug)]
+pub struct BufferReuse(());
+
+impl BufferReuse {
+    /// Starts keeping buffers.
+    #[must_use]
+    pub fn start() -> Self {
+        let mut count = REUSERS.lock().unwrap_or_else(PoisonError::into_inner);
+        *count += 1;
+        scale_thresholds(16);
+        Self(())
+    }
+}
+
+impl Drop for BufferReuse {
+    fn drop(&mut self) {
+        let mut count = REUSERS.lock().unwrap_or_else(PoisonError::into_inner);
+        *count -= 1;
+        if *count == 0 {
+            scale_thresholds(1);
+            trim();
+        }
+    }
+}
+
+#[cfg_attr(not(target_env = "gnu"), allow(unused_variables))]
+fn scale_thresholds(factor: i32) {
+    #[cfg(target_env = "gnu")]
+    for (setting, value) in [(libc::M_MMAP_THRESHOLD, MMAP_THRESHOLD), (libc::M_TRIM_THRESHOLD, TRIM_THRESHOLD)] {
+        // SAFETY: `mallopt` touches no Rust memory. glibc itself adjusts these two values while other threads allocate.
+        #[allow(unsafe_code)]
+        let _ = unsafe { libc::mallopt(setting, value * factor) };
     }
 }
 

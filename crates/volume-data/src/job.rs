@@ -81,6 +81,7 @@ impl Job {
 /// # Errors
 /// Returns the error of `work`. A panic is also an error, because rustic has some on damaged repositories.
 pub fn run<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    let _buffers = malloc_tuning::BufferReuse::start();
     let lowered = || {
         // New threads inherit both settings. A container may forbid them, and the job works without them.
         let _ = rustix::process::nice(NICENESS);

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use jiff::Span;
 use ring::digest::{SHA256, digest};
-use rustic_core::repofile::{MasterKey, SnapshotFile, SnapshotId};
+use rustic_core::repofile::{Chunker, MasterKey, SnapshotFile, SnapshotId};
 use rustic_core::{
     CheckOptions, ConfigOptions, Credentials, KeyOptions, LimitOption, OpenStatus, PruneOptions, ReadSubsetOption,
     RepositoryBackends, RepositoryOptions, RusticResult,
@@ -64,6 +64,15 @@ impl Snapshot {
     }
 }
 
+/// How a repository splits files into the chunks that it deduplicates. restic reads both kinds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Chunking {
+    /// At every MiB. This suits files that change in place, and is several times faster.
+    Fixed,
+    /// By content. This suits dumps, in which an insertion shifts everything after it.
+    ByContent,
+}
+
 /// An open repository.
 pub struct Repository {
     backend: Arc<Backend>,
@@ -89,11 +98,16 @@ impl Repository {
         Ok(Self { backend, credentials, inner })
     }
 
-    /// Opens a repository, and creates it if there is none.
+    /// Opens a repository, and creates it with this chunking if there is none.
     ///
     /// # Errors
     /// Fails if the store is unavailable or the key is wrong.
-    pub fn open_or_create(store: Arc<dyn Store>, key: &RepositoryKey, job: &Job) -> io::Result<Self> {
+    pub fn open_or_create(
+        store: Arc<dyn Store>,
+        key: &RepositoryKey,
+        chunking: Chunking,
+        job: &Job,
+    ) -> io::Result<Self> {
         match Self::open(store.clone(), key, job) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             opened => return opened,
@@ -103,6 +117,7 @@ impl Repository {
         store.write(&format!("keys/{id}"), Bytes::from(key.file.clone()))?;
         let (backend, closed, credentials) = connect(store, key, job)?;
         let mut config = ConfigOptions::default();
+        config.set_chunker = (chunking == Chunking::Fixed).then_some(Chunker::FixedSize);
         config.set_datapack_size = PACK_BYTES.to_string().parse().ok();
         (config.set_datapack_growfactor, config.set_treepack_growfactor) = (Some(0), Some(0));
         let inner = backend.explain(closed.init(&credentials, &KeyOptions::default(), &config))?;

@@ -1,6 +1,5 @@
 //! Sends a task to its node, with the key and the access to other members that it needs.
 
-use std::any::Any;
 use std::sync::Arc;
 
 use api::kinds::storage_class::LOCAL_LIMITED;
@@ -98,26 +97,27 @@ async fn run(
             .as_ref()
             .map(|one| Access::Repository { path: one.path.clone(), is_writable: !matches!(task, Task::Restore(..)) }),
     };
-    let _granted = match request.peer.zip(access) {
-        Some((peer, access)) => Some(grant(&context, peer, Grant { member: node, access }).await?),
-        None => None,
-    };
+    let Some((peer, access)) = request.peer.zip(access) else { return call(context, node, request).await };
+    if peer == context.id() {
+        node::peer_store::prepare(&context, &access).await?;
+        let _granted = context.volumes.grant(node, access);
+        return call(context, node, request).await;
+    }
+    // The grant lasts as long as this stream, so the task cannot succeed once the stream has closed.
+    let mut grant = context.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
+    wire::send(&mut grant, &Grant { member: node, access }).await?;
+    wire::receive::<()>(&mut grant).await?;
+    tokio::select! {
+        report = call(context, node, request) => report,
+        _ = grant.receive() => Err("the other node stopped responding".into()),
+    }
+}
+
+async fn call(context: Arc<Context>, node: NodeId, request: TaskRequest) -> Result<Report, Error> {
     if node == context.id() {
         return Ok(node::run(context, request).await);
     }
     let mut channel = context.endpoint.open(node, Protocol::Rpc, VOLUME_TASK).await?;
     wire::send(&mut channel, &request).await?;
     wire::receive(&mut channel).await
-}
-
-/// Returns a value that keeps the grant in force.
-async fn grant(context: &Context, peer: NodeId, grant: Grant) -> Result<Box<dyn Any + Send>, Error> {
-    if peer == context.id() {
-        node::peer_store::prepare(context, &grant.access).await?;
-        return Ok(Box::new(context.volumes.grant(grant.member, grant.access)));
-    }
-    let mut channel = context.endpoint.open(peer, Protocol::Rpc, GRANT).await?;
-    wire::send(&mut channel, &grant).await?;
-    wire::receive::<()>(&mut channel).await?;
-    Ok(Box::new(channel))
 }

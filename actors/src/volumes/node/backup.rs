@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use volume_data::key::RepositoryKey;
-use volume_data::repository::{Label, Repository, Snapshot};
+use volume_data::repository::{Chunking, Label, Repository, Snapshot};
 use volume_data::{Source, Store};
 use volume_plan::{Backup, Report};
 
@@ -38,7 +38,13 @@ impl Worker {
     /// Applies the retention even if the backup fails, because that may free the space that it needs.
     pub(super) fn back_up(&self, request: &TaskRequest, pin: Option<&String>, report: &mut Report) -> io::Result<()> {
         let ((store, key), options) = (self.store(request)?, &request.backup);
-        let repository = Repository::open_or_create(store, key, &self.job)?;
+        let is_dump = self.volume.handle.is_empty() || !options.path.is_empty();
+        let repository = Repository::open_or_create(
+            store,
+            key,
+            if is_dump { Chunking::ByContent } else { Chunking::Fixed },
+            &self.job,
+        )?;
         let mut label =
             Label { time: options.time, host: self.context.name.clone(), tags: Vec::new(), pin: pin.cloned() };
         // The previous leader may have taken this snapshot without recording it.

@@ -73,7 +73,12 @@ impl Fixture {
     }
 
     fn open_in(&self, store: impl Store) -> io::Result<Repository> {
-        Repository::open_or_create(Arc::new(store), &self.key.for_repository("volume")?, &Job::default())
+        Repository::open_or_create(
+            Arc::new(store),
+            &self.key.for_repository("volume")?,
+            Chunking::Fixed,
+            &Job::default(),
+        )
     }
 
     fn open(&self) -> Repository {
@@ -230,7 +235,9 @@ fn wrong_key_and_damage_are_reported() {
     fixture.back_up(&fixture.open()).unwrap();
     for key in [RecoveryKey::random("test").for_repository("volume"), fixture.key.for_repository("another")] {
         let error =
-            Repository::open_or_create(Arc::new(fixture.store()), &key.unwrap(), &Job::default()).err().unwrap();
+            Repository::open_or_create(Arc::new(fixture.store()), &key.unwrap(), Chunking::Fixed, &Job::default())
+                .err()
+                .unwrap();
         assert!(error.to_string().contains("the recovery key is wrong"), "{error}");
     }
     let pack = fixture.store().list("data").unwrap().into_iter().max_by_key(|(_, size)| *size).unwrap().0;

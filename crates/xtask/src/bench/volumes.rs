@@ -194,6 +194,8 @@ pub(crate) fn memory(lab: &mut Lab) -> Result<Measurement> {
                 .try_for_each(|inner| fs::write(dir.join(format!("{outer}/{inner}")), format!("{outer} {inner}")))?;
         }
         output_of(&mut Command::new("sync"))?;
+        // measured: a volume is quiet two seconds after its last write. A busy one this large needs a longer `max-pause`.
+        std::thread::sleep(std::time::Duration::from_secs(3));
         let process = PathBuf::from(format!("/proc/{}", setup.sandbox.pid(node, "mesh")?));
         let mib = |field: &str| -> Result<f64> {
             let status = fs::read_to_string(process.join("status"))?;

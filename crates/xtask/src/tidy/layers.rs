@@ -63,7 +63,7 @@ const OURS: &[(&str, &[&str])] = &[
     ("clock", &[]),
     ("malloc-tuning", &[]),
     ("project-quota", &[]),
-    ("volume-data", &["project-quota"]),
+    ("volume-data", &["malloc-tuning", "project-quota"]),
     ("volume-plan", &["api"]),
     ("tls-compat", &[]),
     ("tls-insecure", &["clock"]),

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use cluster::{Program, Steps, eventually};
+use cluster::{Program, SmallDisk, Steps, eventually};
 use serde_json::Value;
 
 use super::{LIMIT, Site};
@@ -205,6 +205,61 @@ fn backups_survive_faults_and_restore_automatically() {
         site.revive(&from)?;
         is_intact(&site, saved)?;
         ensure!(fs::read_dir(site.volumes_dir(&from).join(".set-aside"))?.count() == 1);
+        Ok(())
+    });
+    steps.end();
+}
+
+/// Starts a command that the rate limit holds up, and kills a node once `is_under_way` is true. Then lets the work finish.
+fn interrupt(site: &Site, command: &str, is_under_way: impl Fn(&Value) -> bool, victim: &str) -> Result<()> {
+    set_rate(site, "64Ki")?;
+    let mut running = site.mesh(command).spawn()?;
+    let started = wait_for(site, command, is_under_way);
+    running.kill()?;
+    running.wait()?;
+    started?;
+    site.kill(victim)?;
+    eventually("the cluster takes writes", LIMIT, || set_rate(site, "0"))?;
+    site.revive(victim)
+}
+
+#[test]
+fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
+    let (site, mut steps) = (Site::start("resume", 3).unwrap(), Steps::new());
+    let home = site.counter("a", "").unwrap();
+    let [peer, third] = <[String; 2]>::try_from(site.others(&[&home])).unwrap();
+    let repositories = site.sandbox.node_dir(&peer).join("data/backups");
+    site.run(&format!("label node {peer} local.mesh.dev/backup-target=true")).unwrap();
+    add_ballast(&site).unwrap();
+    steps.step("a full peer is a clear error", || {
+        fs::create_dir(&repositories)?;
+        let disk = SmallDisk::mount(&repositories, 4 << 20)?;
+        site.run("annotate pvc data-a-0 local.mesh.dev/backup=peer")?;
+        site.mesh("volume backup data-a-0")
+            .run()?
+            .fails_with(&[&format!("backup to node {peer} failed"), "the disk is full"])?;
+        drop(disk);
+        Ok(())
+    });
+    for (role, victim) in [("peer", &peer), ("source", &home), ("leader", &third)] {
+        steps.step(&format!("the {role} dies during a backup"), || {
+            add_ballast(&site)?;
+            site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
+            let staging = site
+                .volumes_dir(&home)
+                .join(".work")
+                .join(site.dir("a")?.file_name().context("no handle")?)
+                .join("staging");
+            interrupt(&site, "volume backup data-a-0", |_| staging.exists(), victim)?;
+            eventually("a backup", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["saved backup"]))?;
+            site.mesh("volume verify data-a-0").run()?.prints(&["are intact"]).map(drop)
+        });
+    }
+    steps.step("the new node dies during a restore", || {
+        let (restore, saved) = (format!("volume restore data-a-0 --force --to {third}"), restore_with_restic(&site)?.0);
+        interrupt(&site, &restore, |volume| volume["operation"]["phase"] == "Copying", &third)?;
+        is_intact(&site, saved)?;
+        ensure!(site.node_of("a")? == third);
         Ok(())
     });
     steps.end();
