@@ -95,9 +95,10 @@ fn moves_lose_nothing_when_nodes_die() {
                 .find(|one| one.0 == victim)
                 .context("no victim")?
                 .1;
+            // The running transfer keeps its rate, and the one that replaces it has no limit.
+            set_rate(&site, "0")?;
             site.kill(node)?;
-            eventually("the cluster takes writes", LIMIT, || set_rate(&site, "0"))?;
-            site.run("delete pdb --all")?;
+            site.becomes("delete pdb --all", &[])?;
             if victim != "source" {
                 wait_for(&site, "the move ends without the node", |volume| volume["operation"].is_null())?;
                 ensure!(site.node_of("a")? == *if victim == "target" { &from } else { &to });
@@ -218,8 +219,9 @@ fn interrupt(site: &Site, command: &str, is_under_way: impl Fn(&Value) -> bool, 
     running.kill()?;
     running.wait()?;
     started?;
+    // The running transfer keeps its rate, and the one that replaces it has no limit.
+    set_rate(site, "0")?;
     site.kill(victim)?;
-    eventually("the cluster takes writes", LIMIT, || set_rate(site, "0"))?;
     site.revive(victim)
 }
 
