@@ -62,7 +62,7 @@ pub(crate) fn awkward_tree(root: &Path) {
     fs::write(root.join(OsStr::from_bytes(b"odd \"\\\n\xff name")), "").unwrap();
     File::create(root.join("sparse")).unwrap().write_all_at(b"end", 6 << 20).unwrap();
     fs::hard_link(root.join("a.txt"), root.join("a/link")).unwrap();
-    symlink("/etc/passwd", root.join("out")).unwrap();
+    symlink("/nonexistent/target", root.join("out")).unwrap();
     rustix::fs::mkfifoat(rustix::fs::CWD, root.join("pipe"), rustix::fs::Mode::RUSR).unwrap();
     rustix::fs::setxattr(root.join("a/large"), "user.test", b"\0value", rustix::fs::XattrFlags::empty()).unwrap();
     std::os::unix::fs::chown(root.join("a/large"), Some(1000), Some(2000)).expect("this test needs root");
