@@ -3,7 +3,7 @@
 //! The sender remembers a complete pass in a manifest. Of a large file, it sends only the blocks whose hashes differ
 //! from the receiver's, so an interrupted copy also resumes cheaply. The copy is exact after a pass without writers.
 //!
-//! **Stable wire format**, version 1: a version byte, then the frames of [`Change`] one way and of [`Reply`] the other.
+//! **Stable wire format**, version 1: a version byte, then the frames of `Change` one way and of `Reply` the other.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Slot;
