@@ -1,5 +1,6 @@
 //! Converts between entries and restic's tree nodes.
 
+use std::hash::{BuildHasher, RandomState};
 use std::os::unix::ffi::OsStrExt;
 
 use jiff::Timestamp;
@@ -34,8 +35,7 @@ pub(super) fn from_entry(entry: &Entry) -> serde_json::Result<Node> {
         mode: Some(type_bits | special | entry.mode & 0o777),
         mtime: time(entry.stamp.modified),
         atime: time(entry.stamp.modified),
-        // A recent file may change again with the same stamp. A false time makes the next backup read it.
-        ctime: time(if entry.is_recent { Time::default() } else { entry.stamp.changed }),
+        ctime: time(if entry.is_recent { unique_time() } else { entry.stamp.changed }),
         uid: Some(entry.uid),
         gid: Some(entry.gid),
         inode: entry.stamp.inode,
@@ -47,6 +47,15 @@ pub(super) fn from_entry(entry: &Entry) -> serde_json::Result<Node> {
         ..Metadata::default()
     };
     Ok(Node::new_node(entry.path().file_name().unwrap_or(ROOT.as_ref()), node_type, metadata))
+}
+
+/// Returns a random time in 1970.
+///
+/// A recent file may change without changing its stamp. rustic reads a file only if its times differ from those in the
+/// previous backup, in which the file may have been recent too.
+fn unique_time() -> Time {
+    let random = RandomState::new().hash_one(());
+    ((random >> 40).cast_signed(), (random % 1_000_000_000) as u32)
 }
 
 /// Returns `None` for a socket.

@@ -186,6 +186,19 @@ fn file_that_changes_after_the_capture_causes_another_attempt() {
 }
 
 #[test]
+fn recent_file_is_read_again_even_if_its_size_and_mtime_are_unchanged() {
+    let fixture = Fixture::new();
+    let (repository, file) = (fixture.open(), File::create(fixture.volume.join("file")).unwrap());
+    // A write to a dirty page of an `mmap` looks the same to a backup.
+    for content in [b"old", b"new"] {
+        file.write_all_at(content, 0).unwrap();
+        file.set_modified(std::time::UNIX_EPOCH).unwrap();
+        fixture.back_up(&repository).unwrap();
+    }
+    assert_eq!(fs::read(fixture.restore("").unwrap().path().join("file")).unwrap(), b"new");
+}
+
+#[test]
 fn exceeding_the_pause_saves_nothing() {
     let fixture = Fixture { lock: Lock { limit: Some(Duration::ZERO), ..Lock::default() }, ..Fixture::new() };
     assert_eq!(fixture.back_up(&fixture.open()).unwrap_err().kind(), io::ErrorKind::TimedOut);
