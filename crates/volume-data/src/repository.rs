@@ -6,6 +6,7 @@
 mod backend;
 mod backup;
 mod node;
+mod read_ahead;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -151,6 +152,8 @@ impl Repository {
     }
 
     fn prune_after(&self, grace: Span, may_repack: bool) -> io::Result<()> {
+        // The plan is as large as the index, and a verification has just freed as much in other threads' arenas.
+        malloc_tuning::trim();
         let options = PruneOptions::default().keep_delete(grace).fast_repack(true);
         let options = if may_repack { options } else { options.max_repack(LimitOption::Percentage(0)) };
         let plan = self.run(self.inner.prune_plan(&options))?;

@@ -3,7 +3,7 @@
 //! rustic saves a snapshot even if it had to skip files. New snapshots therefore stay in memory until the caller has
 //! checked and published them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::sync::Arc;
@@ -12,14 +12,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustic_core::{BytesList, ErrorKind, FileType, Id, ReadBackend, RusticError, RusticResult, WriteBackend};
 
+use super::read_ahead::ReadAhead;
 use crate::job::Job;
 use crate::store::{CONFIG, FILE_BYTES_MAX, Store};
-
-/// Consecutive reads from one pack are served from a window of this many bytes, which saves a request per small file.
-const WINDOW_BYTES: u64 = 4 << 20;
-
-/// The number of recent reads that are cached.
-const WINDOWS: usize = 4;
 
 pub(super) struct Backend {
     store: Arc<dyn Store>,
@@ -28,13 +23,12 @@ pub(super) struct Backend {
     drafts: Mutex<BTreeMap<Id, Bytes>>,
     /// The first failure of the store. rustic often hides it behind the error of a closed channel.
     failure: Mutex<Option<io::Error>>,
-    /// Recent reads from packs, with their offsets, newest first.
-    windows: Mutex<VecDeque<(Id, u64, Bytes)>>,
+    read_ahead: Mutex<ReadAhead>,
 }
 
 impl Backend {
     pub(super) fn new(store: Arc<dyn Store>, job: Job) -> Self {
-        Self { store, job, drafts: Mutex::default(), failure: Mutex::default(), windows: Mutex::default() }
+        Self { store, job, drafts: Mutex::default(), failure: Mutex::default(), read_ahead: Mutex::default() }
     }
 
     /// Writes a draft snapshot to the store.
@@ -125,23 +119,10 @@ impl ReadBackend for Backend {
     }
 
     fn read_partial(&self, kind: FileType, id: &Id, _: bool, offset: u32, length: u32) -> RusticResult<Bytes> {
-        let (start, end) = (u64::from(offset), u64::from(offset) + u64::from(length));
-        let slice = |(pack, at, bytes): &(Id, u64, Bytes)| {
-            let covers = pack == id && *at <= start && end <= at + bytes.len() as u64;
-            covers.then(|| bytes.slice((start - at) as usize..(end - at) as usize))
-        };
+        let range = u64::from(offset)..u64::from(offset) + u64::from(length);
         // The lock is held during the request, so that concurrent readers do not fetch the same window.
-        let mut windows = self.windows.lock();
-        if let Some(found) = windows.iter().find_map(slice) {
-            return Ok(found);
-        }
-        let range = match windows.iter().any(|(pack, ..)| pack == id) {
-            true => start - start % WINDOW_BYTES..end.next_multiple_of(WINDOW_BYTES),
-            false => start..end,
-        };
-        windows.truncate(WINDOWS - 1);
-        windows.push_front((*id, range.start, self.read(kind, id, Some(range))?));
-        slice(&windows[0]).ok_or_else(|| self.fail(damaged(format_args!("{} is truncated", path(kind, id)))))
+        let found = self.read_ahead.lock().read(id, range, |window| self.read(kind, id, Some(window)))?;
+        found.ok_or_else(|| self.fail(damaged(format_args!("{} is truncated", path(kind, id)))))
     }
 
     fn warmup_path(&self, kind: FileType, id: &Id) -> String {

@@ -1,5 +1,7 @@
 //! Tests backups and restores with a repository in a local directory.
 
+mod traffic;
+
 use std::fs::{self, File};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
