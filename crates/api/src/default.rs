@@ -48,7 +48,8 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
         }
     }
     if let Some(ty) = ty {
-        let defaulted = ty.fields.iter().filter(|field| field.default.is_some() || field.by_value);
+        let defaulted =
+            ty.fields.iter().filter(|field| field.default.is_some() || field.by_value || field.zero.is_some());
         for field in defaulted.filter(|field| map.get(field.name).is_none_or(Value::is_null)) {
             if let Some(value) = field.value_when_absent() {
                 result.insert(field.name, fill(&value, node.child(field.name)).unwrap_or(value));

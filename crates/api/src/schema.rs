@@ -89,7 +89,7 @@ impl Node {
         match field.shape {
             _ if field.by_value => Some(&EMPTY),
             Shape::List(_) if field.required => Some(&Value::Null),
-            _ => None,
+            _ => field.zero,
         }
     }
 

@@ -19,6 +19,7 @@ use api_json::Value;
 
 mod by_value;
 mod parse;
+mod zero_values;
 
 /// The table as text: one line per type, one indented line per field.
 const TEXT: &str = include_str!("type_info.txt");
@@ -68,6 +69,8 @@ pub struct Field {
     /// Whether upstream holds this struct by value rather than by pointer, so that it is always present, at least as
     /// `{}`.
     pub by_value: bool,
+    /// The zero value that is written if the field is absent. A manager does not own it by leaving the field out.
+    pub zero: Option<&'static Value>,
 }
 
 /// The JSON type of a field or element.
@@ -232,6 +235,7 @@ impl Field {
             atomic,
             default: None,
             by_value: false,
+            zero: None,
         }
     }
 
@@ -241,12 +245,12 @@ impl Field {
         self.default.map(|text| serde_json::from_str(text).expect("a default is JSON text"))
     }
 
-    /// Returns the value to fill in when the field is absent: its default, or `{}` for a struct held by value.
+    /// Returns the value to fill in when the field is absent: its default, its zero value, or `{}` for a struct held by value.
     #[must_use]
     pub fn value_when_absent(&self) -> Option<Value> {
         // These defaults are zero values of non-pointer fields, which Go omits when encoding.
         let default = self.default_value().filter(|_| !["minReadySeconds", "name"].contains(&self.name));
-        default.or_else(|| self.by_value.then(|| Value::Object(api_json::Map::new())))
+        default.or_else(|| self.zero.cloned()).or_else(|| self.by_value.then(|| Value::Object(api_json::Map::new())))
     }
 
     /// Returns whether the field is newer than our protobuf definitions, so that protobuf encoding would drop it.

@@ -1,8 +1,6 @@
 //! Event, served as core v1 (stored) and as events.k8s.io/v1 (a view of it).
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/event-v1/>.
 
-use api_json::{Value, json};
-
 use super::read::text;
 use super::{ALL_VERBS, Hooks, Index, Kind, NameRule, OtherVersion, SelectableField, Storage};
 
@@ -29,7 +27,7 @@ pub static CORE_EVENT: Kind = Kind {
     fields: CORE_FIELDS,
     indexes: INDEXES,
     columns: table::CORE_COLUMNS,
-    hooks: Hooks { default: core_default, validate: validate::core, create_on_update: true, ..Hooks::NONE },
+    hooks: Hooks { validate: validate::core, create_on_update: true, ..Hooks::NONE },
 };
 
 /// Event of events.k8s.io/v1.
@@ -55,7 +53,6 @@ pub static EVENT: Kind = Kind {
     indexes: INDEXES,
     columns: table::COLUMNS,
     hooks: Hooks {
-        default: events_default,
         validate: validate::events,
         validate_ratcheted: validate::deprecated_fields,
         validate_update: validate::events_update,
@@ -63,31 +60,6 @@ pub static EVENT: Kind = Kind {
         ..Hooks::NONE
     },
 };
-
-/// Upstream always serializes these fields, even if null or empty, and clients such as KubeSpawner rely on that.
-fn core_default(event: &mut Value) {
-    insert_missing(
-        event,
-        &[("eventTime", json!(null)), ("firstTimestamp", json!(null)), ("lastTimestamp", json!(null))],
-    );
-    insert_missing(
-        event,
-        &[("source", json!({})), ("reportingComponent", json!("")), ("reportingInstance", json!(""))],
-    );
-}
-
-/// Like [`core_default`], with the field names of events.k8s.io.
-fn events_default(event: &mut Value) {
-    insert_missing(event, &[("deprecatedFirstTimestamp", json!(null)), ("deprecatedLastTimestamp", json!(null))]);
-    insert_missing(event, &[("eventTime", json!(null)), ("deprecatedSource", json!({}))]);
-}
-
-fn insert_missing(event: &mut Value, fields: &[(&str, Value)]) {
-    let Some(event) = event.as_object_mut() else { return };
-    for (name, empty) in fields {
-        event.entry(*name).or_insert_with(|| empty.clone());
-    }
-}
 
 /// Indexes Events by the UID of the involved object, for `kubectl describe`.
 const INDEXES: &[Index] =

@@ -74,7 +74,7 @@ fn uses(quota: &Value, limits: bool) -> Value {
 
 fn prepare_create(quota: &mut Value, _: &Ctx) {
     if let Some(fields) = quota.as_object_mut() {
-        fields.remove("status");
+        fields.insert("status", api_json::json!({}));
     }
 }
 

@@ -75,7 +75,6 @@ fn default(object: &mut Value) {
     fill(object, "podManagementPolicy", "OrderedReady");
     fill(object, "replicas", 1);
     fill(object, "revisionHistoryLimit", HISTORY);
-    fill(object, "serviceName", "");
     fill(object, "updateStrategy", json!({}));
     fill(object, "persistentVolumeClaimRetentionPolicy", json!({}));
     workload::default_template(object);

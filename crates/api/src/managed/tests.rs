@@ -35,6 +35,22 @@ fn creator_owns_written_fields() {
     assert_eq!(made["metadata"]["managedFields"], expect);
 }
 
+#[test]
+fn written_zero_values_are_unowned() {
+    for (group, kind, mut object, zero, owned) in [
+        ("", "Event", json!({ "reason": "a" }), "/eventTime", json!({ "f:reason": {} })),
+        ("events.k8s.io", "Event", json!({ "note": "a" }), "/deprecatedLastTimestamp", json!({ "f:note": {} })),
+        ("apps", "StatefulSet", json!({}), "/spec/serviceName", Value::Null),
+        ("", "Node", json!({}), "/status/nodeInfo/osImage", Value::Null),
+    ] {
+        let ty = type_info::of_kind(group, "v1", kind).expect("built in");
+        crate::default::apply(&mut object, ty);
+        update(None, &mut object, ty, &writer("kubectl", "t1"));
+        assert!(object.pointer(zero).is_some(), "{object}");
+        assert_eq!(fields(&object, "kubectl"), owned, "{kind}");
+    }
+}
+
 /// Structs that upstream holds by value exist before any manager writes to them.
 #[test]
 fn by_value_structs_are_unowned() {

@@ -22,7 +22,7 @@ def main(kubeconfig, image):
     steps = [
         version, made_and_read, lists_in_pages, watched, patched, applied, replaced_with_conflict,
         invalid_told_with_causes, deployment, scaled, pod_runs, executed, port_forwarded, dynamic_client,
-        from_yaml, forbidden, deleted,
+        from_yaml, partial_statuses, forbidden, deleted,
     ]
     for step in steps:
         start = time.monotonic()
@@ -240,6 +240,16 @@ def forbidden(core, apps, image):
     check(f"system:serviceaccount:{NAMESPACE}:nobody" in error.body, error.body)
     who = client.AuthenticationV1Api(client.ApiClient(own)).create_self_subject_review({})
     check(who.status.user_info.username == f"system:serviceaccount:{NAMESPACE}:nobody", who)
+
+
+def partial_statuses(core: client.CoreV1Api, apps: client.AppsV1Api, image: str) -> None:
+    """The client raises an error if a response lacks a required field."""
+    node = core.create_node({"metadata": {"name": "by-hand"}}, dry_run="All")
+    check(node.status.node_info.os_image == "" and node.status.daemon_endpoints.kubelet_endpoint.port == 0, node)
+    target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": "sleeper"}
+    body = {"metadata": {"name": "new"}, "spec": {"maxReplicas": 2, "scaleTargetRef": target}}
+    scaler = client.AutoscalingV1Api().create_namespaced_horizontal_pod_autoscaler(NAMESPACE, body, dry_run="All")
+    check(scaler.status.current_replicas == 0, scaler)
 
 
 def deleted(core, apps, image):

@@ -27,6 +27,9 @@ fn is_cpu_utilization(metric: &Value) -> bool {
 
 /// Converts v1 to v2.
 pub(super) fn to_storage(one: &mut Value) {
+    if let Some(status) = one.get_mut("status").and_then(Value::as_object_mut) {
+        status.retain(|name, count| name != "currentReplicas" || *count != 0);
+    }
     for (part, field, annotation) in CARRIED {
         let carried = meta::annotation(one, annotation).and_then(|text| serde_json::from_str::<Value>(text).ok());
         if let Some(annotations) = one.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
@@ -58,6 +61,10 @@ pub(super) fn to_storage(one: &mut Value) {
 
 /// Converts v2 to v1.
 pub(super) fn from_storage(one: &mut Value) {
+    if let Some(status) = one.get_mut("status").and_then(Value::as_object_mut) {
+        // It is required in v1 only.
+        status.entry("currentReplicas").or_insert_with(|| json!(0));
+    }
     for (part, list, field, percent) in [
         ("spec", "metrics", "targetCPUUtilizationPercentage", "/resource/target/averageUtilization"),
         ("status", "currentMetrics", "currentCPUUtilizationPercentage", "/resource/current/averageUtilization"),

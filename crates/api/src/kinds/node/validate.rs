@@ -25,7 +25,11 @@ const FEATURE_MAX: usize = 253;
 pub(super) fn node(node: &Value, errors: &mut Errors) {
     taints(node, errors);
     amounts(node, errors);
-    if let Some(bytes) = node.pointer("/status/nodeInfo/swap/capacity").and_then(Value::as_i64).filter(|n| *n <= 0) {
+    // As upstream, the swap capacity is checked only in a new Node.
+    let is_new = crate::meta::resource_version(node).is_empty();
+    if let Some(bytes) =
+        node.pointer("/status/nodeInfo/swap/capacity").and_then(Value::as_i64).filter(|n| is_new && *n <= 0)
+    {
         let swap = METADATA.child("nodeSwapStatus");
         errors.invalid(&swap.child("capacity"), bytes, "must be greater than zero");
     }
@@ -216,6 +220,8 @@ mod tests {
 
     #[test]
     fn validates_resource_amounts() {
+        let without_swap = json!({ "nodeInfo": { "swap": { "capacity": 0 } } });
+        check(json!({ "metadata": { "resourceVersion": "1" }, "status": without_swap }), &[]);
         check(json!({ "status": { "capacity": { "cpu": "1500m", "example.com/gpu": 2, "hugepages-2Mi": "0" } } }), &[]);
         check(
             json!({ "status": { "capacity": { "cpu": "-1", "pods": "1500m" }, "allocatable": { "example.com/gpu": "500m" },
