@@ -8,11 +8,11 @@ use std::net::IpAddr;
 
 use api::kinds::Kind;
 use api_json::{Value, json};
+use auth::Attributes;
 use auth::audit::{Level, Stage, Treatment};
-use auth::{Attributes, AuthzResult};
 
 use crate::object;
-use crate::request::audit_trail::{AuditTrail, MAX_BODY_BYTES, Origin};
+use crate::request::audit_trail::{AuditTrail, MAX_BODY_BYTES, Origin, ResponseStatus};
 use crate::request::head::{Head, Session};
 use crate::request::{Body, Object, Payload, Reply, Request, attributes, decode};
 use crate::state::ServerState;
@@ -66,12 +66,6 @@ pub(crate) async fn begin_internal(shared: &ServerState, request: &mut Request) 
     request.audit = trail;
 }
 
-/// Records the outcome of authorization.
-pub(crate) fn record_decision(trail: &AuditTrail, result: &AuthzResult) {
-    trail.annotate("authorization.k8s.io/decision", || if result.is_allowed() { "allow" } else { "forbid" }.to_owned());
-    trail.annotate("authorization.k8s.io/reason", || result.reason.clone());
-}
-
 /// Records the body of an authorized request.
 pub(crate) fn record_request(request: &Request) {
     request.audit.set_request(|| match &request.body {
@@ -110,12 +104,12 @@ pub(crate) fn record_reply(trail: &AuditTrail, kind: &Kind, reply: &Reply) {
 
 /// Records a response's status code.
 pub(crate) fn record_code(trail: &AuditTrail, code: u16) {
-    trail.set_status(|| json!({ "metadata": {}, "code": code }));
+    trail.set_status(|| ResponseStatus::Code(code));
 }
 
 /// Records an error response.
 pub(crate) fn record_error(trail: &AuditTrail, error: &ApiError) {
-    trail.set_status(|| status(error));
+    trail.set_status(|| ResponseStatus::Failure(status(error)));
     trail.set_response(|| Some(error.to_json()));
 }
 

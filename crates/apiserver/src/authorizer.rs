@@ -104,7 +104,7 @@ pub(crate) fn enforce(attrs: &Attributes<'_>, result: &AuthzResult) -> Result<()
 pub(crate) async fn internal(shared: &ServerState, request: &Request) -> Result<(), ApiError> {
     let attrs = attributes::attributes(&request.user, Some(request.verb), &request.target, &request.query);
     let result = authorize_internal(shared, &attrs).await;
-    crate::audit::record_decision(&request.audit, &result);
+    request.audit.set_decision(&result);
     enforce(&attrs, &result)
 }
 

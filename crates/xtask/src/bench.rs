@@ -46,8 +46,8 @@ const BUILT: &[&str] = &["-p", "mesh", "-p", "xtask", "-p", "scheduler", "--exam
 /// The name prefix of the large-cluster benchmarks, and the target that they need.
 const FLEET: (&str, &[&str]) = ("fleet-", &["-p", "actors", "--example", "swarm"]);
 
-/// The name prefix of the lifecycle benchmarks, and the only target that they need.
-const LIFE: (&str, &[&str]) = ("life-", &["-p", "xtask", "--example", "load"]);
+/// The only target that the lifecycle and audit benchmarks need.
+const LOAD: &[&str] = &["-p", "xtask", "--example", "load"];
 
 /// The name prefix of the NAT benchmarks, which need only the binary under test.
 const NAT: &str = "nat-";
@@ -116,7 +116,7 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let all_start_with = |prefix| chosen.iter().all(|row| row.name.starts_with(prefix));
     let load = match () {
         () if all_start_with(NAT) || all_start_with("volume-") => &[],
-        () if all_start_with(LIFE.0) => LIFE.1,
+        () if all_start_with("life-") || all_start_with("audit-") => LOAD,
         () => BUILT,
     };
     let swarm = if chosen.iter().any(|row| row.name.starts_with(FLEET.0)) { FLEET.1 } else { &[] };

@@ -79,7 +79,7 @@ async fn write(shared: &Arc<ServerState>) -> Result<(), String> {
         let count = count_lines(&lines);
         state.recorded.inc_by(count + dropped);
         if has_webhook && count > 0 {
-            state.for_webhook.push(&[&lines]);
+            state.for_webhook.push(&lines);
             state.count_lost("webhook", dropped);
         }
         let Some(directory) = config.directory.as_ref().filter(|_| count > 0) else { return Ok(()) };

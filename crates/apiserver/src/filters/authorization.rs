@@ -2,6 +2,7 @@
 
 use auth::user::ANONYMOUS;
 
+use crate::authorizer;
 use crate::monitoring::permissions;
 use crate::request::User;
 use crate::request::audit_trail::AuditTrail;
@@ -9,7 +10,6 @@ use crate::request::head::Head;
 use crate::router::Destination;
 use crate::state::ServerState;
 use crate::status::ApiError;
-use crate::{audit, authorizer};
 
 /// Authorizes the request. Monitoring handlers also restrict their results to the namespaces that the user may read.
 pub(super) async fn check(
@@ -29,7 +29,7 @@ pub(super) async fn check(
     if is_served || user.name == ANONYMOUS {
         let attributes = destination.attributes(user, head);
         let result = authorizer::authorize(shared, &attributes).await;
-        audit::record_decision(trail, &result);
+        trail.set_decision(&result);
         authorizer::enforce(&attributes, &result)?;
     }
     if is_served { Ok(()) } else { Err(ApiError::method_not_allowed()) }

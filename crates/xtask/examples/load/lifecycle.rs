@@ -52,6 +52,16 @@ pub(crate) async fn prepare(target: &Target) -> Result<Sample> {
     .await
 }
 
+/// Makes Mesh record every response at the Metadata level, including those to its own controllers.
+pub(crate) async fn enable_auditing(target: &Target) -> Result<Sample> {
+    let policy = json!({
+        "apiVersion": "audit.k8s.io/v1", "kind": "Policy",
+        "omitStages": ["RequestReceived"], "rules": [{ "level": "Metadata" }],
+    });
+    let secret = json!({ "metadata": { "name": "mesh-audit" }, "stringData": { "policy.yaml": policy.to_string() } });
+    measure(target, post(&target.client, "/api/v1/namespaces/kube-system/secrets", &secret)).await
+}
+
 /// Creates Deployments with a Service each, until all pods are available.
 pub(crate) async fn deploy(target: &Target) -> Result<Sample> {
     let begin = async |name: &str| {

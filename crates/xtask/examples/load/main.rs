@@ -78,6 +78,7 @@ async fn run(what: &str, target: &Target) -> Result<Sample> {
         "fleet-deploy" => fleet::deploy(target).await,
         "fleet-roll" => fleet::roll(target).await,
         "fleet-lose" => fleet::lose(target).await,
+        "audit-on" => lifecycle::enable_auditing(target).await,
         "life-prepare" => lifecycle::prepare(target).await,
         "life-deploy" => lifecycle::deploy(target).await,
         "life-roll" => lifecycle::roll(target).await,

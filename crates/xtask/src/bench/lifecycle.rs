@@ -110,3 +110,18 @@ pub(crate) fn scale(lab: &mut Lab) -> Result<Measurement> {
     let note = format!("{small:.2} ms/pod with {} pods", SCALE[0]);
     Ok(Measurement { value: large / small, cpu: large, latency: None, note })
 }
+
+/// Reports by how many percent auditing raises the CPU time of some loads. Nodes with and without a policy take turns,
+/// so that a change in the machine's speed affects both.
+pub(crate) fn audit_cost(lab: &Lab, loads: &[&str], count: u32) -> Result<Measurement> {
+    let audited: Vec<(&str, bool)> = ["audit-on"].iter().chain(loads).map(|load| (*load, false)).collect();
+    let cpu = |phases: &[(&str, bool)]| -> Result<f64> {
+        Ok(of_mesh(lab, phases, count)?.phases.iter().rev().take(loads.len()).map(|sample| sample.cpu).sum())
+    };
+    let round = |_| cpu(&audited[1..]).and_then(|without| Ok((100.0 * (cpu(&audited)? / without - 1.0), without)));
+    let mut rounds = (0..lab.repeats).map(round).collect::<Result<Vec<(f64, f64)>>>()?;
+    rounds.sort_by(|one, other| one.0.total_cmp(&other.0));
+    let note = format!("median of {}; from {:.1} to {:.1}", rounds.len(), rounds[0].0, rounds[rounds.len() - 1].0);
+    let (value, cpu) = rounds[rounds.len() / 2];
+    Ok(Measurement { value, cpu, latency: None, note })
+}

@@ -30,6 +30,15 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     unreferenced("life-status", "patch a pod's status", LIFE, |lab| lifecycle::phase(lab, "life-status")),
     unreferenced("life-memory", "peak memory of those phases", ["MiB", "ms/pod"], lifecycle::peak_memory),
     unreferenced("life-scale", "cost per pod at 10,000 pods / at 100", ["times", "ms/pod"], lifecycle::scale),
+    unreferenced("audit-life", "extra CPU: deploy and roll, audited", ["%", MICROSECONDS], |lab| {
+        lifecycle::audit_cost(lab, &["life-deploy", "life-roll"], lab.pods)
+    }),
+    unreferenced("audit-create", "extra CPU: create a pod, audited", ["%", MICROSECONDS], |lab| {
+        lifecycle::audit_cost(lab, &["life-create"], lab.pods)
+    }),
+    unreferenced("audit-get", "extra CPU: get, 16 clients, audited", ["%", MICROSECONDS], |lab| {
+        lifecycle::audit_cost(lab, &["get"], 16)
+    }),
     request("create-1", "create, 1 client", Some((718.0, None)), |lab| rate(lab, "create", 1)),
     request("create-16", "create, 16 clients", Some((2013.0, None)), |lab| rate(lab, "create", 16)),
     request("create-64", "create, 64 clients", Some((2261.0, Some(758.0))), |lab| rate(lab, "create", 64)),
