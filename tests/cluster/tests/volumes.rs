@@ -1,5 +1,7 @@
 //! Tests backups, moves and restores of local volumes on real nodes.
 
+#[path = "volumes/distant.rs"]
+mod distant;
 #[path = "volumes/faults.rs"]
 mod faults;
 #[path = "volumes/manual.rs"]
@@ -30,7 +32,11 @@ struct Site {
 
 impl Site {
     fn start(name: &str, nodes: usize) -> Result<Self> {
-        Ok(Self { sandbox: Sandbox::start(name, nodes)?, via: "node-1".to_owned().into() })
+        Sandbox::start(name, nodes).map(Self::new)
+    }
+
+    fn new(sandbox: Sandbox) -> Self {
+        Self { sandbox, via: "node-1".to_owned().into() }
     }
 
     fn kubectl(&self) -> Kubectl {

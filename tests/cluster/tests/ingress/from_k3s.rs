@@ -7,6 +7,20 @@ use super::{PROPAGATION_LIMIT, expect_on_all};
 
 const MANIFESTS: &str = include_str!("from_k3s.yaml");
 
+/// A HelmChart, and a reduced form of the CRD that comes with its controller.
+const CHART: &str = "{apiVersion: helm.cattle.io/v1, kind: HelmChart, metadata: {name: web}, spec: {version: first}}";
+const CHART_CRD: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: helmcharts.helm.cattle.io}
+spec:
+  group: helm.cattle.io
+  scope: Namespaced
+  names: {kind: HelmChart, plural: helmcharts}
+  versions:
+    - {name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}
+";
+
 const DENY_ALL: &str =
     "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: web}, spec: {podSelector: {}}}";
 
@@ -36,7 +50,9 @@ pub(super) fn steps(steps: &mut Steps, sandbox: &Sandbox, kubectl: &Kubectl) {
         let directory = sandbox.node_dir("node-2").join("manifests");
         std::fs::create_dir_all(&directory)?;
         std::fs::write(directory.join("home.yaml"), MANIFESTS)?;
-        becomes("get events", &["AppliedManifest", "home.yaml"]).run(kubectl, "a")
+        std::fs::write(directory.join("chart.yaml"), CHART)?;
+        std::fs::write(directory.join("helm-controller.yaml"), CHART_CRD)?;
+        becomes("get events", &["AppliedManifest", "home.yaml", "install its CRD"]).run(kubectl, "a")
     });
     steps.step("other controllers' classes are served, and follow their Secrets and ExternalName Services", || {
         expect_on_all(sandbox, "alias.test", "/", "web-")?;
@@ -55,6 +71,9 @@ pub(super) fn steps(steps: &mut Steps, sandbox: &Sandbox, kubectl: &Kubectl) {
         row("delete -n a networkpolicy web", &["deleted"]).run(kubectl, "a")
     });
     steps.step("requests are logged and counted", || observed(sandbox, kubectl));
+    steps.step("a manifest is retried once a later one has installed its CRD", || {
+        becomes("get --raw /apis/helm.cattle.io/v1/helmcharts", &[r#""version":"first""#]).run(kubectl, "a")
+    });
 }
 
 fn observed(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {

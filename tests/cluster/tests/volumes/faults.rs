@@ -35,7 +35,7 @@ fn start_move(site: &Site, to: &str) -> Result<()> {
 }
 
 /// Checks that the counter has lost nothing, and that only its own node has a copy.
-fn is_intact(site: &Site, at_least: usize) -> Result<()> {
+pub(super) fn is_intact(site: &Site, at_least: usize) -> Result<()> {
     site.settle()?;
     eventually("the counter continues", LIMIT, || {
         ensure!(site.count("a")? > at_least);
@@ -54,7 +54,7 @@ fn is_intact(site: &Site, at_least: usize) -> Result<()> {
     Ok(())
 }
 
-fn add_ballast(site: &Site) -> Result<()> {
+pub(super) fn add_ballast(site: &Site) -> Result<()> {
     let (mut rng, path) =
         (std::io::Read::take(fs::File::open("/dev/urandom")?, 8 << 20), site.sandbox.root().join("ballast"));
     std::io::copy(&mut rng, &mut fs::File::create(&path)?)?;

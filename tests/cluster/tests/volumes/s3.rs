@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use cluster::{Program, Steps, eventually};
 use testkit::s3::{ACCESS_KEY_ID, S3Server, SECRET_ACCESS_KEY};
 
+use super::faults::{add_ballast, is_intact};
 use super::{LIMIT, Site};
 
 fn configure(site: &Site, url: &str, secret: &str) -> Result<()> {
@@ -14,6 +15,48 @@ fn configure(site: &Site, url: &str, secret: &str) -> Result<()> {
     let metadata = serde_json::json!({ "name": "mesh-backup", "namespace": "kube-system" });
     let object = serde_json::json!({ "apiVersion": "v1", "kind": "Secret", "metadata": metadata, "stringData": data });
     site.kubectl().prints("apply -f -", &object.to_string(), &[]).map(drop)
+}
+
+fn set_rate(site: &Site, rate: &str) -> Result<()> {
+    let patch = serde_json::json!({ "stringData": { "rate-limit": rate } });
+    site.run(&format!("-n kube-system patch secret mesh-backup -p '{patch}'")).map(drop)
+}
+
+/// Starts a command for a counter's volume, and returns once its node has a work directory with this prefix.
+fn begin(site: &Site, name: &str, command: &str, prefix: &str) -> Result<()> {
+    let dir = site.dir(name)?;
+    let work = dir.with_file_name(".work").join(dir.file_name().context("no handle")?);
+    let mut running = site.mesh(&format!("volume {command} data-{name}-0")).spawn()?;
+    let started = eventually(command, LIMIT, || {
+        ensure!(fs::read_dir(&work)?.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix)));
+        Ok(())
+    });
+    running.kill()?;
+    running.wait()?;
+    started
+}
+
+/// Kills the server while `a` is being restored and `b` is being backed up.
+fn kill_during_transfers(site: &Site, server: &mut Option<S3Server>) -> Result<()> {
+    let before = site.count("a")?;
+    fs::copy(site.dir("a")?.join("ballast"), site.dir("b")?.join("ballast"))?;
+    set_rate(site, "512Ki")?;
+    begin(site, "a", "restore --force --to node-1", "incoming")?;
+    begin(site, "b", "backup", "staging")?;
+    *server = None;
+    set_rate(site, "0")?;
+    let fails = |name: &str, part: &str| {
+        eventually("the failure is reported", LIMIT, || {
+            let status = site.volume(name)?[part].to_string();
+            ensure!(status.contains("cannot reach the S3 server"), "{status}");
+            Ok(())
+        })
+    };
+    fails("a", "operation")?;
+    site.mesh("volume cancel data-a-0").run()?.prints(&[])?;
+    fails("b", "targets")?;
+    ensure!(!site.volumes_dir("node-1").join(".set-aside").exists(), "a partial copy replaced the volume");
+    is_intact(site, before)
 }
 
 fn with_credentials(program: Program, secret: &str) -> Program {
@@ -78,16 +121,17 @@ fn cluster_and_volumes_come_back_from_s3() {
         back_up()?.fails_with(&["403", "check the access key, the secret key"])?;
         site.mesh("status").run()?.prints(&["default/data-a-0: the last backup to S3 failed"]).map(drop)
     });
-    steps.step("backups resume after the server was killed", || {
+    steps.step("nothing is lost if the server dies during a backup or a restore", || {
         configure(&site, &url, SECRET_ACCESS_KEY)?;
+        add_ballast(&site)?;
         back_up()?.prints(&["saved backup", "on S3"])?;
-        server = None;
-        back_up()?.fails_with(&["cannot reach the S3 server"])?;
+        site.mesh("volume backup data-b-0").run()?.prints(&["on S3"])?;
+        kill_during_transfers(&site, &mut server)?;
         server = Some(start()?);
         for claim in ["data-a-0", "data-b-0"] {
             eventually("a backup", LIMIT, || site.mesh(&format!("volume backup {claim}")).run()?.prints(&["on S3"]))?;
         }
-        site.mesh("volume verify data-a-0").run()?.prints(&["are intact"]).map(drop)
+        site.mesh("volume verify data-b-0").run()?.prints(&["are intact"]).map(drop)
     });
     steps.step("restic reads the repository with the recovery key alone", || {
         eventually("a reminder", LIMIT, || {
