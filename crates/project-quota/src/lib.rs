@@ -146,11 +146,4 @@ mod tests {
         assert_eq!(size_of::<Attributes>(), (FS_IOC_FSGETXATTR >> 16 & 0x3fff) as usize);
         assert_eq!(size_of::<Quota>(), size_of::<libc::dqblk>());
     }
-
-    #[test]
-    fn directory_with_files_gets_no_limit() {
-        let dir = tempfile::tempdir().expect("a directory");
-        fs::write(dir.path().join("file"), "data").expect("a file");
-        assert_eq!(limit(dir.path(), 1).expect("no error"), None);
-    }
 }

@@ -9,6 +9,7 @@ mod host_services;
 mod image;
 mod lifecycle;
 mod node;
+mod volumes;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -53,6 +54,9 @@ const SCENARIOS: &[Scenario] = &[
     ("networkd", host_services::networkd),
     ("reboot", lifecycle::reboot),
     ("power-cut", lifecycle::power_cut),
+    ("volume-xfs", volumes::on_xfs),
+    ("volume-ext4", volumes::on_ext4),
+    ("volume-power-cut", volumes::power_cut),
     ("nfs", host_services::nfs),
     ("network-manager", host_services::network_manager),
     ("firewalld", host_services::firewalld),

@@ -15,4 +15,4 @@ chroot root apt-get install -y --no-install-recommends initramfs-tools zstd
 printf 'virtio_pci\nvirtio_blk\next4\ncrc32c\n' >> root/etc/initramfs-tools/modules
 chroot root apt-get install -y --no-install-recommends linux-image-amd64 containerd runc crun nftables apparmor curl \
     libcap2-bin e2fsprogs libpam-systemd jq busybox-static strace systemd-resolved nfs-kernel-server nfs-common \
-    network-manager firewalld dnsmasq-base
+    network-manager firewalld dnsmasq-base xfsprogs python3
