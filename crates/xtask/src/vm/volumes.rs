@@ -128,11 +128,13 @@ fn await_volume(node: &Node, what: &str, holds: impl Fn(&Value) -> bool) -> Resu
 }
 
 fn start_peer(node: &Node, command: &str) -> Result<()> {
+    eventually("the machine's address", || node.guest.run(&format!("ip address | grep -F {ADDRESS}/")))?;
     node.guest.run(&format!(
         "systemd-run --collect --unit peer mesh {command} {PEER} --name peer --no-pods \
         --listen {ADDRESS}:7543 --api-listen {ADDRESS}:6543"
     ))?;
-    eventually("the peer", || node.guest.run("mesh status | grep '2 of 2 members'")).map(drop)
+    let is_reachable = "mesh status | grep '2 of 2 members' || { journalctl -u peer -n 5; false; }";
+    eventually("the peer", || node.guest.run(is_reachable)).map(drop)
 }
 
 /// Runs a test with the peer, the claim `data` of 16 MiB and the pod `writer-0`, and then removes them.
