@@ -97,7 +97,7 @@ pub enum StartError {
     #[error(transparent)]
     Bind(#[from] net_cluster::BindError),
     /// The API port could not be bound.
-    #[error("cannot listen on {address} ({source}); is another mesh running? choose another address with --api-listen")]
+    #[error("cannot listen on {address} ({source}); {}choose another address with --api-listen", listen_hint(.source))]
     Listen {
         /// The listen address.
         address: SocketAddr,
@@ -142,4 +142,12 @@ pub enum StartError {
     /// The node has no membership record.
     #[error("this node is not part of a cluster")]
     NoCluster,
+}
+
+fn listen_hint(error: &std::io::Error) -> &'static str {
+    match error.kind() {
+        std::io::ErrorKind::AddrInUse => "is another mesh running? ",
+        std::io::ErrorKind::AddrNotAvailable => "this machine does not have that address; ",
+        _ => "",
+    }
 }
