@@ -191,7 +191,7 @@ impl TlsOptions<'_> {
                     true => rustls_native_certs::load_native_certs().certs,
                     false => certificates(&String::from_utf8_lossy(self.ca_bundle)),
                 };
-                let provider = Arc::new(rustls::crypto::ring::default_provider());
+                let provider = tls_compat::provider();
                 let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
                 let config = config.map_err(|error| error.to_string())?;
                 config.dangerous().with_custom_certificate_verifier(Arc::new(BundleVerifier::new(bundle)))

@@ -10,7 +10,7 @@ use ingress_routes::options::ClientCa;
 use ingress_routes::path::escape;
 use parking_lot::Mutex;
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
@@ -30,7 +30,7 @@ pub(crate) struct AnyCertificate(WebPkiSupportedAlgorithms);
 
 impl AnyCertificate {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self(ring::default_provider().signature_verification_algorithms))
+        Arc::new(Self(tls_compat::provider().signature_verification_algorithms))
     }
 }
 
@@ -103,7 +103,7 @@ impl Presented {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(CertificateDer::pem_slice_iter(ca.pem.as_bytes()).flatten());
         let revoked = CertificateRevocationListDer::pem_slice_iter(ca.pem.as_bytes()).collect::<Result<Vec<_>, _>>();
-        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
+        let builder = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_compat::provider());
         let verifier = builder
             .with_crls(revoked.map_err(|error| error.to_string())?)
             .build()

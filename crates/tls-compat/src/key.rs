@@ -12,7 +12,7 @@ use crate::direct::parse;
 /// # Errors
 /// Fails if the chain is empty or malformed, or if the key is unsupported or does not match the first certificate.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'_>) -> Result<CertifiedKey, Error> {
-    let key = rustls::crypto::ring::sign::any_supported_type(&key)?;
+    let key = crate::provider().key_provider.load_private_key(key.clone_key())?;
     let leaf = parse(chain.first().ok_or(Error::NoCertificatesPresented)?).ok_or(CertificateError::BadEncoding)?;
     if key.public_key().is_none_or(|public| public.as_ref() != leaf.public_key().raw) {
         return Err(InconsistentKeys::KeyMismatch.into());

@@ -2,8 +2,11 @@
 //! aggregated API servers, registries and Ingresses. Connections between nodes do not use this crate.
 
 mod direct;
+mod ecdsa;
 mod key;
+mod provider;
 mod verifier;
 
 pub use key::certified_key;
+pub use provider::provider;
 pub use verifier::BundleVerifier;

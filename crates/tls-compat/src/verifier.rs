@@ -20,7 +20,7 @@ impl BundleVerifier {
     /// Creates a verifier that trusts these certificates. Malformed ones are ignored.
     #[must_use]
     pub fn new(bundle: Vec<CertificateDer<'static>>) -> Self {
-        Self { bundle, algorithms: rustls::crypto::ring::default_provider().signature_verification_algorithms }
+        Self { bundle, algorithms: crate::provider().signature_verification_algorithms }
     }
 }
 

@@ -20,8 +20,7 @@ pub(super) struct SniResolver {
 
 impl SniResolver {
     pub(super) fn of(secrets: &Secrets) -> Result<Self, rustls::Error> {
-        let provider = rustls::crypto::ring::default_provider();
-        let certified = |chain, key| CertifiedKey::from_der(chain, key, &provider).map(Arc::new);
+        let certified = |chain, key| tls_compat::certified_key(chain, key).map(Arc::new);
         let mut more = HashMap::new();
         for named in &secrets.more_serving {
             let shown = certified(named.chain.clone(), named.key.clone_key())?;

@@ -20,7 +20,7 @@ pub(super) fn config(mut roots: Vec<CertificateDer<'static>>, trust: &TlsSetting
     let builder = match trust.skip_verify {
         true => tls_insecure::builder(),
         false => {
-            let provider = Arc::new(rustls::crypto::ring::default_provider());
+            let provider = tls_compat::provider();
             let builder = ClientConfig::builder_with_details(provider, clock::for_tls());
             let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
             builder.dangerous().with_custom_certificate_verifier(Arc::new(BundleVerifier::new(roots)))
