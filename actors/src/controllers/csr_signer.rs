@@ -22,12 +22,14 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use jiff::Timestamp;
-use net_cluster::ca::{Profile, San};
+use membership::features;
+use net_cluster::ca::{Ca, Profile, San};
 use store::{Scope, View};
 use supervisor::{Error, Next, Rules, Work};
 use tracing::info;
 
 use crate::context::Context;
+use crate::pki::revocation;
 use crate::pki::secrets::{CERTIFICATE_VALIDITY, Secrets, pem};
 
 /// The service account of the upstream controller, whose permissions apply.
@@ -35,6 +37,9 @@ const ACCOUNT: (&str, &str) = ("kube-system", "certificate-controller");
 
 /// Field manager, the same as for the other controllers.
 const MANAGER: &str = "kube-controller-manager";
+
+/// A certificate with less validity than this is short-lived, as upstream.
+const SHORT_LIVED: Duration = Duration::from_secs(8 * 3600);
 
 /// Interval between scans for old requests.
 const PERIOD: Duration = Duration::from_secs(600);
@@ -83,7 +88,7 @@ impl CertificateRequests {
                 Ok((purpose, request))
             });
             let key = self.0.cluster_key.borrow().clone().ok_or("this node does not hold the cluster key")?;
-            sign(client, &Secrets::open(view, &key)?, csr, validated, now).await?;
+            sign(client, view, &Secrets::open(view, &key)?, csr, validated, now).await?;
         }
         Ok(())
     }
@@ -114,6 +119,7 @@ async fn approve(client: &Client, mut csr: Value, subresource: &str, now: Timest
 /// Signs the request, or sets its `Failed` condition.
 async fn sign(
     client: &Client,
+    view: &View,
     secrets: &Secrets,
     mut csr: Value,
     validated: Result<(Purpose, Request), String>,
@@ -121,8 +127,11 @@ async fn sign(
 ) -> Result<(), Error> {
     let requested = csr.pointer("/spec/expirationSeconds").and_then(Value::as_u64).map(Duration::from_secs);
     let validity = requested.map_or(CERTIFICATE_VALIDITY, |requested| requested.min(CERTIFICATE_VALIDITY));
+    let is_short = validity < SHORT_LIVED && features::lacking(view, features::SHORT_BACKDATE).is_empty();
+    let issue = if is_short { Ca::issue_short_lived } else { Ca::issue_from_csr };
     let signed = validated.and_then(|(purpose, request)| {
-        let issued = secrets.api.issue_from_csr(&profile(purpose, &request), &request.der, clock::system(), validity);
+        let time = revocation::valid_from(view, &request.name, clock::system());
+        let issued = issue(&secrets.api, &profile(purpose, &request), &request.der, time, validity);
         issued.map_err(|error| error.to_string())
     });
     match signed {

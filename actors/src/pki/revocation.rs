@@ -1,8 +1,7 @@
 //! Revokes client certificates. Every API server rejects them from the next request on, and closes their open watches
 //! and shells.
 //!
-//! Certificates are backdated by one hour ([`net_cluster::ca`]). A user's revoked certificates are distinguished from newer
-//! ones by their start of validity.
+//! A user's revoked certificates are distinguished from newer ones by [`Certificate::not_before`].
 
 use auth::certificate::Certificate;
 use membership::trust::{RevokedCertificate, RevokedUser};
@@ -77,4 +76,29 @@ fn delete_expired(view: &View, now: i64) -> Vec<Op> {
     let certificates =
         certificates.filter(|record| member::decode::<RevokedCertificate>(record).is_some_and(|one| one.expires < now));
     users.chain(certificates).map(|record| Op::Delete(record.key.clone())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use net_cluster::KeyPairP256;
+    use net_cluster::ca::{Ca, CaKind, Profile, csr};
+
+    use super::*;
+
+    #[test]
+    fn backdating_does_not_change_which_certificates_are_revoked() {
+        const ISSUED: i64 = 1_800_000_000;
+        let now = UNIX_EPOCH + Duration::from_secs(ISSUED.unsigned_abs());
+        let (ca, request) =
+            (Ca::create(CaKind::Api, "c", now).unwrap(), csr(&KeyPairP256::generate().unwrap()).unwrap());
+        for groups in [Vec::new(), vec!["a".into(), "b".into()]] {
+            let profile = Profile::Client { user: "ann".into(), groups };
+            for issue in [Ca::issue_from_csr, Ca::issue_short_lived] {
+                let certificate = issue(&ca, &profile, &request, now, Duration::from_secs(600)).unwrap();
+                assert_eq!(Certificate::read(&certificate).unwrap().not_before, ISSUED - BACKDATED);
+            }
+        }
+    }
 }

@@ -8,6 +8,10 @@ use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate};
 
 use crate::user::{CertificateError, User};
 
+/// The cluster's CA gives a serial number of this length to certificates that it backdates by five minutes instead of
+/// an hour.
+const SHORT_LIVED_SERIAL_BYTES: usize = 17;
+
 /// A client certificate that TLS has verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
@@ -15,7 +19,7 @@ pub struct Certificate {
     pub user: Arc<User>,
     /// The credential ID: the certificate's SHA-256 hash in hexadecimal.
     pub id: String,
-    /// The start of its validity, in Unix seconds.
+    /// An hour before it was issued, in Unix seconds. Its validity starts then, unless it is short-lived.
     pub not_before: i64,
     /// The end of its validity, in Unix seconds.
     pub not_after: i64,
@@ -26,7 +30,7 @@ pub struct Certificate {
 /// The revoked client certificates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revoked {
-    /// For each user, certificates whose validity starts before this Unix time are revoked.
+    /// For each user, certificates whose [`Certificate::not_before`] is before this Unix time are revoked.
     pub users: BTreeMap<String, i64>,
     /// The credential IDs of individually revoked certificates.
     pub certificates: BTreeSet<String>,
@@ -47,6 +51,7 @@ impl Certificate {
             _ => None,
         });
         let (from, until) = (read.validity().not_before.timestamp(), read.validity().not_after.timestamp());
+        let from = if read.raw_serial().len() == SHORT_LIVED_SERIAL_BYTES { from - 55 * 60 } else { from };
         Ok(Self { user, id, not_before: from, not_after: until, authority_key_id: authority.unwrap_or_default() })
     }
 }

@@ -36,6 +36,9 @@ pub const AUTOMATIC: u32 = 4;
 /// From this level on, every member can use relays. It is activated when a member first needs it.
 pub const RELAYS: u32 = 5;
 
+/// Members that support this level can revoke certificates that are backdated by only five minutes.
+pub const SHORT_BACKDATE: u32 = 5;
+
 /// From this level on, every member supports members that are barred from voting, and two versions of a CA.
 pub const TRUST: u32 = 3;
 

@@ -27,6 +27,9 @@ mod subject;
 /// How far certificates are backdated, so that machines with slow clocks accept them immediately.
 pub const BACKDATE: Duration = Duration::from_secs(3600);
 
+/// How far [`Ca::issue_short_lived`] backdates, as upstream.
+const SHORT_BACKDATE: Duration = Duration::from_secs(300);
+
 /// A CA is valid for 10 years, so that rotation is planned and not forced by expiry.
 pub const CA_VALIDITY: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -121,7 +124,7 @@ impl Ca {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages =
             vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-        set_validity_and_serial(&mut params, now, CA_VALIDITY)?;
+        set_validity_and_serial(&mut params, now, CA_VALIDITY, BACKDATE)?;
         let certificate = params.self_signed(&key)?.der().clone();
         Self::assemble(kind, certificate, key)
     }
@@ -176,7 +179,7 @@ impl Ca {
     /// See [`CaError`].
     pub fn issue(&self, profile: &Profile, now: SystemTime, validity: Duration) -> Result<Issued, CaError> {
         let key = KeyPairP256::generate()?;
-        let certificate = self.sign(profile, key.inner(), now, validity)?;
+        let certificate = self.sign(profile, key.inner(), now, validity, BACKDATE)?;
         Ok(Issued { certificate, key })
     }
 
@@ -191,7 +194,7 @@ impl Ca {
         now: SystemTime,
         validity: Duration,
     ) -> Result<Vec<u8>, CaError> {
-        self.sign(profile, key.inner(), now, validity)
+        self.sign(profile, key.inner(), now, validity, BACKDATE)
     }
 
     /// Issues a DER certificate for the key in a DER CSR (PKCS #10, RFC 2986). The CSR must be signed by that key. Its
@@ -206,12 +209,22 @@ impl Ca {
         now: SystemTime,
         validity: Duration,
     ) -> Result<Vec<u8>, CaError> {
-        if csr.len() > CSR_LIMIT {
-            return Err(CaError::Request("longer than 16 KiB".into()));
-        }
-        let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr))
-            .map_err(|error| CaError::Request(Box::new(error)))?;
-        self.sign(profile, &request.public_key, now, validity)
+        self.sign(profile, &key_of_csr(csr)?, now, validity, BACKDATE)
+    }
+
+    /// Like [`Ca::issue_from_csr`], but backdates by only five minutes. Clients renew a certificate after a share of its
+    /// validity, so with [`BACKDATE`] a short-lived one would be due as soon as it is issued.
+    ///
+    /// # Errors
+    /// See [`CaError`].
+    pub fn issue_short_lived(
+        &self,
+        profile: &Profile,
+        csr: &[u8],
+        now: SystemTime,
+        validity: Duration,
+    ) -> Result<Vec<u8>, CaError> {
+        self.sign(profile, &key_of_csr(csr)?, now, validity, SHORT_BACKDATE)
     }
 
     fn sign(
@@ -220,12 +233,13 @@ impl Ca {
         key: &impl PublicKeyData,
         now: SystemTime,
         validity: Duration,
+        backdate: Duration,
     ) -> Result<Vec<u8>, CaError> {
         if profile.authority() != self.kind {
             return Err(CaError::WrongAuthority(self.kind));
         }
         let mut params = profile.params()?;
-        set_validity_and_serial(&mut params, now, validity)?;
+        set_validity_and_serial(&mut params, now, validity, backdate)?;
         let signed = params.signed_by(key, &self.issuer)?.der().to_vec();
         match profile {
             Profile::Client { user, groups } if groups.len() > 1 => {
@@ -246,13 +260,28 @@ impl CaKind {
     }
 }
 
+fn key_of_csr(csr: &[u8]) -> Result<rcgen::PublicKey, CaError> {
+    if csr.len() > CSR_LIMIT {
+        return Err(CaError::Request("longer than 16 KiB".into()));
+    }
+    let request = CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(csr));
+    Ok(request.map_err(|error| CaError::Request(Box::new(error)))?.public_key)
+}
+
 /// Sets the validity period and a random serial number (positive and at most 20 bytes, RFC 5280 §4.1.2.2).
-fn set_validity_and_serial(params: &mut CertificateParams, now: SystemTime, validity: Duration) -> Result<(), CaError> {
-    let mut serial = [0; 16];
+///
+/// Revocation needs the time of issue, for which X.509 has no field. The serial number's length shows the backdating.
+fn set_validity_and_serial(
+    params: &mut CertificateParams,
+    now: SystemTime,
+    validity: Duration,
+    backdate: Duration,
+) -> Result<(), CaError> {
+    let mut serial = vec![0; if backdate == SHORT_BACKDATE { 17 } else { 16 }];
     SystemRandom::new().fill(&mut serial).map_err(|_| KeyError::from(rcgen::Error::RingUnspecified))?;
     serial[0] = serial[0] & 0x7f | 0x40;
     params.serial_number = Some(SerialNumber::from_slice(&serial));
-    params.not_before = (now - BACKDATE).into();
+    params.not_before = (now - backdate).into();
     params.not_after = (now + validity).into();
     params.use_authority_key_identifier_extension = true;
     Ok(())
@@ -270,7 +299,7 @@ pub fn csr(key: &KeyPairP256) -> Result<Vec<u8>, KeyError> {
 pub(crate) fn self_signed(key: &KeyPairP256, now: SystemTime) -> Result<Vec<u8>, CaError> {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "mesh joiner");
-    set_validity_and_serial(&mut params, now, BACKDATE)?;
+    set_validity_and_serial(&mut params, now, BACKDATE, BACKDATE)?;
     Ok(params.self_signed(key.inner())?.der().to_vec())
 }
 
