@@ -131,10 +131,10 @@ fn finish(
     writer: &Writer<'_>,
 ) -> Result<Value, Status> {
     let fields = managed::owned(&stated);
-    let unchanged = last.as_ref().is_some_and(|last| last.fields == fields) && live.is_some() && before == after;
-    let time = match &last {
-        Some(last) if unchanged => last.time.clone(),
-        _ => writer.time.to_owned(),
+    // The time is that of the last apply that changed a value.
+    let time = match live.is_some() && before == after {
+        true => last.map(|last| last.time).unwrap_or_default(),
+        false => writer.time.to_owned(),
     };
     let mut entries = others;
     if !fields.is_empty() {

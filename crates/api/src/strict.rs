@@ -1,9 +1,7 @@
 //! Decodes JSON into an object of a built-in type, as a Go API server would.
 //!
 //! Decoding rejects wrong types, and drops and reports unknown and duplicate fields. It also omits what a Go round trip
-//! omits: nulls, empty optional strings, lists and maps, and some zeros (as in [`crate::protobuf`]). A Go client that
-//! writes an object back therefore changes nothing. Most zeros are kept, because the schemas do not record which Go
-//! fields are pointers.
+//! omits (see [`Field::omits`]), so a Go client that writes an object back changes nothing.
 //!
 //! Defaults are in [`crate::default`]. See
 //! <https://kubernetes.io/docs/reference/using-api/api-concepts/#field-validation>.
@@ -11,10 +9,10 @@
 use api_json::{Map, Value};
 
 use crate::memo::{Pass, changed_items};
+use crate::meta;
 use crate::quantity::Quantity;
 use crate::status::Status;
 use crate::type_info::{Field, Shape, Type};
-use crate::{meta, protobuf};
 
 mod read;
 
@@ -204,9 +202,7 @@ impl Walk<'_> {
             Value::String(text) if field.shape == Shape::Time => text == ZERO_TIME,
             // An empty name, UID or resource version is not a request to clear it.
             _ if self.keeps_zeros && (value.is_object() || value.is_array() || short_name(ty) != "ObjectMeta") => false,
-            Value::Array(items) => items.is_empty() && !field.required,
-            Value::Object(map) => map.is_empty() && !field.required && matches!(field.shape, Shape::Map(_)),
-            other => protobuf::is_absent(ty, field, other),
+            other => field.omits(other),
         }
     }
 

@@ -18,6 +18,7 @@ use std::sync::OnceLock;
 use api_json::Value;
 
 mod by_value;
+mod omitted;
 mod parse;
 mod zero_values;
 
@@ -71,6 +72,8 @@ pub struct Field {
     pub by_value: bool,
     /// The zero value that is written if the field is absent. A manager does not own it by leaving the field out.
     pub zero: Option<&'static Value>,
+    /// Whether a zero or empty value equals an absent one.
+    pub(crate) omits_zero: bool,
 }
 
 /// The JSON type of a field or element.
@@ -211,6 +214,10 @@ impl Type {
     /// Looks up a field by its JSON name.
     #[must_use]
     pub fn field(&self, json: &str) -> Option<&Field> {
+        // A built-in type has few fields, and their lengths rule out most of them without a string comparison.
+        if self.number.is_some() {
+            return self.fields.iter().find(|field| field.name == json);
+        }
         self.fields.binary_search_by(|field| field.name.cmp(json)).ok().map(|index| &self.fields[index])
     }
 
@@ -236,6 +243,21 @@ impl Field {
             default: None,
             by_value: false,
             zero: None,
+            omits_zero: matches!(shape, Shape::String | Shape::Bytes | Shape::List(_) | Shape::Map(_)),
+        }
+    }
+
+    /// Returns whether Go would leave this value of the field out of JSON.
+    #[must_use]
+    pub fn omits(&self, value: &Value) -> bool {
+        match value {
+            Value::Null => true,
+            _ if !self.omits_zero => false,
+            Value::Bool(is_set) => !is_set,
+            Value::Number(number) => number.as_i64() == Some(0),
+            Value::String(text) => text.is_empty(),
+            Value::Array(items) => items.is_empty(),
+            Value::Object(map) => map.is_empty(),
         }
     }
 

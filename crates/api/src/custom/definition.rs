@@ -146,6 +146,7 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
             _ = client.is_some().then(|| errors.forbidden(&at, WHY));
             _ = (!review_versions.is_empty()).then(|| errors.forbidden(&reviews, WHY));
         }
+        ("", _) => errors.required(&path.child("strategy"), ""),
         _ => errors.not_supported(&path.child("strategy"), strategy, &allowed),
     }
     if strategy == "Webhook" && review_versions.is_empty() {

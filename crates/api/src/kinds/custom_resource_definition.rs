@@ -84,8 +84,10 @@ fn default(definition: &mut Value) {
         names.entry("singular").or_insert_with(|| kind.to_lowercase().into());
         names.entry("listKind").or_insert_with(|| format!("{kind}List").into());
     }
-    if let Some(conversion) = child(spec, "conversion") {
-        conversion.entry("strategy").or_insert_with(|| "None".into());
+    if spec.get("conversion").is_none()
+        && let Some(conversion) = child(spec, "conversion")
+    {
+        conversion.insert("strategy", "None".into());
     }
     if let Some(Value::Object(service)) = spec.pointer_mut("/conversion/webhook/clientConfig/service") {
         service.entry("port").or_insert_with(|| 443.into());

@@ -86,6 +86,10 @@ fn default(object: &mut Value) {
     fill(object, "revisionHistoryLimit", HISTORY);
     fill(object, "updateStrategy", json!({}));
     workload::default_template(object);
+    // As a default, the annotation belongs to the creator. The other hooks set its value.
+    if meta::resource_version(object).is_empty() {
+        set_template_generation(object, template_generation(object));
+    }
     let Some(strategy) = object.pointer_mut("/spec/updateStrategy") else { return };
     if text(strategy, "/type").is_empty() {
         strategy["type"] = "RollingUpdate".into();

@@ -131,8 +131,7 @@ fn check_prefixed(name: &str, path: &Path<'_>, errors: &mut Errors) {
 
 /// Validates a reference to an object by group, kind and name.
 pub(super) fn check_reference(reference: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let group = text(reference, "/apiGroup");
-    if !group.is_empty() {
+    if let Some(group) = reference["apiGroup"].as_str() {
         let at = path.child("apiGroup");
         names::dns1123_subdomain(group).into_iter().for_each(|message| errors.invalid(&at, group, message));
     }

@@ -6,7 +6,7 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 
 use super::wire::{self, Reader};
-use super::{MAGIC, SCHEMA, is_absent, zeros};
+use super::{MAGIC, SCHEMA};
 use crate::meta;
 use crate::type_info::{self, Field, Shape, Type};
 
@@ -108,7 +108,7 @@ fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut
     for part in Reader::new(bytes) {
         let (number, value) = part?;
         if let Some(field) = ty.fields.iter().find(|field| field.number == Some(number) && *field.via == *via) {
-            take(ty, field, &value, depth, object)?;
+            take(field, &value, depth, object)?;
             continue;
         }
         let inner = [via, &[number]].concat();
@@ -119,7 +119,7 @@ fn fill(ty: &'static Type, via: &[u32], bytes: &[u8], depth: usize, object: &mut
     Ok(())
 }
 
-fn take(ty: &Type, field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) -> Result<(), DecodeError> {
+fn take(field: &Field, value: &wire::Value<'_>, depth: usize, object: &mut Map) -> Result<(), DecodeError> {
     match field.shape {
         Shape::List(element) if field.wrapped => {
             object.insert(field.name, list_message(*element, value.bytes()?, depth)?);
@@ -136,12 +136,17 @@ fn take(ty: &Type, field: &Field, value: &wire::Value<'_>, depth: usize, object:
         }
         shape => {
             let value = single(shape, value, depth)?;
-            if !is_absent(ty, field, &value) && !zeros::is_omitted(ty, field, &value) {
+            if !field.omits(&value) {
                 object.insert(field.name, value);
             }
         }
     }
     Ok(())
+}
+
+/// Converts a number as Go prints it in JSON, where a whole one has no fraction.
+fn double(number: f64) -> Value {
+    number.to_string().parse::<i64>().map_or_else(|_| number.into(), Value::from)
 }
 
 /// Decodes one occurrence of a repeated field: a single element or several packed numbers.
@@ -189,7 +194,7 @@ fn single(shape: Shape, value: &wire::Value<'_>, depth: usize) -> Result<Value, 
         Shape::Int32 => (value.number()? as i32).into(),
         Shape::Int64 => (value.number()? as i64).into(),
         Shape::Bool => (value.number()? != 0).into(),
-        Shape::Double => f64::from_bits(value.number()?).into(),
+        Shape::Double => double(f64::from_bits(value.number()?)),
         Shape::Bytes => STANDARD.encode(value.bytes()?).into(),
         Shape::Time => time(value.bytes()?, false)?,
         Shape::MicroTime => time(value.bytes()?, true)?,

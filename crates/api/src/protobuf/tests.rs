@@ -1,6 +1,6 @@
 //! Tests of protobuf encoding and decoding, including malformed bodies.
 
-use api_json::json;
+use api_json::{Value, json};
 use proptest::prelude::*;
 
 use super::*;

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value, zero_values};
+use super::{Field, ListKind, Patch, Shape, Table, Type, TypeId, TypeSource, by_value, omitted, zero_values};
 
 /// The one field that is merged per field although its type is atomic: a user and the binder both write to it.
 const GRANULAR: (&str, &str) = ("io.k8s.api.core.v1.PersistentVolumeSpec", "claimRef");
@@ -32,6 +32,7 @@ pub(super) fn table(text: &'static str) -> Table {
         fields.iter_mut().for_each(|field| field.by_value = by_value::is_by_value(one.name, field));
         fields.iter_mut().filter(|field| (one.name, field.name) == GRANULAR).for_each(|field| field.atomic = false);
         fields.iter_mut().for_each(|field| field.zero = zero_values::written(one.name, field));
+        fields.iter_mut().for_each(|field| field.omits_zero = omitted::if_zero(one.name, field));
         one.numbered = numbered(&fields);
         one.fields = fields.into();
     }
@@ -90,6 +91,7 @@ fn field(line: &'static str, names: &[&str], types: &[Type]) -> Field {
         default: None,
         by_value: false,
         zero: None,
+        omits_zero: false,
     };
     tokens.for_each(|token| parse_attribute(&mut field, token));
     field

@@ -33,7 +33,11 @@ pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         }
     }
     let items = Items { continue_token: String::new(), remaining: None, ..items };
-    Ok(Reply { code: 200, payload: Payload::List(items), warnings: Vec::new() })
+    Ok(Reply {
+        code: 200,
+        payload: Payload::List(items),
+        warnings: delete::warning(target.kind, &options).into_iter().collect(),
+    })
 }
 
 fn namespace_of(key: &str) -> String {

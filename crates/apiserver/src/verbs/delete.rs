@@ -34,9 +34,13 @@ const JOB_PODS_WARNING: &str = "child pods are preserved by default when jobs ar
 /// Handles a delete request.
 pub(super) async fn handle(shared: &Arc<ServerState>, request: Request) -> Result<Reply, ApiError> {
     let options = DeleteOptions::of(&request)?;
-    let is_job = (request.target.kind.group, request.target.kind.plural) == ("batch", "jobs");
-    let warning = (is_job && options.propagation.is_none()).then(|| JOB_PODS_WARNING.to_owned());
-    Ok(delete(shared, &request, &options).await?.warn(warning))
+    Ok(delete(shared, &request, &options).await?.warn(warning(request.target.kind, &options)))
+}
+
+/// Returns the warning for deleting objects of this kind, if there is one.
+pub(super) fn warning(kind: &Kind, options: &DeleteOptions) -> Option<String> {
+    ((kind.group, kind.plural) == ("batch", "jobs") && options.propagation.is_none())
+        .then(|| JOB_PODS_WARNING.to_owned())
 }
 
 /// Deletes the request's target.

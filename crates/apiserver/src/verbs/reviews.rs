@@ -7,11 +7,11 @@ use std::sync::Arc;
 use api::field::Errors;
 use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_json::{Value, json};
 use auth::{User, review};
 use store::Freshness;
 
-use super::token_last_used;
+use super::{managed_fields, token_last_used};
 use crate::request::options::WriteOptions;
 use crate::request::{Object, Reply, Request, decode};
 use crate::state::ServerState;
@@ -26,7 +26,16 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
         decode::check_name_and_namespace(&request.target, &mut object)?;
     }
     meta::set(&mut object, "managedFields", None);
-    let reviewed = evaluate(shared, &request, object).await?;
+    let mut sent = object.clone();
+    let mut reviewed = evaluate(shared, &request, object).await?;
+    match request.target.kind.kind {
+        "SelfSubjectReview" => reviewed["metadata"] = json!({ "creationTimestamp": meta::time(request.now) }),
+        "SelfSubjectRulesReview" => {}
+        _ => {
+            managed_fields::record_create(&request, &options, &mut sent)?;
+            managed_fields::copy(&sent, &mut reviewed);
+        }
+    }
     Ok(Reply::created(Object::Served(reviewed)))
 }
 

@@ -403,3 +403,44 @@ async fn applying_a_volume_keeps_its_binding() {
         .await;
     assert_field(&patch(&mut admin, path, APPLY, &config, 200).await, &("/spec/claimRef/uid", json!("a")));
 }
+
+#[tokio::test]
+async fn treats_zero_values_like_go() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let rejected = |field: &str| (422, ("/details/causes/0/field", json!(field)));
+    let csi = json!({ "driver": "a", "volumeHandle": "a", "readOnly": false });
+    let volume = json!({ "accessModes": ["ReadWriteOnce"], "capacity": { "storage": "1Gi" }, "csi": csi });
+    let target = json!({ "apiVersion": "apps/v1", "kind": "Deployment", "name": "a" });
+    let scaler = json!({ "scaleTargetRef": target, "maxReplicas": 1, "behavior": { "scaleUp": { "policies": [] } } });
+    let class = json!({ "controller": "example.com/a", "parameters": { "apiGroup": "", "kind": "A", "name": "a" } });
+    let pod = template(json!({ "preemptionPolicy": "" }))["spec"].clone();
+    let cases = [
+        ("/api/v1/persistentvolumes", volume, (201, ("/spec/csi/readOnly", Value::Null))),
+        (
+            "/apis/autoscaling/v2/namespaces/default/horizontalpodautoscalers",
+            scaler,
+            rejected("spec.behavior.scaleUp.policies"),
+        ),
+        ("/apis/networking.k8s.io/v1/ingressclasses", class, rejected("spec.parameters.apiGroup")),
+        ("/api/v1/namespaces/default/pods", pod, (403, ("/reason", json!("Forbidden")))),
+    ];
+    for (path, spec, (code, expected)) in cases {
+        assert_field(&create(&mut admin, path, json!({ "spec": spec }), code).await.0, &expected);
+    }
+}
+
+#[tokio::test]
+async fn records_the_managers_of_defaults_and_reviews() {
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let set = json!({ "spec": { "selector": { "matchLabels": { "a": "b" } }, "template": template(json!({})) } });
+    let cases = [
+        ("/apis/apps/v1/namespaces/default/daemonsets", set, "f:metadata"),
+        ("/apis/authentication.k8s.io/v1/tokenreviews", json!({ "spec": { "token": "a" } }), "f:spec"),
+    ];
+    for (path, object, owned) in cases {
+        let created = create(&mut admin, path, object, 201).await.0;
+        assert!(created["metadata"]["managedFields"][0]["fieldsV1"][owned].is_object(), "{created}");
+    }
+}

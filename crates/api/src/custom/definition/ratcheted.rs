@@ -29,6 +29,10 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
             if root["nullable"] == true {
                 errors.forbidden(&at.child("nullable"), "nullable cannot be true at the root");
             }
+            if let Some(default) = root["default"].as_object() {
+                let missing = ["apiVersion", "kind"].into_iter().filter(|field| default.get(field).is_none());
+                missing.for_each(|field| errors.required(&at.child("default").child(field), ""));
+            }
             schema(root, &at, errors);
         }
     }

@@ -16,7 +16,7 @@ const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 /// Validates the URL or Service of a webhook's `clientConfig`.
 pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (address, service) = (text(client, "/url"), client.get("service").filter(|service| service.is_object()));
-    match (address.is_empty(), service) {
+    match (client["url"].is_null(), service) {
         (true, None) | (false, Some(_)) => errors.required(path, "exactly one of url or service is required"),
         (false, None) => url(address, &path.child("url"), errors),
         (true, Some(given)) => self::service(given, &path.child("service"), errors),

@@ -21,7 +21,7 @@ pub(super) fn forbidden(pod: &Value, why: &str) -> ApiError {
 pub(super) fn read(view: &View, kind: &'static Kind, namespace: &str, name: &str) -> Option<(Value, Guard)> {
     let key = object::key(kind, namespace, name);
     let record = view.get(&key)?;
-    Some((object::decode(record), Guard::Unchanged(key, record.modified)))
+    Some((object::decode_and_cache(record), Guard::Unchanged(key, record.modified)))
 }
 
 /// Returns the node that a pod is bound to, or `None` if it is unscheduled.

@@ -28,8 +28,7 @@ pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
         );
         return Err(forbidden(pod, &why));
     }
-    let own = text(pod, "/spec/preemptionPolicy");
-    if !own.is_empty() && own != policy {
+    if let Some(own) = pod["spec"]["preemptionPolicy"].as_str().filter(|own| *own != policy) {
         let why = format!(
             "the string value of PreemptionPolicy ({own}) must not be provided in pod spec; priority admission controller computed {policy} from the given PriorityClass name"
         );
@@ -46,7 +45,7 @@ pub(super) fn priority(view: &View, pod: &mut Value) -> Guards {
 /// Returns the global default PriorityClass. If there are briefly several, the lowest value wins.
 fn default_class(view: &View) -> Option<Value> {
     let prefix = object::prefix(&PRIORITY_CLASS, "");
-    let classes = view.range(&prefix, None).map(|record| object::decode(record));
+    let classes = view.range(&prefix, None).map(|record| object::decode_and_cache(record));
     classes.filter(|class| is_true(class, "/globalDefault")).min_by_key(priority_class::value)
 }
 
