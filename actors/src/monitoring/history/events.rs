@@ -33,6 +33,11 @@ use crate::context::Context;
 /// Number of nodes that archive each Event.
 const COPIES: usize = 2;
 
+/// The most transactions whose Events share a disk sync, and how long to gather them. Deleting a namespace removes each
+/// of its Events in a separate transaction.
+const BATCHES_MAX: usize = 1024;
+const GATHER: Duration = Duration::from_millis(50);
+
 /// Interval for deleting expired data.
 const TRIM_PERIOD: Duration = Duration::from_secs(3600);
 
@@ -57,17 +62,21 @@ pub(crate) async fn record_events(context: Arc<Context>) {
 
 async fn follow(context: &Arc<Context>, journal: &Arc<Mutex<Journal>>) -> Result<(), Error> {
     let last = journal.lock().last();
-    let mut changes = watch(context, Revision(last))?;
+    let mut changes = watch(context, Revision(last))?.ready_chunks(BATCHES_MAX);
     let mut trims = interval(TRIM_PERIOD);
     trims.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let journal = journal.clone();
         tokio::select! {
-            batch = changes.next() => {
-                let batch = batch.ok_or("the watch ended")??;
-                let deleted: Vec<Value> = batch.iter().filter_map(|event| to_archive(context, event)).collect();
+            batches = changes.next() => {
+                let batches = batches.ok_or("the watch ended")?;
+                let events = batches.iter().flatten().flat_map(|batch| batch.iter());
+                let deleted: Vec<Value> = events.filter_map(|event| to_archive(context, event)).collect();
                 if !deleted.is_empty() {
                     tokio::task::spawn_blocking(move || journal.lock().append(deleted)).await??;
+                }
+                if batches.into_iter().collect::<Result<Vec<_>, _>>()?.len() < BATCHES_MAX {
+                    sleep(GATHER).await;
                 }
             }
             _ = trims.tick() => {
