@@ -20,6 +20,7 @@ pub(crate) mod csr_signer;
 pub mod event_ttl;
 mod execute;
 mod feed;
+mod field_index;
 pub mod local_volumes;
 mod resync;
 mod run;

@@ -14,10 +14,11 @@ use parking_lot::Mutex;
 use store::{Record, Revision, View};
 
 use super::cluster_state;
+use super::field_index::{FieldIndex, FieldQuery};
 use super::selector_index::SelectorIndex;
 use crate::context::Context;
 
-/// How long an unused selector index is kept. It holds on to the view that it reflects.
+/// How long an unused index is kept. It holds on to the view that it reflects.
 const INDEX_TTL: Duration = Duration::from_secs(120);
 
 /// Cached cluster state and the conditions under which it is valid.
@@ -30,11 +31,12 @@ struct CachedClusterState {
     cluster: Arc<Cluster>,
 }
 
-/// Cache of selector indexes and of the cluster state.
+/// Cache of indexes and of the cluster state.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotCache {
     /// By the plural of their kind, each with the time of its last use.
     selectors: Mutex<BTreeMap<&'static str, (Instant, SelectorIndex)>>,
+    fields: Mutex<BTreeMap<FieldQuery, (Instant, FieldIndex)>>,
     cluster_state: Mutex<Option<CachedClusterState>>,
 }
 
@@ -58,6 +60,7 @@ impl SnapshotCache {
     /// Evicts unused indexes and decoded objects. Call it periodically.
     pub(super) fn evict(&self) {
         object::expire_cache();
+        self.fields.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
         self.selectors.lock().retain(|_, (used, _)| used.elapsed() < INDEX_TTL);
     }
 }
@@ -82,7 +85,7 @@ impl<'a> Snapshot<'a> {
     }
 }
 
-fn lazily(records: Vec<Arc<Record>>) -> Box<dyn Iterator<Item = Object>> {
+fn lazily(records: Vec<Arc<Record>>) -> Box<dyn ExactSizeIterator<Item = Object>> {
     Box::new(records.into_iter().map(|record| decode(&record)))
 }
 
@@ -104,10 +107,17 @@ impl controllers::View for Snapshot<'_> {
         self.view.by_labels(labels.to_vec(), &prefix, None).map(|record| decode(record)).collect()
     }
 
-    fn selected(&self, kind: &Kind, field: &str, value: &str) -> Vec<Object> {
-        let prefix = object::prefix(kind, "");
-        let has = |record: &&Arc<Record>| record.fields.iter().any(|(name, text)| **name == *field && **text == *value);
-        self.view.range(&prefix, None).filter(has).map(|record| decode(record)).collect()
+    fn selected(
+        &self,
+        kind: &Kind,
+        field: &'static str,
+        value: &'static str,
+    ) -> Box<dyn ExactSizeIterator<Item = Object>> {
+        let (now, mut indexes) = (Instant::now(), self.cache.fields.lock());
+        let entry = indexes.entry((object::prefix(kind, ""), field, value));
+        let (used, index) = entry.or_insert_with_key(|query| (now, FieldIndex::new(query, &self.view)));
+        *used = now;
+        lazily(index.matches(&self.view))
     }
 
     fn by_owner<'a>(&'a self, uid: &'a str) -> Box<dyn Iterator<Item = Object> + 'a> {
@@ -185,7 +195,8 @@ impl Change for ObjectChange<'_> {
 
     fn may_have(&self, field: &str) -> bool {
         let mut parts = self.old.into_iter().chain(self.new).flat_map(|record| [&record.body.head, &record.body.tail]);
-        parts.any(|part| str::from_utf8(part).ok().is_none_or(|text| text.contains(field)))
+        let finder = memchr::memmem::Finder::new(field);
+        parts.any(|part| finder.find(part).is_some())
     }
 
     fn removed(&self) -> bool {

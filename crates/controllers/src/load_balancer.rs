@@ -134,7 +134,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns the writes, grouped by Service.
 fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Action>> {
-    let services = view.selected(&SERVICE, "spec.type", "LoadBalancer");
+    let services = view.selected(&SERVICE, "spec.type", "LoadBalancer").collect::<Vec<_>>();
     if services.is_empty() {
         return Vec::new();
     }

@@ -28,7 +28,7 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-/// The maximum number of deletions per run, to keep runs short. The deletions trigger the next run.
+/// The maximum number of deletions per run, to keep runs short.
 const MAX_DELETES: usize = 500;
 
 /// A terminating namespace accepts no new objects, so only removals matter.
@@ -42,6 +42,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let dying = view.get(&NAMESPACE, "", &key.name).filter(|namespace| meta::is_being_deleted(namespace));
     let Some(namespace) = dying else { return Plan::default() };
     let (mut actions, left) = contents(view, &key.name);
+    let Some(left) = left else { return Plan { actions, wake_at: Some(now) } };
     actions.extend(match actions.is_empty() && left.is_empty() {
         true => finalize(&namespace).or_else(|| update_conditions(&namespace, &left, now)),
         false => update_conditions(&namespace, &left, now),
@@ -49,8 +50,9 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     Plan { actions, wake_at: None }
 }
 
-/// Returns the deletions, and the objects that will remain for a while after deletion.
-fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, RemainingContent) {
+/// Returns the deletions, and the objects that will remain for a while after deletion. Those are unknown if
+/// there is more to delete than fits in one run.
+fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
     let (mut deletes, mut left) = (Vec::new(), RemainingContent::default());
     let has_pods = view.list(&POD, namespace).next().is_some();
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
@@ -59,7 +61,10 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, RemainingContent)
             if dying || meta::finalizers(&object).next().is_some() {
                 left.add(kind, &object);
             }
-            if !dying && deletes.len() < MAX_DELETES {
+            if !dying {
+                if deletes.len() == MAX_DELETES {
+                    return (deletes, None);
+                }
                 deletes.push(Action::Delete {
                     target: Target::of(kind, &object),
                     only: Preconditions::uid(&object),
@@ -68,7 +73,7 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, RemainingContent)
             }
         }
     }
-    (deletes, left)
+    (deletes, Some(left))
 }
 
 /// Removes this controller's finalizer, if present.
@@ -132,6 +137,17 @@ mod tests {
         check(&world(&ours), &["update namespaces/finalize a"]);
         check(&world(&json!([])), &[]);
         check(&world(&json!(["example.com/other"])), &[]);
+    }
+
+    /// A deleted pod is not removed at once, so nothing else would start the next run.
+    #[test]
+    fn continues_at_once_after_a_full_batch() {
+        for (pods, continues) in [(MAX_DELETES, false), (MAX_DELETES + 1, true)] {
+            let full =
+                (0..pods).fold(world(&json!([])), |world, name| world.with(&POD, "a", &name.to_string(), json!({})));
+            let plan = full.plan(&CONTROLLER, &Key::new("", "a"));
+            assert_eq!((plan.actions.len(), plan.wake_at.is_some()), (MAX_DELETES, continues));
+        }
     }
 
     #[test]

@@ -37,7 +37,7 @@ pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
 
 /// Returns the addresses of all nodes that serve traffic.
 pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
-    let occupied_ports = occupied_ports(&view.selected(&SERVICE, "spec.type", "LoadBalancer"));
+    let occupied_ports = occupied_ports(&view.selected(&SERVICE, "spec.type", "LoadBalancer").collect::<Vec<_>>());
     let excluded = view.gateway_evaluator().findings.excluded_nodes;
     let each = view.list(&NODE, "").filter(|node| !excluded.contains(meta::name(node))).flat_map(|node| {
         let all = addresses(&node).into_iter().map(|(ip, behind)| {

@@ -44,7 +44,7 @@ fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new("", change.name()));
 }
 
-/// Enqueues the pod's node, and the key for terminated pods if the pod is terminal.
+/// Enqueues the pod's node, the key for terminated pods if the pod is terminal, and the pod itself if it is to be deleted.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     let Some(pod) = change.after() else { return };
     if meta::is_being_deleted(&pod) || change.before().is_none() || is_terminal(&pod) {
@@ -53,10 +53,17 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
     if is_terminal(&pod) {
         keys.push(Key::new("", TERMINATED_KEY));
     }
+    if is_replica_lost_to_shutdown(&pod) {
+        change::itself(change, keys);
+    }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match key.name.as_str() {
+        pod if !key.namespace.is_empty() => {
+            let lost = view.get(&POD, &key.namespace, pod).filter(|pod| is_replica_lost_to_shutdown(pod));
+            Plan { actions: lost.iter().map(|pod| remove(pod)).collect(), wake_at: None }
+        }
         TERMINATED_KEY => Plan { actions: collect_terminated(view), wake_at: None },
         "" => Plan::default(),
         node => match view.get(&NODE, "", node) {
@@ -133,19 +140,22 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
 fn is_replica_lost_to_shutdown(pod: &Value) -> bool {
     let is_replica = |owner: &Value| ["ReplicaSet", "ReplicationController"].contains(&text(owner, "/kind"));
     ["Terminated", "NodeShutdown"].contains(&text(pod, "/status/reason"))
+        && is_terminal(pod)
         && meta::controller_of(pod).is_some_and(is_replica)
         && !meta::is_being_deleted(pod)
 }
 
-/// Deletes the replicas lost to a shutdown, and the terminated pods above the threshold: evicted pods first, then the
-/// oldest.
+/// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
 fn collect_terminated(view: &dyn View) -> Vec<Action> {
-    let mut all: Vec<Object> = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase)).concat();
-    let lost: Vec<Object> = all.extract_if(.., |pod| is_replica_lost_to_shutdown(pod)).collect();
-    let surplus = all.len().saturating_sub(MAX_TERMINATED);
+    let [succeeded, failed] = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase));
+    let surplus = (succeeded.len() + failed.len()).saturating_sub(MAX_TERMINATED);
+    if surplus == 0 {
+        return Vec::new();
+    }
+    let mut all: Vec<Object> = succeeded.chain(failed).collect();
     let evicted = |pod: &Value| text(pod, "/status/reason") == "Evicted";
     all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
-    lost.iter().chain(all.iter().take(surplus)).take(BURST).map(|pod| remove(pod)).collect()
+    all.iter().take(surplus.min(BURST)).map(|pod| remove(pod)).collect()
 }
 
 /// Deletes a pod without a grace period, because no kubelet will terminate it.
@@ -202,10 +212,10 @@ mod tests {
                 json!([{ "kind": owner, "name": "o", "uid": "o", "controller": true }]);
             world().with(&POD, "n", "p", pod)
         };
-        check(&with("ReplicaSet", "Terminated"), TERMINATED_KEY, &["remove pods n/p"]);
-        check(&with("ReplicaSet", "NodeShutdown"), TERMINATED_KEY, &["remove pods n/p"]);
-        check(&with("ReplicaSet", "Evicted"), TERMINATED_KEY, &[]);
-        check(&with("Job", "Terminated"), TERMINATED_KEY, &[]);
+        let planned = |owner, reason| with(owner, reason).planned(&CONTROLLER, &Key::new("n", "p"));
+        assert_eq!(planned("ReplicaSet", "Terminated"), ["remove pods n/p"]);
+        assert_eq!(planned("ReplicaSet", "NodeShutdown"), ["remove pods n/p"]);
+        assert!(planned("ReplicaSet", "Evicted").is_empty() && planned("Job", "Terminated").is_empty());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/service/#endpoints>.
 
 use api::kinds::pod::POD;
-use api::kinds::read::{entries, is_true, items, text};
+use api::kinds::read::{at, entries, is_true, items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::{condition, meta};
 use api_json::{Value, json};
@@ -16,10 +16,8 @@ pub(crate) const HEADLESS: &str = "service.kubernetes.io/headless";
 
 /// Enqueues the Services whose endpoints a pod change affects.
 pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (before, after) = (change.before(), change.after());
-    if let (Some(before), Some(after)) = (&before, &after)
-        && relevant_state(before) == relevant_state(after)
-    {
+    let [before, after] = [change.before(), change.after()].map(|pod| pod.filter(|pod| is_endpoint(pod)));
+    if before.as_deref().map(relevant_state) == after.as_deref().map(relevant_state) {
         return;
     }
     let concerns = |service: &Object| {
@@ -30,15 +28,9 @@ pub(crate) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 /// Returns the pod fields that endpoints depend on.
-fn relevant_state(pod: &Value) -> Value {
-    json!([
-        pod.pointer("/metadata/labels"),
-        pod.pointer("/status/podIPs"),
-        pod.pointer("/spec/nodeName"),
-        pod.pointer("/spec/hostname"),
-        pod.pointer("/spec/subdomain"),
-        [is_ready(pod), meta::is_being_deleted(pod), is_finished(pod)],
-    ])
+fn relevant_state(pod: &Value) -> ([Option<&Value>; 5], [bool; 2]) {
+    let fields = ["/metadata/labels", "/status/podIPs", "/spec/nodeName", "/spec/hostname", "/spec/subdomain"];
+    (fields.map(|field| at(pod, field)), [is_ready(pod), meta::is_being_deleted(pod)])
 }
 
 fn selects(service: &Value, pod: &Value) -> bool {
@@ -52,11 +44,11 @@ fn selector(service: &Value) -> Vec<(&str, &str)> {
 /// Returns the Service's non-terminal pods that have an IP address.
 pub(crate) fn of_service(view: &dyn View, service: &Value) -> Vec<Object> {
     let pods = view.labelled(&POD, meta::namespace(service), &selector(service));
-    pods.into_iter().filter(|pod| !is_finished(pod) && !items(pod, "/status/podIPs").is_empty()).collect()
+    pods.into_iter().filter(|pod| is_endpoint(pod)).collect()
 }
 
-fn is_finished(pod: &Value) -> bool {
-    matches!(text(pod, "/status/phase"), "Failed" | "Succeeded")
+fn is_endpoint(pod: &Value) -> bool {
+    !matches!(text(pod, "/status/phase"), "Failed" | "Succeeded") && !items(pod, "/status/podIPs").is_empty()
 }
 
 pub(crate) fn is_ready(pod: &Value) -> bool {

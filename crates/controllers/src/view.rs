@@ -86,9 +86,14 @@ pub trait View {
     }
 
     /// Lists the objects in all namespaces that match a field selector. Implementations can skip decoding the others.
-    fn selected(&self, kind: &Kind, field: &str, value: &str) -> Vec<Object> {
+    fn selected(
+        &self,
+        kind: &Kind,
+        field: &'static str,
+        value: &'static str,
+    ) -> Box<dyn ExactSizeIterator<Item = Object>> {
         let fits = |object: &Object| kind.fields.iter().any(|row| row.stored == field && row.value(object) == value);
-        self.list(kind, "").filter(fits).collect()
+        Box::new(self.list(kind, "").filter(fits).collect::<Vec<_>>().into_iter())
     }
 
     /// Lists the objects of any kind that have an owner reference with this UID.

@@ -1,0 +1,79 @@
+//! Finds the objects that a field selector matches, without reading all those of their kind.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store::{Key, Record, View};
+
+/// A kind's key prefix, a selectable field and its value.
+pub(super) type FieldQuery = (Key, &'static str, &'static str);
+
+/// The records that match one query.
+#[derive(Debug)]
+pub(super) struct FieldIndex {
+    query: FieldQuery,
+    /// The view that the index reflects.
+    view: View,
+    records: BTreeMap<Key, Arc<Record>>,
+}
+
+impl FieldIndex {
+    pub(super) fn new(query: &FieldQuery, view: &View) -> Self {
+        let mut index = Self { query: query.clone(), view: view.clone(), records: BTreeMap::new() };
+        view.range(&query.0, None).for_each(|record| index.insert(record));
+        index
+    }
+
+    /// Returns the matches in key order. The cost follows the changes since the last call's view, which may be newer.
+    pub(super) fn matches(&mut self, view: &View) -> Vec<Arc<Record>> {
+        let before = std::mem::replace(&mut self.view, view.clone());
+        for (old, new) in view.changes(&before) {
+            old.and_then(|old| self.records.remove(&old.key));
+            new.into_iter().for_each(|new| self.insert(new));
+        }
+        self.records.values().cloned().collect()
+    }
+
+    fn insert(&mut self, record: &Arc<Record>) {
+        let (prefix, field, value) = &self.query;
+        if record.key.starts_with(&**prefix)
+            && record.fields.iter().any(|pair| (&*pair.0, &*pair.1) == (*field, *value))
+        {
+            self.records.insert(record.key.clone(), record.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use api::kinds::namespace::NAMESPACE;
+    use api::kinds::pod::POD;
+    use api_json::json;
+    use apiserver::object;
+    use store::memory::MemoryStorage;
+    use store::{Command, Op};
+
+    use super::*;
+    use crate::context::request_id;
+
+    #[test]
+    fn follows_views_in_both_directions() {
+        let storage = MemoryStorage::default();
+        let write = |ops: Vec<Op>| {
+            storage.apply(&Command { request: request_id(), guards: Vec::new(), ops });
+            storage.view()
+        };
+        let put = |kind, name: &str, phase: &str| {
+            let object = json!({ "metadata": { "name": name }, "status": { "phase": phase } });
+            object::put(kind, object::key(kind, "n", name), &object)
+        };
+        let first = write(vec![put(&POD, "a", "Failed"), put(&POD, "b", "Running"), put(&POD, "c", "Failed")]);
+        let removal = Op::Delete(object::key(&POD, "n", "a"));
+        let second = write(vec![removal, put(&POD, "b", "Failed"), put(&NAMESPACE, "d", "Failed")]);
+        let mut index = FieldIndex::new(&(object::prefix(&POD, ""), "status.phase", "Failed"), &first);
+        for (view, expected) in [(&first, "ac"), (&second, "bc"), (&first, "ac")] {
+            let found = index.matches(view);
+            assert_eq!(found.iter().map(|record| object::name_of(&record.key)).collect::<String>(), expected);
+        }
+    }
+}
