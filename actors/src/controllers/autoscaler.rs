@@ -12,15 +12,15 @@ use api::catalog::Catalog;
 use api::kinds::Kind;
 use api::kinds::horizontal_pod_autoscaler::HORIZONTAL_POD_AUTOSCALER;
 use api::kinds::pod::POD;
-use api::kinds::read::{items, text};
-use api::kinds::workload::{count, scale};
+use api::kinds::read::items;
+use api::kinds::workload::scale;
 use api::meta;
 use api::selector::Labels;
 use api_client::events::{self, Recorder};
 use api_json::Value;
+use api_views::{HorizontalPodAutoscaler, Pod, Scale};
 use apiserver::{ApiError, Client, object};
 use auth::User;
-use controllers::Object;
 use controllers::horizontal_pod_autoscaler::{
     self as decider, MetricScope, Outcome, Rescale, ScalingHistory, ScalingInput,
 };
@@ -159,6 +159,7 @@ impl Autoscaler {
 
     async fn reconcile_one(&self, run: &Run, record: &Record) {
         let autoscaler = object::decode(record);
+        let autoscaler = HorizontalPodAutoscaler::from(autoscaler);
         let mut outcome = Outcome::of(&autoscaler, clock::now());
         if let Err(why) = self.scale(run, record, &autoscaler, &mut outcome).await {
             outcome.no_scale(&why);
@@ -179,12 +180,22 @@ impl Autoscaler {
     ///
     /// # Errors
     /// Fails if the target's scale subresource cannot be read.
-    async fn scale(&self, run: &Run, record: &Record, one: &Value, outcome: &mut Outcome) -> Result<(), String> {
-        let (namespace, name) = (meta::namespace(one), text(one, "/spec/scaleTargetRef/name"));
+    async fn scale(
+        &self,
+        run: &Run,
+        record: &Record,
+        one: &HorizontalPodAutoscaler,
+        outcome: &mut Outcome,
+    ) -> Result<(), String> {
+        let (namespace, name) = (meta::namespace(one), one.spec().scale_target_ref().name());
         let kind = decider::target(&run.catalog, one)?;
-        let scale =
-            run.client.get_subresource(kind, namespace, name, scale::NAME).await.map_err(|error| error.to_string())?;
-        let selector = Labels::parse(text(&scale, "/status/selector")).unwrap_or_else(|_| Labels::nothing());
+        let scale = run
+            .client
+            .get_subresource(kind, namespace, name, scale::NAME)
+            .await
+            .map(Scale::from)
+            .map_err(|error| error.to_string())?;
+        let selector = Labels::parse(scale.status().selector()).unwrap_or_else(|_| Labels::nothing());
         let pods = pods(&run.view, namespace, &selector);
         let rivals = self.overlapping(record, selector, &pods);
         let metrics =
@@ -204,7 +215,7 @@ impl Autoscaler {
         if let Some(rescale) = decider::decide(&seen, &mut memory, outcome) {
             match resize(&run.client, kind, &scale, &rescale).await {
                 Ok(()) => {
-                    let from = count(&scale, "/spec/replicas");
+                    let from = scale.spec().replicas();
                     info!(autoscaler = %record.key, from, to = rescale.replicas, reason = %rescale.reason, "scaled");
                     memory.scaled(from, rescale.replicas, now);
                     outcome.scaled(&rescale);
@@ -219,7 +230,7 @@ impl Autoscaler {
     }
 
     /// Returns all autoscalers in the namespace that select any of `pods`, including this one.
-    fn overlapping(&self, record: &Record, selector: Labels, pods: &[Object]) -> Vec<(String, String)> {
+    fn overlapping(&self, record: &Record, selector: Labels, pods: &[Pod]) -> Vec<(String, String)> {
         let mut state = self.state.lock();
         if let Some(own) = state.all.get_mut(&record.key) {
             own.selector = selector;
@@ -247,15 +258,16 @@ impl Autoscaler {
 }
 
 /// Returns the pods in `namespace` that match `selector`.
-fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Object> {
+fn pods(view: &View, namespace: &str, selector: &Labels) -> Vec<Pod> {
     let prefix = object::prefix(&POD, namespace);
-    let matching = view.range(&prefix, None).filter(|record| selector.matches(&record.labels));
-    matching.map(|record| Arc::new(object::decode(record))).collect()
+    let matching =
+        view.by_labels(selector.required_labels(), &prefix, None).filter(|record| selector.matches(&record.labels));
+    matching.map(|record| object::decode(record).into()).collect()
 }
 
 /// Fetches each metric of the autoscaler.
-async fn fetch_metrics(run: &Run, autoscaler: &Value, scale: &Value) -> Vec<Result<Value, String>> {
-    let (namespace, selector) = (meta::namespace(autoscaler), text(scale, "/status/selector"));
+async fn fetch_metrics(run: &Run, autoscaler: &Value, scale: &Scale) -> Vec<Result<Value, String>> {
+    let (namespace, selector) = (meta::namespace(autoscaler), scale.status().selector());
     let about = MetricScope { namespace, selector, catalog: &run.catalog };
     let fetch = |metric| async move {
         let path = decider::metric_path(metric, about, |group, version| run.client.is_aggregated(group, version))?;

@@ -37,7 +37,7 @@ impl Round {
 
     pub(super) fn on_claim_change(&mut self, key: &str, object: Option<Value>) {
         let selected = |claim: Option<&Value>| claim.is_some_and(|one| meta::annotation(one, SELECTED_NODE).is_some());
-        let before = selected(self.snapshot.storage.claim(key));
+        let before = selected(self.snapshot.storage.claim(key).map(|claim| &**claim));
         let given_back = before && !selected(object.as_ref());
         self.snapshot.storage.set_claim(key, object);
         self.hints.storage = true;
@@ -61,7 +61,7 @@ impl Round {
                 Choice::Bind { volume, .. } => Some(storage.volume(volume)?.clone()),
                 Choice::Provision { .. } => None,
             };
-            Some((storage.claim(choice.claim())?.clone(), volume))
+            Some((storage.claim(choice.claim())?.to_value(), volume))
         };
         unwritten.into_iter().filter_map(chosen).collect()
     }

@@ -4,8 +4,9 @@
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/authorization/#checking-api-access>.
 
 use api::field::{Errors, Path};
-use api::kinds::read::{entries, items, text};
+use api::kinds::read::entries;
 use api_json::{Value, json};
+use api_views::{ResourceAttributes, SelfSubjectRulesReview, SubjectAccessReview};
 
 use crate::rbac::RbacIndex;
 use crate::{Attributes, Authorizer, AuthzResult, Decision, User};
@@ -42,7 +43,7 @@ pub fn self_access(review: Value, user: &User, authorizer: &dyn Authorizer) -> V
 /// Evaluates a SubjectAccessReview or LocalSubjectAccessReview for the user in its `spec`.
 #[must_use]
 pub fn subject_access(review: Value, authorizer: &dyn Authorizer) -> Value {
-    let user = subject(&review);
+    let user = subject(SubjectAccessReview::of(&review));
     access(review, &user, authorizer)
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn spec(request: &Attributes<'_>) -> Value {
 /// Evaluates a SelfSubjectRulesReview, which lists the user's permissions in a namespace.
 #[must_use]
 pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
-    let (rules, errors) = index.rules_for(user, text(&review, "/spec/namespace"));
+    let (rules, errors) = index.rules_for(user, SelfSubjectRulesReview::of(&review).spec().namespace());
     let part = |resources: bool| -> Vec<Value> {
         let of_part = rules.iter().filter(|rule| rule.non_resource_urls.is_empty() == resources);
         of_part.map(crate::rbac::Rule::to_value).collect()
@@ -79,6 +80,7 @@ pub fn self_rules(mut review: Value, user: &User, index: &RbacIndex) -> Value {
 
 /// Validates an access review, with upstream's field errors.
 pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
+    let review = SubjectAccessReview::of(review);
     let spec = Path::new("spec");
     let part = |name: &str| review.pointer(&format!("/spec/{name}")).filter(|part| part.is_object());
     let (resource, path) = (part("resourceAttributes"), part("nonResourceAttributes"));
@@ -96,7 +98,7 @@ pub fn validate_access(review: &Value, kind: &str, errors: &mut Errors) {
         _ => {}
     }
     let of_others = kind != "SelfSubjectAccessReview";
-    if of_others && text(review, "/spec/user").is_empty() && items(review, "/spec/groups").is_empty() {
+    if of_others && review.spec().user().is_empty() && review.spec().groups().is_empty() {
         errors.invalid(&spec.child("user"), "", "at least one of user or group must be specified");
     }
     if let Some(resource) = resource {
@@ -129,9 +131,13 @@ fn is_empty(value: &Value) -> bool {
 }
 
 /// A local review is confined to its namespace.
-fn validate_local(review: &Value, (resource, path): (Option<&Value>, Option<&Value>), errors: &mut Errors) {
+fn validate_local(
+    review: &SubjectAccessReview,
+    (resource, path): (Option<&Value>, Option<&Value>),
+    errors: &mut Errors,
+) {
     let spec = Path::new("spec");
-    let (requested, own) = (resource.map(|of| text(of, "/namespace")), text(review, "/metadata/namespace"));
+    let (requested, own) = (resource.map(|of| ResourceAttributes::of(of).namespace()), review.metadata().namespace());
     if let Some(namespace) = requested.filter(|requested| *requested != own) {
         let at = spec.child("resourceAttributes");
         errors.invalid(&at.child("namespace"), namespace, "must match metadata.namespace");
@@ -142,37 +148,39 @@ fn validate_local(review: &Value, (resource, path): (Option<&Value>, Option<&Val
 }
 
 fn access(mut review: Value, user: &User, authorizer: &dyn Authorizer) -> Value {
-    let selectors = Selectors::of(review.pointer("/spec/resourceAttributes").unwrap_or(&Value::Null));
-    let result = authorizer.authorize(&attributes(&review, &selectors, user));
+    let selectors = Selectors::of(SubjectAccessReview::of(&review).spec().resource_attributes());
+    let result = authorizer.authorize(&attributes(SubjectAccessReview::of(&review), &selectors, user));
     review["status"] = status(&result, &selectors);
     review
 }
 
-fn attributes<'a>(review: &'a Value, selectors: &'a Selectors, user: &'a User) -> Attributes<'a> {
-    if let Some(path) = review.pointer("/spec/nonResourceAttributes") {
-        return Attributes::path(user, text(path, "/verb"), text(path, "/path"));
+fn attributes<'a>(review: &'a SubjectAccessReview, selectors: &'a Selectors, user: &'a User) -> Attributes<'a> {
+    if let Some(path) = review.spec().non_resource_attributes_opt() {
+        return Attributes::path(user, path.verb(), path.path());
     }
-    let of = review.pointer("/spec/resourceAttributes").unwrap_or(&Value::Null);
-    let (group, resource) = (text(of, "/group"), text(of, "/resource"));
-    let request =
-        Attributes::resource(user, text(of, "/verb"), group, resource, text(of, "/namespace"), text(of, "/name"));
+    let of = review.spec().resource_attributes();
+    let (group, resource) = (of.group(), of.resource());
+    let request = Attributes::resource(user, of.verb(), group, resource, of.namespace(), of.name());
     Attributes {
-        subresource: text(of, "/subresource"),
-        version: text(of, "/version"),
+        subresource: of.subresource(),
+        version: of.version(),
         field_selector: &selectors.fields,
         label_selector: &selectors.labels,
         ..request
     }
 }
 
-fn subject(review: &Value) -> User {
+fn subject(review: &SubjectAccessReview) -> User {
     let strings = |list: &[Value]| list.iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>();
-    let extra = entries(review, "/spec/extra")
+    let extra = review
+        .spec()
+        .extra()
+        .iter()
         .map(|(key, values)| (key.to_lowercase(), strings(values.as_array().map_or(&[], Vec::as_slice))));
     User {
-        name: text(review, "/spec/user").to_owned(),
-        uid: text(review, "/spec/uid").to_owned(),
-        groups: strings(items(review, "/spec/groups")),
+        name: review.spec().user().to_owned(),
+        uid: review.spec().uid().to_owned(),
+        groups: strings(review.spec().groups()),
         extra: extra.collect(),
     }
 }

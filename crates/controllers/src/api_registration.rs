@@ -3,9 +3,9 @@
 
 use api::kinds::api_service::{API_SERVICE, AUTOMANAGED, name_of};
 use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, VERSION_INDEX};
-use api::kinds::read::{is_true, items, text};
 use api::meta;
 use api_json::{Value, json};
+use api_views::{CustomResourceDefinition, CustomResourceDefinitionVersion};
 use jiff::Timestamp;
 
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
@@ -26,10 +26,12 @@ pub const CONTROLLER: Controller = Controller {
 const MANAGED_BY_CRD: &str = "true";
 
 fn versions(change: &dyn Change, keys: &mut Vec<Key>) {
-    for definition in change.before().iter().chain(&change.after()) {
-        let group = text(definition, "/spec/group");
-        let versions = items(definition, "/spec/versions").iter();
-        keys.extend(versions.map(|version| Key::new("", name_of(group, text(version, "/name")))));
+    for definition in
+        change.before_as::<CustomResourceDefinition>().iter().chain(&change.after_as::<CustomResourceDefinition>())
+    {
+        let group = definition.spec().group();
+        let versions = definition.spec().versions().iter();
+        keys.extend(versions.map(|version| Key::new("", name_of(group, version.name()))));
     }
 }
 
@@ -61,10 +63,10 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 /// Returns the APIService spec if a CRD serves this version.
 fn desired_spec(view: &dyn View, name: &str) -> Option<Value> {
     let (version, group) = name.split_once('.')?;
-    let is_served = |one: &Value| text(one, "/name") == version && is_true(one, "/served");
-    let mut definitions = view.by_index(&DEFINITION, VERSION_INDEX, name);
+    let is_served = |one: &CustomResourceDefinitionVersion| one.name() == version && one.served();
+    let mut definitions = view.custom_resource_definitions().by_index(VERSION_INDEX, name);
     definitions
-        .any(|definition| items(&definition, "/spec/versions").iter().any(is_served))
+        .any(|definition| definition.spec().versions().iter().any(is_served))
         .then(|| json!({ "group": group, "version": version, "groupPriorityMinimum": 1000, "versionPriority": 100 }))
 }
 

@@ -10,18 +10,16 @@ use std::collections::BTreeMap;
 use api::kinds::csi_driver::CSI_DRIVER;
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume::{PERSISTENT_VOLUME, index};
-use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{CLAIM_INDEX, POD, claim_name, is_terminal};
-use api::kinds::read::{is_true, items, text};
 use api::kinds::storage_class::LOCAL;
 use api::kinds::volume_attachment::{BY_NODE, BY_VOLUME, VOLUME_ATTACHMENT};
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{CSIDriver, Node, PersistentVolume, Pod, VolumeAttachment};
 use jiff::{SignedDuration, Timestamp};
 use sha2::{Digest, Sha256};
 
 use crate::pod_gc::OUT_OF_SERVICE;
-use crate::view::Object;
 use crate::workload::{PendingEvent, is_bound, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -55,62 +53,65 @@ const DETACH_SINCE: &str = "mesh.dev/detach-since";
 /// When a pod is bound, terminates or is deleted, enqueues its volumes and its node. An unreachable node does not
 /// report unmounts itself.
 fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
-    let uses = |pod: &Object| is_bound(pod) && !is_terminal(pod);
+    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
+    let uses = |pod: &Pod| is_bound(pod) && !is_terminal(pod);
     if let (Some(old), Some(new)) = (&old, &new)
         && uses(old) == uses(new)
     {
         return;
     }
     let Some(pod) = new.or(old) else { return };
-    for claim in items(&pod, "/spec/volumes").iter().filter_map(|volume| claim_name(&pod, volume)) {
-        let of = change.by_index(&PERSISTENT_VOLUME, index::CLAIM, &format!("{}/{claim}", change.namespace()));
+    for claim in pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume)) {
+        let of = change.indexed::<PersistentVolume>(index::CLAIM, &format!("{}/{claim}", change.namespace()));
         keys.extend(
-            of.iter()
-                .flat_map(|volume| [Key::new("", meta::name(volume)), Key::new(OF_NODE, text(&pod, "/spec/nodeName"))]),
+            of.iter().flat_map(|volume| [Key::new("", meta::name(volume)), Key::new(OF_NODE, pod.spec().node_name())]),
         );
     }
 }
 
 fn of_attachment(change: &dyn Change, keys: &mut Vec<Key>) {
-    let Some(attachment) = change.after().or_else(|| change.before()) else { return };
-    keys.push(Key::new("", text(&attachment, VOLUME)));
-    keys.push(Key::new(OF_NODE, text(&attachment, "/spec/nodeName")));
+    let Some(attachment) = change.after_as::<VolumeAttachment>().or_else(|| change.before_as::<VolumeAttachment>())
+    else {
+        return;
+    };
+    keys.push(Key::new("", volume_name(&attachment)));
+    keys.push(Key::new(OF_NODE, attachment.spec().node_name()));
 }
 
 /// Enqueues a node and its attached volumes when its volume status, taints or readiness change.
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let relevant_state = |node: Option<Object>| {
+    let relevant_state = |node: Option<Node>| {
         node.map(|node| {
-            let part = |pointer: &str| node.pointer(pointer).cloned().unwrap_or_default();
-            let parts = ["/status/volumesInUse", "/status/volumesAttached", "/spec/taints"].map(part);
+            let (spec, status) = (node.spec(), node.status());
+            let parts = (status.volumes_in_use().to_vec(), status.volumes_attached().to_vec(), spec.taints().to_vec());
             (parts, condition::holds(&node, "Ready"))
         })
     };
-    if relevant_state(change.before()) == relevant_state(change.after()) {
+    if relevant_state(change.before_as::<Node>()) == relevant_state(change.after_as::<Node>()) {
         return;
     }
     keys.push(Key::new(OF_NODE, change.name()));
-    let attached = change.by_index(&VOLUME_ATTACHMENT, BY_NODE, change.name());
-    keys.extend(attached.iter().map(|one| Key::new("", text(one, VOLUME))));
+    let attached = change.indexed::<VolumeAttachment>(BY_NODE, change.name());
+    keys.extend(attached.iter().map(|one| Key::new("", volume_name(one))));
 }
 
 /// Enqueues a driver's volumes when it starts or stops requiring attachments.
 fn of_driver(change: &dyn Change, keys: &mut Vec<Key>) {
-    if requires_attach(change.before()) != requires_attach(change.after()) {
-        let volumes = change.list_in_namespace(&PERSISTENT_VOLUME);
-        let own = volumes.iter().filter(|volume| text(volume, "/spec/csi/driver") == change.name());
+    if requires_attach(change.before_as::<CSIDriver>()) != requires_attach(change.after_as::<CSIDriver>()) {
+        let volumes = change.list::<PersistentVolume>();
+        let own = volumes.iter().filter(|volume| volume.spec().csi().driver() == change.name());
         keys.extend(own.map(|volume| Key::new("", meta::name(volume))));
     }
 }
 
 /// A driver without a CSIDriver object requires attachments.
-fn requires_attach(driver: Option<Object>) -> bool {
-    driver.is_none_or(|driver| driver.pointer("/spec/attachRequired") != Some(&Value::Bool(false)))
+fn requires_attach(driver: Option<CSIDriver>) -> bool {
+    driver.is_none_or(|driver| driver.spec().attach_required_opt() != Some(false))
 }
 
-/// JSON pointer to an attachment's volume name.
-const VOLUME: &str = "/spec/source/persistentVolumeName";
+fn volume_name(attachment: &VolumeAttachment) -> &str {
+    attachment.spec().source().persistent_volume_name()
+}
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match (key.namespace.as_str(), key.name.as_str()) {
@@ -122,15 +123,15 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Plans the attach and detach operations for one volume.
 fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
-    let volume = view.get(&PERSISTENT_VOLUME, "", name);
+    let volume = view.persistent_volumes().get("", name);
     let users = volume.as_ref().map(|volume| users(view, volume)).unwrap_or_default();
-    let (attachments, foreign): (Vec<Object>, Vec<Object>) =
-        view.by_index(&VOLUME_ATTACHMENT, BY_VOLUME, name).partition(|one| is_managed(one));
+    let (attachments, foreign): (Vec<VolumeAttachment>, Vec<VolumeAttachment>) =
+        view.volume_attachments().by_index(BY_VOLUME, name).partition(is_managed);
     let mut plan = Plan::default();
     for attachment in &attachments {
-        let done = match users.get(text(attachment, "/spec/nodeName")) {
+        let done = match users.get(attachment.spec().node_name()) {
             Some(pods) => Plan { actions: keep(attachment, name, pods), wake_at: None },
-            None => detach(view, attachment, volume.as_deref(), now),
+            None => detach(view, attachment, volume.as_ref(), now),
         };
         plan.actions.extend(done.actions);
         plan.wake_at = sooner(plan.wake_at, done.wake_at);
@@ -138,10 +139,10 @@ fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
     let Some(volume) = volume else { return plan };
     let mut taken = !attachments.is_empty();
     for (node, pods) in &users {
-        if attachments.iter().any(|one| text(one, "/spec/nodeName") == node) {
+        if attachments.iter().any(|one| one.spec().node_name() == node) {
             continue;
         }
-        let is_elsewhere = foreign.iter().any(|one| text(one, "/spec/nodeName") != node);
+        let is_elsewhere = foreign.iter().any(|one| one.spec().node_name() != node);
         if (taken || is_elsewhere) && is_exclusive(&volume) {
             plan.actions.extend(multi_attach(name, pods, node, &users));
             continue;
@@ -153,30 +154,30 @@ fn reconcile_volume(view: &dyn View, name: &str, now: Timestamp) -> Plan {
 }
 
 /// Returns the pods that need the volume attached, grouped by node.
-fn users(view: &dyn View, volume: &Value) -> BTreeMap<String, Vec<Object>> {
-    let mut users: BTreeMap<String, Vec<Object>> = BTreeMap::new();
-    let driver = text(volume, "/spec/csi/driver");
+fn users(view: &dyn View, volume: &PersistentVolume) -> BTreeMap<String, Vec<Pod>> {
+    let mut users: BTreeMap<String, Vec<Pod>> = BTreeMap::new();
+    let driver = volume.spec().csi().driver();
     let Some((namespace, claim)) = index::claim(volume).filter(|_| !["", LOCAL].contains(&driver)) else {
         return users;
     };
-    if !requires_attach(view.get(&CSI_DRIVER, "", driver)) {
+    if !requires_attach(view.csi_drivers().get("", driver)) {
         return users;
     }
-    let has = view.get(&PERSISTENT_VOLUME_CLAIM, namespace, claim);
-    if has.is_none_or(|claim| text(&claim, "/spec/volumeName") != meta::name(volume)) {
+    let has = view.persistent_volume_claims().get(namespace, claim);
+    if has.is_none_or(|claim| claim.spec().volume_name() != meta::name(volume)) {
         return users;
     }
     let key = format!("{namespace}/{claim}");
-    let pods = view.by_index(&POD, CLAIM_INDEX, &key);
+    let pods = view.pods().by_index(CLAIM_INDEX, &key);
     for pod in pods.filter(|pod| is_bound(pod) && !is_terminal(pod)) {
-        users.entry(text(&pod, "/spec/nodeName").to_owned()).or_default().push(pod);
+        users.entry(pod.spec().node_name().to_owned()).or_default().push(pod);
     }
     users
 }
 
 /// Returns whether the volume can be attached to only one node at a time.
-fn is_exclusive(volume: &Value) -> bool {
-    let modes = items(volume, "/spec/accessModes");
+fn is_exclusive(volume: &PersistentVolume) -> bool {
+    let modes = volume.spec().access_modes();
     !modes.is_empty() && modes.iter().all(|mode| mode.as_str().is_some_and(|mode| mode.starts_with("ReadWriteOnce")))
 }
 
@@ -187,15 +188,15 @@ fn attachment_name(handle: &str, driver: &str, node: &str) -> String {
 }
 
 /// Whether an attachment has a name from [`attachment_name`]. Any other belongs to its creator and is left alone.
-fn is_managed(attachment: &Value) -> bool {
+fn is_managed(attachment: &VolumeAttachment) -> bool {
     let hash = meta::name(attachment).strip_prefix("csi-");
     hash.is_some_and(|hash| {
         hash.len() == 2 * Sha256::output_size() && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
     })
 }
 
-fn attach(volume: &Value, node: &str) -> Action {
-    let (driver, handle) = (text(volume, "/spec/csi/driver"), text(volume, "/spec/csi/volumeHandle"));
+fn attach(volume: &PersistentVolume, node: &str) -> Action {
+    let (driver, handle) = (volume.spec().csi().driver(), volume.spec().csi().volume_handle());
     let object = json!({
         "metadata": { "name": attachment_name(handle, driver, node) },
         "spec": { "attacher": driver, "nodeName": node, "source": { "persistentVolumeName": meta::name(volume) } },
@@ -204,10 +205,10 @@ fn attach(volume: &Value, node: &str) -> Action {
 }
 
 /// Keeps a needed attachment and reports the driver's attach error, if any.
-fn keep(attachment: &Value, volume: &str, pods: &[Object]) -> Vec<Action> {
-    let why = text(attachment, "/status/attachError/message");
+fn keep(attachment: &VolumeAttachment, volume: &str, pods: &[Pod]) -> Vec<Action> {
+    let why = attachment.status().attach_error().message();
     let mut actions = Vec::new();
-    if !why.is_empty() && !is_true(attachment, "/status/attached") {
+    if !why.is_empty() && !attachment.status().attached() {
         let message = format!("AttachVolume.Attach failed for volume \"{volume}\" : {why}");
         actions.extend(pods.iter().map(|pod| failed(pod, message.clone())));
     }
@@ -217,11 +218,11 @@ fn keep(attachment: &Value, volume: &str, pods: &[Object]) -> Vec<Action> {
     actions
 }
 
-fn failed(pod: &Value, message: String) -> Action {
+fn failed(pod: &Pod, message: String) -> Action {
     PendingEvent::warning("FailedAttachVolume", message).record(pod, COMPONENT)
 }
 
-fn multi_attach(volume: &str, pods: &[Object], node: &str, users: &BTreeMap<String, Vec<Object>>) -> Vec<Action> {
+fn multi_attach(volume: &str, pods: &[Pod], node: &str, users: &BTreeMap<String, Vec<Pod>>) -> Vec<Action> {
     let others = users.iter().filter(|(of, _)| *of != node).flat_map(|(_, pods)| pods).map(|pod| meta::name(pod));
     let others: Vec<&str> = others.collect();
     let why = match others.as_slice() {
@@ -232,7 +233,7 @@ fn multi_attach(volume: &str, pods: &[Object], node: &str, users: &BTreeMap<Stri
     pods.iter().map(|pod| failed(pod, message.clone())).collect()
 }
 
-fn annotated(attachment: &Value, since: Option<String>) -> Action {
+fn annotated(attachment: &VolumeAttachment, since: Option<String>) -> Action {
     Action::Patch {
         target: Target::of(&VOLUME_ATTACHMENT, attachment),
         part: "",
@@ -242,7 +243,7 @@ fn annotated(attachment: &Value, since: Option<String>) -> Action {
 }
 
 /// Detaches an unused volume once its node has unmounted it or the unmount has timed out.
-fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Timestamp) -> Plan {
+fn detach(view: &dyn View, attachment: &VolumeAttachment, volume: Option<&PersistentVolume>, now: Timestamp) -> Plan {
     let plan = |actions| Plan { actions, wake_at: None };
     let delete = || {
         let target = Target::of(&VOLUME_ATTACHMENT, attachment);
@@ -251,20 +252,20 @@ fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Time
     if meta::is_being_deleted(attachment) {
         return Plan::default();
     }
-    let node = view.get(&NODE, "", text(attachment, "/spec/nodeName"));
+    let node = view.nodes().get("", attachment.spec().node_name());
     let (Some(node), Some(volume)) = (node, volume) else { return plan(delete()) };
     let name = unique_name(volume);
     // The node's key removes this entry first.
-    if items(&node, "/status/volumesAttached").iter().any(|one| text(one, "/name") == name) {
+    if node.status().volumes_attached().iter().any(|one| one.name() == name) {
         return Plan::default();
     }
-    if !items(&node, "/status/volumesInUse").iter().any(|one| one.as_str() == Some(&name)) {
+    if !node.status().volumes_in_use().iter().any(|one| one.as_str() == Some(&name)) {
         return plan(delete());
     }
     if condition::holds(&node, "Ready") {
         return Plan::default();
     }
-    let is_out_of_service = items(&node, "/spec/taints").iter().any(|taint| text(taint, "/key") == OUT_OF_SERVICE);
+    let is_out_of_service = node.spec().taints().iter().any(|taint| taint.key() == OUT_OF_SERVICE);
     let since = meta::annotation(attachment, DETACH_SINCE).and_then(meta::parse_time);
     match since.map(|since| since.saturating_add(UNMOUNT_TIMEOUT).unwrap_or(now)) {
         _ if is_out_of_service => plan(delete()),
@@ -275,23 +276,23 @@ fn detach(view: &dyn View, attachment: &Value, volume: Option<&Value>, now: Time
 }
 
 /// Returns the volume's name in a node's status.
-fn unique_name(volume: &Value) -> String {
-    format!("kubernetes.io/csi/{}^{}", text(volume, "/spec/csi/driver"), text(volume, "/spec/csi/volumeHandle"))
+fn unique_name(volume: &PersistentVolume) -> String {
+    format!("kubernetes.io/csi/{}^{}", volume.spec().csi().driver(), volume.spec().csi().volume_handle())
 }
 
 /// Updates the node's `volumesAttached`, which lists the volumes it may mount.
 fn sync_volumes_attached(view: &dyn View, name: &str) -> Vec<Action> {
-    let Some(node) = view.get(&NODE, "", name) else { return Vec::new() };
+    let Some(node) = view.nodes().get("", name) else { return Vec::new() };
     let (mut attached, mut events) = (BTreeMap::new(), Vec::new());
-    let before = items(&node, "/status/volumesAttached");
-    for attachment in view.by_index(&VOLUME_ATTACHMENT, BY_NODE, name).filter(|one| is_managed(one)) {
-        let volume = view.get(&PERSISTENT_VOLUME, "", text(&attachment, VOLUME));
+    let before = node.status().volumes_attached();
+    for attachment in view.volume_attachments().by_index(BY_NODE, name).filter(is_managed) {
+        let volume = view.persistent_volumes().get("", volume_name(&attachment));
         let Some(volume) = volume.filter(|_| !meta::is_being_deleted(&attachment)) else { continue };
-        let Some(pods) = users(view, &volume).remove(name).filter(|_| is_true(&attachment, "/status/attached")) else {
+        let Some(pods) = users(view, &volume).remove(name).filter(|_| attachment.status().attached()) else {
             continue;
         };
         let unique = unique_name(&volume);
-        if !before.iter().any(|one| text(one, "/name") == unique) {
+        if !before.iter().any(|one| one.name() == unique) {
             let message = format!("AttachVolume.Attach succeeded for volume \"{}\" ", meta::name(&volume));
             let action = PendingEvent::normal("SuccessfulAttachVolume", message);
             events.extend(pods.first().map(|pod| action.record(pod, COMPONENT)));

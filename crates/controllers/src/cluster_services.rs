@@ -15,11 +15,11 @@ use api::address::nth;
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
 use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::namespace::NAMESPACE;
-use api::kinds::read::{items, text};
-use api::kinds::service::{SERVICE, fields};
+use api::kinds::service::SERVICE;
 use api::kinds::service_cidr::SERVICE_CIDR;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{EndpointSlice, Service, ServiceCIDR};
 use jiff::Timestamp;
 
 use crate::endpoint_slice_mirroring::SKIP;
@@ -66,7 +66,7 @@ fn of_namespace(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let target = (key.namespace.as_str(), key.name.as_str());
     let Some(range) = range(view) else { return Plan::default() };
-    let open = view.get(&NAMESPACE, "", target.0).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
+    let open = view.namespaces().get("", target.0).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
     let actions = match target {
         _ if !open => Vec::new(),
         API => api(view, range),
@@ -79,7 +79,7 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 /// Returns the network address of the default ServiceCIDR.
 fn range(view: &dyn View) -> Option<IpAddr> {
     let ranges = view.get(&SERVICE_CIDR, "", RANGE)?;
-    let first = items(&ranges, "/spec/cidrs").first()?.as_str()?;
+    let first = ServiceCIDR::of(&ranges).spec().cidrs().first()?.as_str()?;
     api::address::range(first).ok().map(|(address, _)| address)
 }
 
@@ -144,10 +144,10 @@ fn usable(address: &SocketAddr, ipv4: bool) -> bool {
 
 /// Creates the Service or restores its ports. The API server protects its cluster IP.
 fn service(view: &dyn View, (namespace, name): (&str, &str), desired: Value) -> Option<Action> {
-    let Some(existing) = view.get(&SERVICE, namespace, name) else {
+    let Some(existing) = view.services().get(namespace, name) else {
         return Some(Action::Create { kind: &SERVICE, namespace: namespace.into(), object: desired });
     };
-    let is_changed = fields::ports(&existing) != items(&desired, "/spec/ports");
+    let is_changed = existing.spec().ports() != Service::of(&desired).spec().ports();
     is_changed.then(|| Action::Patch {
         target: Target::of(&SERVICE, &existing),
         part: "",
@@ -160,7 +160,9 @@ fn upsert(view: &dyn View, kind: &'static api::kinds::Kind, desired: Value, fiel
     let Some(existing) = view.get(kind, API.0, API.1) else {
         return Some(Action::Create { kind, namespace: API.0.into(), object: desired });
     };
-    if kind.plural == ENDPOINT_SLICE.plural && text(&existing, "/addressType") != text(&desired, "/addressType") {
+    if kind.plural == ENDPOINT_SLICE.plural
+        && EndpointSlice::of(&existing).address_type() != EndpointSlice::of(&desired).address_type()
+    {
         return Some(Action::Delete {
             target: Target::of(kind, &existing),
             only: Preconditions::unchanged(&existing),

@@ -8,8 +8,8 @@ use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::workload::count;
 use api::meta;
 use api_json::{Value, json};
+use api_views::ControllerRevision;
 
-use crate::view::Object;
 use crate::workload::{Hash, controlled, owner_reference};
 use crate::{Action, Patch, Preconditions, Target, View};
 
@@ -22,7 +22,7 @@ pub(crate) struct History<'a> {
     owner: &'a Value,
     /// The label that holds a revision's hash.
     hash_label: &'static str,
-    revisions: Vec<Object>,
+    revisions: Vec<ControllerRevision>,
     /// The pending writes to the revisions.
     pub(crate) actions: Vec<Action>,
 }
@@ -30,7 +30,7 @@ pub(crate) struct History<'a> {
 /// The result of looking up the current template's revision.
 pub(crate) enum CurrentRevision {
     /// The revision exists.
-    Found(Object),
+    Found(ControllerRevision),
     /// The revision must be created first.
     Missing(Box<Action>),
     /// Another object has the name. Incrementing the collision count changes the name.
@@ -39,8 +39,10 @@ pub(crate) enum CurrentRevision {
 
 impl<'a> History<'a> {
     pub(crate) fn of(view: &'a dyn View, owner: &'a Value, hash_label: &'static str) -> Self {
-        let mut revisions = controlled(view, &CONTROLLER_REVISION, owner);
-        let age = |one: &Object| (number(one), meta::creation_timestamp(one).to_owned(), meta::name(one).to_owned());
+        let mut revisions = controlled::<ControllerRevision>(view, owner);
+        let age = |one: &ControllerRevision| {
+            (number(one), meta::creation_timestamp(one).to_owned(), meta::name(one).to_owned())
+        };
         revisions.sort_by_cached_key(age);
         Self { view, owner, hash_label, revisions, actions: Vec::new() }
     }
@@ -48,8 +50,8 @@ impl<'a> History<'a> {
     /// Finds the current template's revision. An older revision that matches is renumbered as the newest.
     pub(crate) fn current(&mut self) -> CurrentRevision {
         let data = data_of(self.owner);
-        let same = |one: &Object| one.get("data") == Some(&data);
-        let newest_other = self.revisions.iter().filter(|one| !same(one)).map(|one| number(one)).max();
+        let same = |one: &ControllerRevision| one.get("data") == Some(&data);
+        let newest_other = self.revisions.iter().filter(|one| !same(one)).map(number).max();
         let next = newest_other.unwrap_or_default() + 1;
         let Some(existing) = self.revisions.iter().rfind(|one| same(one)).cloned() else {
             return self.make(&data, next);
@@ -89,12 +91,12 @@ impl<'a> History<'a> {
     }
 
     /// Returns the revision with this name.
-    pub(crate) fn named(&self, name: &str) -> Option<Object> {
+    pub(crate) fn named(&self, name: &str) -> Option<ControllerRevision> {
         self.revisions.iter().find(|one| meta::name(one) == name).cloned()
     }
 
     /// Returns all revisions except the named one, oldest first.
-    pub(crate) fn except<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Object> {
+    pub(crate) fn except<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s ControllerRevision> {
         self.revisions.iter().filter(move |one| meta::name(one) != name)
     }
 
@@ -111,13 +113,13 @@ pub(crate) fn collided(owner: &Value) -> Value {
     status
 }
 
-pub(crate) fn delete_revision(revision: &Object) -> Action {
+pub(crate) fn delete_revision(revision: &ControllerRevision) -> Action {
     let (target, only) = (Target::of(&CONTROLLER_REVISION, revision), Preconditions::uid(revision));
     Action::Delete { target, only, propagation: None }
 }
 
 /// Returns the template stored in a revision.
-pub(crate) fn template_of(revision: &Value) -> Value {
+pub(crate) fn template_of(revision: &ControllerRevision) -> Value {
     let mut template = revision.pointer("/data/spec/template").cloned().unwrap_or_default();
     if let Some(fields) = template.as_object_mut() {
         fields.remove("$patch");
@@ -132,6 +134,6 @@ fn data_of(owner: &Value) -> Value {
     json!({ "spec": { "template": template } })
 }
 
-fn number(revision: &Value) -> i64 {
-    count(revision, "/revision")
+fn number(revision: &ControllerRevision) -> i64 {
+    revision.revision()
 }

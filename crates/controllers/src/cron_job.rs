@@ -9,13 +9,14 @@ use api::cron::{self, Schedule};
 use api::gotext::quote;
 use api::kinds::cron_job::CRON_JOB;
 use api::kinds::job::{JOB, has_condition, is_finished};
-use api::kinds::read::{child, is_true, items, text};
+use api::kinds::read::child;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{CronJob, CronJobStatus, Job, ObjectReference};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use crate::view::Object;
+use crate::lister::controller_of;
 use crate::workload::{PendingEvent, controlled, owner_reference, write_status};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
@@ -45,26 +46,26 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 const WAKE_MARGIN: jiff::SignedDuration = jiff::SignedDuration::from_millis(100);
 
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
-    for job in [change.before(), change.after()].into_iter().flatten() {
-        let owner = meta::controller_of(&job).filter(|owner| text(owner, "/kind") == CRON_JOB.kind);
-        keys.extend(owner.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
+    for job in [change.before_as::<Job>(), change.after_as::<Job>()].into_iter().flatten() {
+        let owner = controller_of(&job).filter(|owner| owner.kind() == CRON_JOB.kind);
+        keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
     }
 }
 
 /// The state of one CronJob reconciliation.
 struct Run<'a> {
-    cron_job: &'a Value,
-    jobs: &'a [Object],
+    cron_job: &'a CronJob,
+    jobs: &'a [Job],
     now: Timestamp,
-    status: Value,
+    status: CronJobStatus,
     events: Vec<PendingEvent>,
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(cron_job) = view.get(&CRON_JOB, &key.namespace, &key.name) else { return Plan::default() };
-    let jobs = controlled(view, &JOB, &cron_job);
+    let Some(cron_job) = view.cron_jobs().get(&key.namespace, &key.name) else { return Plan::default() };
+    let jobs = controlled::<Job>(view, &cron_job);
     let status = cron_job.get("status").filter(|status| status.is_object()).cloned().unwrap_or_else(|| json!({}));
-    let mut run = Run { cron_job: &cron_job, jobs: &jobs, now, status, events: Vec::new() };
+    let mut run = Run { cron_job: &cron_job, jobs: &jobs, now, status: status.into(), events: Vec::new() };
     run.sync_status();
     let mut plan = Plan { actions: history::surplus(&cron_job, &jobs), wake_at: None };
     if !meta::is_being_deleted(&cron_job)
@@ -81,12 +82,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns the name of the Job scheduled for `at`.
-fn name_at(cron_job: &Value, at: Timestamp) -> String {
+fn name_at(cron_job: &CronJob, at: Timestamp) -> String {
     format!("{}-{}", meta::name(cron_job), at.as_second().div_euclid(60))
 }
 
 /// Returns the Job's scheduled time, if this CronJob created it.
-fn scheduled(cron_job: &Value, job: &Value) -> Option<Timestamp> {
+fn scheduled(cron_job: &CronJob, job: &Job) -> Option<Timestamp> {
     let at = meta::parse_time(meta::annotation(job, SCHEDULED)?)?;
     (name_at(cron_job, at) == meta::name(job)).then_some(at)
 }
@@ -98,11 +99,11 @@ fn time(status: &Value, field: &str) -> Option<Timestamp> {
 impl Run<'_> {
     /// Updates the status from the existing Jobs.
     fn sync_status(&mut self) {
-        let mut active = items(&self.status, "/active").to_vec();
+        let mut active = self.status.active().to_vec();
         for job in self.jobs {
-            let listed = active.iter().position(|one| text(one, "/uid") == meta::uid(job));
+            let listed = active.iter().position(|one| one.uid() == meta::uid(job));
             match (listed, is_finished(job)) {
-                (None, false) => active.extend(self.on_unlisted_job(job)),
+                (None, false) => active.extend(self.on_unlisted_job(job).map(ObjectReference::from)),
                 (Some(at), true) => {
                     active.remove(at);
                     let how = if has_condition(job, "Complete") { "Complete" } else { "Failed" };
@@ -112,13 +113,13 @@ impl Run<'_> {
                 _ => {}
             }
             self.advance("lastScheduleTime", scheduled(self.cron_job, job));
-            let ended = meta::parse_time(text(job, "/status/completionTime"));
+            let ended = meta::parse_time(job.status().completion_time());
             self.advance("lastSuccessfulTime", ended.filter(|_| is_finished(job)));
         }
-        let known = |one: &Value| self.jobs.iter().any(|job| meta::uid(job) == text(one, "/uid"));
-        let (there, gone): (Vec<Value>, Vec<Value>) = active.into_iter().partition(known);
-        let missing = |one: &Value| {
-            PendingEvent::normal("MissingJob", format!("Active job went missing: {}", text(one, "/name")))
+        let known = |one: &ObjectReference| self.jobs.iter().any(|job| meta::uid(job) == one.uid());
+        let (there, gone): (Vec<ObjectReference>, Vec<ObjectReference>) = active.into_iter().partition(known);
+        let missing = |one: &ObjectReference| {
+            PendingEvent::normal("MissingJob", format!("Active job went missing: {}", one.name()))
         };
         self.events.extend(gone.iter().map(missing));
         let Some(status) = self.status.as_object_mut() else { return };
@@ -129,7 +130,7 @@ impl Run<'_> {
     }
 
     /// Handles a Job missing from `status.active`. It was either just created or created by another client.
-    fn on_unlisted_job(&mut self, job: &Value) -> Option<Value> {
+    fn on_unlisted_job(&mut self, job: &Job) -> Option<Value> {
         let name = meta::name(job);
         if scheduled(self.cron_job, job).is_none() {
             let message = format!("Saw a job that the controller did not create or forgot: {name}");
@@ -152,13 +153,13 @@ impl Run<'_> {
 
     /// Returns the parsed schedule, or `None` if the CronJob is suspended or invalid.
     fn schedule(&mut self) -> Option<Schedule> {
-        let (name, text) = (text(self.cron_job, "/spec/timeZone"), text(self.cron_job, "/spec/schedule"));
+        let (name, text) = (self.cron_job.spec().time_zone(), self.cron_job.spec().schedule());
         let Some(zone) = cron::zone(name) else {
             let message = format!("invalid timeZone: {}: unknown time zone {name}", quote(name));
             self.events.push(PendingEvent::warning("UnknownTimeZone", message));
             return None;
         };
-        if is_true(self.cron_job, "/spec/suspend") {
+        if self.cron_job.spec().suspend() {
             return None;
         }
         let read = Schedule::parse(text, &zone);
@@ -175,7 +176,7 @@ impl Run<'_> {
         let (at, many) = match found {
             Ok(found) => found?,
             Err(why) => {
-                let message = format!("invalid schedule: {} : {why}", text(self.cron_job, "/spec/schedule"));
+                let message = format!("invalid schedule: {} : {why}", self.cron_job.spec().schedule());
                 self.events.push(PendingEvent::warning("InvalidSchedule", message));
                 return None;
             }
@@ -196,8 +197,8 @@ impl Run<'_> {
         if made {
             return None;
         }
-        let runs = !items(&self.status, "/active").is_empty();
-        if runs && text(self.cron_job, "/spec/concurrencyPolicy") == "Forbid" {
+        let runs = !self.status.active().is_empty();
+        if runs && self.cron_job.spec().concurrency_policy() == "Forbid" {
             let why = "Not starting job because prior execution is running and concurrency policy is Forbid";
             self.events.push(PendingEvent::normal("JobAlreadyActive", why.to_owned()));
             return None;
@@ -208,9 +209,8 @@ impl Run<'_> {
     /// Creates the Job for `at`, then records `lastScheduleTime`. Deletes the Jobs that it replaces.
     fn start(mut self, view: &dyn View, at: Timestamp) -> Vec<Action> {
         let mut actions = Vec::new();
-        if text(self.cron_job, "/spec/concurrencyPolicy") == "Replace" {
-            let listed =
-                |job: &&Object| items(&self.status, "/active").iter().any(|one| text(one, "/uid") == meta::uid(job));
+        if self.cron_job.spec().concurrency_policy() == "Replace" {
+            let listed = |job: &&Job| self.status.active().iter().any(|one| one.uid() == meta::uid(job));
             let old = self.jobs.iter().filter(|job| listed(job) && !meta::is_being_deleted(job));
             actions.extend(old.map(|job| delete(self.cron_job, job)));
         }
@@ -236,18 +236,18 @@ impl Run<'_> {
     /// Returns the status write, if the status changed, followed by the Events.
     fn into_actions(self) -> Vec<Action> {
         let events = self.events.into_iter().map(|events| events.record(self.cron_job, NAME));
-        write_status(&CRON_JOB, self.cron_job, self.status).into_iter().chain(events).collect()
+        write_status(&CRON_JOB, self.cron_job, self.status.into()).into_iter().chain(events).collect()
     }
 }
 
-fn delete(cron_job: &Value, job: &Value) -> Action {
+fn delete(cron_job: &CronJob, job: &Job) -> Action {
     let (target, only) = (Target::of(&JOB, job), Preconditions::uid(job));
     let events = PendingEvent::normal("SuccessfulDelete", format!("Deleted job {}", meta::name(job)));
     Action::Delete { target, only, propagation: Some(Propagation::Background) }.then(events.record(cron_job, NAME))
 }
 
 /// Builds the Job for `at` from the template.
-fn job_at(cron_job: &Value, at: Timestamp) -> Value {
+fn job_at(cron_job: &CronJob, at: Timestamp) -> Value {
     let part = |pointer: &str| cron_job.pointer(&format!("/spec/jobTemplate{pointer}")).cloned().unwrap_or_default();
     let mut metadata = json!({ "name": name_at(cron_job, at), "ownerReferences": [owner_reference(cron_job)] });
     let labels = part("/metadata/labels");
@@ -262,8 +262,8 @@ fn job_at(cron_job: &Value, at: Timestamp) -> Value {
 }
 
 /// Formats a time in the CronJob's time zone.
-fn local(cron_job: &Value, at: Timestamp) -> String {
-    let zone = cron::zone(text(cron_job, "/spec/timeZone")).unwrap_or(TimeZone::UTC);
+fn local(cron_job: &CronJob, at: Timestamp) -> String {
+    let zone = cron::zone(cron_job.spec().time_zone()).unwrap_or(TimeZone::UTC);
     let local = at.to_zoned(zone);
     if local.offset().seconds() == 0 {
         return meta::time(at);

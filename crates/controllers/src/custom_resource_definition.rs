@@ -4,9 +4,10 @@
 use api::custom::definition::FINALIZER;
 use api::custom::{self};
 use api::kinds::custom_resource_definition::{CUSTOM_RESOURCE_DEFINITION as DEFINITION, NAMES_INDEX, names};
-use api::kinds::read::{items, text};
+use api::kinds::read::text;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::CustomResourceDefinition;
 use jiff::Timestamp;
 
 use crate::{
@@ -33,8 +34,12 @@ const MAX_DELETES: usize = 500;
 fn itself_or_conflicting(change: &dyn Change, keys: &mut Vec<Key>) {
     change::itself(change, keys);
     if change.removed() {
-        let given_up = change.before().iter().flat_map(|definition| names(definition)).collect::<Vec<_>>();
-        let rivals = given_up.iter().flat_map(|name| change.by_index(&DEFINITION, NAMES_INDEX, name));
+        let given_up = change
+            .before_as::<CustomResourceDefinition>()
+            .iter()
+            .flat_map(|definition| names(definition))
+            .collect::<Vec<_>>();
+        let rivals = given_up.iter().flat_map(|name| change.indexed::<CustomResourceDefinition>(NAMES_INDEX, name));
         keys.extend(rivals.map(|rival| Key::new("", meta::name(&rival))));
     }
 }
@@ -48,7 +53,7 @@ fn emptied(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(definition) = view.get(&DEFINITION, "", &key.name) else { return Plan::default() };
+    let Some(definition) = view.custom_resource_definitions().get("", &key.name) else { return Plan::default() };
     let actions = match meta::is_being_deleted(&definition) {
         true => finalize(view, &definition, now),
         false => accept(view, &definition, now).into_iter().collect(),
@@ -57,12 +62,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Accepts the names unless another CRD in the group uses them.
-fn accept(view: &dyn View, definition: &Value, now: Timestamp) -> Option<Action> {
+fn accept(view: &dyn View, definition: &CustomResourceDefinition, now: Timestamp) -> Option<Action> {
     let conflict = conflict(view, definition);
     let mut status = definition.get("status").cloned().unwrap_or_else(|| json!({}));
     match &conflict {
         None => {
-            status["acceptedNames"] = definition["spec"]["names"].clone();
+            status["acceptedNames"] = definition.spec().names().to_value();
             set(&mut status, "NamesAccepted", true, "NoConflicts", "no conflicts found", now);
             set(&mut status, "Established", true, "InitialNamesAccepted", "the initial names have been accepted", now);
         }
@@ -78,20 +83,20 @@ fn accept(view: &dyn View, definition: &Value, now: Timestamp) -> Option<Action>
 }
 
 /// Returns the reason and the first name that conflicts with another CRD in the group.
-fn conflict(view: &dyn View, definition: &Value) -> Option<(&'static str, String)> {
-    let rivals = |name: &String| view.by_index(&DEFINITION, NAMES_INDEX, name).collect::<Vec<_>>();
+fn conflict(view: &dyn View, definition: &CustomResourceDefinition) -> Option<(&'static str, String)> {
+    let rivals = |name: &String| view.custom_resource_definitions().by_index(NAMES_INDEX, name).collect::<Vec<_>>();
     let mut others: Vec<_> = names(definition).iter().flat_map(rivals).collect();
     others.retain(|one| meta::name(one) != meta::name(definition));
     let resource = |name: &str| {
         others.iter().any(|one| {
-            let short = items(one, "/status/acceptedNames/shortNames").iter().any(|other| other == name);
+            let short = one.status().accepted_names().short_names().iter().any(|other| other == name);
             short || ["plural", "singular"].iter().any(|field| text(one, &accepted(field)) == name)
         })
     };
     let kind =
         |name: &str| others.iter().any(|one| ["kind", "listKind"].iter().any(|of| text(one, &accepted(of)) == name));
     let named = |field: &str| text(definition, &format!("/spec/names/{field}")).to_owned();
-    let short = items(definition, "/spec/names/shortNames").iter().filter_map(Value::as_str);
+    let short = definition.spec().names().short_names().iter().filter_map(Value::as_str);
     let mut requested = vec![("PluralConflict", named("plural"), true), ("SingularConflict", named("singular"), true)];
     requested.extend(short.map(|name| ("ShortNamesConflict", name.to_owned(), true)));
     requested.extend([("KindConflict", named("kind"), false), ("ListKindConflict", named("listKind"), false)]);
@@ -104,7 +109,7 @@ fn accepted(field: &str) -> String {
 }
 
 /// Deletes the CRD's remaining objects, then removes its finalizer.
-fn finalize(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> {
+fn finalize(view: &dyn View, definition: &CustomResourceDefinition, now: Timestamp) -> Vec<Action> {
     if !meta::finalizers(definition).any(|one| one == FINALIZER) {
         return Vec::new();
     }
@@ -116,10 +121,10 @@ fn finalize(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> 
     if left.peek().is_none() {
         return vec![remove_finalizer(definition)];
     }
-    let mut status = definition["status"].clone();
+    let mut status = definition.status().to_value();
     let message = "CustomResource deletion is in progress";
     set(&mut status, "Terminating", true, "InstanceDeletionInProgress", message, now);
-    let update = (definition["status"] != status).then(|| patch(definition, json!({ "status": status })));
+    let update = (status != *definition.status()).then(|| patch(definition, json!({ "status": status })));
     let deletes =
         left.filter(|object| !meta::is_being_deleted(object)).take(MAX_DELETES).map(|object| Action::Delete {
             target: Target::of(kind, &object),
@@ -129,13 +134,13 @@ fn finalize(view: &dyn View, definition: &Value, now: Timestamp) -> Vec<Action> 
     update.into_iter().chain(deletes).collect()
 }
 
-fn remove_finalizer(definition: &Value) -> Action {
+fn remove_finalizer(definition: &CustomResourceDefinition) -> Action {
     let others: Vec<&str> = meta::finalizers(definition).filter(|one| *one != FINALIZER).collect();
     patch(definition, json!({ "metadata": { "finalizers": others } }))
 }
 
 /// Patches through the status subresource, which policies for CRDs do not apply to.
-fn patch(definition: &Value, patch: Value) -> Action {
+fn patch(definition: &CustomResourceDefinition, patch: Value) -> Action {
     let (target, only) = (Target::of(&DEFINITION, definition), Preconditions::unchanged(definition));
     Action::Patch { target, part: "status", patch: Patch::Merge(patch), only }
 }

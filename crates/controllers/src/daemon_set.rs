@@ -11,10 +11,10 @@ use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::meta;
 use api_json::Value;
+use api_views::{ControllerRevision, DaemonSet, Node, Pod};
 use jiff::Timestamp;
 
 use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
-use crate::view::Object;
 use crate::workload::adoption::{Adoption, OwnedPods};
 use crate::workload::write_status;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
@@ -40,7 +40,7 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&NODE), keys: of_nodes },
     ],
     on_cluster_change: change::ignore_cluster,
-    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |set| sync(view, set, now)),
+    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |set| sync(view, DaemonSet::of(set), now)),
 };
 
 /// The Event source, which differs from the ServiceAccount name.
@@ -53,19 +53,18 @@ const HASH_LABEL: &str = "controller-revision-hash";
 
 /// Enqueues every DaemonSet when a node is added or removed, or its labels or taints change.
 fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
-    let relevant_state =
-        |node: &Object| (node.pointer("/metadata/labels").cloned(), node.pointer("/spec/taints").cloned());
-    let (old, new) = (change.before(), change.after());
+    let relevant_state = |node: &Node| (node.metadata().labels().clone(), node.spec().taints().to_vec());
+    let (old, new) = (change.before_as::<Node>(), change.after_as::<Node>());
     if old.is_some() && old.as_ref().map(relevant_state) == new.as_ref().map(relevant_state) {
         return;
     }
-    let sets = change.list_in_namespace(&DAEMON_SET);
+    let sets = change.list::<DaemonSet>();
     keys.extend(sets.iter().map(|set| Key::new(meta::namespace(set), meta::name(set))));
 }
 
 /// Reconciles one DaemonSet. A terminating one is left to the garbage collector, because its revisions may already be
 /// deleted.
-fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
+fn sync(view: &dyn View, set: &DaemonSet, now: Timestamp) -> Plan {
     if meta::is_being_deleted(set) {
         return Plan::default();
     }
@@ -94,10 +93,10 @@ fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
 }
 
 /// Deletes unused revisions beyond the history limit, oldest first.
-fn outdated(history: &History<'_>, present: &Value, pods: &[Object]) -> Vec<Action> {
-    let old: Vec<&Object> = history.except(meta::name(present)).collect();
+fn outdated(history: &History<'_>, present: &Value, pods: &[Pod]) -> Vec<Action> {
+    let old: Vec<&ControllerRevision> = history.except(meta::name(present)).collect();
     let surplus = old.len().saturating_sub(history.limit());
-    let hash = |one: &Object| meta::label(one, HASH_LABEL).map(str::to_owned);
+    let hash = |one: &Value| meta::label(one, HASH_LABEL).map(str::to_owned);
     let idle = old.into_iter().filter(|one| !pods.iter().any(|pod| hash(pod) == hash(one)));
     idle.take(surplus).map(delete_revision).collect()
 }

@@ -9,13 +9,13 @@
 //! Rollback by annotation is not implemented, because no current client uses it.
 
 use api::kinds::deployment::DEPLOYMENT;
-use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::selector;
 use api::meta;
+use api_views::{Deployment, ReplicaSet};
 use jiff::Timestamp;
 
-use crate::view::Object;
+use crate::lister::controller_of;
 use crate::workload::adoption::adopt_all;
 use crate::workload::{adopt, labels};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
@@ -52,13 +52,13 @@ const ORPHAN: &str = "orphan/";
 /// Enqueues the ReplicaSet's Deployment, or the ReplicaSet itself if it is an orphan that may now be adopted. Pods are
 /// not watched, because the ReplicaSet's status shows when its last pod is deleted.
 fn of_sets(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
+    let (old, new) = (change.before_as::<ReplicaSet>(), change.after_as::<ReplicaSet>());
     for set in [&old, &new].into_iter().flatten() {
-        let owner = meta::controller_of(set).filter(|owner| text(owner, "/kind") == "Deployment");
-        keys.extend(owner.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
+        let owner = controller_of(set).filter(|owner| owner.kind() == "Deployment");
+        keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
     }
-    let Some(set) = new.filter(|set| meta::controller_of(set).is_none()) else { return };
-    let same = |old: &Object| labels(old) == labels(&set) && meta::controller_of(old).is_none();
+    let Some(set) = new.filter(|set| controller_of(set).is_none()) else { return };
+    let same = |old: &ReplicaSet| labels(old) == labels(&set) && controller_of(old).is_none();
     if !old.is_some_and(|old| same(&old)) && !labels(&set).is_empty() {
         keys.push(Key::new(change.namespace(), format!("{ORPHAN}{}", change.name())));
     }
@@ -68,7 +68,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(set) = key.name.strip_prefix(ORPHAN) {
         return Plan { actions: adopt_orphan(view, &key.namespace, set), wake_at: None };
     }
-    match view.get(&DEPLOYMENT, &key.namespace, &key.name) {
+    match view.deployments().get(&key.namespace, &key.name) {
         Some(deployment) => sync_deployment(view, deployment, now),
         None => Plan::default(),
     }
@@ -76,13 +76,13 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Lets a Deployment whose selector matches adopt the orphan.
 fn adopt_orphan(view: &dyn View, namespace: &str, set: &str) -> Vec<Action> {
-    let orphan = |set: &Object| !meta::is_being_deleted(set) && meta::controller_of(set).is_none();
-    let Some(set) = view.get(&REPLICA_SET, namespace, set).filter(orphan) else { return Vec::new() };
-    let wants = |one: &Object| !meta::is_being_deleted(one) && selector(one).matches(&labels(&set));
-    view.list(&DEPLOYMENT, namespace).find(wants).map(|one| adopt(&REPLICA_SET, &set, &one)).into_iter().collect()
+    let orphan = |set: &ReplicaSet| !meta::is_being_deleted(set) && controller_of(set).is_none();
+    let Some(set) = view.replica_sets().get(namespace, set).filter(orphan) else { return Vec::new() };
+    let wants = |one: &Deployment| !meta::is_being_deleted(one) && selector(one).matches(&labels(&set));
+    view.deployments().list(namespace).find(wants).map(|one| adopt(&REPLICA_SET, &set, &one)).into_iter().collect()
 }
 
-fn sync_deployment(view: &dyn View, deployment: Object, now: Timestamp) -> Plan {
+fn sync_deployment(view: &dyn View, deployment: Deployment, now: Timestamp) -> Plan {
     let adopted = adopt_all(view, &REPLICA_SET, &deployment, |_| true);
     if !adopted.is_empty() {
         return Plan { actions: adopted, wake_at: None };

@@ -4,12 +4,11 @@
 //!
 //! DeviceTaintRule is not implemented; it is disabled in Kubernetes 1.36.
 
-use api::kinds::pod::POD;
-use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{POOL_INDEX, RESOURCE_CLAIM, pool_of};
 use api::kinds::resource_slice::RESOURCE_SLICE;
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{DeviceRequestAllocationResult, DeviceTaint, Pod, ResourceClaim, ResourceSlice, Taint};
 use jiff::Timestamp;
 
 use crate::taint_eviction::{Evictor, Tolerance, evict};
@@ -34,34 +33,33 @@ const MANAGER: Evictor = Evictor {
     message: "Device Taint manager: deleting due to NoExecute taint",
 };
 
-fn evicts(taint: &&Value) -> bool {
-    text(taint, "/effect") == "NoExecute"
+fn evicts(taint: &&DeviceTaint) -> bool {
+    taint.effect() == "NoExecute"
 }
 
 /// Enqueues the claims with devices in the slice's pool, if a device in the slice has a NoExecute taint.
 fn of_slices(change: &dyn Change, keys: &mut Vec<Key>) {
-    let Some(slice) = change.after() else { return };
-    let devices = items(&slice, "/spec/devices");
-    if !devices.iter().any(|device| items(device, "/taints").iter().any(|taint| evicts(&taint))) {
+    let Some(slice) = change.after_as::<ResourceSlice>() else { return };
+    let devices = slice.spec().devices();
+    if !devices.iter().any(|device| device.taints().iter().any(|taint| evicts(&taint))) {
         return;
     }
-    let pool = format!("{}/{}", text(&slice, "/spec/driver"), text(&slice, "/spec/pool/name"));
-    let claims = change.by_index(&RESOURCE_CLAIM, POOL_INDEX, &pool);
+    let pool = format!("{}/{}", slice.spec().driver(), slice.spec().pool().name());
+    let claims = change.indexed::<ResourceClaim>(POOL_INDEX, &pool);
     keys.extend(claims.iter().map(|claim| Key::new(meta::namespace(claim), meta::name(claim))));
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    let Some(claim) = view.get(&RESOURCE_CLAIM, &key.namespace, &key.name) else { return plan };
-    let users = items(&claim, "/status/reservedFor");
+    let Some(claim) = view.resource_claims().get(&key.namespace, &key.name) else { return plan };
+    let users = claim.status().reserved_for();
     if users.is_empty() {
         return plan;
     }
-    let until =
-        items(&claim, "/status/allocation/devices/results").iter().filter_map(|one| eviction_time(view, one)).min();
+    let until = claim.status().allocation().devices().results().iter().filter_map(|one| eviction_time(view, one)).min();
     match until {
         Some(at) if at <= now => {
-            let pods = users.iter().filter_map(|one| view.get(&POD, &key.namespace, text(one, "/name")));
+            let pods = users.iter().filter_map(|one| view.pods().get(&key.namespace, one.name()));
             let pods = pods.filter(|pod| !meta::is_being_deleted(pod));
             plan.actions = pods.flat_map(|pod| evict(&pod, now, &MANAGER)).collect();
         }
@@ -71,16 +69,16 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the claim stops tolerating the allocated device's taints.
-fn eviction_time(view: &dyn View, allocated: &Value) -> Option<Timestamp> {
-    let slices: Vec<_> = view.by_index(&RESOURCE_SLICE, POOL_INDEX, &pool_of(allocated)).collect();
-    let generation = |slice: &Value| slice.pointer("/spec/pool/generation").and_then(Value::as_i64);
-    let newest = slices.iter().map(|slice| generation(slice)).max()?;
+fn eviction_time(view: &dyn View, allocated: &DeviceRequestAllocationResult) -> Option<Timestamp> {
+    let slices: Vec<_> = view.resource_slices().by_index(POOL_INDEX, &pool_of(allocated)).collect();
+    let generation = |slice: &ResourceSlice| slice.spec().pool().generation_opt();
+    let newest = slices.iter().map(generation).max()?;
     let current = slices.iter().filter(|slice| generation(slice) == newest);
-    let device =
-        current.flat_map(|slice| items(slice, "/spec/devices")).find(|one| one["name"] == allocated["device"])?;
-    let taints: Vec<&Value> = items(device, "/taints").iter().filter(evicts).collect();
-    let tolerating = json!({ "spec": { "tolerations": allocated["tolerations"] } });
-    match Tolerance::of(&tolerating, &taints) {
+    let device = current.flat_map(|slice| slice.spec().devices()).find(|one| one.name() == allocated.device())?;
+    // Devices have the same taints and tolerations as nodes and pods.
+    let taints: Vec<&Taint> = device.taints().iter().filter(evicts).map(|taint| Taint::of(taint)).collect();
+    let tolerating = json!({ "spec": { "tolerations": allocated.tolerations() } });
+    match Tolerance::of(Pod::of(&tolerating), &taints) {
         Tolerance::Until(at) if !taints.is_empty() => Some(at),
         _ => None,
     }
@@ -88,6 +86,9 @@ fn eviction_time(view: &dyn View, allocated: &Value) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::pod::POD;
+    use api_json::Value;
+
     use super::*;
     use crate::world::World;
 

@@ -7,15 +7,17 @@
 use api::kinds::deployment::DEPLOYMENT;
 use api::kinds::pod::{self, Condition, POD};
 use api::kinds::pod_disruption_budget::{POD_DISRUPTION_BUDGET, selects, set_allowed, set_failed};
-use api::kinds::read::{entries, items, text};
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::replication_controller::REPLICATION_CONTROLLER;
 use api::kinds::stateful_set::STATEFUL_SET;
 use api::kinds::workload::selector;
-use api::{condition, meta};
+use api::meta;
 use api_json::{Map, Value, json};
+use api_views::{OwnerReference, Pod, PodDisruptionBudget};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::lister::condition_of;
+use crate::lister::controller_of;
 use crate::view::Object;
 use crate::workload::{ready_since, sooner, write_status};
 use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
@@ -50,16 +52,16 @@ const TARGET: &str = "pod/";
 
 /// Enqueues the budgets that select the old or new pod, and the pod itself if it is a disruption target.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
+    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
     if let Some(pod) = &new
         && target_since(pod).is_some()
     {
         keys.push(Key::new(change.namespace(), format!("{TARGET}{}", change.name())));
     }
-    if old.as_deref().map(relevant_state) == new.as_deref().map(relevant_state) {
+    if old.as_ref().map(relevant_state) == new.as_ref().map(relevant_state) {
         return;
     }
-    for budget in change.selecting(&POD_DISRUPTION_BUDGET) {
+    for budget in change.selected_by::<PodDisruptionBudget>() {
         if [&old, &new].into_iter().flatten().any(|pod| selects(&budget, pod)) {
             keys.push(Key::new(change.namespace(), meta::name(&budget)));
         }
@@ -67,26 +69,26 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 /// Returns the pod fields that affect a budget.
-fn relevant_state(pod: &Value) -> (bool, bool, Option<&Value>, Option<&Value>) {
-    let labels = pod.pointer("/metadata/labels");
-    (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, meta::controller_of(pod))
+fn relevant_state(pod: &Pod) -> (bool, bool, &api_json::Map, Option<&OwnerReference>) {
+    let labels = pod.metadata().labels();
+    (meta::is_being_deleted(pod), ready_since(pod).is_some(), labels, controller_of(pod))
 }
 
 /// Enqueues the namespace's budgets when a workload is scaled, because percentages depend on its replica count.
 fn of_owners(change: &dyn Change, keys: &mut Vec<Key>) {
     let size = |owner: Option<Object>| owner.map(|owner| owner.pointer("/spec/replicas").cloned());
     if size(change.before()) != size(change.after()) {
-        let all = change.list_in_namespace(&POD_DISRUPTION_BUDGET);
+        let all = change.list::<PodDisruptionBudget>();
         keys.extend(all.iter().map(|budget| Key::new(change.namespace(), meta::name(budget))));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(name) = key.name.strip_prefix(TARGET) {
-        return view.get(&POD, &key.namespace, name).map(|pod| clear_stale_target(&pod, now)).unwrap_or_default();
+        return view.pods().get(&key.namespace, name).map(|pod| clear_stale_target(&pod, now)).unwrap_or_default();
     }
-    let Some(budget) = view.get(&POD_DISRUPTION_BUDGET, &key.namespace, &key.name) else { return Plan::default() };
-    let pods = view.matching(&POD, &key.namespace, &selector(&budget));
+    let Some(budget) = view.pod_disruption_budgets().get(&key.namespace, &key.name) else { return Plan::default() };
+    let pods = view.pods().matching(&key.namespace, &selector(&budget));
     let mut plan = Plan::default();
     let mut events = Vec::new();
     let status = match ExpectedPods::of(view, &budget, &pods) {
@@ -99,7 +101,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         Err(why) => {
             let message = format!("Failed to calculate the number of expected pods: {why}");
             events.push(event(&budget, "Warning", "CalculateExpectedPodCountFailed", message));
-            let mut changed = budget.as_ref().clone();
+            let mut changed = budget.to_value();
             set_failed(&mut changed, &why, now);
             changed["status"].take()
         }
@@ -112,15 +114,21 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Computes the budget's status from its pods.
-fn compute_status(budget: &Value, pods: &[Object], expected: &ExpectedPods, disrupted: Map, now: Timestamp) -> Value {
-    let counts = |pod: &&Object| {
+fn compute_status(
+    budget: &PodDisruptionBudget,
+    pods: &[Pod],
+    expected: &ExpectedPods,
+    disrupted: Map,
+    now: Timestamp,
+) -> Value {
+    let counts = |pod: &&Pod| {
         !meta::is_being_deleted(pod) && !disrupted.contains_key(meta::name(pod)) && ready_since(pod).is_some()
     };
     let healthy = i64::try_from(pods.iter().filter(counts).count()).unwrap_or(i64::MAX);
     // Allow nothing if no pods are expected, because the first pods may appear before they are counted.
     let allowed = if expected.pods <= 0 { 0 } else { (healthy - expected.healthy).max(0) };
     let mut changed = budget.clone();
-    let conditions = items(budget, "/status/conditions");
+    let conditions = budget.status().conditions();
     changed["status"] = json!({
         "currentHealthy": healthy, "desiredHealthy": expected.healthy, "expectedPods": expected.pods,
         "disruptionsAllowed": allowed, "observedGeneration": meta::generation(budget), "conditions": conditions,
@@ -133,10 +141,15 @@ fn compute_status(budget: &Value, pods: &[Object], expected: &ExpectedPods, disr
 }
 
 /// Returns the evicted pods whose deletion has not been observed, and when the first of them times out.
-fn disrupted(budget: &Value, pods: &[Object], now: Timestamp, events: &mut Vec<Action>) -> (Map, Option<Timestamp>) {
+fn disrupted(
+    budget: &PodDisruptionBudget,
+    pods: &[Pod],
+    now: Timestamp,
+    events: &mut Vec<Action>,
+) -> (Map, Option<Timestamp>) {
     let (mut pending, mut wake_at) = (Map::new(), None);
-    for (name, since) in entries(budget, "/status/disruptedPods") {
-        let living = |pod: &&Object| meta::name(pod) == name && !meta::is_being_deleted(pod);
+    for (name, since) in budget.status().disrupted_pods() {
+        let living = |pod: &&Pod| meta::name(pod) == name && !meta::is_being_deleted(pod);
         let Some(pod) = pods.iter().find(living) else { continue };
         let until = deletion_deadline(since.as_str().and_then(meta::parse_time).unwrap_or(Timestamp::MIN));
         if until > now {
@@ -152,7 +165,7 @@ fn disrupted(budget: &Value, pods: &[Object], now: Timestamp, events: &mut Vec<A
 }
 
 /// Returns an Event if the budget selects no pods or unmanaged pods.
-fn selection_event(budget: &Value, pods: &[Object], expected: &ExpectedPods) -> Option<Action> {
+fn selection_event(budget: &PodDisruptionBudget, pods: &[Pod], expected: &ExpectedPods) -> Option<Action> {
     if pods.is_empty() {
         return Some(event(budget, "Normal", "NoPods", "No matching pods found".into()));
     }
@@ -170,16 +183,15 @@ fn event(about: &Value, severity: &'static str, reason: &'static str, message: S
 }
 
 /// Returns since when a running pod has been a disruption target. Ignores the condition if the kubelet set it.
-fn target_since(pod: &Value) -> Option<Timestamp> {
-    let target = condition::of(pod, "DisruptionTarget")?;
-    let lasts =
-        meta::is_being_deleted(pod) || pod::is_terminal(pod) || text(target, "/reason") == "TerminationByKubelet";
-    let is_target = text(target, "/status") == "True" && !lasts;
-    is_target.then(|| meta::parse_time(text(target, "/lastTransitionTime")).unwrap_or(Timestamp::MIN))
+fn target_since(pod: &Pod) -> Option<Timestamp> {
+    let target = condition_of(pod, "DisruptionTarget")?;
+    let lasts = meta::is_being_deleted(pod) || pod::is_terminal(pod) || target.reason() == "TerminationByKubelet";
+    let is_target = target.status() == "True" && !lasts;
+    is_target.then(|| meta::parse_time(target.last_transition_time()).unwrap_or(Timestamp::MIN))
 }
 
 /// Clears the DisruptionTarget condition of a pod that was not deleted in time.
-fn clear_stale_target(pod: &Value, now: Timestamp) -> Plan {
+fn clear_stale_target(pod: &Pod, now: Timestamp) -> Plan {
     let Some(at) = target_since(pod).map(deletion_deadline) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };

@@ -8,16 +8,14 @@
 use std::collections::BTreeMap;
 
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME};
-use api::kinds::node::NODE;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
 use api_json::{Map, Value, json};
+use api_views::{EndpointSlice, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
 use crate::service_pods::{self, HEADLESS};
-use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 mod placement;
@@ -40,7 +38,7 @@ const MANAGER: &str = "endpointslice-controller.k8s.io";
 
 /// Enqueues the Service of a managed slice, so that external changes are reverted.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
-    for slice in [change.before(), change.after()].into_iter().flatten() {
+    for slice in [change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>()].into_iter().flatten() {
         if let Some(service) = meta::label(&slice, SERVICE_NAME).filter(|_| is_ours(&slice)) {
             keys.push(Key::new(change.namespace(), service));
         }
@@ -48,25 +46,25 @@ fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.dedup();
 }
 
-fn is_ours(slice: &Value) -> bool {
+fn is_ours(slice: &EndpointSlice) -> bool {
     meta::label(slice, MANAGED_BY) == Some(MANAGER)
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let Some(service) = view.get(&SERVICE, &key.namespace, &key.name) else { return Plan::default() };
+    let Some(service) = view.services().get(&key.namespace, &key.name) else { return Plan::default() };
     if fields::service_type(&service) == "ExternalName" || !fields::has_selector(&service) {
         return Plan::default();
     }
     let index = format!("{}/{}", key.namespace, key.name);
-    let found = view.by_index(&ENDPOINT_SLICE, SERVICE_INDEX, &index);
-    let slices: Vec<Object> = found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
+    let found = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
+    let slices: Vec<EndpointSlice> = found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
     let pods = service_pods::of_service(view, &service);
     let mut families = fields::families(&service);
     if families.is_empty() {
         families.push("IPv4");
     }
     let foreign = slices.iter().filter(|slice| !families.contains(&placement::address_type(slice)));
-    let mut actions: Vec<Action> = foreign.map(|slice| delete(slice)).collect();
+    let mut actions: Vec<Action> = foreign.map(delete).collect();
     for family in families {
         let desired = desired_endpoints(view, &service, &pods, family);
         let own = slices.iter().filter(|slice| placement::address_type(slice) == family).cloned().collect();
@@ -76,12 +74,12 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 }
 
 /// Returns the desired endpoints, grouped by port set.
-fn desired_endpoints(view: &dyn View, service: &Value, pods: &[Object], family: &str) -> placement::DesiredEndpoints {
+fn desired_endpoints(view: &dyn View, service: &Service, pods: &[Pod], family: &str) -> placement::DesiredEndpoints {
     let mut zones = BTreeMap::new();
     let mut endpoints = placement::DesiredEndpoints::new();
     for pod in pods {
         let Some(address) = service_pods::address(pod, family) else { continue };
-        let node = pod.pointer("/spec/nodeName").and_then(Value::as_str).unwrap_or_default();
+        let node = pod.spec().node_name_opt().unwrap_or_default();
         let zone = zones.entry(node.to_owned()).or_insert_with(|| zone(view, node));
         let endpoint = endpoint(service, pod, address, node, zone.as_deref());
         let group = endpoints.entry(ports(service, pod).to_string()).or_default();
@@ -91,11 +89,11 @@ fn desired_endpoints(view: &dyn View, service: &Value, pods: &[Object], family: 
 }
 
 fn zone(view: &dyn View, node: &str) -> Option<String> {
-    let node = view.get(&NODE, "", node)?;
+    let node = view.nodes().get("", node)?;
     crate::node_labels::zone(&node).map(str::to_owned)
 }
 
-fn endpoint(service: &Value, pod: &Value, address: &str, node: &str, zone: Option<&str>) -> Value {
+fn endpoint(service: &Service, pod: &Pod, address: &str, node: &str, zone: Option<&str>) -> Value {
     let (serving, terminating) = (service_pods::is_ready(pod), meta::is_being_deleted(pod));
     let ready = service_pods::publishes_all(service) || (serving && !terminating);
     let mut endpoint = json!({
@@ -116,8 +114,8 @@ fn endpoint(service: &Value, pod: &Value, address: &str, node: &str, zone: Optio
 }
 
 /// Returns the topology hints for the Service's `trafficDistribution`.
-fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
-    let distribution = text(service, "/spec/trafficDistribution");
+fn hints(service: &Service, node: &str, zone: Option<&str>) -> Option<Value> {
+    let distribution = service.spec().traffic_distribution();
     let mut hints = Map::new();
     if ["PreferClose", "PreferSameZone", "PreferSameNode"].contains(&distribution) {
         hints.extend(zone.map(|zone| ("forZones".to_owned(), json!([{ "name": zone }]))));
@@ -129,22 +127,22 @@ fn hints(service: &Value, node: &str, zone: Option<&str>) -> Option<Value> {
 }
 
 /// Resolves the Service's ports for this pod. Skips named ports that the pod does not define.
-fn ports(service: &Value, pod: &Value) -> Value {
-    let port = |port: &Value| {
+fn ports(service: &Service, pod: &Pod) -> Value {
+    let port = |port: &ServicePort| {
         let target = service_pods::target(pod, port)?;
         let mut own = json!({
-            "name": text(port, "/name"), "port": target, "protocol": port["protocol"],
+            "name": port.name(), "port": target, "protocol": port.protocol_opt(),
         });
-        if let Some(protocol) = port.get("appProtocol").filter(|protocol| !protocol.is_null()) {
-            own["appProtocol"] = protocol.clone();
+        if let Some(protocol) = port.app_protocol_opt() {
+            own["appProtocol"] = protocol.into();
         }
         Some(own)
     };
-    fields::ports(service).iter().filter_map(port).collect::<Vec<_>>().into()
+    service.spec().ports().iter().filter_map(port).collect::<Vec<_>>().into()
 }
 
 /// Returns a slice's labels: the Service's labels plus the controller's.
-fn labels(service: &Value) -> Map {
+fn labels(service: &Service) -> Map {
     let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
     labels.remove(HEADLESS);
     labels.insert(SERVICE_NAME, meta::name(service).into());
@@ -155,7 +153,7 @@ fn labels(service: &Value) -> Map {
     labels
 }
 
-fn change_slices(service: &Value, family: &str, placed: placement::SliceChanges) -> Vec<Action> {
+fn change_slices(service: &Service, family: &str, placed: placement::SliceChanges) -> Vec<Action> {
     let placement::SliceChanges { creates, updates, deletes } = placed;
     let create = |content: placement::Content| {
         let mut object = json!({
@@ -170,11 +168,11 @@ fn change_slices(service: &Value, family: &str, placed: placement::SliceChanges)
         Action::Create { kind: &ENDPOINT_SLICE, namespace: meta::namespace(service).into(), object }
     };
     let update = |object: Value| Action::Update { kind: &ENDPOINT_SLICE, part: "", object };
-    let deletes = deletes.iter().map(|slice| delete(slice));
+    let deletes = deletes.iter().map(delete);
     creates.into_iter().map(create).chain(updates.into_iter().map(update)).chain(deletes).collect()
 }
 
-fn delete(slice: &Value) -> Action {
+fn delete(slice: &EndpointSlice) -> Action {
     Action::Delete {
         target: Target::of(&ENDPOINT_SLICE, slice),
         only: Preconditions::unchanged(slice),

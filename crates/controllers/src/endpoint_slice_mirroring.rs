@@ -3,13 +3,12 @@
 
 use api::kinds::endpoint_slice::{ENDPOINT_SLICE, MANAGED_BY, SERVICE_INDEX, SERVICE_NAME};
 use api::kinds::endpoints::ENDPOINTS;
-use api::kinds::read::{items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
 use api_json::{Map, Value, json};
+use api_views::{EndpointAddress, EndpointPort, EndpointSlice, EndpointSubset, Endpoints};
 use jiff::Timestamp;
 
-use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change, service_pods};
 
 /// The EndpointSlice mirroring controller.
@@ -38,7 +37,7 @@ const ELECTION: &str = "control-plane.alpha.kubernetes.io/leader";
 const MAX_ADDRESSES: usize = 1000;
 
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
-    for slice in [change.before(), change.after()].into_iter().flatten() {
+    for slice in [change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>()].into_iter().flatten() {
         if let Some(service) = meta::label(&slice, SERVICE_NAME).filter(|_| is_ours(&slice)) {
             keys.push(Key::new(change.namespace(), service));
         }
@@ -46,21 +45,22 @@ fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.dedup();
 }
 
-fn is_ours(slice: &Value) -> bool {
+fn is_ours(slice: &EndpointSlice) -> bool {
     meta::label(slice, MANAGED_BY) == Some(MANAGER)
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let index = format!("{}/{}", key.namespace, key.name);
-    let found = view.by_index(&ENDPOINT_SLICE, SERVICE_INDEX, &index);
-    let mut slices: Vec<Object> = found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
+    let found = view.endpoint_slices().by_index(SERVICE_INDEX, &index);
+    let mut slices: Vec<EndpointSlice> =
+        found.filter(|slice| is_ours(slice) && !meta::is_being_deleted(slice)).collect();
     let desired = match source(view, key) {
         Some(endpoints) => mirror(&endpoints, &key.name),
         None => Vec::new(),
     };
     let mut actions = Vec::new();
     for slice in desired {
-        let same = |existing: &Object| {
+        let same = |existing: &EndpointSlice| {
             existing["addressType"] == slice["addressType"] && existing.get("ports") == slice.get("ports")
         };
         match slices.iter().position(same).map(|at| slices.remove(at)) {
@@ -79,15 +79,15 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 }
 
 /// Returns the Endpoints to mirror, if the Service has no selector and they are not excluded.
-fn source(view: &dyn View, key: &Key) -> Option<Object> {
-    let endpoints = view.get(&ENDPOINTS, &key.namespace, &key.name)?;
-    let service = view.get(&SERVICE, &key.namespace, &key.name)?;
+fn source(view: &dyn View, key: &Key) -> Option<Endpoints> {
+    let endpoints = view.endpoints().get(&key.namespace, &key.name)?;
+    let service = view.services().get(&key.namespace, &key.name)?;
     let skipped = meta::label(&endpoints, SKIP) == Some("true") || meta::annotation(&endpoints, ELECTION).is_some();
     let mirrored = !fields::has_selector(&service) && !skipped && !meta::is_being_deleted(&endpoints);
     mirrored.then_some(endpoints)
 }
 
-fn update(existing: &Object, desired: &Value) -> Option<Action> {
+fn update(existing: &EndpointSlice, desired: &Value) -> Option<Action> {
     let mut object = Value::clone(existing);
     object["endpoints"] = desired["endpoints"].clone();
     meta::set(&mut object, "labels", Some(desired["metadata"]["labels"].clone()));
@@ -95,7 +95,7 @@ fn update(existing: &Object, desired: &Value) -> Option<Action> {
 }
 
 /// Builds one slice per subset and IP family.
-fn mirror(endpoints: &Value, service: &str) -> Vec<Value> {
+fn mirror(endpoints: &Endpoints, service: &str) -> Vec<Value> {
     let mut labels: Map = meta::labels(endpoints).map(|(key, value)| (key.into(), value.into())).collect();
     labels.insert(SERVICE_NAME, service.into());
     labels.insert(MANAGED_BY, MANAGER.into());
@@ -106,15 +106,15 @@ fn mirror(endpoints: &Value, service: &str) -> Vec<Value> {
             "addressType": family, "endpoints": list, "ports": ports,
         })
     };
-    items(endpoints, "/subsets").iter().flat_map(|subset| families(subset)).map(slice).collect()
+    endpoints.subsets().iter().flat_map(|subset| families(subset)).map(slice).collect()
 }
 
-fn families(subset: &Value) -> Vec<(&'static str, Vec<Value>, Value)> {
-    let sides = [("/addresses", true), ("/notReadyAddresses", false)];
-    let all = sides.iter().flat_map(|(side, ready)| items(subset, side).iter().map(move |one| (one, *ready)));
-    let all: Vec<(&Value, bool)> = all.take(MAX_ADDRESSES).collect();
+fn families(subset: &EndpointSubset) -> Vec<(&'static str, Vec<Value>, Value)> {
+    let sides = [(subset.addresses(), true), (subset.not_ready_addresses(), false)];
+    let all = sides.iter().flat_map(|(side, ready)| side.iter().map(move |one| (one, *ready)));
+    let all: Vec<(&EndpointAddress, bool)> = all.take(MAX_ADDRESSES).collect();
     let of = |family: &'static str| {
-        let fits = |(address, _): &&(&Value, bool)| text(address, "/ip").contains(':') == (family == "IPv6");
+        let fits = |(address, _): &&(&EndpointAddress, bool)| address.ip().contains(':') == (family == "IPv6");
         let list: Vec<Value> = all.iter().filter(fits).map(|(address, ready)| endpoint(address, *ready)).collect();
         (!list.is_empty()).then(|| (family, list, ports(subset)))
     };
@@ -132,15 +132,15 @@ fn endpoint(address: &Value, ready: bool) -> Value {
 }
 
 /// Returns the ports in their stored form, where each has a name and a protocol.
-fn ports(subset: &Value) -> Value {
-    let port = |port: &Value| {
-        let mut own = json!({ "name": text(port, "/name"), "port": port["port"], "protocol": port["protocol"] });
-        if let Some(protocol) = port.get("appProtocol").filter(|protocol| !protocol.is_null()) {
-            own["appProtocol"] = protocol.clone();
+fn ports(subset: &EndpointSubset) -> Value {
+    let port = |port: &EndpointPort| {
+        let mut own = json!({ "name": port.name(), "port": port.port(), "protocol": port.protocol_opt() });
+        if let Some(protocol) = port.app_protocol_opt() {
+            own["appProtocol"] = protocol.into();
         }
         own
     };
-    items(subset, "/ports").iter().map(port).collect::<Vec<_>>().into()
+    subset.ports().iter().map(port).collect::<Vec<_>>().into()
 }
 
 #[cfg(test)]

@@ -8,14 +8,13 @@ use std::net::IpAddr;
 
 use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::service::{SERVICE, fields};
 use api::meta;
 use api_json::{Map, Value, json};
+use api_views::{Endpoints, Pod, Service, ServicePort};
 use jiff::Timestamp;
 
 use crate::service_pods::{self, HEADLESS};
-use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch, change};
 
 /// The Endpoints controller.
@@ -50,9 +49,9 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let existing = view.get(&ENDPOINTS, &key.namespace, &key.name);
-    let action = match view.get(&SERVICE, &key.namespace, &key.name) {
-        None => existing.filter(|existing| is_ours(existing)).map(|existing| Action::Delete {
+    let existing = view.endpoints().get(&key.namespace, &key.name);
+    let action = match view.services().get(&key.namespace, &key.name) {
+        None => existing.filter(is_ours).map(|existing| Action::Delete {
             target: Target::of(&ENDPOINTS, &existing),
             only: Preconditions::unchanged(&existing),
             propagation: None,
@@ -65,11 +64,11 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     Plan { actions: action.into_iter().collect(), wake_at: None }
 }
 
-fn is_ours(endpoints: &Value) -> bool {
+fn is_ours(endpoints: &Endpoints) -> bool {
     meta::label(endpoints, MANAGED_BY) == Some(MANAGER)
 }
 
-fn write(view: &dyn View, service: &Value, existing: Option<&Value>) -> Option<Action> {
+fn write(view: &dyn View, service: &Service, existing: Option<&Value>) -> Option<Action> {
     let (subsets, over) = subsets(service, &service_pods::of_service(view, service));
     let mut object = existing.cloned().unwrap_or_else(|| json!({ "metadata": { "name": meta::name(service) } }));
     meta::set(&mut object, "labels", Some(labels(service).into()));
@@ -92,7 +91,7 @@ fn same(one: &Value, other: &Value) -> bool {
     parts(one) == parts(other)
 }
 
-fn labels(service: &Value) -> Map {
+fn labels(service: &Service) -> Map {
     let mut labels: Map = meta::labels(service).map(|(key, value)| (key.into(), value.into())).collect();
     labels.insert(MANAGED_BY, MANAGER.into());
     match fields::is_headless(service) {
@@ -119,7 +118,7 @@ struct Subset {
 }
 
 /// Returns the subsets, sorted by ports, and whether they were truncated.
-fn subsets(service: &Value, pods: &[Object]) -> (Vec<Value>, bool) {
+fn subsets(service: &Service, pods: &[Pod]) -> (Vec<Value>, bool) {
     let all = service_pods::publishes_all(service);
     let family = fields::families(service).first().copied().unwrap_or("IPv4");
     let mut subsets: BTreeMap<BTreeSet<String>, Subset> = BTreeMap::new();
@@ -127,7 +126,7 @@ fn subsets(service: &Value, pods: &[Object]) -> (Vec<Value>, bool) {
     for pod in pods.iter().filter(|pod| all || !meta::is_being_deleted(pod)) {
         let Some(address) = service_pods::address(pod, family) else { continue };
         let (Ok(ip), ports) = (address.parse(), ports(service, pod)) else { continue };
-        if ports.is_empty() && !fields::ports(service).is_empty() {
+        if ports.is_empty() && !service.spec().ports().is_empty() {
             continue;
         }
         if remaining == 0 {
@@ -158,9 +157,9 @@ fn written(subsets: BTreeMap<BTreeSet<String>, Subset>) -> Vec<Value> {
     subsets.into_iter().map(one).collect()
 }
 
-fn endpoint(service: &Value, pod: &Value, address: &str) -> Value {
+fn endpoint(service: &Service, pod: &Pod, address: &str) -> Value {
     let mut endpoint = json!({ "ip": address, "targetRef": service_pods::reference(pod) });
-    let node = Some(text(pod, "/spec/nodeName")).filter(|node| !node.is_empty());
+    let node = Some(pod.spec().node_name()).filter(|node| !node.is_empty());
     for (field, value) in [("nodeName", node), ("hostname", service_pods::hostname(pod, service))] {
         if let Some(value) = value {
             endpoint[field] = value.into();
@@ -170,9 +169,9 @@ fn endpoint(service: &Value, pod: &Value, address: &str) -> Value {
 }
 
 /// Resolves the Service's ports for this pod, each as a JSON string.
-fn ports(service: &Value, pod: &Value) -> BTreeSet<String> {
-    let port = |port: &Value| {
-        let mut own = json!({ "port": service_pods::target(pod, port)?, "protocol": port["protocol"] });
+fn ports(service: &Service, pod: &Pod) -> BTreeSet<String> {
+    let port = |port: &ServicePort| {
+        let mut own = json!({ "port": service_pods::target(pod, port)?, "protocol": port.protocol_opt() });
         for field in ["name", "appProtocol"] {
             if let Some(value) = port.get(field).filter(|value| !value.is_null() && **value != "") {
                 own[field] = value.clone();
@@ -180,11 +179,13 @@ fn ports(service: &Value, pod: &Value) -> BTreeSet<String> {
         }
         Some(own.to_string())
     };
-    fields::ports(service).iter().filter_map(port).collect()
+    service.spec().ports().iter().filter_map(port).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::read::text;
+
     use super::*;
     use crate::world::World;
 

@@ -4,11 +4,12 @@
 
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::{POD, claim_name};
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{PersistentVolumeClaim, Pod, Volume};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::lister::controller_of;
 use crate::workload::{PendingEvent, is_controlled_by, owner_reference};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -36,19 +37,19 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the owner pod of a deleted PVC.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
-    let deleted = change.before().filter(|_| change.removed());
+    let deleted = change.before_as::<PersistentVolumeClaim>().filter(|_| change.removed());
     let Some(claim) = deleted else { return };
-    let owner = meta::controller_of(&claim).filter(|owner| text(owner, "/kind") == "Pod");
-    keys.extend(owner.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
+    let owner = controller_of(&claim).filter(|owner| owner.kind() == "Pod");
+    keys.extend(owner.map(|owner| Key::new(change.namespace(), owner.name())));
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let pod = view.get(&POD, &key.namespace, &key.name).filter(|pod| !meta::is_being_deleted(pod));
+    let pod = view.pods().get(&key.namespace, &key.name).filter(|pod| !meta::is_being_deleted(pod));
     let Some(pod) = pod else { return Plan::default() };
     let mut plan = Plan::default();
-    for volume in items(&pod, "/spec/volumes").iter().filter(|volume| volume.get("ephemeral").is_some()) {
+    for volume in pod.spec().volumes().iter().filter(|volume| volume.ephemeral_opt().is_some()) {
         let Some(name) = claim_name(&pod, volume) else { continue };
-        match view.get(&PERSISTENT_VOLUME_CLAIM, &key.namespace, &name) {
+        match view.persistent_volume_claims().get(&key.namespace, &name) {
             Some(claim) if is_controlled_by(&claim, &pod) => {}
             Some(_) => {
                 plan.actions.push(failed_binding(&pod, volume, &not_owner_message(&pod, &name)));
@@ -64,18 +65,18 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     plan
 }
 
-fn not_owner_message(pod: &Value, claim: &str) -> String {
+fn not_owner_message(pod: &Pod, claim: &str) -> String {
     let (namespace, name) = (meta::namespace(pod), meta::name(pod));
     format!("PVC {namespace}/{claim} was not created for pod {namespace}/{name} (pod is not owner)")
 }
 
-fn failed_binding(pod: &Value, volume: &Value, why: &str) -> Action {
-    let message = format!("ephemeral volume {}: {why}", text(volume, "/name"));
+fn failed_binding(pod: &Pod, volume: &Volume, why: &str) -> Action {
+    let message = format!("ephemeral volume {}: {why}", volume.name());
     PendingEvent::warning("FailedBinding", message).record(pod, "ephemeral_volume")
 }
 
-fn create(pod: &Value, volume: &Value, name: String) -> Action {
-    let template = volume.pointer("/ephemeral/volumeClaimTemplate").cloned().unwrap_or_default();
+fn create(pod: &Pod, volume: &Volume, name: String) -> Action {
+    let template = volume.ephemeral().volume_claim_template().to_value();
     let mut metadata = json!({ "name": name, "ownerReferences": [owner_reference(pod)] });
     for field in ["labels", "annotations"] {
         if let Some(value) = template.pointer(&format!("/metadata/{field}")) {
@@ -88,6 +89,8 @@ fn create(pod: &Value, volume: &Value, name: String) -> Action {
 
 #[cfg(test)]
 mod tests {
+    use api_json::Value;
+
     use super::*;
     use crate::world::{World, dying};
 

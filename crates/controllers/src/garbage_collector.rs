@@ -8,8 +8,10 @@
 use api::kinds::Kind;
 use api::meta;
 use api_json::{Value, json};
+use api_views::OwnerReference;
 use jiff::Timestamp;
 
+use crate::lister::owners_of;
 use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Propagation, Target, View, Watch};
 
@@ -57,8 +59,8 @@ fn keys(change: &dyn Change, keys: &mut Vec<Key>) {
         keys.extend(owner::keys(change.catalog(), &old));
         return;
     };
-    let changed = |old: &Object| meta::owner_references(old) != meta::owner_references(&new);
-    let has_new_owners = old.as_ref().is_none_or(changed) && !meta::owner_references(&new).is_empty();
+    let changed = |old: &Object| owners_of(old) != owners_of(&new);
+    let has_new_owners = old.as_ref().is_none_or(changed) && !owners_of(&new).is_empty();
     if let Some(old) = old.filter(changed) {
         keys.extend(owner::keys(change.catalog(), &old));
     }
@@ -102,7 +104,7 @@ fn sync_object(view: &dyn View, object: &Value) -> Vec<Action> {
 fn orphan(view: &dyn View, owner: &Value) -> Vec<Action> {
     let uid = meta::uid(owner);
     let dependents = view.by_owner(uid).take(MAX_DEPENDENTS);
-    let freed: Vec<Action> = dependents.filter_map(|one| keep_owners(view, &one, |r| r["uid"] != uid)).collect();
+    let freed: Vec<Action> = dependents.filter_map(|one| keep_owners(view, &one, |r| r.uid() != uid)).collect();
     if freed.is_empty() { without_finalizer(view, owner, ORPHAN).into_iter().collect() } else { freed }
 }
 
@@ -126,7 +128,7 @@ fn collect_all(view: &dyn View, objects: impl Iterator<Item = Object>, deleted: 
 /// Deletes an object or prunes its references, depending on its owners. `deleted` is the UID of an owner whose deletion
 /// was observed.
 fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action> {
-    if meta::is_being_deleted(object) || meta::owner_references(object).is_empty() {
+    if meta::is_being_deleted(object) || owners_of(object).is_empty() {
         return Vec::new();
     }
     let owners = Owners::of(view, object, deleted);
@@ -135,12 +137,12 @@ fn collect(view: &dyn View, object: &Value, deleted: Option<&str>) -> Vec<Action
     }
     if owners.unknown() {
         // Drop the reference now: when the last owner is deleted, nothing else can tell that this one is gone too.
-        let keep = |reference: &Value| deleted.is_none_or(|uid| reference["uid"] != uid);
+        let keep = |reference: &OwnerReference| deleted.is_none_or(|uid| reference.uid() != uid);
         return keep_owners(view, object, keep).into_iter().collect();
     }
     if owners.any_solid() {
         let solid = owners.solid();
-        return keep_owners(view, object, |reference| solid.contains(reference)).into_iter().collect();
+        return keep_owners(view, object, |reference| solid.contains(reference.as_ref())).into_iter().collect();
     }
     let has_dependents = || view.by_owner(meta::uid(object)).next().is_some();
     let propagation = match owners.any_waiting() && has_dependents() {
@@ -166,9 +168,9 @@ fn target(view: &dyn View, object: &Value) -> Option<Target> {
 }
 
 /// Removes the owner references that `keep` rejects. Returns `None` if there are none.
-fn keep_owners(view: &dyn View, object: &Value, keep: impl Fn(&Value) -> bool) -> Option<Action> {
-    let all = meta::owner_references(object);
-    let remaining: Vec<Value> = all.iter().filter(|reference| keep(reference)).cloned().collect();
+fn keep_owners(view: &dyn View, object: &Value, keep: impl Fn(&OwnerReference) -> bool) -> Option<Action> {
+    let all = owners_of(object);
+    let remaining: Vec<Value> = all.iter().filter(|reference| keep(reference)).map(OwnerReference::to_value).collect();
     if remaining.len() == all.len() {
         return None;
     }

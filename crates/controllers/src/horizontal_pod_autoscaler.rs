@@ -14,27 +14,26 @@ mod tests;
 
 use api::catalog::Catalog;
 use api::kinds::Kind;
-use api::kinds::read::{items, text};
-use api::kinds::workload::{count, scale};
+use api::kinds::workload::scale;
 use api::selector::Labels;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{HorizontalPodAutoscaler, Pod, Scale};
 pub use behavior::ScalingHistory;
 use jiff::Timestamp;
 pub use metrics::{MetricScope, metric_path};
 
-use crate::view::Object;
 use crate::workload::PendingEvent;
 
 /// The inputs of a scaling decision.
 #[derive(Clone, Copy, Debug)]
 pub struct ScalingInput<'a> {
     /// The autoscaler.
-    pub autoscaler: &'a Value,
+    pub autoscaler: &'a HorizontalPodAutoscaler,
     /// The `Scale` of its target.
-    pub scale: &'a Value,
+    pub scale: &'a Scale,
     /// The pods that match the scale's selector.
-    pub pods: &'a [Object],
+    pub pods: &'a [Pod],
     /// All autoscalers that select any of these pods.
     pub selecting_autoscalers: &'a [(String, String)],
     /// The response or error for each metric. Fetched only if [`needs_metrics`] returns true.
@@ -68,9 +67,9 @@ const COMPONENT: &str = "horizontal-pod-autoscaler";
 ///
 /// # Errors
 /// Fails if the kind is not served or has no scale subresource.
-pub fn target(catalog: &Catalog, autoscaler: &Value) -> Result<&'static Kind, String> {
+pub fn target(catalog: &Catalog, autoscaler: &HorizontalPodAutoscaler) -> Result<&'static Kind, String> {
     let (version, kind) =
-        (text(autoscaler, "/spec/scaleTargetRef/apiVersion"), text(autoscaler, "/spec/scaleTargetRef/kind"));
+        (autoscaler.spec().scale_target_ref().api_version(), autoscaler.spec().scale_target_ref().kind());
     let (group, version) = version.split_once('/').unwrap_or(("", version));
     let found = catalog.by_kind(group, version, kind);
     // Any version works, because all versions are views of one object.
@@ -87,19 +86,19 @@ pub fn target(catalog: &Catalog, autoscaler: &Value) -> Result<&'static Kind, St
 
 /// Returns whether the decision needs metrics. It does not if the target is scaled to zero or is outside the bounds.
 #[must_use]
-pub fn needs_metrics(autoscaler: &Value, scale: &Value) -> bool {
-    let now = count(scale, "/spec/replicas");
-    now != 0 && (min_replicas(autoscaler)..=count(autoscaler, "/spec/maxReplicas")).contains(&now)
+pub fn needs_metrics(autoscaler: &HorizontalPodAutoscaler, scale: &Scale) -> bool {
+    let now = scale.spec().replicas();
+    now != 0 && (min_replicas(autoscaler)..=autoscaler.spec().max_replicas()).contains(&now)
 }
 
-fn min_replicas(autoscaler: &Value) -> i64 {
-    autoscaler.pointer("/spec/minReplicas").and_then(Value::as_i64).unwrap_or(1)
+fn min_replicas(autoscaler: &HorizontalPodAutoscaler) -> i64 {
+    autoscaler.spec().min_replicas_opt().unwrap_or(1)
 }
 
 /// Returns the new replica count, or `None` if it does not change.
 pub fn decide(input: &ScalingInput<'_>, memory: &mut ScalingHistory, outcome: &mut Outcome) -> Option<Rescale> {
-    let (one, current) = (input.autoscaler, count(input.scale, "/spec/replicas"));
-    let (min_replicas, max_replicas) = (min_replicas(one), count(one, "/spec/maxReplicas"));
+    let (one, current) = (input.autoscaler, input.scale.spec().replicas());
+    let (min_replicas, max_replicas) = (min_replicas(one), one.spec().max_replicas());
     outcome.able(
         "True",
         "SucceededGetScale",
@@ -119,7 +118,7 @@ pub fn decide(input: &ScalingInput<'_>, memory: &mut ScalingHistory, outcome: &m
         match scale_by_metrics(input, current, memory, outcome) {
             Ok(weighed) => weighed,
             Err(metrics) => {
-                outcome.count(current, count(one, "/status/desiredReplicas"), metrics);
+                outcome.count(current, one.status().desired_replicas(), metrics);
                 return None;
             }
         }
@@ -149,8 +148,8 @@ fn scale_by_metrics(
         std::cmp::Ordering::Equal => String::new(),
     };
     let (one, now) = (input.autoscaler, input.now);
-    let bounds = (min_replicas(one), count(one, "/spec/maxReplicas"));
-    let paced = memory.normalize(one.pointer("/spec/behavior"), (current, highest.replicas), bounds, now);
+    let bounds = (min_replicas(one), one.spec().max_replicas());
+    let paced = memory.normalize(one.spec().behavior_opt(), (current, highest.replicas), bounds, now);
     outcome.able("True", paced.able.0, paced.able.1.to_owned());
     let limited = if paced.is_limited { "True" } else { "False" };
     outcome.set("ScalingLimited", limited, paced.limited.0, paced.limited.1.to_owned());
@@ -165,7 +164,7 @@ fn proposals(
     outcome: &mut Outcome,
 ) -> Result<(source::Proposal, Value), (String, Value)> {
     check_selector(input, outcome).map_err(|why| (why, Value::Null))?;
-    let metrics = items(input.autoscaler, "/spec/metrics");
+    let metrics = input.autoscaler.spec().metrics();
     let on = calculate::ReplicaCalculator::new(input, current);
     let (mut highest, mut failed, mut statuses): (Option<source::Proposal>, Vec<source::Failure>, Vec<Value>) =
         (None, Vec::new(), Vec::new());
@@ -204,7 +203,7 @@ fn proposals(
 
 /// Checks that the target's selector is valid and that no other autoscaler selects its pods.
 fn check_selector(input: &ScalingInput<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let selector = text(input.scale, "/status/selector");
+    let selector = input.scale.status().selector();
     let mut reject = |event: &'static str, reason: &'static str, why: String, message: Option<&str>| {
         outcome.pending_events.push(PendingEvent::warning(event, why.clone()));
         outcome.active("False", reason, message.unwrap_or(&why).to_owned());
@@ -230,7 +229,7 @@ fn check_selector(input: &ScalingInput<'_>, outcome: &mut Outcome) -> Result<(),
 impl Outcome {
     /// Starts from the autoscaler's current status.
     #[must_use]
-    pub fn of(autoscaler: &Value, now: Timestamp) -> Self {
+    pub fn of(autoscaler: &HorizontalPodAutoscaler, now: Timestamp) -> Self {
         Self { status: autoscaler.get("status").cloned().unwrap_or_default(), pending_events: Vec::new(), now }
     }
 
@@ -252,19 +251,19 @@ impl Outcome {
     }
 
     /// Records a failed rescale. The previous desired count stays.
-    pub fn not_scaled(&mut self, autoscaler: &Value, to: &Rescale, why: &str) {
+    pub fn not_scaled(&mut self, autoscaler: &HorizontalPodAutoscaler, to: &Rescale, why: &str) {
         let Rescale { replicas, reason } = to;
         let event_message = format!("New size: {replicas}; reason: {reason}; error: {why}");
         self.pending_events.push(PendingEvent::warning("FailedRescale", event_message));
         let message = format!("the HPA controller was unable to update the target scale: {why}");
         self.able("False", "FailedUpdateScale", message);
-        self.status["desiredReplicas"] = count(autoscaler, "/status/desiredReplicas").into();
+        self.status["desiredReplicas"] = autoscaler.status().desired_replicas().into();
     }
 
     /// Returns the Events to record.
-    pub fn events(self, autoscaler: &Value) -> impl Iterator<Item = crate::Event> {
+    pub fn events(self, autoscaler: &HorizontalPodAutoscaler) -> impl Iterator<Item = crate::Event> {
         self.pending_events.into_iter().map(|PendingEvent { severity, reason, message }| crate::Event {
-            about: autoscaler.clone(),
+            about: autoscaler.to_value(),
             component: COMPONENT,
             severity,
             reason,

@@ -6,10 +6,10 @@
 
 use api::kinds::ingress::INGRESS;
 use api::kinds::node::NODE;
-use api::kinds::read::items;
 use api::kinds::service::SERVICE;
 use api::meta;
 use api_json::{Value, json};
+use api_views::Ingress;
 use ingress_routes::{IngressAddress, Name, gateway, ingress, ingress_address};
 use jiff::Timestamp;
 
@@ -53,7 +53,7 @@ fn sync_ingress(view: &dyn View, object: &Value, ingress_addresses: &[IngressAdd
     let Some(report) = report.filter(|_| !meta::is_being_deleted(object)) else { return Vec::new() };
     let desired: Vec<Value> =
         ingress_addresses.iter().filter(|_| !report.is_refused()).filter_map(status_entry).collect();
-    let write = (items(object, "/status/loadBalancer/ingress") != desired).then(|| Action::Patch {
+    let write = (desired != Ingress::of(object).status().load_balancer().ingress()).then(|| Action::Patch {
         target: Target::of(&INGRESS, object),
         part: "status",
         patch: Patch::Merge(json!({ "status": { "loadBalancer": { "ingress": desired } } })),

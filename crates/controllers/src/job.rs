@@ -12,13 +12,13 @@
 use api::kinds::OWNER_INDEX;
 use api::kinds::job::{JOB, MANAGER, TRACKING, is_finished};
 use api::kinds::pod::POD;
-use api::kinds::read::{is_true, text};
 use api::kinds::workload::selector;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{Job, OwnerReference, Pod};
 use jiff::Timestamp;
 
-use crate::view::Object;
+use crate::lister::controller_of;
 use crate::workload::{adopt, controlled, labels, release, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -53,9 +53,9 @@ const BURST: usize = 500;
 /// Enqueues the Job. If it was removed, also enqueues its pods that still have the tracking finalizer.
 fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(Key::new(change.namespace(), change.name()));
-    if let Some(old) = change.before().filter(|_| change.removed()) {
+    if let Some(old) = change.before_as::<Job>().filter(|_| change.removed()) {
         let left = change
-            .by_index(&POD, OWNER_INDEX, meta::uid(&old))
+            .indexed::<Pod>(OWNER_INDEX, meta::uid(&old))
             .into_iter()
             .filter(|pod| is_tracked(pod) && is_of(pod, meta::uid(&old)));
         keys.extend(left.map(|pod| orphan_key(change.namespace(), meta::name(&pod))));
@@ -64,13 +64,13 @@ fn of_jobs(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the pod's old and new Job, and the pod itself if it may be orphaned.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
+    let (old, new) = (change.before_as::<Pod>(), change.after_as::<Pod>());
     for pod in [&old, &new].into_iter().flatten() {
-        keys.extend(owner(pod).map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
+        keys.extend(owner(pod).map(|owner| Key::new(change.namespace(), owner.name())));
     }
     let Some(pod) = new else { return };
-    let same = |old: &Object| labels(old) == labels(&pod) && meta::controller_of(old).is_none();
-    let free = meta::controller_of(&pod).is_none() && !old.as_ref().is_some_and(same) && !labels(&pod).is_empty();
+    let same = |old: &Pod| labels(old) == labels(&pod) && controller_of(old).is_none();
+    let free = controller_of(&pod).is_none() && !old.as_ref().is_some_and(same) && !labels(&pod).is_empty();
     let may_be_orphan = api::kinds::pod::is_terminal(&pod) || meta::is_being_deleted(&pod) || old.is_none();
     if free || (is_tracked(&pod) && may_be_orphan) {
         keys.push(orphan_key(change.namespace(), change.name()));
@@ -82,59 +82,59 @@ fn orphan_key(namespace: &str, name: &str) -> Key {
 }
 
 /// Returns the pod's controller reference if it is a Job.
-fn owner(pod: &Value) -> Option<&Value> {
-    let is_job = |owner: &&Value| text(owner, "/kind") == JOB.kind && text(owner, "/apiVersion") == JOB.api_version();
-    meta::controller_of(pod).filter(is_job)
+fn owner(pod: &Pod) -> Option<&OwnerReference> {
+    let is_job = |owner: &&OwnerReference| owner.kind() == JOB.kind && owner.api_version() == JOB.api_version();
+    controller_of(pod).filter(is_job)
 }
 
-fn is_of(pod: &Value, uid: &str) -> bool {
-    owner(pod).is_some_and(|owner| text(owner, "/uid") == uid)
+fn is_of(pod: &Pod, uid: &str) -> bool {
+    owner(pod).is_some_and(|owner| owner.uid() == uid)
 }
 
 /// Returns whether the pod has the tracking finalizer.
-fn is_tracked(pod: &Value) -> bool {
+fn is_tracked(pod: &Pod) -> bool {
     meta::finalizers(pod).any(|one| one == TRACKING)
 }
 
 /// Returns whether another controller manages the Job.
-fn is_foreign(job: &Value) -> bool {
-    let manager = text(job, "/spec/managedBy");
+fn is_foreign(job: &Job) -> bool {
+    let manager = job.spec().managed_by();
     !manager.is_empty() && manager != MANAGER
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if let Some(pod) = key.name.strip_prefix(ORPHAN) {
-        let pod = view.get(&POD, &key.namespace, pod);
+        let pod = view.pods().get(&key.namespace, pod);
         return Plan { actions: pod.and_then(|pod| sync_orphan(view, &pod)).into_iter().collect(), wake_at: None };
     }
-    let job = view.get(&JOB, &key.namespace, &key.name).filter(|job| !is_foreign(job) && !is_finished(job));
+    let job = view.jobs().get(&key.namespace, &key.name).filter(|job| !is_foreign(job) && !is_finished(job));
     job.map(|job| sync_job(view, &job, now)).unwrap_or_default()
 }
 
 /// Removes the finalizer of a pod whose Job is deleted or finished. Lets a matching Job adopt a pod without a
 /// controller.
-fn sync_orphan(view: &dyn View, pod: &Value) -> Option<Action> {
+fn sync_orphan(view: &dyn View, pod: &Pod) -> Option<Action> {
     let namespace = meta::namespace(pod);
-    let Some(controller) = meta::controller_of(pod) else {
-        let can_adopt = |job: &Object| can_adopt(job, pod) && !is_finished(job) && !is_foreign(job);
-        let adopter = view.list(&JOB, namespace).find(can_adopt).filter(|_| !meta::is_being_deleted(pod));
+    let Some(controller) = controller_of(pod) else {
+        let can_adopt = |job: &Job| can_adopt(job, pod) && !is_finished(job) && !is_foreign(job);
+        let adopter = view.jobs().list(namespace).find(can_adopt).filter(|_| !meta::is_being_deleted(pod));
         return adopter.map(|job| adopt_pod(pod, &job)).or_else(|| is_tracked(pod).then(|| remove_finalizer(pod)));
     };
     let owner = owner(pod).filter(|_| is_tracked(pod))?;
-    let job = view.get(&JOB, namespace, text(controller, "/name"));
-    match job.filter(|job| meta::uid(job) == text(owner, "/uid")) {
+    let job = view.jobs().get(namespace, controller.name());
+    match job.filter(|job| meta::uid(job) == owner.uid()) {
         Some(job) if is_foreign(&job) || !is_finished(&job) => None,
         _ => Some(remove_finalizer(pod)),
     }
 }
 
 /// Returns whether the Job selects the pod and can adopt it.
-fn can_adopt(job: &Value, pod: &Value) -> bool {
+fn can_adopt(job: &Job, pod: &Pod) -> bool {
     !meta::is_being_deleted(job) && selector(job).matches(&labels(pod))
 }
 
 /// Adopts a pod and adds the tracking finalizer.
-fn adopt_pod(pod: &Value, job: &Value) -> Action {
+fn adopt_pod(pod: &Pod, job: &Job) -> Action {
     let mut action = adopt(&POD, pod, job);
     if let Action::Patch { patch: Patch::Merge(patch), .. } = &mut action {
         let others = meta::finalizers(pod).filter(|one| *one != TRACKING);
@@ -144,7 +144,7 @@ fn adopt_pod(pod: &Value, job: &Value) -> Action {
 }
 
 /// Removes the tracking finalizer.
-fn remove_finalizer(pod: &Value) -> Action {
+fn remove_finalizer(pod: &Pod) -> Action {
     let others: Vec<Value> = meta::finalizers(pod).filter(|one| *one != TRACKING).map(Value::from).collect();
     let others = if others.is_empty() { Value::Null } else { others.into() };
     let patch = Patch::Merge(json!({ "metadata": { "finalizers": others } }));
@@ -152,22 +152,22 @@ fn remove_finalizer(pod: &Value) -> Action {
 }
 
 /// Adopts and releases pods. These actions must complete before any others.
-fn claim(view: &dyn View, job: &Value, all: &[Object]) -> Vec<Action> {
+fn claim(view: &dyn View, job: &Job, all: &[Pod]) -> Vec<Action> {
     let (is_deleting, pod_selector) = (meta::is_being_deleted(job), selector(job));
     let mismatched = all.iter().filter(|pod| !is_deleting && !pod_selector.matches(&labels(pod)));
     let mut actions: Vec<Action> = mismatched.map(|pod| release(&POD, pod, job)).collect();
     // `status.ready` is set once a Job has been reconciled, so this scan runs only for new Jobs.
-    if !is_deleting && job.pointer("/status/ready").is_none() {
-        let free = |pod: &Object| meta::controller_of(pod).is_none() && !meta::is_being_deleted(pod);
-        let orphans = view.matching(&POD, meta::namespace(job), &pod_selector).into_iter().filter(free);
+    if !is_deleting && job.status().ready_opt().is_none() {
+        let free = |pod: &Pod| controller_of(pod).is_none() && !meta::is_being_deleted(pod);
+        let orphans = view.pods().matching(meta::namespace(job), &pod_selector).into_iter().filter(free);
         actions.extend(orphans.map(|pod| adopt_pod(&pod, job)));
     }
     actions.truncate(BURST);
     actions
 }
 
-fn sync_job(view: &dyn View, job: &Value, now: Timestamp) -> Plan {
-    let all = controlled(view, &POD, job);
+fn sync_job(view: &dyn View, job: &Job, now: Timestamp) -> Plan {
+    let all = controlled::<Pod>(view, job);
     let claims = claim(view, job, &all);
     if !claims.is_empty() {
         return Plan { actions: claims, wake_at: None };
@@ -185,7 +185,7 @@ fn sync_job(view: &dyn View, job: &Value, now: Timestamp) -> Plan {
         }
         _ => {}
     }
-    let suspended = is_true(job, "/spec/suspend");
+    let suspended = job.spec().suspend();
     actions.extend(tracking::status_actions(&state, verdict.as_ref(), suspended));
     actions.extend(tracking::release_actions(&state, verdict.as_ref()));
     Plan { actions, wake_at }

@@ -8,10 +8,10 @@ use api::kinds::daemon_set::DAEMON_SET;
 use api::kinds::node::NODE;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
-use api::kinds::read::{items, text};
 use api::kinds::storage_class::{LOCAL, STORAGE_CLASS};
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Node, PersistentVolumeClaim, PodSpec};
 use jiff::Timestamp;
 
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
@@ -37,21 +37,24 @@ const LABELS: [&str; 2] = ["node-role.kubernetes.io/control-plane", "node-role.k
 const VALUES: [&str; 2] = ["true", ""];
 
 fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
-    let is_waiting =
-        |claim: &Value| text(claim, "/spec/storageClassName") == CLASS && text(claim, "/spec/volumeName").is_empty();
-    keys.extend(change.after().filter(|claim| is_waiting(claim)).map(|_| Key::new(CLASS, "")));
+    let is_waiting = |claim: &PersistentVolumeClaim| {
+        claim.spec().storage_class_name() == CLASS && claim.spec().volume_name().is_empty()
+    };
+    keys.extend(
+        change.after_as::<PersistentVolumeClaim>().filter(|claim| is_waiting(claim)).map(|_| Key::new(CLASS, "")),
+    );
 }
 
 fn of_pod_spec(change: &dyn Change, pointer: &str, keys: &mut Vec<Key>) {
     let object = LABELS.iter().any(|label| change.may_have(label)).then(|| change.after()).flatten();
-    let Some(spec) = object.as_ref().and_then(|object| object.pointer(pointer)) else { return };
-    let terms = items(spec, "/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms");
-    for label in LABELS.into_iter().filter(|_| text(spec, "/nodeName").is_empty()) {
-        let expressions =
-            terms.iter().flat_map(|term| items(term, "/matchExpressions")).filter(|one| one["key"] == label);
-        let required = expressions.filter_map(|one| match text(one, "/operator") {
+    let Some(spec) = object.as_ref().and_then(|object| object.pointer(pointer)).map(PodSpec::of) else { return };
+    let terms =
+        spec.affinity().node_affinity().required_during_scheduling_ignored_during_execution().node_selector_terms();
+    for label in LABELS.into_iter().filter(|_| spec.node_name().is_empty()) {
+        let expressions = terms.iter().flat_map(|term| term.match_expressions()).filter(|one| one.key() == label);
+        let required = expressions.filter_map(|one| match one.operator() {
             "Exists" => Some(VALUES[0]),
-            "In" => VALUES.into_iter().find(|value| items(one, "/values").iter().any(|listed| listed == *value)),
+            "In" => VALUES.into_iter().find(|value| one.values().iter().any(|listed| listed == *value)),
             _ => None,
         });
         let value =
@@ -73,7 +76,7 @@ fn create_class(view: &dyn View) -> Option<Action> {
     let object = json!({
         "metadata": { "name": CLASS }, "provisioner": LOCAL, "reclaimPolicy": "Delete", "volumeBindingMode": "WaitForFirstConsumer",
     });
-    view.get(&STORAGE_CLASS, "", CLASS).is_none().then_some(Action::Create {
+    view.storage_classes().get("", CLASS).is_none().then_some(Action::Create {
         kind: &STORAGE_CLASS,
         namespace: String::new(),
         object,
@@ -82,21 +85,23 @@ fn create_class(view: &dyn View) -> Option<Action> {
 
 /// Once any node has the label, the administrator decides which nodes do.
 fn label_voters(view: &dyn View, label: &str, value: &str) -> Vec<Action> {
-    if view.list(&NODE, "").any(|node| meta::label(&node, label).is_some()) {
+    if view.nodes().list("").any(|node| meta::label(&node, label).is_some()) {
         return Vec::new();
     }
     let voters = view.cluster().members.iter().filter(|member| view.cluster().voters.contains(&member.id));
-    let patch = |node: &Value| Action::Patch {
+    let patch = |node: &Node| Action::Patch {
         target: Target::of(&NODE, node),
         part: "",
         patch: Patch::Merge(json!({ "metadata": { "labels": { label: value } } })),
         only: Preconditions::uid(node),
     };
-    voters.filter_map(|voter| view.get(&NODE, "", &voter.name)).map(|node| patch(&node)).collect()
+    voters.filter_map(|voter| view.nodes().get("", &voter.name)).map(|node| patch(&node)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use api_json::Value;
+
     use super::*;
     use crate::view::Member;
     use crate::world::World;

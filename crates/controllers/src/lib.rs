@@ -36,6 +36,7 @@ pub mod horizontal_pod_autoscaler;
 pub mod ingress;
 pub mod job;
 pub mod k3s_compat;
+mod lister;
 pub mod load_balancer;
 pub mod metrics_services;
 pub mod namespace;

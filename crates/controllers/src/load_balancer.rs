@@ -21,6 +21,7 @@ use api::kinds::node::NODE;
 use api::kinds::service::SERVICE;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{ConfigMap, EndpointSlice, Node, Service};
 use assign::{AssignError, Outcome, assign};
 use jiff::Timestamp;
 pub use nodes::EXCLUDED;
@@ -29,7 +30,6 @@ pub use ownership::CLASS;
 use request::{AddressRequest, ingress};
 use settings::Settings;
 
-use crate::view::Object;
 use crate::{Action, Change, Controller, Event, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch};
 
 /// The load balancer controller.
@@ -66,11 +66,11 @@ fn settings_key() -> Key {
 }
 
 fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (before, after) = (change.before(), change.after());
-    let relevant_state = |service: &Object| {
-        let status = service.pointer("/status/loadBalancer").cloned();
+    let (before, after) = (change.before_as::<Service>(), change.after_as::<Service>());
+    let relevant_state = |service: &Service| {
+        let status = service.status().load_balancer_opt().cloned();
         ownership::is_load_balancer(service)
-            .then(|| (service["spec"].clone(), status, annotations(service), meta::is_being_deleted(service)))
+            .then(|| (service.spec().clone(), status, annotations(service), meta::is_being_deleted(service)))
     };
     if before.as_ref().and_then(relevant_state) != after.as_ref().and_then(relevant_state) {
         keys.push(addresses());
@@ -80,30 +80,30 @@ fn of_service(change: &dyn Change, keys: &mut Vec<Key>) {
     }
 }
 
-fn annotations(service: &Value) -> Vec<(String, String)> {
+fn annotations(service: &Service) -> Vec<(String, String)> {
     meta::annotations(service).map(|(name, text)| (name.to_owned(), text.to_owned())).collect()
 }
 
 /// Endpoint changes affect only Services with `externalTrafficPolicy: Local`.
 fn of_slice(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (before, after) = (change.before(), change.after());
-    let ready = |slice: &Option<Object>| {
+    let (before, after) = (change.before_as::<EndpointSlice>(), change.after_as::<EndpointSlice>());
+    let ready = |slice: &Option<EndpointSlice>| {
         slice
-            .as_deref()
+            .as_ref()
             .map(|slice| nodes::ready_nodes(slice).into_iter().map(str::to_owned).collect::<Vec<_>>())
             .unwrap_or_default()
     };
     let Some(slice) = after.as_ref().or(before.as_ref()).filter(|_| ready(&before) != ready(&after)) else { return };
     let name = meta::label(slice, SERVICE_NAME).unwrap_or_default();
-    let concerns = |service: &Object| ownership::is_load_balancer(service) && AddressRequest::of(service).is_local;
-    if change.get_in_namespace(&SERVICE, name).iter().any(concerns) {
+    let concerns = |service: &Service| ownership::is_load_balancer(service) && AddressRequest::of(service).is_local;
+    if change.get::<Service>(name).iter().any(concerns) {
         keys.push(addresses());
     }
 }
 
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let relevant_state = |node: Option<Object>| node.map(|node| nodes::relevant_state(&node));
-    if relevant_state(change.before()) != relevant_state(change.after()) {
+    let relevant_state = |node: Option<Node>| node.map(|node| nodes::relevant_state(&node));
+    if relevant_state(change.before_as::<Node>()) != relevant_state(change.after_as::<Node>()) {
         keys.push(addresses());
     }
 }
@@ -118,12 +118,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     if !key.namespace.is_empty() {
         return Plan { actions: clean_up(view, key), wake_at: None };
     }
-    let config = view.get(&CONFIG_MAP, NAMESPACE, settings::NAME);
+    let config = view.config_maps().get(NAMESPACE, settings::NAME);
     let settings = Settings::read(config.as_deref());
     if *key == settings_key() {
         let invalid = config.iter().flat_map(|config| settings.errors.iter().map(move |message| (config, message)));
         let to_event =
-            |(config, message): (&Object, &String)| event(config, "Warning", "InvalidSetting", message.clone());
+            |(config, message): (&ConfigMap, &String)| event(config, "Warning", "InvalidSetting", message.clone());
         return Plan { actions: invalid.map(to_event).collect(), wake_at: None };
     }
     let mut actions: Vec<Vec<Action>> = changes(view, &settings, now);
@@ -134,21 +134,21 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 
 /// Returns the writes, grouped by Service.
 fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Action>> {
-    let services = view.selected(&SERVICE, "spec.type", "LoadBalancer").collect::<Vec<_>>();
+    let services = view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>();
     if services.is_empty() {
         return Vec::new();
     }
-    let is_ours = |service: &&Object| {
+    let is_ours = |service: &&Service| {
         ownership::is_of_class(service) && ownership::owns_addresses(service) && !meta::is_being_deleted(service)
     };
-    let (ours, others): (Vec<&Object>, Vec<&Object>) = services.iter().partition(is_ours);
+    let (ours, others): (Vec<&Service>, Vec<&Service>) = services.iter().partition(is_ours);
     let nodes = Nodes::of(view);
-    let is_left = |service: &&Object| match settings.enabled {
+    let is_left = |service: &&Service| match settings.enabled {
         Some(is_enabled) => !is_enabled,
         None => nodes.cloud_managed && !ownership::has_explicit_class(service),
     };
-    let (left, ours): (Vec<&Object>, Vec<&Object>) = ours.into_iter().partition(is_left);
-    let left = left.into_iter().map(|service| withdraw(service));
+    let (left, ours): (Vec<&Service>, Vec<&Service>) = ours.into_iter().partition(is_left);
+    let left = left.into_iter().map(withdraw);
     if ours.is_empty() {
         return left.filter(|actions| !actions.is_empty()).collect();
     }
@@ -162,9 +162,9 @@ fn changes(view: &dyn View, settings: &Settings, now: Timestamp) -> Vec<Vec<Acti
     left.chain(written).filter(|actions| !actions.is_empty()).collect()
 }
 
-fn publish(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
+fn publish(service: &Service, addresses: &[IpAddr]) -> Vec<Action> {
     let points: Vec<Value> = addresses.iter().map(|ip| json!({ "ip": ip.to_string(), "ipMode": "VIP" })).collect();
-    let mut status = service["status"].clone();
+    let mut status = service.status().to_value();
     condition::remove(&mut status, READY);
     status["loadBalancer"]["ingress"] = json!(points);
     let mut finalizers: Vec<&str> = meta::finalizers(service).collect();
@@ -182,8 +182,8 @@ fn publish(service: &Value, addresses: &[IpAddr]) -> Vec<Action> {
 }
 
 /// Records why a Service has no address. Emits an Event only if the status changed.
-fn report_pending(service: &Value, error: &AssignError, now: Timestamp) -> Vec<Action> {
-    let mut status = service["status"].clone();
+fn report_pending(service: &Service, error: &AssignError, now: Timestamp) -> Vec<Action> {
+    let mut status = service.status().to_value();
     status["loadBalancer"] = json!({});
     let not_ready = json!({ "type": READY, "status": "False", "reason": error.reason, "message": error.message });
     condition::set(&mut status, not_ready, now);
@@ -194,8 +194,8 @@ fn report_pending(service: &Value, error: &AssignError, now: Timestamp) -> Vec<A
 }
 
 /// Removes the assigned addresses, so that another load balancer can take over.
-fn withdraw(service: &Value) -> Vec<Action> {
-    let mut status = service["status"].clone();
+fn withdraw(service: &Service) -> Vec<Action> {
+    let mut status = service.status().to_value();
     status["loadBalancer"] = json!({});
     condition::remove(&mut status, READY);
     let ours = !ingress(service).is_empty();
@@ -210,18 +210,18 @@ fn withdraw(service: &Value) -> Vec<Action> {
 
 /// Removes the finalizer of a Service that no longer needs a load balancer.
 fn clean_up(view: &dyn View, key: &Key) -> Vec<Action> {
-    let service = view.get(&SERVICE, &key.namespace, &key.name).filter(|service| ownership::waits_for_cleanup(service));
+    let service = view.services().get(&key.namespace, &key.name).filter(ownership::waits_for_cleanup);
     let Some(service) = service else { return Vec::new() };
     let left: Vec<&str> = meta::finalizers(&service).filter(|name| *name != ownership::CLEANUP).collect();
     let begin = event(&service, "Normal", "DeletingLoadBalancer", "Deleting load balancer".to_owned());
     let end = event(&service, "Normal", "DeletedLoadBalancer", "Deleted load balancer".to_owned());
-    let status = service["status"].clone();
+    let status = service.status().to_value();
     write(&service, &status, &left).map(|write| vec![begin, write.then(end)]).unwrap_or_default()
 }
 
 /// Writes the status and finalizers together. Returns `None` if neither changed.
-fn write(service: &Value, status: &Value, finalizers: &[&str]) -> Option<Action> {
-    let same = service["status"] == *status && meta::finalizers(service).eq(finalizers.iter().copied());
+fn write(service: &Service, status: &Value, finalizers: &[&str]) -> Option<Action> {
+    let same = status == service.status() && meta::finalizers(service).eq(finalizers.iter().copied());
     (!same).then(|| Action::Patch {
         target: Target::of(&SERVICE, service),
         part: "status",

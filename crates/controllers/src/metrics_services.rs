@@ -9,10 +9,10 @@ use std::net::IpAddr;
 use api::kinds::custom_resource_definition::CUSTOM_RESOURCE_DEFINITION;
 use api::kinds::endpoints::ENDPOINTS;
 use api::kinds::node::NODE;
-use api::kinds::read::{items, text};
 use api::kinds::service::{SERVICE, fields};
 use api::{address, meta};
 use api_json::{Value, json};
+use api_views::{Node, Service};
 use jiff::Timestamp;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Target, View, Watch};
@@ -96,7 +96,7 @@ fn of_definition(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
-    let [before, after] = [change.before(), change.after()].map(|node| node_address(&*node?));
+    let [before, after] = [change.before_as::<Node>(), change.after_as::<Node>()].map(|node| node_address(&node?));
     if before != after {
         keys.push(DNS.key());
     }
@@ -104,9 +104,9 @@ fn of_node(change: &dyn Change, keys: &mut Vec<Key>) {
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let Some(component) = COMPONENTS.into_iter().find(|one| one.key() == *key) else { return Plan::default() };
-    let definition = view.get(&CUSTOM_RESOURCE_DEFINITION, "", SERVICE_MONITORS);
-    let service = view.get(&SERVICE, NAMESPACE, component.service);
-    let action = match (service.as_deref(), definition.is_some()) {
+    let definition = view.custom_resource_definitions().get("", SERVICE_MONITORS);
+    let service = view.services().get(NAMESPACE, component.service);
+    let action = match (service.as_ref(), definition.is_some()) {
         (None, true) => {
             Some(Action::Create { kind: &SERVICE, namespace: NAMESPACE.into(), object: component.service() })
         }
@@ -135,8 +135,8 @@ impl Component {
     }
 
     /// Writes Endpoints, which older Prometheus setups read. They are mirrored to EndpointSlices for newer ones.
-    fn sync_endpoints(&self, view: &dyn View, service: Option<&Value>) -> Option<Action> {
-        let existing = view.get(&ENDPOINTS, NAMESPACE, self.service);
+    fn sync_endpoints(&self, view: &dyn View, service: Option<&Service>) -> Option<Action> {
+        let existing = view.endpoints().get(NAMESPACE, self.service);
         if existing.as_deref().is_some_and(|existing| !is_managed(existing)) {
             return None;
         }
@@ -174,15 +174,15 @@ fn voters(view: &dyn View) -> Vec<Value> {
 /// Omits Nodes that are not members, such as virtual kubelets, because they run no DNS server.
 fn nodes(view: &dyn View) -> Vec<Value> {
     let endpoint = |name: &str| {
-        let ip = node_address(&*view.get(&NODE, "", name)?)?;
+        let ip = node_address(&view.nodes().get("", name)?)?;
         Some(json!({ "ip": ip, "nodeName": name, "targetRef": { "kind": "Node", "name": name } }))
     };
     view.cluster().members.iter().filter_map(|member| endpoint(&member.name)).collect()
 }
 
-fn node_address(node: &Value) -> Option<IpAddr> {
-    let internal = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == "InternalIP");
-    first_routable(internal.filter_map(|one| text(one, "/address").parse().ok()))
+fn node_address(node: &Node) -> Option<IpAddr> {
+    let internal = node.status().addresses().iter().filter(|one| one.type_() == "InternalIP");
+    first_routable(internal.filter_map(|one| one.address().parse().ok()))
 }
 
 /// Selects one address, so that a dual-stack node is scraped once.
@@ -192,6 +192,8 @@ fn first_routable(mut addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr>
 
 #[cfg(test)]
 mod tests {
+    use api::kinds::read::{items, text};
+
     use super::*;
     use crate::view::Member;
     use crate::world::World;

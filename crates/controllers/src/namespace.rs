@@ -5,9 +5,9 @@
 
 use api::kinds::namespace::{FINALIZER, NAMESPACE};
 use api::kinds::pod::POD;
-use api::kinds::read::items;
 use api::meta;
 use api_json::Value;
+use api_views::Namespace;
 use jiff::Timestamp;
 
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
@@ -39,7 +39,7 @@ fn of_removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let dying = view.get(&NAMESPACE, "", &key.name).filter(|namespace| meta::is_being_deleted(namespace));
+    let dying = view.namespaces().get("", &key.name).filter(|namespace| meta::is_being_deleted(namespace));
     let Some(namespace) = dying else { return Plan::default() };
     let (mut actions, left) = contents(view, &key.name);
     let Some(left) = left else { return Plan { actions, wake_at: Some(now) } };
@@ -54,7 +54,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 /// there is more to delete than fits in one run.
 fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingContent>) {
     let (mut deletes, mut left) = (Vec::new(), RemainingContent::default());
-    let has_pods = view.list(&POD, namespace).next().is_some();
+    let has_pods = view.pods().list(namespace).next().is_some();
     for kind in Kinds::Namespaced.each(view.catalog()).filter(|kind| !has_pods || std::ptr::eq(*kind, &raw const POD)) {
         for object in view.list(kind, namespace) {
             let dying = meta::is_being_deleted(&object);
@@ -77,25 +77,25 @@ fn contents(view: &dyn View, namespace: &str) -> (Vec<Action>, Option<RemainingC
 }
 
 /// Removes this controller's finalizer, if present.
-fn finalize(namespace: &Value) -> Option<Action> {
-    let finalizers = items(namespace, "/spec/finalizers");
+fn finalize(namespace: &Namespace) -> Option<Action> {
+    let finalizers = namespace.spec().finalizers();
     let others: Vec<Value> = finalizers.iter().filter(|one| *one != FINALIZER).cloned().collect();
     if others.len() == finalizers.len() {
         return None;
     }
     let mut object = namespace.clone();
     object["spec"]["finalizers"] = others.into();
-    Some(Action::Update { kind: &NAMESPACE, part: "finalize", object })
+    Some(Action::Update { kind: &NAMESPACE, part: "finalize", object: object.into() })
 }
 
 /// Updates the status conditions if anything blocks or has blocked the deletion.
-fn update_conditions(namespace: &Value, left: &RemainingContent, now: Timestamp) -> Option<Action> {
-    if left.is_empty() && items(namespace, "/status/conditions").is_empty() {
+fn update_conditions(namespace: &Namespace, left: &RemainingContent, now: Timestamp) -> Option<Action> {
+    if left.is_empty() && namespace.status().conditions().is_empty() {
         return None;
     }
     let mut object = namespace.clone();
     conditions::set_all(&mut object["status"], &left.conditions(), now);
-    (object != *namespace).then_some(Action::Update { kind: &NAMESPACE, part: "status", object })
+    (object != *namespace).then_some(Action::Update { kind: &NAMESPACE, part: "status", object: object.into() })
 }
 
 #[cfg(test)]

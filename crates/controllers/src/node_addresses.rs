@@ -2,15 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::kinds::node::NODE;
-use api::kinds::read::{items, text};
-use api::kinds::service::SERVICE;
 use api::{condition, meta};
-use api_json::Value;
+use api_views::{Node, Service};
 use ingress_routes::{IngressAddress, Name};
 
 use crate::load_balancer::EXCLUDED;
-use crate::view::Object;
 use crate::{Change, Key, View, node_labels};
 
 /// The maximum number of published addresses, which is enough for any resolver.
@@ -21,25 +17,25 @@ type OccupiedPorts = BTreeMap<String, BTreeMap<u16, Name>>;
 
 /// Enqueues `key` if a node's addresses changed. Most node updates do not change them.
 pub(crate) fn of_node(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
-    let reached = |node: Option<Object>| node.map(|node| addresses(&node)).unwrap_or_default();
-    if reached(change.before()) != reached(change.after()) {
+    let reached = |node: Option<Node>| node.map(|node| addresses(&node)).unwrap_or_default();
+    if reached(change.before_as()) != reached(change.after_as()) {
         keys.push(key);
     }
 }
 
 /// Enqueues `key` if the node ports that a LoadBalancer Service occupies changed.
 pub(crate) fn of_service(change: &dyn Change, key: Key, keys: &mut Vec<Key>) {
-    let has = |service: Option<Object>| service.map(|service| occupied_ports(&[service])).unwrap_or_default();
-    if has(change.before()) != has(change.after()) {
+    let has = |service: Option<Service>| service.map(|service| occupied_ports(&[service])).unwrap_or_default();
+    if has(change.before_as()) != has(change.after_as()) {
         keys.push(key);
     }
 }
 
 /// Returns the addresses of all nodes that serve traffic.
 pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
-    let occupied_ports = occupied_ports(&view.selected(&SERVICE, "spec.type", "LoadBalancer").collect::<Vec<_>>());
+    let occupied_ports = occupied_ports(&view.services().selected("spec.type", "LoadBalancer").collect::<Vec<_>>());
     let excluded = view.gateway_evaluator().findings.excluded_nodes;
-    let each = view.list(&NODE, "").filter(|node| !excluded.contains(meta::name(node))).flat_map(|node| {
+    let each = view.nodes().list("").filter(|node| !excluded.contains(meta::name(node))).flat_map(|node| {
         let all = addresses(&node).into_iter().map(|(ip, behind)| {
             let taken = behind.iter().filter_map(|ip| occupied_ports.get(ip)).flatten();
             IngressAddress { ip, taken: taken.map(|(port, service)| (*port, service.clone())).collect() }
@@ -49,32 +45,29 @@ pub(crate) fn list(view: &dyn View) -> Vec<IngressAddress> {
     each.take(ADDRESSES_MAX).collect()
 }
 
-fn occupied_ports(services: &[Object]) -> OccupiedPorts {
+fn occupied_ports(services: &[Service]) -> OccupiedPorts {
     let mut occupied_ports = OccupiedPorts::new();
     for service in services {
-        let tcp = items(service, "/spec/ports").iter().filter(|port| ["", "TCP"].contains(&text(port, "/protocol")));
-        let ports = tcp.filter_map(|port| u16::try_from(port.get("port")?.as_u64()?).ok());
+        let tcp = service.spec().ports().iter().filter(|port| ["", "TCP"].contains(&port.protocol()));
+        let ports = tcp.filter_map(|port| u16::try_from(port.port_opt()?).ok());
         let ports: BTreeSet<u16> = ports.collect();
-        let points = items(service, "/status/loadBalancer/ingress").iter();
-        for point in points.filter(|point| ["", "VIP"].contains(&text(point, "/ipMode"))) {
+        let points = service.status().load_balancer().ingress().iter();
+        for point in points.filter(|point| ["", "VIP"].contains(&point.ip_mode())) {
             let name = || Name::new(meta::namespace(service), meta::name(service));
-            occupied_ports
-                .entry(text(point, "/ip").to_owned())
-                .or_default()
-                .extend(ports.iter().map(|port| (*port, name())));
+            occupied_ports.entry(point.ip().to_owned()).or_default().extend(ports.iter().map(|port| (*port, name())));
         }
     }
     occupied_ports
 }
 
 /// Returns a node's external addresses, or else its internal ones. Each comes with the node addresses that it maps to.
-fn addresses(node: &Value) -> Vec<(String, Vec<String>)> {
+fn addresses(node: &Node) -> Vec<(String, Vec<String>)> {
     if !condition::holds(node, "Ready") || meta::label(node, EXCLUDED).is_some() || meta::is_being_deleted(node) {
         return Vec::new();
     }
     let of = |kind: &str| -> Vec<String> {
-        let all = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == kind);
-        all.map(|one| text(one, "/address").to_owned()).collect()
+        let all = node.status().addresses().iter().filter(|one| one.type_() == kind);
+        all.map(|one| one.address().to_owned()).collect()
     };
     let (external, internal) = (of("ExternalIP"), of("InternalIP"));
     match external.is_empty() {

@@ -13,9 +13,9 @@ mod taints;
 use api::kinds::lease::LEASE;
 use api::kinds::node::{MEMBER_ID, NODE};
 use api::kinds::pod::{NODE_INDEX, POD};
-use api::kinds::read::text;
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Node, Pod};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::view::Outage;
@@ -64,7 +64,7 @@ fn leases(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(node) = view.get(&NODE, "", &key.name) else { return Plan::default() };
+    let Some(node) = view.nodes().get("", &key.name) else { return Plan::default() };
     if is_former(view.cluster(), &node) {
         let delete =
             Action::Delete { target: Target::of(&NODE, &node), only: Preconditions::uid(&node), propagation: None };
@@ -89,25 +89,25 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
         actions.push(patched(&node, "", Patch::Merge(json!({ "spec": { "taints": desired } }))));
     }
     if is_down && !reachable {
-        actions.extend(view.by_index(&POD, NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
+        actions.extend(view.pods().by_index(NODE_INDEX, &key.name).filter_map(|pod| not_ready(&pod, now)));
     }
     Plan { actions, wake_at: wake_at.or(grace_ends) }
 }
 
 /// Returns whether the node's member has left or was removed.
-fn is_former(cluster: &Cluster, node: &Value) -> bool {
+fn is_former(cluster: &Cluster, node: &Node) -> bool {
     let id = meta::annotation(node, MEMBER_ID);
     id.is_some_and(|id| !cluster.members.is_empty() && !cluster.members.iter().any(|member| member.id == id))
 }
 
 /// Returns when the node counts as down, or `None` while it is reachable.
-fn down_at(view: &dyn View, node: &Value) -> Option<Timestamp> {
+fn down_at(view: &dyn View, node: &Node) -> Option<Timestamp> {
     if let Some(member) = view.cluster().member(meta::name(node)) {
         return member.outage.map(|outage| after(outage.since, MEMBER_GRACE));
     }
-    let lease = view.get(&LEASE, LEASES, meta::name(node))?;
+    let lease = view.leases().get(LEASES, meta::name(node))?;
     // A fresh Lease is checked again when it would expire.
-    meta::parse_time(text(&lease, "/spec/renewTime")).map(|renewed| after(renewed, LEASE_GRACE))
+    meta::parse_time(lease.spec().renew_time()).map(|renewed| after(renewed, LEASE_GRACE))
 }
 
 /// Returns `timeAdded` for a new taint. For an unreachable node, this is the start of the outage.
@@ -119,17 +119,17 @@ fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
     at.checked_add(wait).unwrap_or(Timestamp::MAX)
 }
 
-fn patched(node: &Value, part: &'static str, patch: Patch) -> Action {
+fn patched(node: &Node, part: &'static str, patch: Patch) -> Action {
     Action::Patch { target: Target::of(&NODE, node), part, patch, only: Preconditions::unchanged(node) }
 }
 
-fn not_ready_event(node: &Value) -> Action {
+fn not_ready_event(node: &Node) -> Action {
     let message = format!("Node {} status is now: NodeNotReady", meta::name(node));
     PendingEvent::normal("NodeNotReady", message).record(node, "node-controller")
 }
 
 /// Marks a pod on an unreachable node as not ready, so it gets no traffic. The kubelet reverts this when it returns.
-fn not_ready(pod: &Value, now: Timestamp) -> Option<Action> {
+fn not_ready(pod: &Pod, now: Timestamp) -> Option<Action> {
     let conditions = conditions::not_ready(pod, now)?;
     let patch = Patch::Merge(json!({ "status": { "conditions": conditions } }));
     Some(Action::Patch { target: Target::of(&POD, pod), part: "status", patch, only: Preconditions::unchanged(pod) })

@@ -15,13 +15,12 @@ use api::kinds::persistent_volume::index::{self, unclaimed_class};
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::persistent_volume_claim::index::UNBOUND;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::storage_class::{STORAGE_CLASS, is_default};
 use api::meta;
 use api_json::Value;
+use api_views::{PersistentVolume, PersistentVolumeClaim, StorageClass};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::view::Object;
 use crate::workload::{PendingEvent, sooner};
 use crate::{Action, Change, Controller, Key, Kinds, Plan, View, Watch, change};
 
@@ -65,7 +64,7 @@ fn class_key(class: &str) -> Key {
 
 /// Enqueues the volume, its old and new claim, the claims that name it and, if it is free, the claims of its class.
 fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
+    let (old, new) = (change.before_as::<PersistentVolume>(), change.after_as::<PersistentVolume>());
     keys.push(Key::new("", change.name()));
     keys.push(Key::new("", format!("volume/{}", change.name())));
     let claims = [&old, &new].into_iter().flatten().filter_map(|volume| index::claim(volume));
@@ -75,16 +74,16 @@ fn of_volume(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the claim and its old and new volume.
 fn of_claim(change: &dyn Change, keys: &mut Vec<Key>) {
-    let (old, new) = (change.before(), change.after());
+    let (old, new) = (change.before_as::<PersistentVolumeClaim>(), change.after_as::<PersistentVolumeClaim>());
     change::itself(change, keys);
-    let volumes = [&old, &new].into_iter().flatten().map(|claim| text(claim, "/spec/volumeName"));
+    let volumes = [&old, &new].into_iter().flatten().map(|claim| claim.spec().volume_name());
     keys.extend(volumes.filter(|name| !name.is_empty()).map(|name| Key::new("", name)));
 }
 
 /// Enqueues the class's pending claims. A default class also enqueues claims without a class.
 fn of_class(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(class_key(change.name()));
-    if change.after().is_some_and(|class| is_default(&class)) {
+    if change.after_as::<StorageClass>().is_some_and(|class| is_default(&class)) {
         keys.push(class_key(""));
     }
 }
@@ -101,7 +100,7 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     let mut run = Run { view, now, taken: BTreeSet::new() };
     match (key.namespace.as_str(), key.name.as_str()) {
         ("", awaited) if awaited.contains('/') => run.sync_pending(awaited),
-        ("", name) => view.get(&PERSISTENT_VOLUME, "", name).map(|one| plan(run.volume(&one))).unwrap_or_default(),
+        ("", name) => view.persistent_volumes().get("", name).map(|one| plan(run.volume(&one))).unwrap_or_default(),
         (namespace, name) => {
             let mut plan = run.claim(namespace, name);
             plan.actions.extend(first_use::record(view, namespace, name));
@@ -114,7 +113,8 @@ impl Run<'_> {
     /// Reconciles the claims that wait for a volume or class, oldest first. Drops their Events, which were already
     /// recorded.
     fn sync_pending(&mut self, awaited: &str) -> Plan {
-        let mut claims: Vec<Object> = self.view.by_index(&PERSISTENT_VOLUME_CLAIM, UNBOUND, awaited).collect();
+        let mut claims: Vec<PersistentVolumeClaim> =
+            self.view.persistent_volume_claims().by_index(UNBOUND, awaited).collect();
         claims.sort_by_cached_key(|claim| meta::creation_timestamp(claim).to_owned());
         let mut all = Plan::default();
         for claim in claims {
@@ -142,6 +142,6 @@ fn warning(about: &Value, reason: &'static str, message: impl Into<String>) -> A
 }
 
 /// Sets a claim to Pending and records an Event with the reason.
-fn pending(claim: &Value, event: Action) -> Vec<Action> {
+fn pending(claim: &PersistentVolumeClaim, event: Action) -> Vec<Action> {
     bind::claim_phase(claim, "Pending", None).into_iter().chain([event]).collect()
 }

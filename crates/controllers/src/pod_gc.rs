@@ -7,12 +7,12 @@
 
 use api::kinds::node::NODE;
 use api::kinds::pod::{self, Condition, NODE_INDEX, POD, is_terminal};
-use api::kinds::read::{items, text};
 use api::{condition, meta};
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Node, OwnerReference, Pod};
 use jiff::{SignedDuration, Timestamp};
 
-use crate::view::Object;
+use crate::lister::controller_of;
 use crate::workload::sooner;
 use crate::{Action, Change, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
@@ -46,9 +46,9 @@ fn of_nodes(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the pod's node, the key for terminated pods if the pod is terminal, and the pod itself if it is to be deleted.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let Some(pod) = change.after() else { return };
-    if meta::is_being_deleted(&pod) || change.before().is_none() || is_terminal(&pod) {
-        keys.push(Key::new("", text(&pod, "/spec/nodeName")));
+    let Some(pod) = change.after_as::<Pod>() else { return };
+    if meta::is_being_deleted(&pod) || change.before_as::<Pod>().is_none() || is_terminal(&pod) {
+        keys.push(Key::new("", pod.spec().node_name()));
     }
     if is_terminal(&pod) {
         keys.push(Key::new("", TERMINATED_KEY));
@@ -61,12 +61,12 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
     match key.name.as_str() {
         pod if !key.namespace.is_empty() => {
-            let lost = view.get(&POD, &key.namespace, pod).filter(|pod| is_replica_lost_to_shutdown(pod));
-            Plan { actions: lost.iter().map(|pod| remove(pod)).collect(), wake_at: None }
+            let lost = view.pods().get(&key.namespace, pod).filter(is_replica_lost_to_shutdown);
+            Plan { actions: lost.iter().map(remove).collect(), wake_at: None }
         }
         TERMINATED_KEY => Plan { actions: collect_terminated(view), wake_at: None },
         "" => Plan::default(),
-        node => match view.get(&NODE, "", node) {
+        node => match view.nodes().get("", node) {
             Some(object) => Plan { actions: collect_out_of_service(view, &object), wake_at: None },
             None if is_gone(view, node) => orphaned(view, node, now),
             None => Plan::default(),
@@ -75,12 +75,12 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Force-deletes the terminating pods of an out-of-service node.
-fn collect_out_of_service(view: &dyn View, node: &Value) -> Vec<Action> {
-    let has_taint = |key: &str| items(node, "/spec/taints").iter().any(|taint| text(taint, "/key") == key);
+fn collect_out_of_service(view: &dyn View, node: &Node) -> Vec<Action> {
+    let has_taint = |key: &str| node.spec().taints().iter().any(|taint| taint.key() == key);
     if condition::holds(node, "Ready") || !has_taint(OUT_OF_SERVICE) {
         return Vec::new();
     }
-    let pods = view.by_index(&POD, NODE_INDEX, meta::name(node)).filter(|pod| meta::is_being_deleted(pod));
+    let pods = view.pods().by_index(NODE_INDEX, meta::name(node)).filter(|pod| meta::is_being_deleted(pod));
     pods.take(BURST).map(|pod| remove(&pod)).collect()
 }
 
@@ -93,7 +93,7 @@ fn is_gone(view: &dyn View, node: &str) -> bool {
 /// Marks the pods of a deleted node as Failed, then deletes them.
 fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
     let mut plan = Plan::default();
-    for pod in view.by_index(&POD, NODE_INDEX, node).take(BURST) {
+    for pod in view.pods().by_index(NODE_INDEX, node).take(BURST) {
         if is_terminal(&pod) && condition::of(&pod, "DisruptionTarget").is_some() {
             plan.actions.push(remove(&pod));
             continue;
@@ -110,13 +110,13 @@ fn orphaned(view: &dyn View, node: &str, now: Timestamp) -> Plan {
 
 /// Returns when the pod's quarantine expires. The Node's deletion time is not recorded, so the wait starts at the pod's
 /// deletion timestamp, or else its creation.
-fn quarantine_end(pod: &Value, now: Timestamp) -> Timestamp {
+fn quarantine_end(pod: &Pod, now: Timestamp) -> Timestamp {
     let times = [meta::deletion_timestamp(pod), meta::creation_timestamp(pod)];
     let since = times.into_iter().find_map(meta::parse_time).unwrap_or(now);
     since.saturating_add(QUARANTINE).unwrap_or(now)
 }
 
-fn failed(pod: &Value, now: Timestamp) -> Action {
+fn failed(pod: &Pod, now: Timestamp) -> Action {
     let mut changed = pod.clone();
     let disrupted = Condition {
         r#type: "DisruptionTarget",
@@ -137,34 +137,36 @@ fn failed(pod: &Value, now: Timestamp) -> Action {
 
 /// Returns whether a pod is a replica that failed only because its node shut down. Its controller replaces it but never
 /// deletes it. Upstream keeps these pods, but does not shut down gracefully by default.
-fn is_replica_lost_to_shutdown(pod: &Value) -> bool {
-    let is_replica = |owner: &Value| ["ReplicaSet", "ReplicationController"].contains(&text(owner, "/kind"));
-    ["Terminated", "NodeShutdown"].contains(&text(pod, "/status/reason"))
+fn is_replica_lost_to_shutdown(pod: &Pod) -> bool {
+    let is_replica = |owner: &OwnerReference| ["ReplicaSet", "ReplicationController"].contains(&owner.kind());
+    ["Terminated", "NodeShutdown"].contains(&pod.status().reason())
         && is_terminal(pod)
-        && meta::controller_of(pod).is_some_and(is_replica)
+        && controller_of(pod).is_some_and(is_replica)
         && !meta::is_being_deleted(pod)
 }
 
 /// Deletes the terminated pods above the threshold: evicted pods first, then the oldest.
 fn collect_terminated(view: &dyn View) -> Vec<Action> {
-    let [succeeded, failed] = ["Succeeded", "Failed"].map(|phase| view.selected(&POD, "status.phase", phase));
+    let [succeeded, failed] = ["Succeeded", "Failed"].map(|phase| view.pods().selected("status.phase", phase));
     let surplus = (succeeded.len() + failed.len()).saturating_sub(MAX_TERMINATED);
     if surplus == 0 {
         return Vec::new();
     }
-    let mut all: Vec<Object> = succeeded.chain(failed).collect();
-    let evicted = |pod: &Value| text(pod, "/status/reason") == "Evicted";
+    let mut all: Vec<Pod> = succeeded.chain(failed).collect();
+    let evicted = |pod: &Pod| pod.status().reason() == "Evicted";
     all.sort_by_cached_key(|pod| (!evicted(pod), meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned()));
-    all.iter().take(surplus.min(BURST)).map(|pod| remove(pod)).collect()
+    all.iter().take(surplus.min(BURST)).map(remove).collect()
 }
 
 /// Deletes a pod without a grace period, because no kubelet will terminate it.
-fn remove(pod: &Value) -> Action {
+fn remove(pod: &Pod) -> Action {
     Action::ForceDelete { target: Target::of(&POD, pod), only: Preconditions::uid(pod) }
 }
 
 #[cfg(test)]
 mod tests {
+    use api_json::Value;
+
     use super::*;
     use crate::view::Member;
     use crate::world::World;

@@ -5,14 +5,14 @@
 //! when the set is new or the orphan changes. Pods that no longer match are released.
 
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::replication_controller::REPLICATION_CONTROLLER;
-use api::kinds::workload::count;
 use api::meta;
 use api_json::Value;
+use api_views::{Pod, ReplicaSet};
 use jiff::Timestamp;
 
+use crate::lister::controller_of;
 use crate::view::Object;
 use crate::workload::adoption::{Adoption, OwnedPods};
 use crate::workload::{
@@ -76,10 +76,12 @@ impl ReplicaManager {
     }
 
     fn sync(&self, view: &dyn View, set: &Value, now: Timestamp) -> Plan {
+        // A ReplicationController has the same fields, except for its selector.
+        let set = ReplicaSet::of(set);
         let OwnedPods { pods, mut actions } = self.adoption.pods(view, set);
-        let active: Vec<&Object> = pods.iter().filter(|pod| is_active(pod)).collect();
+        let active: Vec<&Pod> = pods.iter().filter(|pod| is_active(pod)).collect();
         let terminating = pods.iter().filter(|pod| is_terminating(pod)).count();
-        let desired = usize::try_from(count(set, "/spec/replicas")).unwrap_or_default();
+        let desired = usize::try_from(set.spec().replicas()).unwrap_or_default();
         let mut wake_at = None;
         let mut failure = None;
         let mut is_slow_start = false;
@@ -114,8 +116,8 @@ impl ReplicaManager {
         Plan { actions, wake_at: sooner(wake_at, later) }
     }
 
-    fn create(&self, view: &dyn View, set: &Value, count: usize) -> Vec<Action> {
-        let template = set.pointer("/spec/template").cloned().unwrap_or_default();
+    fn create(&self, view: &dyn View, set: &ReplicaSet, count: usize) -> Vec<Action> {
+        let template = set.spec().template().to_value();
         let one = |at: usize| {
             let name = fresh_name(view, &POD, set, at);
             let event = PendingEvent::normal("SuccessfulCreate", format!("Created pod: {name}"));
@@ -124,11 +126,11 @@ impl ReplicaManager {
         (0..count).map(one).collect()
     }
 
-    fn delete(&self, view: &dyn View, set: &Value, active: &[&Object], surplus: usize, now: Timestamp) -> Vec<Action> {
+    fn delete(&self, view: &dyn View, set: &Value, active: &[&Pod], surplus: usize, now: Timestamp) -> Vec<Action> {
         let related = related(view, set);
         let mut ranked = rank::ranked(active, &related, now);
         ranked.truncate(surplus.min(BURST));
-        let one = |pod: &Object| {
+        let one = |pod: &Pod| {
             let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
             delete_pod_then(pod, event.record(set, self.name))
         };
@@ -138,12 +140,12 @@ impl ReplicaManager {
 
 /// Returns the active pods of all ReplicaSets with the same owner. Pods on nodes with several of them are deleted
 /// first.
-fn related(view: &dyn View, set: &Value) -> Vec<Object> {
-    let owner = meta::controller_of(set).map(|owner| text(owner, "/uid").to_owned()).unwrap_or_default();
+fn related(view: &dyn View, set: &Value) -> Vec<Pod> {
+    let owner = controller_of(set).map(|owner| owner.uid().to_owned()).unwrap_or_default();
     let mut sets: Vec<Object> = view.by_owner(&owner).filter(|one| meta::kind(one) == "ReplicaSet").collect();
     if sets.is_empty() {
         sets.push(Object::new(set.clone()));
     }
-    let pods = sets.iter().flat_map(|set| controlled(view, &POD, set));
-    pods.filter(|pod| is_active(pod)).collect()
+    let pods = sets.iter().flat_map(|set| controlled::<Pod>(view, set));
+    pods.filter(is_active).collect()
 }

@@ -5,13 +5,13 @@
 //! Removing it earlier could race with the scheduler and leave the next allocation unprotected.
 
 use api::kinds::pod::{POD, is_terminal};
-use api::kinds::read::{items, text};
 use api::kinds::resource_claim::{FINALIZER, POD_CLAIM_NAME, RESOURCE_CLAIM, RESOURCE_CLAIM_TEMPLATE, claim_of_pod};
 use api::meta;
 use api_json::{Value, json};
+use api_views::{Pod, ResourceClaim, ResourceClaimConsumerReference};
 use jiff::Timestamp;
 
-use crate::view::Object;
+use crate::lister::controller_of;
 use crate::workload::{
     PendingEvent, controlled, fresh_name_from, is_controlled_by, owner_reference, strip_generated_suffix,
 };
@@ -45,13 +45,13 @@ fn key(namespace: &str, sort: &str, name: &str) -> Key {
 
 /// Enqueues a running pod, or the claims of a finished or deleted one.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let Some(pod) = change.after().or_else(|| change.before()) else { return };
-    let requested = items(&pod, "/spec/resourceClaims");
-    if requested.is_empty() && pod.pointer("/status/extendedResourceClaimStatus").is_none() {
+    let Some(pod) = change.after_as::<Pod>().or_else(|| change.before_as::<Pod>()) else { return };
+    let requested = pod.spec().resource_claims();
+    if requested.is_empty() && pod.status().extended_resource_claim_status_opt().is_none() {
         return;
     }
     if change.removed() || is_done(&pod) {
-        let extended = pod.pointer("/status/extendedResourceClaimStatus/resourceClaimName").and_then(Value::as_str);
+        let extended = pod.status().extended_resource_claim_status().resource_claim_name_opt();
         let claims = requested.iter().filter_map(|one| claim_of_pod(&pod, one)).chain(extended);
         keys.extend(claims.map(|claim| key(change.namespace(), CLAIMS, claim)));
     } else {
@@ -62,9 +62,9 @@ fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
 /// Enqueues the claim and the pod that owns it.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     keys.push(key(change.namespace(), CLAIMS, change.name()));
-    let claim = change.after().or_else(|| change.before());
-    let owner = claim.as_deref().and_then(meta::controller_of).filter(|owner| text(owner, "/kind") == "Pod");
-    keys.extend(owner.map(|owner| key(change.namespace(), PODS, text(owner, "/name"))));
+    let claim = change.after_as::<ResourceClaim>().or_else(|| change.before_as::<ResourceClaim>());
+    let owner = claim.as_deref().and_then(controller_of).filter(|owner| owner.kind() == "Pod");
+    keys.extend(owner.map(|owner| key(change.namespace(), PODS, owner.name())));
 }
 
 /// Enqueues the pods that wait for the template.
@@ -72,25 +72,24 @@ fn of_templates(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
         return;
     }
-    let waits = |pod: &Object| {
-        let mut requested = items(pod, "/spec/resourceClaims").iter();
-        requested
-            .any(|one| text(one, "/resourceClaimTemplateName") == change.name() && claim_of_pod(pod, one).is_none())
+    let waits = |pod: &Pod| {
+        let mut requested = pod.spec().resource_claims().iter();
+        requested.any(|one| one.resource_claim_template_name() == change.name() && claim_of_pod(pod, one).is_none())
     };
-    let pods = change.list_in_namespace(&POD).into_iter().filter(waits);
+    let pods = change.list::<Pod>().into_iter().filter(waits);
     keys.extend(pods.map(|pod| key(change.namespace(), PODS, meta::name(&pod))));
 }
 
 /// Returns whether the pod is not running and never will be.
-fn is_done(pod: &Value) -> bool {
-    is_terminal(pod) || meta::is_being_deleted(pod) && text(pod, "/spec/nodeName").is_empty()
+fn is_done(pod: &Pod) -> bool {
+    is_terminal(pod) || meta::is_being_deleted(pod) && pod.spec().node_name().is_empty()
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let named = |sort: &str| key.name.strip_prefix(sort);
     let actions = match (named(PODS), named(CLAIMS)) {
-        (Some(name), _) => view.get(&POD, &key.namespace, name).map(|pod| sync_pod(view, &pod)),
-        (_, Some(name)) => view.get(&RESOURCE_CLAIM, &key.namespace, name).map(|claim| sync_claim(view, &claim)),
+        (Some(name), _) => view.pods().get(&key.namespace, name).map(|pod| sync_pod(view, &pod)),
+        (_, Some(name)) => view.resource_claims().get(&key.namespace, name).map(|claim| sync_claim(view, &claim)),
         _ => None,
     };
     Plan { actions: actions.unwrap_or_default(), wake_at: None }
@@ -98,30 +97,30 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 
 /// Creates a pod's missing claims, records their names in its status, and reserves claims that no scheduler has
 /// reserved.
-fn sync_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
+fn sync_pod(view: &dyn View, pod: &Pod) -> Vec<Action> {
     if meta::is_being_deleted(pod) || is_done(pod) {
         return Vec::new();
     }
-    let made = controlled(view, &RESOURCE_CLAIM, pod);
-    let (mut actions, mut statuses) = (Vec::new(), items(pod, "/status/resourceClaimStatuses").to_vec());
-    for (at, requested) in items(pod, "/spec/resourceClaims").iter().enumerate() {
+    let made = controlled::<ResourceClaim>(view, pod);
+    let (mut actions, mut statuses) = (Vec::new(), pod.status().resource_claim_statuses().to_vec());
+    for (at, requested) in pod.spec().resource_claims().iter().enumerate() {
         let existing =
-            claim_of_pod(pod, requested).and_then(|name| view.get(&RESOURCE_CLAIM, meta::namespace(pod), name));
+            claim_of_pod(pod, requested).and_then(|name| view.resource_claims().get(meta::namespace(pod), name));
         let is_there = existing.as_ref().is_some_and(|claim| is_controlled_by(claim, pod));
-        let (name, template) = (text(requested, "/name"), text(requested, "/resourceClaimTemplateName"));
+        let (name, template) = (requested.name(), requested.resource_claim_template_name());
         if template.is_empty() || is_there {
             actions.extend(existing.and_then(|claim| reserve(pod, &claim)));
             continue;
         }
         match made.iter().find(|claim| meta::annotation(claim, POD_CLAIM_NAME) == Some(name)) {
             Some(claim) => {
-                statuses.retain(|one| text(one, "/name") != name);
-                statuses.push(json!({ "name": name, "resourceClaimName": meta::name(claim) }));
+                statuses.retain(|one| one.name() != name);
+                statuses.push(json!({ "name": name, "resourceClaimName": meta::name(claim) }).into());
             }
             None => actions.extend(create(view, pod, (name, template), at)),
         }
     }
-    if statuses != items(pod, "/status/resourceClaimStatuses") {
+    if statuses != pod.status().resource_claim_statuses() {
         let change = Patch::Merge(json!({ "status": { "resourceClaimStatuses": statuses } }));
         let only = Preconditions::uid(pod);
         actions.push(Action::Patch { target: Target::of(&POD, pod), part: "status", patch: change, only });
@@ -130,24 +129,24 @@ fn sync_pod(view: &dyn View, pod: &Value) -> Vec<Action> {
 }
 
 /// Reserves an allocated claim for a pod that was bound without the scheduler.
-fn reserve(pod: &Value, claim: &Value) -> Option<Action> {
-    let reserved = items(claim, "/status/reservedFor");
-    let is_free = claim.pointer("/status/allocation").is_some() && !text(pod, "/spec/nodeName").is_empty();
-    if !is_free || reserved.iter().any(|one| text(one, "/uid") == meta::uid(pod)) {
+fn reserve(pod: &Pod, claim: &ResourceClaim) -> Option<Action> {
+    let reserved = claim.status().reserved_for();
+    let is_free = claim.status().allocation_opt().is_some() && !pod.spec().node_name().is_empty();
+    if !is_free || reserved.iter().any(|one| one.uid() == meta::uid(pod)) {
         return None;
     }
     let own = json!({ "resource": "pods", "name": meta::name(pod), "uid": meta::uid(pod) });
-    let all: Vec<Value> = reserved.iter().cloned().chain([own]).collect();
+    let all: Vec<Value> = reserved.iter().map(|one| one.to_value()).chain([own]).collect();
     Some(status(claim, json!({ "reservedFor": all })))
 }
 
-fn status(claim: &Value, change: Value) -> Action {
+fn status(claim: &ResourceClaim, change: Value) -> Action {
     let patch = Patch::Merge(json!({ "status": change }));
     let only = Preconditions::unchanged(claim);
     Action::Patch { target: Target::of(&RESOURCE_CLAIM, claim), part: "status", patch, only }
 }
 
-fn create(view: &dyn View, pod: &Value, (name, template): (&str, &str), at: usize) -> Vec<Action> {
+fn create(view: &dyn View, pod: &Pod, (name, template): (&str, &str), at: usize) -> Vec<Action> {
     let unable = |why: String| {
         let message = format!("PodResourceClaim {name}: {why}");
         PendingEvent::warning("FailedResourceClaimCreation", message).record(pod, "resource_claim")
@@ -183,16 +182,16 @@ fn stem(pod: &str, claim: &str) -> String {
 }
 
 /// Removes finished pods from a claim's reservations, and deallocates the claim once it has none.
-fn sync_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
+fn sync_claim(view: &dyn View, claim: &ResourceClaim) -> Vec<Action> {
     let namespace = meta::namespace(claim);
-    let uses = |one: &&Value| {
-        let is_pod = text(one, "/apiGroup").is_empty() && text(one, "/resource") == "pods";
-        let pod = || view.get(&POD, namespace, text(one, "/name"));
-        !is_pod || pod().is_some_and(|pod| meta::uid(&pod) == text(one, "/uid") && !is_done(&pod))
+    let uses = |one: &&ResourceClaimConsumerReference| {
+        let is_pod = one.api_group().is_empty() && one.resource() == "pods";
+        let pod = || view.pods().get(namespace, one.name());
+        !is_pod || pod().is_some_and(|pod| meta::uid(&pod) == one.uid() && !is_done(&pod))
     };
-    let reserved = items(claim, "/status/reservedFor");
-    let users: Vec<Value> = reserved.iter().filter(uses).cloned().collect();
-    let is_allocated = claim.pointer("/status/allocation").is_some();
+    let reserved = claim.status().reserved_for();
+    let users: Vec<ResourceClaimConsumerReference> = reserved.iter().filter(uses).cloned().collect();
+    let is_allocated = claim.status().allocation_opt().is_some();
     let nothing = || json!({ "allocation": null, "reservedFor": null, "devices": null });
     if users.len() < reserved.len() {
         return vec![status(claim, if users.is_empty() { nothing() } else { json!({ "reservedFor": users }) })];
@@ -216,10 +215,10 @@ fn sync_claim(view: &dyn View, claim: &Value) -> Vec<Action> {
 }
 
 /// Deletes a generated claim whose pod still exists but no longer needs it.
-fn abandon(view: &dyn View, claim: &Value) -> Option<Action> {
-    let owner = meta::controller_of(claim).filter(|owner| text(owner, "/kind") == "Pod")?;
-    let pod = view.get(&POD, meta::namespace(claim), text(owner, "/name"))?;
-    let is_over = meta::uid(&pod) != text(owner, "/uid") || is_done(&pod);
+fn abandon(view: &dyn View, claim: &ResourceClaim) -> Option<Action> {
+    let owner = controller_of(claim).filter(|owner| owner.kind() == "Pod")?;
+    let pod = view.pods().get(meta::namespace(claim), owner.name())?;
+    let is_over = meta::uid(&pod) != owner.uid() || is_done(&pod);
     let only = Preconditions::uid(claim);
     is_over.then(|| Action::Delete { target: Target::of(&RESOURCE_CLAIM, claim), only, propagation: None })
 }

@@ -9,7 +9,6 @@ use api::kinds::Kind;
 use api::kinds::device_class::DEVICE_CLASS;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
-use api::kinds::read::entries;
 use api::kinds::resource_claim::RESOURCE_CLAIM;
 use api::kinds::resource_quota::RESOURCE_QUOTA;
 use api::kinds::service::SERVICE;
@@ -17,6 +16,7 @@ use api::meta;
 use api::quantity::{Format, Quantity};
 use api::quota::{self, Amounts};
 use api_json::{Value, json};
+use api_views::ResourceQuota;
 use jiff::Timestamp;
 
 use crate::view::Object;
@@ -44,15 +44,15 @@ fn of_reduced_usage(change: &dyn Change, keys: &mut Vec<Key>) {
     if std::ptr::eq(kind, &RESOURCE_QUOTA) || !(change.removed() || may_shrink) {
         return;
     }
-    for limit in change.list_in_namespace(&RESOURCE_QUOTA) {
-        let counts = entries(&limit, "/spec/hard").any(|(name, _)| quota::tracks(kind, name));
+    for limit in change.list::<ResourceQuota>() {
+        let counts = limit.spec().hard().keys().any(|name| quota::tracks(kind, name));
         if counts && (change.removed() || shrank(change, &limit)) {
             keys.push(Key::new(change.namespace(), meta::name(&limit)));
         }
     }
 }
 
-fn shrank(change: &dyn Change, limit: &Value) -> bool {
+fn shrank(change: &dyn Change, limit: &ResourceQuota) -> bool {
     let (Some(before), Some(after)) = (change.before(), change.after()) else { return false };
     // A terminating pod stops counting at its deadline, so a wake-up must be scheduled.
     let begins_to_end = !meta::is_being_deleted(&before) && meta::is_being_deleted(&after);
@@ -66,8 +66,8 @@ fn shrank(change: &dyn Change, limit: &Value) -> bool {
 /// Enqueues the quotas that count ResourceClaims, because a class decides which extended resource they count toward.
 fn of_device_class(change: &dyn Change, keys: &mut Vec<Key>) {
     // A class has no namespace, so this lists the quotas of all namespaces.
-    for limit in change.list_in_namespace(&RESOURCE_QUOTA) {
-        if entries(&limit, "/spec/hard").any(|(name, _)| quota::tracks(&RESOURCE_CLAIM, name)) {
+    for limit in change.list::<ResourceQuota>() {
+        if limit.spec().hard().keys().any(|name| quota::tracks(&RESOURCE_CLAIM, name)) {
             keys.push(Key::new(meta::namespace(&limit), meta::name(&limit)));
         }
     }
@@ -87,10 +87,10 @@ impl quota::Lookup for Snapshot<'_> {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(limit) = view.get(&RESOURCE_QUOTA, &key.namespace, &key.name) else { return Plan::default() };
+    let Some(limit) = view.resource_quotas().get(&key.namespace, &key.name) else { return Plan::default() };
     let mut wake_at = None;
-    let hard = limit.pointer("/spec/hard").cloned().unwrap_or_else(|| json!({}));
-    let names: Vec<&str> = entries(&limit, "/spec/hard").map(|(name, _)| name).collect();
+    let hard = Value::from(limit.spec().hard().clone());
+    let names: Vec<&str> = limit.spec().hard().keys().map(String::as_str).collect();
     // Resources that no kind tracks get no usage entry.
     let counted = |name: &&&str| Kinds::Namespaced.each(view.catalog()).any(|kind| quota::tracks(kind, name));
     let zero = |name: &&str| ((*name).to_owned(), Quantity::from_nanos(0, Format::DecimalSi));

@@ -40,12 +40,12 @@ fn published(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let live = view.get(&NAMESPACE, "", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
+    let live = view.namespaces().get("", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
     let data = json!({ "ca.crt": view.cluster().root_ca_pem });
     if !live || view.cluster().root_ca_pem.is_empty() {
         return Plan::default();
     }
-    let action = match view.get(&CONFIG_MAP, &key.name, NAME) {
+    let action = match view.config_maps().get(&key.name, NAME) {
         None => create(&key.name, &data),
         Some(present) if is_up_to_date(&present, &data) => return Plan::default(),
         Some(present) => repair(&present, data),

@@ -31,8 +31,8 @@ fn removed(change: &dyn Change, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
-    let live = view.get(&NAMESPACE, "", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
-    if !live || view.get(&SERVICE_ACCOUNT, &key.name, DEFAULT).is_some() {
+    let live = view.namespaces().get("", &key.name).is_some_and(|namespace| !meta::is_being_deleted(&namespace));
+    if !live || view.service_accounts().get(&key.name, DEFAULT).is_some() {
         return Plan::default();
     }
     let object = json!({ "metadata": { "name": DEFAULT } });

@@ -3,14 +3,13 @@
 //!
 //! Upstream's cleanup of auto-generated legacy tokens that are unused for a year is not implemented.
 
-use api::kinds::read::{is_true, items, text};
 use api::kinds::secret::{ACCOUNT_NAME, ACCOUNT_UID, SECRET, TOKEN, decoded};
 use api::kinds::service_account::SERVICE_ACCOUNT;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{ObjectReference, Secret, ServiceAccount};
 use jiff::Timestamp;
 
-use crate::view::Object;
 use crate::{Action, Change, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
 
 /// The ServiceAccount token controller.
@@ -25,31 +24,33 @@ pub const CONTROLLER: Controller = Controller {
     reconcile,
 };
 
-fn is_token(secret: &Value) -> bool {
-    text(secret, "/type") == TOKEN
+fn is_token(secret: &Secret) -> bool {
+    secret.type_() == TOKEN
 }
 
 /// The key includes the account's name, which is otherwise unknown once the Secret is deleted.
-fn key_of(secret: &Value) -> Key {
+fn key_of(secret: &Secret) -> Key {
     let account = meta::annotation(secret, ACCOUNT_NAME).unwrap_or_default();
     Key::new(meta::namespace(secret), format!("{}/{account}", meta::name(secret)))
 }
 
 fn of_secret(change: &dyn Change, keys: &mut Vec<Key>) {
-    keys.extend(change.after().or_else(|| change.before()).filter(|secret| is_token(secret)).map(|one| key_of(&one)));
+    keys.extend(
+        change.after_as::<Secret>().or_else(|| change.before_as::<Secret>()).filter(is_token).map(|one| key_of(&one)),
+    );
 }
 
 /// Enqueues the tokens of a deleted account.
 fn of_account(change: &dyn Change, keys: &mut Vec<Key>) {
-    let its = |secret: &Object| is_token(secret) && meta::annotation(secret, ACCOUNT_NAME) == Some(change.name());
+    let its = |secret: &Secret| is_token(secret) && meta::annotation(secret, ACCOUNT_NAME) == Some(change.name());
     if change.removed() {
-        keys.extend(change.list_in_namespace(&SECRET).into_iter().filter(its).map(|secret| key_of(&secret)));
+        keys.extend(change.list::<Secret>().into_iter().filter(its).map(|secret| key_of(&secret)));
     }
 }
 
 fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
     let Some((name, account)) = key.name.split_once('/') else { return Plan::default() };
-    let action = match view.get(&SECRET, &key.namespace, name) {
+    let action = match view.secrets().get(&key.namespace, name) {
         None => remove_reference(view, &key.namespace, account, name),
         Some(secret) if !is_token(&secret) || meta::is_being_deleted(&secret) => None,
         Some(secret) => match owner(view, &secret) {
@@ -65,18 +66,18 @@ fn reconcile(view: &dyn View, key: &Key, _: Timestamp) -> Plan {
 }
 
 /// Returns the token's account. An account with the same name but another UID does not match.
-fn owner(view: &dyn View, secret: &Value) -> Option<Object> {
+fn owner(view: &dyn View, secret: &Secret) -> Option<ServiceAccount> {
     let annotation = |name| meta::annotation(secret, name).unwrap_or_default();
-    let account = view.get(&SERVICE_ACCOUNT, meta::namespace(secret), annotation(ACCOUNT_NAME))?;
+    let account = view.service_accounts().get(meta::namespace(secret), annotation(ACCOUNT_NAME))?;
     let uid = annotation(ACCOUNT_UID);
     (uid.is_empty() || uid == meta::uid(&account)).then_some(account)
 }
 
 /// Removes a deleted token from the account's `secrets`.
 fn remove_reference(view: &dyn View, namespace: &str, account: &str, secret: &str) -> Option<Action> {
-    let account = view.get(&SERVICE_ACCOUNT, namespace, account)?;
-    let listed = items(&account, "/secrets");
-    let others: Vec<Value> = listed.iter().filter(|one| text(one, "/name") != secret).cloned().collect();
+    let account = view.service_accounts().get(namespace, account)?;
+    let listed = account.secrets();
+    let others: Vec<ObjectReference> = listed.iter().filter(|one| one.name() != secret).cloned().collect();
     if others.len() == listed.len() {
         return None;
     }
@@ -86,10 +87,10 @@ fn remove_reference(view: &dyn View, namespace: &str, account: &str, secret: &st
 }
 
 /// Adds the missing data. Skips immutable Secrets, and waits while the CA is unknown just after startup.
-fn fill(secret: &Value, account: &Value, ca: &str) -> Option<Action> {
+fn fill(secret: &Secret, account: &ServiceAccount, ca: &str) -> Option<Action> {
     let lacks = |key| decoded(secret, key).is_none_or(|bytes| bytes.is_empty());
     let other_ca = decoded(secret, "ca.crt").as_deref() != Some(ca.as_bytes());
-    if ca.is_empty() || is_true(secret, "/immutable") || !(lacks("token") || lacks("namespace") || other_ca) {
+    if ca.is_empty() || secret.immutable() || !(lacks("token") || lacks("namespace") || other_ca) {
         return None;
     }
     let mut object = secret.clone();
@@ -99,8 +100,8 @@ fn fill(secret: &Value, account: &Value, ca: &str) -> Option<Action> {
     }
     object["metadata"]["annotations"][ACCOUNT_UID] = meta::uid(account).into();
     Some(match lacks("token") {
-        true => Action::SignToken(object),
-        false => Action::Update { kind: &SECRET, part: "", object },
+        true => Action::SignToken(object.into()),
+        false => Action::Update { kind: &SECRET, part: "", object: object.into() },
     })
 }
 

@@ -8,14 +8,12 @@
 use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::stateful_set::STATEFUL_SET;
-use api::kinds::workload::count;
 use api_json::Value;
+use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::Timestamp;
 
 use crate::controller_revision::{CurrentRevision, History, collided, delete_revision};
-use crate::view::Object;
 use crate::workload::adoption::{Adoption, OwnedPods};
 use crate::workload::write_status;
 use crate::{Change, Controller, Key, Kinds, Plan, View, Watch, change};
@@ -41,14 +39,15 @@ pub const CONTROLLER: Controller = Controller {
         Watch { kinds: Kinds::One(&PERSISTENT_VOLUME_CLAIM), keys: of_claims },
     ],
     on_cluster_change: change::ignore_cluster,
-    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |set| sync(view, set, now)),
+    reconcile: |view, key, now| ADOPTION.reconcile(view, key, |set| sync(view, StatefulSet::of(set), now)),
 };
 
 const NAME: &str = "statefulset-controller";
 
 /// A StatefulSet owns only the pods named `<set>-<ordinal>`.
 const ADOPTION: Adoption =
-    Adoption::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(set, pod).is_some()).with_revisions();
+    Adoption::only(&STATEFUL_SET, |set, pod| identity::ordinal_of(StatefulSet::of(set), pod).is_some())
+        .with_revisions();
 
 /// The label that holds a revision's hash.
 const HASH_LABEL: &str = "controller.kubernetes.io/hash";
@@ -56,12 +55,12 @@ const HASH_LABEL: &str = "controller.kubernetes.io/hash";
 /// Enqueues the sets that may be waiting for a PVC's deletion.
 fn of_claims(change: &dyn Change, keys: &mut Vec<Key>) {
     if change.removed() {
-        let sets = change.list_in_namespace(&STATEFUL_SET).into_iter().filter(|set| claims::is_of(set, change.name()));
+        let sets = change.list::<StatefulSet>().into_iter().filter(|set| claims::is_of(set, change.name()));
         keys.extend(sets.map(|set| Key::new(change.namespace(), api::meta::name(&set))));
     }
 }
 
-fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
+fn sync(view: &dyn View, set: &StatefulSet, now: Timestamp) -> Plan {
     let OwnedPods { pods, mut actions } = ADOPTION.pods(view, set);
     let mut history = History::of(view, set, HASH_LABEL);
     let update = history.current();
@@ -78,7 +77,7 @@ fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
             return Plan { actions, wake_at: None };
         }
     };
-    let current = history.named(text(set, "/status/currentRevision")).unwrap_or_else(|| update.clone());
+    let current = history.named(set.status().current_revision()).unwrap_or_else(|| update.clone());
     actions.extend(outdated(&history, &current, &update, &pods));
     let run = Set { view, set, now, current: &current, update: &update, pods: &pods };
     let plan = run.plan();
@@ -88,15 +87,16 @@ fn sync(view: &dyn View, set: &Object, now: Timestamp) -> Plan {
 }
 
 /// Deletes the revisions beyond the history limit that are not in use, oldest first.
-fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Object]) -> Vec<crate::Action> {
+fn outdated(history: &History<'_>, current: &Value, update: &Value, pods: &[Pod]) -> Vec<crate::Action> {
     let name = api::meta::name;
-    let live = |one: &&Object| name(one) == name(current) || pods.iter().any(|pod| revision_of(pod) == name(one));
-    let idle: Vec<&Object> = history.except(name(update)).filter(|one| !live(one)).collect();
+    let live =
+        |one: &&ControllerRevision| name(one) == name(current) || pods.iter().any(|pod| revision_of(pod) == name(one));
+    let idle: Vec<&ControllerRevision> = history.except(name(update)).filter(|one| !live(one)).collect();
     let surplus = idle.len().saturating_sub(history.limit());
     idle.into_iter().take(surplus).map(delete_revision).collect()
 }
 
 /// Returns the first ordinal.
-fn start(set: &Value) -> i64 {
-    count(set, "/spec/ordinals/start")
+fn start(set: &StatefulSet) -> i64 {
+    set.spec().ordinals().start()
 }

@@ -9,10 +9,10 @@ use api::kinds::Kind;
 use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME};
 use api::kinds::persistent_volume_claim::{self, PERSISTENT_VOLUME_CLAIM};
 use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
-use api::kinds::read::{items, text};
 use api::kinds::volume_attributes_class::{self, BY_ATTRIBUTES, VOLUME_ATTRIBUTES_CLASS, referenced_classes};
 use api::meta;
 use api_json::Value;
+use api_views::{PersistentVolumeClaim, Pod, Volume};
 use jiff::Timestamp;
 
 use crate::view::Object;
@@ -62,24 +62,26 @@ fn of_users(change: &dyn Change, keys: &mut Vec<Key>) {
 
 /// Enqueues the claims of a pod that has shut down.
 fn of_pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let has_stopped = change.after().is_none_or(|pod| is_shut_down(&pod));
-    let Some(pod) = change.before().or_else(|| change.after()).filter(|_| has_stopped) else { return };
-    let names = items(&pod, "/spec/volumes").iter().filter_map(|volume| claim_name(&pod, volume));
+    let has_stopped = change.after_as::<Pod>().is_none_or(|pod| is_shut_down(&pod));
+    let Some(pod) = change.before_as::<Pod>().or_else(|| change.after_as::<Pod>()).filter(|_| has_stopped) else {
+        return;
+    };
+    let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume));
     keys.extend(names.map(|name| Key::new(change.namespace(), name)));
 }
 
 fn claim(view: &dyn View, key: &Key) -> Plan {
-    let Some(claim) = view.get(&PERSISTENT_VOLUME_CLAIM, &key.namespace, &key.name) else { return Plan::default() };
+    let Some(claim) = view.persistent_volume_claims().get(&key.namespace, &key.name) else { return Plan::default() };
     let is_used = || {
         let name = format!("{}/{}", key.namespace, key.name);
-        view.by_index(&POD, CLAIM_INDEX, &name).any(|pod| uses(&pod, &claim))
+        view.pods().by_index(CLAIM_INDEX, &name).any(|pod| uses(&pod, &claim))
     };
     protect(&PERSISTENT_VOLUME_CLAIM, &claim, persistent_volume_claim::PROTECTION, is_used)
 }
 
 fn volume(view: &dyn View, key: &Key) -> Plan {
-    let Some(volume) = view.get(&PERSISTENT_VOLUME, "", &key.name) else { return Plan::default() };
-    let is_used = || text(&volume, "/status/phase") == "Bound";
+    let Some(volume) = view.persistent_volumes().get("", &key.name) else { return Plan::default() };
+    let is_used = || volume.status().phase() == "Bound";
     protect(&PERSISTENT_VOLUME, &volume, persistent_volume::PROTECTION, is_used)
 }
 
@@ -92,15 +94,15 @@ fn attributes(view: &dyn View, key: &Key) -> Plan {
 
 /// Returns whether a scheduled pod uses the claim. An ephemeral claim counts only if the pod owns it and has not shut
 /// down.
-fn uses(pod: &Value, claim: &Value) -> bool {
-    let own = |volume: &&Value| volume.get("ephemeral").is_none() || is_controlled_by(claim, pod) && !is_shut_down(pod);
-    let its = |volume: &Value| claim_name(pod, volume).as_deref() == Some(meta::name(claim));
-    is_bound(pod) && items(pod, "/spec/volumes").iter().filter(own).any(its)
+fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
+    let own = |volume: &&Volume| volume.ephemeral_opt().is_none() || is_controlled_by(claim, pod) && !is_shut_down(pod);
+    let its = |volume: &Volume| claim_name(pod, volume).as_deref() == Some(meta::name(claim));
+    is_bound(pod) && pod.spec().volumes().iter().filter(own).any(its)
 }
 
 /// Returns whether the kubelet has finished with the pod, or the pod was force-deleted.
-fn is_shut_down(pod: &Value) -> bool {
-    let grace = pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64);
+fn is_shut_down(pod: &Pod) -> bool {
+    let grace = pod.metadata().deletion_grace_period_seconds_opt();
     meta::is_being_deleted(pod) && grace == Some(0)
 }
 

@@ -11,16 +11,14 @@ use std::cell::LazyCell;
 
 use api::kinds::node::NODE;
 use api::kinds::pod::{NODE_INDEX, POD};
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{Pod, Taint};
 use jiff::Timestamp;
 pub(crate) use tolerance::Tolerance;
 
 use crate::workload::PendingEvent;
-use crate::{
-    Action, Change, Cluster, Controller, Key, Kinds, Object, Patch, Plan, Preconditions, Target, View, Watch, change,
-};
+use crate::{Action, Change, Cluster, Controller, Key, Kinds, Patch, Plan, Preconditions, Target, View, Watch, change};
 
 /// The taint eviction controller.
 pub const CONTROLLER: Controller = Controller {
@@ -39,11 +37,12 @@ const NOT_READY: &str = "node.kubernetes.io/not-ready";
 
 /// A node's key handles all its pods, so enqueue it only when a pod is bound to it or changes its tolerations.
 fn pods(change: &dyn Change, keys: &mut Vec<Key>) {
-    let Some(pod) = change.after() else { return };
-    let node = text(&pod, "/spec/nodeName");
-    let is_same =
-        |old: Object| ["nodeName", "tolerations"].iter().all(|field| old["spec"][field] == pod["spec"][field]);
-    if !node.is_empty() && !change.before().is_some_and(is_same) {
+    let Some(pod) = change.after_as::<Pod>() else { return };
+    let node = pod.spec().node_name();
+    let is_same = |old: Pod| {
+        old.spec().node_name() == pod.spec().node_name() && old.spec().tolerations() == pod.spec().tolerations()
+    };
+    if !node.is_empty() && !change.before_as::<Pod>().is_some_and(is_same) {
         keys.push(Key::new("", node));
     }
 }
@@ -53,15 +52,15 @@ fn of_members(cluster: &Cluster, keys: &mut Vec<Key>) {
 }
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(node) = view.get(&NODE, "", &key.name) else { return Plan::default() };
-    let taints: Vec<&Value> = items(&node, "/spec/taints").iter().filter(|taint| evicts(view, key, taint)).collect();
+    let Some(node) = view.nodes().get("", &key.name) else { return Plan::default() };
+    let taints: Vec<&Taint> = node.spec().taints().iter().filter(|taint| evicts(view, key, taint)).collect();
     let mut plan = Plan::default();
     if taints.is_empty() {
         return plan;
     }
     // Lazy, because this lists all nodes and every joining node is briefly tainted.
     let earliest = LazyCell::new(|| rate_limit::earliest(view, &node, &taints, now));
-    for pod in view.by_index(&POD, NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
+    for pod in view.pods().by_index(NODE_INDEX, &key.name).filter(|pod| !meta::is_being_deleted(pod)) {
         match Tolerance::of(&pod, &taints) {
             Tolerance::Forever => {}
             Tolerance::Until(at) => {
@@ -79,17 +78,17 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns whether a taint evicts. The unreachable taint is ignored while this leader can reach the node.
-fn evicts(view: &dyn View, key: &Key, taint: &Value) -> bool {
+fn evicts(view: &dyn View, key: &Key, taint: &Taint) -> bool {
     let is_reachable = view.cluster().member(&key.name).is_some_and(|member| member.outage.is_none());
-    text(taint, "/effect") == "NoExecute" && !(is_reachable && text(taint, "/key") == UNREACHABLE)
+    taint.effect() == "NoExecute" && !(is_reachable && taint.key() == UNREACHABLE)
 }
 
 /// Returns the earliest eviction time by this leader's own record of the outage. `timeAdded` comes from another clock,
 /// which may be wrong. A not-ready taint counts from the leader's start at the earliest, so that the pods of a cluster
 /// that was switched off are not evicted while it boots.
-fn local_deadline(view: &dyn View, key: &Key, pod: &Value, taints: &[&Value]) -> Timestamp {
+fn local_deadline(view: &dyn View, key: &Key, pod: &Pod, taints: &[&Taint]) -> Timestamp {
     let outage = view.cluster().member(&key.name).and_then(|member| member.outage);
-    let is_not_ready = taints.iter().all(|taint| text(taint, "/key") == NOT_READY);
+    let is_not_ready = taints.iter().all(|taint| taint.key() == NOT_READY);
     let since = outage.map(|outage| outage.since).or(view.cluster().leader_started_at.filter(|_| is_not_ready));
     match (since, Tolerance::wait(pod, taints)) {
         (Some(since), Some(wait)) => since.checked_add(wait).unwrap_or(Timestamp::MAX),
@@ -113,7 +112,7 @@ const EVICTOR: Evictor = Evictor {
 };
 
 /// Deletes a pod, with an Event and a DisruptionTarget condition.
-pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Evictor) -> [Action; 3] {
+pub(crate) fn evict(pod: &Pod, now: Timestamp, by: &Evictor) -> [Action; 3] {
     let mut condition = json!({
         "type": "DisruptionTarget", "status": "True", "reason": by.reason, "message": by.message,
         "lastTransitionTime": meta::time(now),
@@ -133,6 +132,8 @@ pub(crate) fn evict(pod: &Value, now: Timestamp, by: &Evictor) -> [Action; 3] {
 
 #[cfg(test)]
 mod tests {
+    use api_json::Value;
+
     use super::*;
     use crate::view::{Member, Outage};
     use crate::world::World;

@@ -2,9 +2,8 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/ttlafterfinished/>.
 
 use api::kinds::job::JOB;
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{Job, JobCondition};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::{Action, Controller, Key, Kinds, Plan, Preconditions, Propagation, Target, View, Watch, change};
@@ -19,7 +18,7 @@ pub const CONTROLLER: Controller = Controller {
 };
 
 fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
-    let Some(job) = view.get(&JOB, &key.namespace, &key.name) else { return Plan::default() };
+    let Some(job) = view.jobs().get(&key.namespace, &key.name) else { return Plan::default() };
     let Some(at) = expiry_time(&job).filter(|_| !meta::is_being_deleted(&job)) else { return Plan::default() };
     if at > now {
         return Plan { actions: Vec::new(), wake_at: Some(at) };
@@ -30,17 +29,17 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
 }
 
 /// Returns when the Job expires, or `None` if it is unfinished or has no TTL.
-fn expiry_time(job: &Value) -> Option<Timestamp> {
-    let seconds = job.pointer("/spec/ttlSecondsAfterFinished").and_then(Value::as_i64)?;
-    let finished = |one: &&Value| matches!(text(one, "/type"), "Complete" | "Failed") && text(one, "/status") == "True";
-    let condition = items(job, "/status/conditions").iter().find(finished)?;
-    let since = meta::parse_time(text(condition, "/lastTransitionTime"))?;
+fn expiry_time(job: &Job) -> Option<Timestamp> {
+    let seconds = job.spec().ttl_seconds_after_finished_opt()?;
+    let finished = |one: &&JobCondition| matches!(one.type_(), "Complete" | "Failed") && one.status() == "True";
+    let condition = job.status().conditions().iter().find(finished)?;
+    let since = meta::parse_time(condition.last_transition_time())?;
     Some(since.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
 #[cfg(test)]
 mod tests {
-    use api_json::json;
+    use api_json::{Value, json};
 
     use super::*;
     use crate::world::World;

@@ -3,11 +3,14 @@
 
 use api::kinds::Kind;
 use api::kinds::pod::{self, POD};
-use api::kinds::read::{is_true, text};
-use api::{condition, meta};
+use api::meta;
 use api_json::{Value, json};
+use api_views::{Deployment, OwnerReference, Pod};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::lister::Stored;
+use crate::lister::condition_of;
+use crate::lister::{controller_of, owners_of};
 use crate::view::Object;
 use crate::{Action, Event, Patch, Preconditions, Target, View};
 
@@ -79,24 +82,24 @@ pub(crate) fn strip_generated_suffix(why: &str, owner: &Value) -> String {
 }
 
 /// Returns whether a pod is neither terminal nor being deleted.
-pub(crate) fn is_active(pod: &Value) -> bool {
+pub(crate) fn is_active(pod: &Pod) -> bool {
     !pod::is_terminal(pod) && !meta::is_being_deleted(pod)
 }
 
 /// Returns whether a pod is being deleted but is not yet terminal.
-pub(crate) fn is_terminating(pod: &Value) -> bool {
+pub(crate) fn is_terminating(pod: &Pod) -> bool {
     !pod::is_terminal(pod) && meta::is_being_deleted(pod)
 }
 
 /// Returns when a pod became ready, or `None` if it is not ready. A missing timestamp counts as the distant past.
-pub(crate) fn ready_since(pod: &Value) -> Option<Timestamp> {
-    let ready = condition::of(pod, "Ready")?;
-    let since = || meta::parse_time(text(ready, "/lastTransitionTime")).unwrap_or(Timestamp::MIN);
-    (text(ready, "/status") == "True").then(since)
+pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
+    let ready = condition_of(pod, "Ready")?;
+    let since = || meta::parse_time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
+    (ready.status() == "True").then(since)
 }
 
 /// Returns when a ready pod becomes available.
-pub(crate) fn available_at(pod: &Value, min_ready_seconds: i64) -> Option<Timestamp> {
+pub(crate) fn available_at(pod: &Pod, min_ready_seconds: i64) -> Option<Timestamp> {
     let since = ready_since(pod)?;
     if min_ready_seconds == 0 {
         return Some(Timestamp::MIN);
@@ -106,13 +109,14 @@ pub(crate) fn available_at(pod: &Value, min_ready_seconds: i64) -> Option<Timest
 
 /// Returns whether `owner` is the object's controller.
 pub(crate) fn is_controlled_by(object: &Value, owner: &Value) -> bool {
-    meta::controller_of(object).is_some_and(|reference| text(reference, "/uid") == meta::uid(owner))
+    controller_of(object).is_some_and(|reference| reference.uid() == meta::uid(owner))
 }
 
 /// Returns the objects of a kind that `owner` controls.
-pub(crate) fn controlled(view: &dyn View, kind: &Kind, owner: &Value) -> Vec<Object> {
+pub(crate) fn controlled<T: Stored>(view: &dyn View, owner: &Value) -> Vec<T> {
+    let kind = T::stored_kind();
     let of_kind = |object: &Object| meta::kind(object) == kind.kind && meta::api_version(object) == kind.api_version();
-    view.by_owner(meta::uid(owner)).filter(|one| of_kind(one) && is_controlled_by(one, owner)).collect()
+    view.by_owner(meta::uid(owner)).filter(|one| of_kind(one) && is_controlled_by(one, owner)).map(T::from).collect()
 }
 
 /// Returns a controller owner reference to `owner`.
@@ -137,8 +141,8 @@ pub(crate) fn adopt(kind: &'static Kind, orphan: &Value, owner: &Value) -> Actio
 
 /// Removes the owner reference from an object that no longer matches.
 pub(crate) fn release(kind: &'static Kind, object: &Value, owner: &Value) -> Action {
-    let others = meta::owner_references(object).iter().filter(|one| text(one, "/uid") != meta::uid(owner));
-    owned_by(kind, object, others.cloned().collect())
+    let others = owners_of(object).iter().filter(|one| one.uid() != meta::uid(owner));
+    owned_by(kind, object, others.map(OwnerReference::to_value).collect())
 }
 
 fn owned_by(kind: &'static Kind, object: &Value, owners: Vec<Value>) -> Action {
@@ -215,13 +219,13 @@ pub(crate) fn set_count(status: &mut Value, field: &str, count: i64) {
 }
 
 /// Deletes a pod, then records the Event.
-pub(crate) fn delete_pod_then(pod: &Value, event: Action) -> Action {
+pub(crate) fn delete_pod_then(pod: &Pod, event: Action) -> Action {
     Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }.then(event)
 }
 
 /// Returns whether a pod is bound to a node.
-pub(crate) fn is_bound(pod: &Value) -> bool {
-    !text(pod, "/spec/nodeName").is_empty()
+pub(crate) fn is_bound(pod: &Pod) -> bool {
+    !pod.spec().node_name().is_empty()
 }
 
 /// Returns the earlier of two wake-up times.
@@ -230,6 +234,6 @@ pub(crate) fn sooner(one: Option<Timestamp>, other: Option<Timestamp>) -> Option
 }
 
 /// Returns whether `spec.paused` is set.
-pub(crate) fn is_paused(object: &Value) -> bool {
-    is_true(object, "/spec/paused")
+pub(crate) fn is_paused(object: &Deployment) -> bool {
+    object.spec().paused()
 }

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use api::kinds::persistent_volume::fit::class;
 use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::Value;
+use api_views::{CSIDriver, CSINode, PersistentVolume, PersistentVolumeClaim, StorageClass};
 
 mod class;
 mod drivers;
@@ -24,7 +24,7 @@ pub(crate) use volume::Volume;
 #[derive(Clone, Debug, Default)]
 pub struct Storage {
     /// Keyed by namespace and name.
-    claims: HashMap<String, Value>,
+    claims: HashMap<String, PersistentVolumeClaim>,
     volumes: BTreeMap<String, Volume>,
     /// The unbound volumes, by class.
     free: HashMap<String, BTreeSet<String>>,
@@ -76,7 +76,7 @@ impl Storage {
     /// Adds, updates or removes a PVC. `key` is its namespace and name.
     pub fn set_claim(&mut self, key: &str, claim: Option<Value>) {
         match claim {
-            Some(claim) => _ = self.claims.insert(key.to_owned(), claim),
+            Some(claim) => _ = self.claims.insert(key.to_owned(), claim.into()),
             None => _ = self.claims.remove(key),
         }
     }
@@ -99,7 +99,7 @@ impl Storage {
     /// Adds, updates or removes a StorageClass.
     pub fn set_class(&mut self, name: &str, class: Option<&Value>) {
         match class {
-            Some(class) => _ = self.classes.insert(name.to_owned(), Class::read(class)),
+            Some(class) => _ = self.classes.insert(name.to_owned(), Class::read(StorageClass::of(class))),
             None => _ = self.classes.remove(name),
         }
     }
@@ -108,8 +108,8 @@ impl Storage {
     /// name.
     pub fn set_driver(&mut self, kind: &str, key: &str, object: Option<&Value>) {
         match kind {
-            "CSINode" => self.drivers.set_node(key, object),
-            "CSIDriver" => self.drivers.set_driver(key, object),
+            "CSINode" => self.drivers.set_node(key, object.map(CSINode::of)),
+            "CSIDriver" => self.drivers.set_driver(key, object.map(CSIDriver::of)),
             _ => self.drivers.set_capacity(key, object),
         }
     }
@@ -118,18 +118,18 @@ impl Storage {
     /// handle.
     pub(crate) fn csi_volume(&self, key: &str) -> Option<(String, String)> {
         let claim = self.claim(key)?;
-        let volume = self.volume(text(claim, "/spec/volumeName"));
+        let volume = self.volume(claim.spec().volume_name()).map(PersistentVolume::of);
         let driver = match volume {
-            Some(volume) => text(volume, "/spec/csi/driver"),
+            Some(volume) => volume.spec().csi().driver(),
             None => &self.classes.get(class(claim)?)?.provisioner,
         };
-        let handle = volume.map_or(key, |volume| text(volume, "/spec/csi/volumeHandle"));
+        let handle = volume.map_or(key, |volume| volume.spec().csi().volume_handle());
         (!driver.is_empty()).then(|| (driver.to_owned(), handle.to_owned()))
     }
 
     /// Returns a PVC by namespace and name.
     #[must_use]
-    pub fn claim(&self, key: &str) -> Option<&Value> {
+    pub fn claim(&self, key: &str) -> Option<&PersistentVolumeClaim> {
         self.claims.get(key)
     }
 
@@ -143,7 +143,7 @@ impl Storage {
     #[must_use]
     pub fn is_bound(&self, key: &str) -> bool {
         let Some(claim) = self.claim(key).filter(|claim| bound(claim)) else { return false };
-        text(claim, "/status/phase") == "Bound" && self.volumes.contains_key(text(claim, "/spec/volumeName"))
+        claim.status().phase() == "Bound" && self.volumes.contains_key(claim.spec().volume_name())
     }
 
     /// Reserves a choice for a pod on a node until it is forgotten. Returns `false` if another pod that shares the
@@ -180,8 +180,8 @@ impl Storage {
     }
 
     /// Returns the class of an unbound claim with delayed binding.
-    fn delayed(&self, claim: &Value) -> Option<&Class> {
-        let waits = text(claim, "/spec/volumeName").is_empty();
+    fn delayed(&self, claim: &PersistentVolumeClaim) -> Option<&Class> {
+        let waits = claim.spec().volume_name().is_empty();
         self.classes.get(class(claim)?).filter(|class| class.delays_binding && waits)
     }
 
@@ -200,13 +200,13 @@ impl Storage {
     }
 }
 
-fn bound(claim: &Value) -> bool {
-    !text(claim, "/spec/volumeName").is_empty() && meta::annotation(claim, BIND_COMPLETED).is_some()
+fn bound(claim: &PersistentVolumeClaim) -> bool {
+    !claim.spec().volume_name().is_empty() && meta::annotation(claim, BIND_COMPLETED).is_some()
 }
 
 /// Returns whether the claim is ReadWriteOncePod.
-pub(crate) fn is_single_pod(claim: &Value) -> bool {
-    items(claim, "/spec/accessModes").iter().any(|mode| mode == "ReadWriteOncePod")
+pub(crate) fn is_single_pod(claim: &PersistentVolumeClaim) -> bool {
+    claim.spec().access_modes().iter().any(|mode| mode == "ReadWriteOncePod")
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use crate::workspace::Workspace;
 /// The crates that contain only pure logic.
 const PURE: &[&str] = &[
     "api-json",
+    "api-views",
     "api",
     "api-openapi",
     "store",

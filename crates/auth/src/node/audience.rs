@@ -3,8 +3,8 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/admission-controllers/#noderestriction>.
 
-use api::kinds::read::{items, text};
 use api_json::Value;
+use api_views::{CSIDriver, Pod, TokenRequest};
 
 use super::RestrictionError;
 
@@ -22,16 +22,17 @@ pub fn unlisted_audience<'a>(
     pod: &Value,
     drivers: &[Value],
 ) -> Result<Option<&'a str>, RestrictionError> {
-    let requested = match items(request, "/spec/audiences") {
+    let pod = Pod::of(pod);
+    let requested = match TokenRequest::of(request).spec().audiences() {
         [] => "",
         [one] => one.as_str().unwrap_or_default(),
         _ => return Err(RestrictionError("node may only request 0 or 1 audiences".to_owned())),
     };
-    let sources = items(pod, "/spec/volumes").iter().flat_map(|volume| items(volume, "/projected/sources"));
-    let mut tokens = sources.filter_map(|source| source.get("serviceAccountToken")).filter(|token| token.is_object());
-    let mut driver_requests = drivers.iter().flat_map(|driver| items(driver, "/spec/tokenRequests"));
-    let is_named = tokens.any(|token| text(token, "/audience") == requested)
-        || driver_requests.any(|request| text(request, "/audience") == requested);
+    let sources = pod.spec().volumes().iter().flat_map(|volume| volume.projected().sources());
+    let mut tokens = sources.filter_map(|source| source.service_account_token_opt());
+    let mut driver_requests = CSIDriver::of_slice(drivers).iter().flat_map(|driver| driver.spec().token_requests());
+    let is_named = tokens.any(|token| token.audience() == requested)
+        || driver_requests.any(|request| request.audience() == requested);
     Ok((!is_named).then_some(requested))
 }
 

@@ -4,10 +4,10 @@
 use std::collections::{HashMap, HashSet};
 
 use api::kinds::pod::{MIRROR, claim_name};
-use api::kinds::read::{items, text};
 use api::kinds::resource_claim::claims_of_pod;
 use api::meta;
 use api_json::Value;
+use api_views::{Container, PersistentVolume, Pod, Volume, VolumeAttachment};
 
 /// A pod's reference to an object in its namespace: the resource and the name.
 type ObjectRef = (&'static str, String);
@@ -34,9 +34,6 @@ struct BoundVolume {
     secrets: Vec<(String, String)>,
 }
 
-/// The Secrets of a PersistentVolume that nodes need. The others are for the driver's controller.
-const VOLUME_SECRETS: &[&str] = &["nodePublishSecretRef", "nodeStageSecretRef", "nodeExpandSecretRef"];
-
 #[derive(Clone, Debug)]
 struct ScheduledPod {
     node: String,
@@ -52,9 +49,10 @@ impl NodeIndex {
 
     /// Adds or updates a pod.
     pub fn put(&mut self, pod: &Value) {
+        let pod = Pod::of(pod);
         let (namespace, name) = (meta::namespace(pod), meta::name(pod));
         self.remove(namespace, name);
-        let node = text(pod, "/spec/nodeName").to_owned();
+        let node = pod.spec().node_name().to_owned();
         if node.is_empty() {
             return;
         }
@@ -88,16 +86,16 @@ impl NodeIndex {
 
     /// Adds or updates a PersistentVolume.
     pub fn put_volume(&mut self, volume: &Value) {
-        let at = |pointer: &str| {
-            let part = |name: &str| text(volume, &format!("{pointer}/{name}")).to_owned();
-            (part("namespace"), part("name"))
-        };
-        let (name, by) = (meta::name(volume).to_owned(), at("/spec/claimRef"));
+        let (name, spec) = (meta::name(volume).to_owned(), PersistentVolume::of(volume).spec());
+        let by = (spec.claim_ref().namespace().to_owned(), spec.claim_ref().name().to_owned());
         self.remove_volume(&name);
         if by.1.is_empty() {
             return;
         }
-        let secrets = VOLUME_SECRETS.iter().map(|field| at(&format!("/spec/csi/{field}")));
+        // The other Secrets of a CSI volume are for its controller.
+        let csi = spec.csi();
+        let secrets = [csi.node_publish_secret_ref(), csi.node_stage_secret_ref(), csi.node_expand_secret_ref()];
+        let secrets = secrets.iter().map(|secret| (secret.namespace().to_owned(), secret.name().to_owned()));
         let secrets: Vec<(String, String)> = secrets.filter(|(_, name)| !name.is_empty()).collect();
         for secret in &secrets {
             self.volumes_by_secret.entry(secret.clone()).or_default().insert(name.clone());
@@ -120,7 +118,8 @@ impl NodeIndex {
 
     /// Records the node of a VolumeAttachment.
     pub fn put_attachment(&mut self, attachment: &Value) {
-        self.attachments.insert(meta::name(attachment).to_owned(), text(attachment, "/spec/nodeName").to_owned());
+        let attachment = VolumeAttachment::of(attachment);
+        self.attachments.insert(meta::name(attachment).to_owned(), attachment.spec().node_name().to_owned());
     }
 
     /// Removes a VolumeAttachment.
@@ -162,59 +161,61 @@ impl NodeIndex {
 const RESOURCES: &[&str] =
     &["pods", "secrets", "configmaps", "serviceaccounts", "persistentvolumeclaims", "resourceclaims"];
 
-/// The object references in a volume: the JSON pointer and the resource.
-const VOLUME_USES: &[(&str, &str)] = &[
-    ("/secret/secretName", "secrets"),
-    ("/configMap/name", "configmaps"),
-    ("/csi/nodePublishSecretRef/name", "secrets"),
-    ("/flexVolume/secretRef/name", "secrets"),
-    ("/cephfs/secretRef/name", "secrets"),
-    ("/rbd/secretRef/name", "secrets"),
-    ("/iscsi/secretRef/name", "secrets"),
-    ("/azureFile/secretName", "secrets"),
-    ("/scaleIO/secretRef/name", "secrets"),
-    ("/storageos/secretRef/name", "secrets"),
-];
+/// Returns the names of the Secrets that a volume refers to. Most are empty.
+fn secrets_of(volume: &Volume) -> [&str; 9] {
+    [
+        volume.secret().secret_name(),
+        volume.csi().node_publish_secret_ref().name(),
+        volume.flex_volume().secret_ref().name(),
+        volume.cephfs().secret_ref().name(),
+        volume.rbd().secret_ref().name(),
+        volume.iscsi().secret_ref().name(),
+        volume.azure_file().secret_name(),
+        volume.scale_io().secret_ref().name(),
+        volume.storageos().secret_ref().name(),
+    ]
+}
 
 /// Returns whether a pod references any Secret.
 #[must_use]
 pub fn refers_to_secrets(pod: &Value) -> bool {
-    uses(pod).iter().any(|(resource, _)| *resource == "secrets")
+    uses(Pod::of(pod)).iter().any(|(resource, _)| *resource == "secrets")
 }
 
 /// Returns all objects that a pod references.
-pub(super) fn uses(pod: &Value) -> HashSet<ObjectRef> {
+pub(super) fn uses(pod: &Pod) -> HashSet<ObjectRef> {
     let mut uses = HashSet::new();
     let mut add = |resource: &'static str, name: &str| {
         if !name.is_empty() {
             uses.insert((resource, name.to_owned()));
         }
     };
-    add("serviceaccounts", text(pod, "/spec/serviceAccountName"));
-    for secret in items(pod, "/spec/imagePullSecrets") {
-        add("secrets", text(secret, "/name"));
+    add("serviceaccounts", pod.spec().service_account_name());
+    for secret in pod.spec().image_pull_secrets() {
+        add("secrets", secret.name());
     }
-    for volume in items(pod, "/spec/volumes") {
-        VOLUME_USES.iter().for_each(|(pointer, resource)| add(resource, text(volume, pointer)));
-        for source in items(volume, "/projected/sources") {
-            add("secrets", text(source, "/secret/name"));
-            add("configmaps", text(source, "/configMap/name"));
+    for volume in pod.spec().volumes() {
+        secrets_of(volume).into_iter().for_each(|name| add("secrets", name));
+        add("configmaps", volume.config_map().name());
+        for source in volume.projected().sources() {
+            add("secrets", source.secret().name());
+            add("configmaps", source.config_map().name());
         }
         if let Some(claim) = claim_name(pod, volume) {
             add("persistentvolumeclaims", &claim);
         }
     }
     claims_of_pod(pod).for_each(|claim| add("resourceclaims", claim));
-    add("resourceclaims", text(pod, "/status/extendedResourceClaimStatus/resourceClaimName"));
-    let containers = ["/spec/containers", "/spec/initContainers", "/spec/ephemeralContainers"];
-    for container in containers.iter().flat_map(|list| items(pod, list)) {
-        for source in items(container, "/envFrom") {
-            add("secrets", text(source, "/secretRef/name"));
-            add("configmaps", text(source, "/configMapRef/name"));
+    add("resourceclaims", pod.status().extended_resource_claim_status().resource_claim_name());
+    let ephemeral = pod.spec().ephemeral_containers().iter().map(|container| Container::of(container));
+    for container in pod.spec().containers().iter().chain(pod.spec().init_containers()).chain(ephemeral) {
+        for source in container.env_from() {
+            add("secrets", source.secret_ref().name());
+            add("configmaps", source.config_map_ref().name());
         }
-        for variable in items(container, "/env") {
-            add("secrets", text(variable, "/valueFrom/secretKeyRef/name"));
-            add("configmaps", text(variable, "/valueFrom/configMapKeyRef/name"));
+        for variable in container.env() {
+            add("secrets", variable.value_from().secret_key_ref().name());
+            add("configmaps", variable.value_from().config_map_key_ref().name());
         }
     }
     uses

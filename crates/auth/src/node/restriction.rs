@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 
 use api::kinds::certificate_signing_request;
 use api::kinds::pod::MIRROR;
-use api::kinds::read::{entries, items, text};
 use api::meta;
 use api_json::Value;
+use api_views::{CertificateSigningRequest, Node, Pod, ResourceSlice, TokenRequest};
 
 use super::index::uses;
 use super::{LEASE_NAMESPACE, NodeIndex};
@@ -126,12 +126,14 @@ const KUBELET_SIGNERS: [&str; 2] = ["kubernetes.io/kube-apiserver-client-kubelet
 
 /// A node may not request a certificate in another node's name, from any signer.
 fn signing_request(node: &str, write: &Write<'_>) -> Verdict {
-    let (Operation::Create, Some(new)) = (write.operation, write.new) else { return Ok(()) };
+    let (Operation::Create, Some(new)) = (write.operation, write.new.map(CertificateSigningRequest::of)) else {
+        return Ok(());
+    };
     let request = certificate_signing_request::read(new)
         .map_err(|why| RestrictionError(format!("unable to parse csr: {why}")))?;
     match request.name.strip_prefix("system:node:") {
         Some(named) if named == node => Ok(()),
-        None if !KUBELET_SIGNERS.contains(&text(new, "/spec/signerName")) => Ok(()),
+        None if !KUBELET_SIGNERS.contains(&new.spec().signer_name()) => Ok(()),
         _ => deny(format!("can only create a node CSR with CN=system:node:{node}")),
     }
 }
@@ -150,7 +152,7 @@ fn slice(node: &str, write: &Write<'_>) -> Verdict {
         Operation::Update => "update",
         Operation::Delete => "delete",
     };
-    let is_own = |slice: Option<&Value>| slice.is_none_or(|slice| text(slice, "/spec/nodeName") == node);
+    let is_own = |slice: Option<&Value>| slice.is_none_or(|slice| ResourceSlice::of(slice).spec().node_name() == node);
     match is_own(write.new) && is_own(write.old) {
         true => Ok(()),
         false => deny(format!("can only {verb} ResourceSlice with the same NodeName as the requesting node")),
@@ -165,7 +167,7 @@ fn own_node(node: &str, write: &Write<'_>) -> Verdict {
     if requested != node {
         return deny(format!("node {node:?} is not allowed to modify node {requested:?}"));
     }
-    match (write.operation, write.new, write.old) {
+    match (write.operation, write.new.map(Node::of), write.old.map(Node::of)) {
         (Operation::Create, Some(new), _) => create_node(node, new),
         (Operation::Update, Some(new), Some(old)) => update_node(node, new, old),
         _ => Ok(()),
@@ -183,11 +185,11 @@ fn create_node(node: &str, new: &Value) -> Verdict {
     deny(format!("node {node:?} is not allowed to set the following labels: {}", labels.join(", ")))
 }
 
-fn update_node(node: &str, new: &Value, old: &Value) -> Verdict {
+fn update_node(node: &str, new: &Node, old: &Node) -> Verdict {
     if meta::owner_references(new) != meta::owner_references(old) {
         return deny(format!("node {node:?} is not allowed to modify ownerReferences"));
     }
-    if items(new, "/spec/taints") != items(old, "/spec/taints") {
+    if new.spec().taints() != old.spec().taints() {
         return deny(format!("node {node:?} is not allowed to modify taints"));
     }
     let labels: BTreeSet<&str> = changed_labels(new, old).filter(|key| is_forbidden(key)).collect();
@@ -199,8 +201,8 @@ fn update_node(node: &str, new: &Value, old: &Value) -> Verdict {
 }
 
 fn changed_labels<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = &'a str> {
-    let keys = |of: &'a Value| entries(of, "/metadata/labels").map(|(key, _)| key);
-    keys(new).chain(keys(old)).filter(|key| meta::label(new, key) != meta::label(old, key))
+    let keys = meta::labels(new).chain(meta::labels(old)).map(|(key, _)| key);
+    keys.filter(|key| meta::label(new, key) != meta::label(old, key))
 }
 
 fn is_forbidden(label: &str) -> bool {
@@ -214,9 +216,9 @@ fn is_forbidden(label: &str) -> bool {
 }
 
 fn pod(node: &str, write: &Write<'_>) -> Verdict {
-    match (write.operation, write.new, write.old) {
+    match (write.operation, write.new.map(Pod::of), write.old.map(Pod::of)) {
         (Operation::Create, Some(new), _) => create_pod(node, new),
-        (Operation::Delete, _, Some(old)) if text(old, "/spec/nodeName") == node => Ok(()),
+        (Operation::Delete, _, Some(old)) if old.spec().node_name() == node => Ok(()),
         (Operation::Delete, _, Some(_)) => {
             deny(format!("node {node:?} can only delete pods with spec.nodeName set to itself"))
         }
@@ -225,28 +227,28 @@ fn pod(node: &str, write: &Write<'_>) -> Verdict {
     }
 }
 
-fn create_pod(node: &str, new: &Value) -> Verdict {
+fn create_pod(node: &str, new: &Pod) -> Verdict {
     if meta::annotation(new, MIRROR).is_none() {
         return deny(format!("pod does not have {MIRROR:?} annotation, node {node:?} can only create mirror pods"));
     }
-    if text(new, "/spec/nodeName") != node {
+    if new.spec().node_name() != node {
         return deny(format!("node {node:?} can only create pods with spec.nodeName set to itself"));
     }
-    let owner = match meta::owner_references(new) {
+    let owner = match new.metadata().owner_references() {
         [owner] => owner,
         [] => return deny(format!("node {node:?} can only create pods with an owner reference set to itself")),
         _ => return deny(format!("node {node:?} can only create pods with a single owner reference set to itself")),
     };
-    if text(owner, "/apiVersion") != "v1" || text(owner, "/kind") != "Node" || text(owner, "/name") != node {
+    if owner.api_version() != "v1" || owner.kind() != "Node" || owner.name() != node {
         return deny(format!("node {node:?} can only create pods with an owner reference set to itself"));
     }
-    if owner.get("controller") != Some(&Value::Bool(true)) {
+    if !owner.controller() {
         return deny(format!("node {node:?} can only create pods with a controller owner reference set to itself"));
     }
-    if owner.get("blockOwnerDeletion") == Some(&Value::Bool(true)) {
+    if owner.block_owner_deletion() {
         return deny(format!("node {node:?} must not set blockOwnerDeletion on an owner reference"));
     }
-    if !text(new, "/spec/serviceAccountName").is_empty() {
+    if !new.spec().service_account_name().is_empty() {
         return deny(format!("node {node:?} can not create pods that reference a service account"));
     }
     let uses = uses(new);
@@ -255,32 +257,32 @@ fn create_pod(node: &str, new: &Value) -> Verdict {
             return deny(format!("node {node:?} can not create pods that reference {resource}"));
         }
     }
-    if !items(new, "/spec/resourceClaims").is_empty() {
+    if !new.spec().resource_claims().is_empty() {
         return deny(format!("node {node:?} can not create pods that reference resourceclaims"));
     }
     Ok(())
 }
 
 fn pod_status(node: &str, write: &Write<'_>) -> Verdict {
-    let (Operation::Update, Some(new), Some(old)) = (write.operation, write.new, write.old) else {
+    let (Operation::Update, Some(new), Some(old)) = (write.operation, write.new.map(Pod::of), write.old.map(Pod::of))
+    else {
         return deny(format!("unexpected operation, node {node:?} can only update pod status"));
     };
-    if text(old, "/spec/nodeName") != node {
+    if old.spec().node_name() != node {
         return deny(format!("node {node:?} can only update pod status for pods with spec.nodeName set to itself"));
     }
-    if old.pointer("/metadata/labels") != new.pointer("/metadata/labels") {
+    if old.metadata().labels() != new.metadata().labels() {
         return deny(format!("node {node:?} cannot update labels through pod status"));
     }
-    let claims = |pod| items(pod, "/status/resourceClaimStatuses");
-    if claims(old) != claims(new) {
+    if old.status().resource_claim_statuses() != new.status().resource_claim_statuses() {
         return deny(format!("node {node:?} cannot update resource claim statues"));
     }
     Ok(())
 }
 
 fn eviction(node: &str, write: &Write<'_>) -> Verdict {
-    match write.old {
-        Some(old) if text(old, "/spec/nodeName") != node => {
+    match write.old.map(Pod::of) {
+        Some(old) if old.spec().node_name() != node => {
             deny(format!("node {node:?} can only evict pods with spec.nodeName set to itself"))
         }
         _ => Ok(()),
@@ -288,12 +290,12 @@ fn eviction(node: &str, write: &Write<'_>) -> Verdict {
 }
 
 fn token(node: &str, write: &Write<'_>, index: &NodeIndex) -> Verdict {
-    let object = write.new.and_then(|request| request.pointer("/spec/boundObjectRef")).unwrap_or(&Value::Null);
-    let (version, kind, name) = (text(object, "/apiVersion"), text(object, "/kind"), text(object, "/name"));
+    let object = TokenRequest::of(write.new.unwrap_or(&Value::Null)).spec().bound_object_ref();
+    let (version, kind, name) = (object.api_version(), object.kind(), object.name());
     if (version, kind) != ("v1", "Pod") || name.is_empty() {
         return deny("node requested token not bound to a pod");
     }
-    if text(object, "/uid").is_empty() {
+    if object.uid().is_empty() {
         return deny("node requested token with a pod binding without a uid");
     }
     if !index.uses(node, "pods", write.namespace, name) {

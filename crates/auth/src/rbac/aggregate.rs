@@ -2,23 +2,22 @@
 //!
 //! See <https://kubernetes.io/docs/reference/access-authn-authz/rbac/#aggregated-clusterroles>.
 
-use api::kinds::read::{entries, items, text};
 use api_json::Value;
+use api_views::{ClusterRole, LabelSelector};
 
 use super::Rule;
 
 /// The label selectors of an aggregated ClusterRole.
 #[derive(Clone, Debug)]
 pub struct Aggregation {
-    selectors: Vec<Value>,
+    selectors: Vec<LabelSelector>,
 }
 
 impl Aggregation {
     /// Returns a ClusterRole's aggregation rule, if it has one.
     #[must_use]
     pub fn of_role(role: &Value) -> Option<Self> {
-        role.get("aggregationRule").filter(|rule| rule.is_object())?;
-        Some(Self { selectors: items(role, "/aggregationRule/clusterRoleSelectors").to_vec() })
+        Some(Self { selectors: ClusterRole::of(role).aggregation_rule_opt()?.cluster_role_selectors().to_vec() })
     }
 
     /// Returns whether a ClusterRole with these labels (a JSON object) is selected.
@@ -41,7 +40,7 @@ pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
     let aggregation = Aggregation::of_role(role)?;
     let name = |role: &Value| api::meta::name(role).to_owned();
     let own = name(role);
-    let labels = |role: &Value| role.pointer("/metadata/labels").cloned().unwrap_or_default();
+    let labels = |role: &Value| Value::from(ClusterRole::of(role).metadata().labels().clone());
     let mut sources: Vec<&&Value> =
         all.iter().filter(|other| name(other) != own && aggregation.selects(&labels(other))).collect();
     sources.sort_by_key(|role| name(role));
@@ -50,14 +49,14 @@ pub fn desired_rules(role: &Value, all: &[&Value]) -> Option<Vec<Rule>> {
 }
 
 /// Returns whether a LabelSelector matches the labels. An unknown operator matches nothing.
-fn matches(selector: &Value, labels: &Value) -> bool {
+fn matches(selector: &LabelSelector, labels: &Value) -> bool {
     let label = |key: &str| labels.get(key).and_then(Value::as_str);
-    let equal = entries(selector, "/matchLabels").all(|(key, value)| label(key) == value.as_str());
+    let equal = selector.match_labels().iter().all(|(key, value)| label(key) == value.as_str());
     equal
-        && items(selector, "/matchExpressions").iter().all(|term| {
-            let value = label(text(term, "/key"));
-            let listed = || value.is_some_and(|value| items(term, "/values").iter().any(|item| item == value));
-            match text(term, "/operator") {
+        && selector.match_expressions().iter().all(|term| {
+            let value = label(term.key());
+            let listed = || value.is_some_and(|value| term.values().iter().any(|item| item == value));
+            match term.operator() {
                 "In" => listed(),
                 "NotIn" => !listed(),
                 "Exists" => value.is_some(),

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
+use api_views::RoleBinding;
 
 use super::index::role_not_found;
 use super::rule::quoted;
@@ -83,7 +83,8 @@ pub fn check_binding(
     if same("roleRef") && same("subjects") || user.is_in(MASTERS) {
         return Ok(());
     }
-    let (kind, name) = (text(new, "/roleRef/kind"), text(new, "/roleRef/name"));
+    let role_ref = RoleBinding::of(new).role_ref();
+    let (kind, name) = (role_ref.kind(), role_ref.name());
     let namespace = meta::namespace(new);
     let resource = if kind == "ClusterRole" { "clusterroles" } else { "roles" };
     if authorizer.authorize(&Attributes::resource(user, "bind", GROUP, resource, namespace, name)).is_allowed() {

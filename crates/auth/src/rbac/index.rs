@@ -5,9 +5,9 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::Value;
+use api_views::{ClusterRole, RoleBinding};
 
 use super::Rule;
 use super::aggregate::Aggregation;
@@ -162,7 +162,7 @@ impl RbacIndex {
 
     fn put_cluster_role(&mut self, name: &str, object: &Value) {
         let rules: Arc<[Rule]> = Rule::of_role(object).into();
-        let labels = object.pointer("/metadata/labels").cloned().unwrap_or_default();
+        let labels = Value::from(ClusterRole::of(object).metadata().labels().clone());
         match Aggregation::of_role(object) {
             Some(aggregation) => _ = self.aggregated.insert(name.to_owned(), aggregation),
             None => _ = self.aggregated.remove(name),
@@ -240,18 +240,18 @@ impl Scope {
 
 impl Binding {
     fn from_value(namespace: &str, object: &Value) -> Self {
-        let of = |value: &Value, pointer: &str| text(value, pointer).to_owned();
-        let subject = |subject: &Value| Subject {
-            kind: of(subject, "/kind"),
-            name: of(subject, "/name"),
-            namespace: Some(text(subject, "/namespace")).filter(|own| !own.is_empty()).unwrap_or(namespace).to_owned(),
+        let object = RoleBinding::of(object);
+        let subject = |subject: &api_views::Subject| Subject {
+            kind: subject.kind().to_owned(),
+            name: subject.name().to_owned(),
+            namespace: Some(subject.namespace()).filter(|own| !own.is_empty()).unwrap_or(namespace).to_owned(),
         };
         Self {
             namespace: namespace.to_owned(),
             name: meta::name(object).to_owned(),
-            role_kind: of(object, "/roleRef/kind"),
-            role: of(object, "/roleRef/name"),
-            subjects: items(object, "/subjects").iter().map(subject).collect(),
+            role_kind: object.role_ref().kind().to_owned(),
+            role: object.role_ref().name().to_owned(),
+            subjects: object.subjects().iter().map(subject).collect(),
         }
     }
 }

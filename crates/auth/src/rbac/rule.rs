@@ -1,7 +1,7 @@
 //! An RBAC policy rule.
 
-use api::kinds::read::items;
 use api_json::{Value, json};
+use api_views::{ClusterRole, PolicyRule};
 
 use crate::Attributes;
 
@@ -27,20 +27,21 @@ impl Rule {
     /// Parses a rule. A missing or malformed field matches nothing.
     #[must_use]
     pub fn from_value(value: &Value) -> Self {
-        let list = |pointer| items(value, pointer).iter().filter_map(Value::as_str).map(str::to_owned).collect();
+        let rule = PolicyRule::of(value);
+        let list = |items: &[Value]| items.iter().filter_map(Value::as_str).map(str::to_owned).collect();
         Self {
-            verbs: list("/verbs"),
-            api_groups: list("/apiGroups"),
-            resources: list("/resources"),
-            resource_names: list("/resourceNames"),
-            non_resource_urls: list("/nonResourceURLs"),
+            verbs: list(rule.verbs()),
+            api_groups: list(rule.api_groups()),
+            resources: list(rule.resources()),
+            resource_names: list(rule.resource_names()),
+            non_resource_urls: list(rule.non_resource_urls()),
         }
     }
 
     /// Returns the rules of a role object.
     #[must_use]
     pub fn of_role(role: &Value) -> Vec<Self> {
-        items(role, "/rules").iter().map(Self::from_value).collect()
+        ClusterRole::of(role).rules().iter().map(|rule| Self::from_value(rule)).collect()
     }
 
     /// Returns the rule as JSON. Empty lists are omitted, except for `verbs`.

@@ -1,5 +1,7 @@
 //! Table-driven tests of attaching and detaching, by pod placement and node status.
 
+use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
+
 use super::*;
 use crate::world::World;
 

@@ -3,7 +3,7 @@
 
 use api::cron::Schedule;
 use api::meta;
-use api_json::Value;
+use api_views::CronJob;
 use jiff::{SignedDuration, Timestamp};
 
 use super::time;
@@ -31,7 +31,7 @@ struct Missed {
 /// # Errors
 /// Fails if the schedule is invalid.
 pub(super) fn last(
-    cron_job: &Value,
+    cron_job: &CronJob,
     scheduled: Option<Timestamp>,
     schedule: &Schedule,
     now: Timestamp,
@@ -43,7 +43,7 @@ pub(super) fn last(
 }
 
 /// Returns when to reconcile next.
-pub(super) fn next(cron_job: &Value, schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
+pub(super) fn next(cron_job: &CronJob, schedule: &Schedule, now: Timestamp) -> Option<Timestamp> {
     let scheduled = cron_job.get("status").and_then(|status| time(status, "lastScheduleTime"));
     let earliest = since(cron_job, scheduled);
     let from = match missed(earliest, schedule, now) {
@@ -55,17 +55,17 @@ pub(super) fn next(cron_job: &Value, schedule: &Schedule, now: Timestamp) -> Opt
 }
 
 /// Returns whether `at` is past the starting deadline.
-pub(super) fn is_too_late(cron_job: &Value, at: Timestamp, now: Timestamp) -> bool {
+pub(super) fn is_too_late(cron_job: &CronJob, at: Timestamp, now: Timestamp) -> bool {
     deadline(cron_job).is_some_and(|deadline| at < back(now, deadline))
 }
 
-fn since(cron_job: &Value, scheduled: Option<Timestamp>) -> Timestamp {
+fn since(cron_job: &CronJob, scheduled: Option<Timestamp>) -> Timestamp {
     let created = || meta::parse_time(meta::creation_timestamp(cron_job));
     scheduled.or_else(created).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
-fn deadline(cron_job: &Value) -> Option<SignedDuration> {
-    let seconds = cron_job.pointer("/spec/startingDeadlineSeconds").and_then(Value::as_i64)?;
+fn deadline(cron_job: &CronJob) -> Option<SignedDuration> {
+    let seconds = cron_job.spec().starting_deadline_seconds_opt()?;
     Some(SignedDuration::from_secs(seconds))
 }
 

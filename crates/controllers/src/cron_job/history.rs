@@ -2,30 +2,27 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/#jobs-history-limits>.
 
 use api::kinds::job::has_condition;
-use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_views::{CronJob, Job};
 
 use crate::Action;
-use crate::view::Object;
-
-/// Each history limit and the Job condition it applies to.
-const LIMITS: [(&str, &str); 2] =
-    [("/spec/successfulJobsHistoryLimit", "Complete"), ("/spec/failedJobsHistoryLimit", "Failed")];
 
 /// Deletes the oldest Jobs beyond the limits.
-pub(super) fn surplus(cron_job: &Value, jobs: &[Object]) -> Vec<Action> {
-    let of = |(limit, condition): (&str, &str)| {
-        let limit = cron_job.pointer(limit).and_then(Value::as_u64).and_then(|limit| usize::try_from(limit).ok());
-        let mut finished: Vec<&Object> =
+pub(super) fn surplus(cron_job: &CronJob, jobs: &[Job]) -> Vec<Action> {
+    let spec = cron_job.spec();
+    let limits =
+        [(spec.successful_jobs_history_limit_opt(), "Complete"), (spec.failed_jobs_history_limit_opt(), "Failed")];
+    let of = |(limit, condition): (Option<i64>, &str)| {
+        let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+        let mut finished: Vec<&Job> =
             jobs.iter().filter(|job| has_condition(job, condition) && !meta::is_being_deleted(job)).collect();
         // A Job without a start time sorts as the newest.
         finished.sort_by_key(|job| {
-            let start = text(job, "/status/startTime");
+            let start = job.status().start_time();
             (start.is_empty(), start.to_owned(), meta::name(job).to_owned())
         });
         let more = limit.map_or(0, |limit| finished.len().saturating_sub(limit));
         finished.into_iter().take(more)
     };
-    LIMITS.into_iter().flat_map(of).map(|job| super::delete(cron_job, job)).collect()
+    limits.into_iter().flat_map(of).map(|job| super::delete(cron_job, job)).collect()
 }

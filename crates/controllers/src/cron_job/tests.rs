@@ -1,5 +1,7 @@
 //! Tests when CronJobs create Jobs and what their status reports.
 
+use api::kinds::read::text;
+
 use super::*;
 use crate::world::World;
 

@@ -2,14 +2,12 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/>.
 
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_views::Pod;
 use jiff::{SignedDuration, Timestamp};
 
 use super::nodes::{Daemons, Eligibility};
 use super::{HASH_LABEL, NAME, pods};
-use crate::view::Object;
 use crate::workload::{PendingEvent, batch, delete_pod_then, fresh_name, ready_since, sooner, strip_generated_suffix};
 use crate::{Action, Plan};
 
@@ -27,7 +25,7 @@ const BACK_OFF_MAX: SignedDuration = SignedDuration::from_mins(15);
 pub(super) struct PodChanges<'a> {
     /// The nodes that need a pod, each with its count of consecutive failures.
     pub(super) create: Vec<(&'a str, u32)>,
-    pub(super) delete: Vec<&'a Object>,
+    pub(super) delete: Vec<&'a Pod>,
     events: Vec<PendingEvent>,
     wake_at: Option<Timestamp>,
 }
@@ -55,9 +53,9 @@ impl<'a> Daemons<'a> {
     }
 
     /// Returns the unbound pods whose target node does not exist.
-    fn stranded(&self) -> impl Iterator<Item = &Object> {
+    fn stranded(&self) -> impl Iterator<Item = &Pod> {
         let gone = self.pods.iter().filter(|(node, _)| !self.nodes.contains_key(*node)).flat_map(|(_, pods)| pods);
-        gone.filter(|pod| text(pod, "/spec/nodeName").is_empty() && !meta::is_being_deleted(pod))
+        gone.filter(|pod| pod.spec().node_name().is_empty() && !meta::is_being_deleted(pod))
     }
 
     fn sync_node<'s>(&'s self, node: &'s str, eligibility: Eligibility, changes: &mut PodChanges<'s>) {
@@ -76,7 +74,7 @@ impl<'a> Daemons<'a> {
         let mut living = Vec::new();
         let mut replaced = None;
         for pod in self.on(node).iter().filter(|pod| !meta::is_being_deleted(pod)) {
-            match text(pod, "/status/phase") {
+            match pod.status().phase() {
                 "Failed" => replaced = self.failed(node, pod, changes).or(replaced),
                 "Succeeded" => {
                     let message = format!(
@@ -103,7 +101,7 @@ impl<'a> Daemons<'a> {
     }
 
     /// Deletes a failed pod once its backoff has passed. Returns the failure count for its replacement.
-    fn failed<'s>(&'s self, node: &str, pod: &'s Object, changes: &mut PodChanges<'s>) -> Option<u32> {
+    fn failed<'s>(&'s self, node: &str, pod: &'s Pod, changes: &mut PodChanges<'s>) -> Option<u32> {
         let created_at = meta::parse_time(meta::creation_timestamp(pod)).unwrap_or(self.now);
         let is_first = self.now.duration_since(created_at) > BACK_OFF_MAX.saturating_mul(2);
         let failures = if is_first { 0 } else { pods::failures(pod) };
@@ -121,8 +119,8 @@ impl<'a> Daemons<'a> {
 
     /// Keeps the oldest up-to-date pod. Also keeps the oldest outdated pod while it is ready and the new one is not yet
     /// available.
-    fn prune<'s>(&'s self, several: &[&'s Object], changes: &mut PodChanges<'s>) {
-        let is_new = |pod: &&&Object| meta::label(pod, HASH_LABEL) == Some(self.hash);
+    fn prune<'s>(&'s self, several: &[&'s Pod], changes: &mut PodChanges<'s>) {
+        let is_new = |pod: &&&Pod| meta::label(pod, HASH_LABEL) == Some(self.hash);
         let (mut new, mut old) = (None, None);
         for pod in several {
             let slot = if is_new(&pod) { &mut new } else { &mut old };
@@ -162,7 +160,7 @@ impl<'a> Daemons<'a> {
         pods::make(self, name, node, failures).then(events.record(self.set, NAME))
     }
 
-    fn delete_pod(&self, pod: &Value) -> Action {
+    fn delete_pod(&self, pod: &Pod) -> Action {
         let events = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
         delete_pod_then(pod, events.record(self.set, NAME))
     }

@@ -3,31 +3,29 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::node::NODE;
 use api::kinds::pod::is_terminal;
-use api::kinds::read::{items, text};
-use api::kinds::workload::{count, percent};
+use api::kinds::workload::percent;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{DaemonSet, NodeSelectorRequirement};
 use jiff::Timestamp;
 use scheduler::{Node, Pod};
 
 use super::{HASH_LABEL, pods};
 use crate::View;
-use crate::view::Object;
 use crate::workload::available_at;
 
 /// A DaemonSet with its nodes and pods, for one run.
 pub(super) struct Daemons<'a> {
     pub(super) view: &'a dyn View,
-    pub(super) set: &'a Value,
+    pub(super) set: &'a DaemonSet,
     pub(super) now: Timestamp,
     /// The hash of the current template.
     pub(super) hash: &'a str,
     /// The eligibility of every node.
     pub(super) nodes: BTreeMap<String, Eligibility>,
     /// The pods by node: bound pods first, then by age. Excludes terminal pods that are being deleted.
-    pub(super) pods: BTreeMap<String, Vec<Object>>,
+    pub(super) pods: BTreeMap<String, Vec<api_views::Pod>>,
 }
 
 /// Whether a node should run, or may keep, a daemon pod.
@@ -40,16 +38,22 @@ pub(super) struct Eligibility {
 }
 
 impl<'a> Daemons<'a> {
-    pub(super) fn new(view: &'a dyn View, set: &'a Value, now: Timestamp, hash: &'a str, all: Vec<Object>) -> Self {
-        let mut pods: BTreeMap<String, Vec<Object>> = BTreeMap::new();
+    pub(super) fn new(
+        view: &'a dyn View,
+        set: &'a DaemonSet,
+        now: Timestamp,
+        hash: &'a str,
+        all: Vec<api_views::Pod>,
+    ) -> Self {
+        let mut pods: BTreeMap<String, Vec<api_views::Pod>> = BTreeMap::new();
         for pod in all.into_iter().filter(|pod| !is_terminal(pod) || !meta::is_being_deleted(pod)) {
             let node = target(&pod).to_owned();
             if !node.is_empty() {
                 pods.entry(node).or_default().push(pod);
             }
         }
-        let rank = |pod: &Object| {
-            let is_waiting = text(pod, "/spec/nodeName").is_empty();
+        let rank = |pod: &api_views::Pod| {
+            let is_waiting = pod.spec().node_name().is_empty();
             (is_waiting, meta::creation_timestamp(pod).to_owned(), meta::name(pod).to_owned())
         };
         pods.values_mut().for_each(|pods| pods.sort_by_cached_key(rank));
@@ -57,7 +61,7 @@ impl<'a> Daemons<'a> {
     }
 
     /// Returns the set's pods on a node.
-    pub(super) fn on(&self, node: &str) -> &[Object] {
+    pub(super) fn on(&self, node: &str) -> &[api_views::Pod] {
         self.pods.get(node).map_or(&[], Vec::as_slice)
     }
 
@@ -67,17 +71,17 @@ impl<'a> Daemons<'a> {
     }
 
     /// Returns whether a pod has been ready for `minReadySeconds`.
-    pub(super) fn is_available(&self, pod: &Value) -> bool {
+    pub(super) fn is_available(&self, pod: &api_views::Pod) -> bool {
         self.available_at(pod).is_some_and(|at| at <= self.now)
     }
 
     /// Returns when the pod becomes available.
-    pub(super) fn available_at(&self, pod: &Value) -> Option<Timestamp> {
-        available_at(pod, count(self.set, "/spec/minReadySeconds"))
+    pub(super) fn available_at(&self, pod: &api_views::Pod) -> Option<Timestamp> {
+        available_at(pod, self.set.spec().min_ready_seconds())
     }
 
     /// Returns whether a pod has the current template. Pods from old clients are matched by template generation.
-    pub(super) fn is_new(&self, pod: &Value) -> bool {
+    pub(super) fn is_new(&self, pod: &api_views::Pod) -> bool {
         let number = meta::label(pod, pods::GENERATION_LABEL);
         !self.hash.is_empty() && meta::label(pod, HASH_LABEL) == Some(self.hash)
             || number.is_some() && number == meta::annotation(self.set, api::kinds::daemon_set::TEMPLATE_GENERATION)
@@ -98,7 +102,7 @@ impl<'a> Daemons<'a> {
 
     /// Returns whether the update strategy is `RollingUpdate`.
     pub(super) fn is_rolling(&self) -> bool {
-        text(self.set, "/spec/updateStrategy/type") == "RollingUpdate"
+        self.set.spec().update_strategy().type_() == "RollingUpdate"
     }
 
     /// Returns whether a new pod may run alongside the old one.
@@ -108,30 +112,35 @@ impl<'a> Daemons<'a> {
 }
 
 /// Returns the node that a pod is bound to or targets.
-fn target(pod: &Value) -> &str {
-    match text(pod, "/spec/nodeName") {
+fn target(pod: &api_views::Pod) -> &str {
+    match pod.spec().node_name() {
         "" => named(pod).unwrap_or_default(),
         bound => bound,
     }
 }
 
 /// Returns the single node that a pod's affinity names.
-fn named(pod: &Value) -> Option<&str> {
-    let terms = items(pod, pods::TERMS);
-    let fields = terms.iter().flat_map(|term| items(term, "/matchFields"));
-    let is_name = |field: &&Value| text(field, "/key") == "metadata.name" && text(field, "/operator") == "In";
-    fields.filter(is_name).find_map(|field| match items(field, "/values") {
+fn named(pod: &api_views::Pod) -> Option<&str> {
+    let terms = pod
+        .spec()
+        .affinity()
+        .node_affinity()
+        .required_during_scheduling_ignored_during_execution()
+        .node_selector_terms();
+    let fields = terms.iter().flat_map(|term| term.match_fields());
+    let is_name = |field: &&NodeSelectorRequirement| field.key() == "metadata.name" && field.operator() == "In";
+    fields.filter(is_name).find_map(|field| match field.values() {
         [only] => only.as_str(),
         _ => None,
     })
 }
 
 /// Evaluates every node with the scheduler's predicates. An unparsable template yields no nodes.
-fn eligibility_by_node(view: &dyn View, set: &Value) -> BTreeMap<String, Eligibility> {
+fn eligibility_by_node(view: &dyn View, set: &DaemonSet) -> BTreeMap<String, Eligibility> {
     let template = pods::template_with_tolerations(set);
     let pod = json!({ "metadata": { "namespace": meta::namespace(set) }, "spec": template.get("spec") });
     let Ok(pod) = Pod::read(&pod) else { return BTreeMap::new() };
-    let nodes = view.list(&NODE, "").filter_map(|node| Node::read(&node).ok());
+    let nodes = view.nodes().list("").filter_map(|node| Node::read(&node).ok());
     nodes.map(|node| (node.name.clone(), eligibility(&pod, &node))).collect()
 }
 

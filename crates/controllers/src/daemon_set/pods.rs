@@ -2,18 +2,15 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/daemonset/#taints-and-tolerations>.
 
 use api::kinds::daemon_set::TEMPLATE_GENERATION;
-use api::kinds::read::{child, is_true, items, text};
+use api::kinds::read::child;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{DaemonSet, Pod, Toleration};
 
 use super::HASH_LABEL;
 use super::nodes::Daemons;
 use crate::Action;
 use crate::workload::pod_of;
-
-/// JSON pointer to the affinity terms that name a pod's node.
-pub(super) const TERMS: &str =
-    "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
 
 /// Pod label: the generation of the set's template.
 pub(super) const GENERATION_LABEL: &str = "pod-template-generation";
@@ -34,25 +31,22 @@ const DEFAULT_TOLERATIONS: &[(&str, &str, bool)] = &[
 ];
 
 /// Returns the set's template with the default tolerations added.
-pub(super) fn template_with_tolerations(set: &Value) -> Value {
-    let mut template = set.pointer("/spec/template").cloned().unwrap_or_else(|| json!({}));
-    let on_host = is_true(&template, "/spec/hostNetwork");
-    let mut tolerations = items(&template, "/spec/tolerations").to_vec();
+pub(super) fn template_with_tolerations(set: &DaemonSet) -> Value {
+    let mut template = set.spec().template().clone();
+    let on_host = template.spec().host_network();
+    let mut tolerations = template.spec().tolerations().to_vec();
     for (key, effect, _) in DEFAULT_TOLERATIONS.iter().filter(|(_, _, host_only)| on_host || !host_only) {
-        let same = |one: &Value| {
-            text(one, "/key") == *key
-                && text(one, "/effect") == *effect
-                && text(one, "/operator") == "Exists"
-                && text(one, "/value").is_empty()
+        let same = |one: &Toleration| {
+            one.key() == *key && one.effect() == *effect && one.operator() == "Exists" && one.value().is_empty()
         };
         let ours = json!({ "key": key, "operator": "Exists", "effect": effect });
         match tolerations.iter_mut().find(|one| same(one)) {
-            Some(known) => *known = ours,
-            None => tolerations.push(ours),
+            Some(known) => *known = ours.into(),
+            None => tolerations.push(ours.into()),
         }
     }
     template["spec"]["tolerations"] = tolerations.into();
-    template
+    template.into()
 }
 
 /// Creates a pod for `node` after `failures` consecutive failures.
@@ -76,6 +70,6 @@ pub(super) fn make(daemons: &Daemons<'_>, name: String, node: &str, failures: u3
 }
 
 /// Returns the number of consecutive failures before this pod.
-pub(super) fn failures(pod: &Value) -> u32 {
+pub(super) fn failures(pod: &Pod) -> u32 {
     meta::annotation(pod, FAILURES).and_then(|number| number.parse().ok()).unwrap_or_default()
 }

@@ -5,15 +5,15 @@
 //! the new pod is created first, on at most `maxSurge` nodes at a time. An unavailable old pod is replaced at once.
 
 use api::meta;
+use api_views::Pod;
 
 use super::manage::PodChanges;
 use super::nodes::Daemons;
-use crate::view::Object;
 
 /// The non-terminating pods on one node: at most one up-to-date pod and one outdated pod.
 struct Pair<'a> {
-    new: Option<&'a Object>,
-    old: Option<&'a Object>,
+    new: Option<&'a Pod>,
+    old: Option<&'a Pod>,
 }
 
 impl Daemons<'_> {

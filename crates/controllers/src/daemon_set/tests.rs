@@ -5,6 +5,7 @@ use api::kinds::workload::count;
 use api_json::json;
 
 use super::*;
+use crate::Object;
 use crate::world::World;
 
 const TEMPLATE: &str = r#"{"metadata":{"labels":{"app":"x"}},"spec":{"containers":[{"name":"c","image":"a:1"}]}}"#;
@@ -151,7 +152,7 @@ fn selects_nodes_by_labels_and_taints() {
     let check = |spec: Value, node: Value, expect: (bool, bool)| {
         let cluster = Cluster::new(&[], &json!({ "template": { "spec": spec } }));
         let world = cluster.world.with(&NODE, "", "a", node.clone());
-        let run = Daemons::new(&world, &cluster_set(&world), Timestamp::UNIX_EPOCH, "h", Vec::new()).nodes["a"];
+        let run = Daemons::new(&world, &cluster_set(&world).into(), Timestamp::UNIX_EPOCH, "h", Vec::new()).nodes["a"];
         assert_eq!((run.should_run, run.may_stay), expect, "{spec} on {node}");
     };
     check(json!({}), json!({}), (true, true));

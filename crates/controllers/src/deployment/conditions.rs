@@ -1,10 +1,9 @@
 //! Deployment conditions: Progressing, Available and ReplicaFailure.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
-use api::kinds::read::{items, text};
-use api::kinds::workload::count;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{Condition, DeploymentStatus};
 use jiff::{SignedDuration, Timestamp};
 
 use super::sets::Rollout;
@@ -45,28 +44,26 @@ impl DeploymentCondition {
     }
 
     /// Copies a ReplicaSet's ReplicaFailure condition.
-    pub(super) fn of_set(condition: &Value) -> Self {
-        let value = |field: &str| text(condition, field).to_owned();
-        let status = if text(condition, "/status") == "True" { "True" } else { "False" };
-        let (reason, message, since) = (value("/reason"), value("/message"), value("/lastTransitionTime"));
+    pub(super) fn of_set(condition: &Condition) -> Self {
+        let status = if condition.status() == "True" { "True" } else { "False" };
+        let [reason, message, since] =
+            [condition.reason(), condition.message(), condition.last_transition_time()].map(str::to_owned);
         Self { kind: "ReplicaFailure", status, reason, message, since: Some(since) }
     }
 }
 
-pub(super) fn find<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
-    condition::find(items(status, "/conditions"), kind)
+pub(super) fn find<'a>(status: &'a Value, kind: &str) -> Option<&'a api_views::DeploymentCondition> {
+    DeploymentStatus::of(status).conditions().iter().find(|one| one.type_() == kind)
 }
 
 /// Sets a condition, unless one with the same status and reason exists.
 pub(super) fn set(status: &mut Value, progress: &DeploymentCondition, now: Timestamp) {
-    let existing = find(status, progress.kind);
-    let same = |field: &str, value: &str| existing.is_some_and(|existing| text(existing, field) == value);
-    if same("/status", progress.status) && same("/reason", &progress.reason) {
+    let existing = find(status, progress.kind).filter(|existing| existing.status() == progress.status);
+    if existing.is_some_and(|existing| existing.reason() == progress.reason) {
         return;
     }
     let updated = progress.since.clone().unwrap_or_else(|| meta::time(now));
-    let since =
-        existing.filter(|_| same("/status", progress.status)).map(|existing| text(existing, "/lastTransitionTime"));
+    let since = existing.map(|existing| existing.last_transition_time());
     let new = json!({
         "type": progress.kind, "status": progress.status, "reason": progress.reason, "message": progress.message,
         "lastUpdateTime": updated, "lastTransitionTime": since.unwrap_or(&updated),
@@ -81,7 +78,7 @@ impl Rollout<'_> {
     }
 
     pub(super) fn deadline_seconds(&self) -> Option<i64> {
-        let seconds = self.deployment.pointer("/spec/progressDeadlineSeconds").and_then(Value::as_i64);
+        let seconds = self.deployment.spec().progress_deadline_seconds_opt();
         seconds.filter(|seconds| *seconds < NO_DEADLINE)
     }
 
@@ -90,13 +87,13 @@ impl Rollout<'_> {
     }
 
     /// Returns the current Progressing condition.
-    pub(super) fn progress(&self) -> Option<&Value> {
+    pub(super) fn progress(&self) -> Option<&api_views::DeploymentCondition> {
         find(&self.status, PROGRESSING)
     }
 
     /// Records that the Deployment was paused or resumed. No progress is expected while it is paused.
     pub(super) fn update_paused_condition(&mut self) {
-        let reason = self.progress().map_or("", |progress| text(progress, "/reason"));
+        let reason = self.progress().map_or("", |progress| progress.reason());
         if !self.has_deadline() || reason == TIMED_OUT {
             return;
         }
@@ -110,12 +107,7 @@ impl Rollout<'_> {
 
     /// Returns the progress deadline, counted from the last progress.
     pub(super) fn deadline(&self, status: &Value) -> Option<Timestamp> {
-        let since = meta::parse_time(text(find(status, PROGRESSING)?, "/lastUpdateTime"))?;
+        let since = meta::parse_time(find(status, PROGRESSING)?.last_update_time())?;
         since.checked_add(SignedDuration::from_secs(self.deadline_seconds()?)).ok()
-    }
-
-    /// Returns a count from the stored status.
-    pub(super) fn reported(&self, field: &str) -> i64 {
-        count(self.deployment, &format!("/status/{field}"))
     }
 }

@@ -1,9 +1,8 @@
 //! Prunes old ReplicaSets according to `revisionHistoryLimit`.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#clean-up-policy>.
 
-use api::kinds::workload::count;
 use api::meta;
-use api_json::Value;
+use api_views::ReplicaSet;
 
 use super::sets::{REVISION, Rollout, Set};
 
@@ -13,7 +12,7 @@ const NO_LIMIT: i64 = i32::MAX as i64;
 impl Rollout<'_> {
     /// Deletes the oldest empty ReplicaSets that exceed the revision history limit.
     pub(super) fn prune_history(&mut self) {
-        let limit = self.deployment.pointer("/spec/revisionHistoryLimit").and_then(Value::as_i64);
+        let limit = self.deployment.spec().revision_history_limit_opt();
         let Some(limit) = limit.filter(|limit| *limit < NO_LIMIT) else { return };
         let alive = |set: &Set| set.object.as_ref().is_some_and(|object| !meta::is_being_deleted(object));
         let mut old: Vec<usize> = self.old().into_iter().filter(|at| alive(&self.sets[*at])).collect();
@@ -26,6 +25,6 @@ impl Rollout<'_> {
 }
 
 fn is_empty(set: &Set) -> bool {
-    let is_observed = |object| meta::generation(object) <= count(object, "/status/observedGeneration");
-    set.size == 0 && set.status("replicas") == 0 && set.object.as_ref().is_some_and(|object| is_observed(object))
+    let is_observed = |object: &ReplicaSet| meta::generation(object) <= object.status().observed_generation();
+    set.size == 0 && set.status().replicas() == 0 && set.object.as_ref().is_some_and(is_observed)
 }

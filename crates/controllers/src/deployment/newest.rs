@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use api::kinds::read::child;
 use api::kinds::replica_set::REPLICA_SET;
-use api::kinds::workload::count;
 use api::meta;
 use api_json::{Value, json};
 
@@ -45,21 +44,21 @@ fn without_hash(template: &Value) -> Value {
 
 impl Rollout<'_> {
     fn template(&self) -> Value {
-        self.deployment.pointer("/spec/template").cloned().unwrap_or_default()
+        self.deployment.spec().template().to_value()
     }
 
     /// Finds the ReplicaSet for the current template, and updates its revision and annotations.
     pub(super) fn find_newest(&mut self) {
         let desired = without_hash(&self.template());
         let has_it = |set: &Set| {
-            let template = set.object.as_ref().and_then(|object| object.pointer("/spec/template"));
+            let template = set.object.as_ref().and_then(|object| object.spec().template_opt());
             template.is_some_and(|template| without_hash(template) == desired)
         };
         self.newest = self.sets.iter().position(has_it);
         let Some(at) = self.newest else { return };
         let revision = self.next_revision();
         self.annotate(at, revision);
-        self.sets[at].min_ready_seconds = count(self.deployment, "/spec/minReadySeconds");
+        self.sets[at].min_ready_seconds = self.deployment.spec().min_ready_seconds();
         self.revision = self.sets[at].annotations.get(REVISION).cloned();
         if self.has_deadline() && self.progress().is_none() {
             let found = format!("Found new replica set {:?}", self.sets[at].name);
@@ -100,7 +99,7 @@ impl Rollout<'_> {
             let deleted = meta::is_being_deleted(&present);
             if !own || !deleted {
                 // Hash collision. Count it so that the next run computes a different hash.
-                let collisions = count(&self.status, "/collisionCount") + 1;
+                let collisions = self.status.collision_count() + 1;
                 self.status["collisionCount"] = collisions.into();
             }
             return;
@@ -141,15 +140,15 @@ impl Rollout<'_> {
     fn build_newest(&self) -> Set {
         let mut template = self.template();
         let mut hash = Hash::new().add(without_hash(&template).to_string());
-        if let Some(collisions) = self.status.get("collisionCount").and_then(Value::as_i64) {
+        if let Some(collisions) = self.status.collision_count_opt() {
             hash = hash.add(collisions.to_le_bytes());
         }
         let hash = hash.name();
         template["metadata"]["labels"][HASH_LABEL] = hash.as_str().into();
-        let mut selector = self.deployment.pointer("/spec/selector").cloned().unwrap_or_default();
+        let mut selector = self.deployment.spec().selector().to_value();
         selector["matchLabels"][HASH_LABEL] = hash.as_str().into();
         let name = name_of(meta::name(self.deployment), &hash);
-        let seconds = count(self.deployment, "/spec/minReadySeconds");
+        let seconds = self.deployment.spec().min_ready_seconds();
         let labels = template.pointer("/metadata/labels").cloned();
         let metadata = json!({ "name": name, "labels": labels, "ownerReferences": [owner_reference(self.deployment)] });
         let mut spec = json!({ "selector": selector, "template": template });

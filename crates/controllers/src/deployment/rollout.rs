@@ -1,6 +1,8 @@
 //! One step of a RollingUpdate or Recreate rollout.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#strategy>.
 
+use api_views::ReplicaSetStatus;
+
 use super::sets::Rollout;
 
 impl Rollout<'_> {
@@ -68,7 +70,7 @@ impl Rollout<'_> {
         let sizes: Vec<i64> = old.iter().map(|at| self.sets[*at].size).collect();
         let min_available = self.desired - self.max_unavailable();
         let new = &self.sets[newest];
-        let not_available = new.size - new.status("availableReplicas");
+        let not_available = new.size - new.status().available_replicas();
         let too_many = self.total() - min_available - not_available;
         if old.is_empty() || too_many <= 0 {
             return false;
@@ -84,7 +86,7 @@ impl Rollout<'_> {
     fn without_unhealthy(&self, old: &[usize], sizes: &[i64], most: i64) -> Vec<i64> {
         let mut left = most;
         let one = |(at, size): (&usize, &i64)| {
-            let unhealthy = (size - self.sets[*at].status("availableReplicas")).clamp(0, left.max(0));
+            let unhealthy = (size - self.sets[*at].status().available_replicas()).clamp(0, left.max(0));
             left -= unhealthy;
             size - unhealthy
         };
@@ -93,7 +95,7 @@ impl Rollout<'_> {
 
     /// Reduces `sizes` by the number of available pods above the minimum.
     fn without_surplus(&self, old: &[usize], sizes: &mut [i64], min_available: i64) {
-        let available: i64 = self.total_status("availableReplicas");
+        let available: i64 = self.total_status(ReplicaSetStatus::available_replicas);
         let mut surplus = (available - min_available).max(0);
         debug_assert_eq!(old.len(), sizes.len());
         for size in sizes {

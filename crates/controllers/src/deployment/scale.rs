@@ -79,7 +79,7 @@ impl Rollout<'_> {
         let full = |set: &super::sets::Set| {
             set.size == self.desired
                 && set.int_annotation(DESIRED) == Some(self.desired)
-                && set.status("availableReplicas") == self.desired
+                && set.status().available_replicas() == self.desired
         };
         self.new_set().is_some_and(full)
     }
@@ -134,7 +134,7 @@ impl Rollout<'_> {
         let before = set
             .int_annotation(MAX_REPLICAS)
             .filter(|recorded| *recorded != 0)
-            .unwrap_or_else(|| self.reported("replicas"));
+            .unwrap_or_else(|| self.deployment.status().replicas());
         if before == 0 {
             return 0;
         }

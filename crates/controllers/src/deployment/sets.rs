@@ -2,16 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::{count, percent, selector};
 use api::meta;
 use api_json::{Map, Value, json};
+use api_views::{Deployment, DeploymentStatus, Pod, ReplicaSet, ReplicaSetStatus};
 use jiff::Timestamp;
 
 use super::NAME;
-use crate::view::Object;
 use crate::workload::{PendingEvent, controlled, is_paused, labels, release, sooner};
 use crate::{Action, Patch, Plan, Preconditions, Target, View};
 
@@ -28,7 +26,7 @@ pub(super) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 #[derive(Clone, Debug)]
 pub(super) struct Set {
     /// The stored object, or `None` if it has yet to be created.
-    pub(super) object: Option<Object>,
+    pub(super) object: Option<ReplicaSet>,
     pub(super) name: String,
     pub(super) size: i64,
     pub(super) min_ready_seconds: i64,
@@ -41,11 +39,11 @@ pub(super) struct Set {
 }
 
 impl Set {
-    fn of(object: Object) -> Self {
+    fn of(object: ReplicaSet) -> Self {
         Self {
             name: meta::name(&object).to_owned(),
-            size: count(&object, "/spec/replicas"),
-            min_ready_seconds: count(&object, "/spec/minReadySeconds"),
+            size: object.spec().replicas(),
+            min_ready_seconds: object.spec().min_ready_seconds(),
             annotations: annotations(&object),
             manifest: Value::Null,
             deleted: false,
@@ -54,9 +52,9 @@ impl Set {
         }
     }
 
-    /// Returns a count from the status, or 0 if the ReplicaSet does not exist yet.
-    pub(super) fn status(&self, field: &str) -> i64 {
-        self.object.as_ref().map_or(0, |object| count(object, &format!("/status/{field}")))
+    /// Returns the status, which is empty if the ReplicaSet does not exist yet.
+    pub(super) fn status(&self) -> &ReplicaSetStatus {
+        self.object.as_ref().map_or(ReplicaSetStatus::of(&Value::Null), ReplicaSet::status)
     }
 
     /// Parses an annotation as an integer.
@@ -73,7 +71,7 @@ impl Set {
         self.size > 0
     }
 
-    fn action(&self, deployment: &Value) -> Option<Action> {
+    fn action(&self, deployment: &Deployment) -> Option<Action> {
         let Some(object) = &self.object else { return Some(self.create(deployment)) };
         let target = Target::of(&REPLICA_SET, object);
         if self.deleted {
@@ -97,7 +95,7 @@ impl Set {
         (patch != Patch::Merge(json!({}))).then_some(Action::Patch { target, part: "", patch, only })
     }
 
-    fn create(&self, deployment: &Value) -> Action {
+    fn create(&self, deployment: &Deployment) -> Action {
         let mut object = self.manifest.clone();
         object["metadata"]["annotations"] = json!(self.annotations);
         object["spec"]["replicas"] = self.size.into();
@@ -112,7 +110,7 @@ fn annotations(object: &Value) -> BTreeMap<String, String> {
 /// The state of one Deployment reconciliation.
 pub(super) struct Rollout<'a> {
     pub(super) view: &'a dyn View,
-    pub(super) deployment: &'a Object,
+    pub(super) deployment: &'a Deployment,
     pub(super) now: Timestamp,
     /// Oldest first.
     pub(super) sets: Vec<Set>,
@@ -120,7 +118,7 @@ pub(super) struct Rollout<'a> {
     pub(super) newest: Option<usize>,
     /// The desired replica count.
     pub(super) desired: i64,
-    pub(super) status: Value,
+    pub(super) status: DeploymentStatus,
     /// The Deployment's revision annotation.
     pub(super) revision: Option<String>,
     pub(super) events: Vec<PendingEvent>,
@@ -129,11 +127,11 @@ pub(super) struct Rollout<'a> {
 }
 
 impl<'a> Rollout<'a> {
-    pub(super) fn new(view: &'a dyn View, deployment: &'a Object, now: Timestamp) -> Self {
+    pub(super) fn new(view: &'a dyn View, deployment: &'a Deployment, now: Timestamp) -> Self {
         let (selector, is_deleting) = (selector(deployment), meta::is_being_deleted(deployment));
-        let selected = |set: &Object| is_deleting || selector.matches(&labels(set));
-        let (own, others): (Vec<Object>, Vec<Object>) =
-            controlled(view, &REPLICA_SET, deployment).into_iter().partition(selected);
+        let selected = |set: &ReplicaSet| is_deleting || selector.matches(&labels(set));
+        let (own, others): (Vec<ReplicaSet>, Vec<ReplicaSet>) =
+            controlled::<ReplicaSet>(view, deployment).into_iter().partition(selected);
         let actions = others.iter().map(|set| release(&REPLICA_SET, set, deployment)).collect();
         let mut sets: Vec<Set> = own.into_iter().map(Set::of).collect();
         sets.sort_by(|one, other| (one.created(), &one.name).cmp(&(other.created(), &other.name)));
@@ -143,8 +141,8 @@ impl<'a> Rollout<'a> {
             now,
             sets,
             newest: None,
-            desired: count(deployment, "/spec/replicas"),
-            status: deployment.get("status").cloned().unwrap_or_else(|| json!({})),
+            desired: deployment.spec().replicas(),
+            status: deployment.get("status").cloned().unwrap_or_else(|| json!({})).into(),
             revision: meta::annotation(deployment, REVISION).map(str::to_owned),
             events: Vec::new(),
             actions,
@@ -157,20 +155,18 @@ impl<'a> Rollout<'a> {
     }
 
     pub(super) fn recreates(&self) -> bool {
-        text(self.deployment, "/spec/strategy/type") == "Recreate"
+        self.deployment.spec().strategy().type_() == "Recreate"
     }
 
     fn rolls(&self) -> bool {
-        text(self.deployment, "/spec/strategy/type") == "RollingUpdate"
+        self.deployment.spec().strategy().type_() == "RollingUpdate"
     }
 
     /// Returns `maxSurge` and `maxUnavailable`, which are never both 0.
     fn rolling_limits(&self) -> (i64, i64) {
-        let share = |field: &str, up| {
-            let value = self.deployment.pointer(&format!("/spec/strategy/rollingUpdate/{field}"));
-            value.map_or(0, |value| percent::of(value, self.desired, up))
-        };
-        match (share("maxSurge", true), share("maxUnavailable", false)) {
+        let limits = self.deployment.spec().strategy().rolling_update();
+        let share = |value: Option<&Value>, up| value.map_or(0, |value| percent::of(value, self.desired, up));
+        match (share(limits.max_surge_opt(), true), share(limits.max_unavailable_opt(), false)) {
             (0, 0) => (0, 1),
             rolling_limits => rolling_limits,
         }
@@ -200,18 +196,18 @@ impl<'a> Rollout<'a> {
     }
 
     /// Sums a status field over all ReplicaSets.
-    pub(super) fn total_status(&self, field: &str) -> i64 {
-        self.sets.iter().map(|set| set.status(field)).sum()
+    pub(super) fn total_status(&self, field: fn(&ReplicaSetStatus) -> i64) -> i64 {
+        self.sets.iter().map(|set| field(set.status())).sum()
     }
 
     /// Returns whether any old pods remain, including terminating ones.
     pub(super) fn old_pods_run(&self) -> bool {
         let old = self.old();
-        if old.iter().any(|at| self.sets[*at].status("replicas") > 0) {
+        if old.iter().any(|at| self.sets[*at].status().replicas() > 0) {
             return true;
         }
         let objects = old.iter().filter_map(|at| self.sets[*at].object.as_ref());
-        let mut pods = objects.flat_map(|set| controlled(self.view, &POD, set));
+        let mut pods = objects.flat_map(|set| controlled::<Pod>(self.view, set));
         pods.any(|pod| !api::kinds::pod::is_terminal(&pod))
     }
 

@@ -2,15 +2,15 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/deployment/#deployment-status>.
 
 use api::kinds::deployment::DEPLOYMENT;
-use api::kinds::read::text;
-use api::kinds::workload::count;
 use api::{condition, meta};
 use api_json::Value;
+use api_views::{Condition, DeploymentStatus, ReplicaSetStatus};
 use jiff::SignedDuration;
 
 use super::conditions::{DONE, DeploymentCondition, PROGRESSING, TIMED_OUT};
 use super::sets::{REVISION, Rollout};
 use crate::Action;
+use crate::lister::condition_of;
 use crate::workload::set_count;
 
 /// The condition for pods that could not be created or deleted.
@@ -19,13 +19,13 @@ const FAILURE: &str = "ReplicaFailure";
 impl Rollout<'_> {
     /// Updates the replica counts and the Available condition.
     pub(super) fn update_status(&mut self) {
-        let available = self.total_status("availableReplicas");
-        let updated = self.new_set().map_or(0, |set| set.status("replicas"));
+        let available = self.total_status(ReplicaSetStatus::available_replicas);
+        let updated = self.new_set().map_or(0, |set| set.status().replicas());
         for (field, number) in [
             ("observedGeneration", meta::generation(self.deployment)),
-            ("replicas", self.total_status("replicas")),
+            ("replicas", self.total_status(ReplicaSetStatus::replicas)),
             ("updatedReplicas", updated),
-            ("readyReplicas", self.total_status("readyReplicas")),
+            ("readyReplicas", self.total_status(ReplicaSetStatus::ready_replicas)),
             ("availableReplicas", available),
             ("unavailableReplicas", (self.total() - available).max(0)),
         ] {
@@ -41,7 +41,7 @@ impl Rollout<'_> {
 
     /// Sets `terminatingReplicas` only if every ReplicaSet reports it.
     fn update_terminating(&mut self) {
-        let of = |set: &super::sets::Set| set.object.as_ref()?.pointer("/status/terminatingReplicas")?.as_i64();
+        let of = |set: &super::sets::Set| set.object.as_ref()?.status().terminating_replicas_opt();
         let all: Option<Vec<i64>> = self.sets.iter().map(of).collect();
         let Some(status) = self.status.as_object_mut() else { return };
         match all {
@@ -56,8 +56,8 @@ impl Rollout<'_> {
         if !self.has_deadline() {
             condition::remove(&mut self.status, PROGRESSING);
         }
-        let done = self.progress().is_some_and(|existing| text(existing, "/reason") == DONE);
-        let settled = done && self.counted("replicas") == self.counted("updatedReplicas");
+        let done = self.progress().is_some_and(|existing| existing.reason() == DONE);
+        let settled = done && self.status.replicas() == self.status.updated_replicas();
         if self.has_deadline() && !settled {
             self.update_progress();
         }
@@ -73,7 +73,7 @@ impl Rollout<'_> {
             Some(set) => format!("ReplicaSet {:?}", set.name),
             None => format!("Deployment {:?}", meta::name(self.deployment)),
         };
-        if self.is_complete() {
+        if self.is_complete(&self.status) {
             self.set_condition(&DeploymentCondition::progressing(
                 DONE,
                 format!("{subject} has successfully progressed."),
@@ -90,52 +90,46 @@ impl Rollout<'_> {
 
     /// Records progress. Each step restarts the deadline, so `lastUpdateTime` changes even if the message does not.
     fn record_progress(&mut self, message: String) {
-        let existing = self.progress().filter(|existing| text(existing, "/status") == "True");
-        let since = existing.map(|existing| text(existing, "/lastTransitionTime").to_owned());
+        let existing = self.progress().filter(|existing| existing.status() == "True");
+        let since = existing.map(|existing| existing.last_transition_time().to_owned());
         condition::remove(&mut self.status, PROGRESSING);
         self.set_condition(&DeploymentCondition::progressing("ReplicaSetUpdated", message));
         let Some(since) = since else { return };
         let list = self.status.get_mut("conditions").and_then(Value::as_array_mut);
-        let new = list.and_then(|list| list.iter_mut().find(|existing| text(existing, "/type") == PROGRESSING));
+        let new = list.and_then(|list| list.iter_mut().find(|existing| Condition::of(existing).type_() == PROGRESSING));
         if let Some(new) = new {
             new["lastTransitionTime"] = since.into();
         }
     }
 
-    /// Returns a count from the status computed by this run.
-    fn counted(&self, field: &str) -> i64 {
-        count(&self.status, &format!("/{field}"))
+    /// Returns whether all pods are updated and available, according to a status.
+    fn is_complete(&self, status: &DeploymentStatus) -> bool {
+        [status.updated_replicas(), status.replicas(), status.available_replicas()] == [self.desired; 3]
     }
 
-    /// Returns whether all pods are updated and available, according to this run.
-    fn is_complete(&self) -> bool {
-        let all = ["updatedReplicas", "replicas", "availableReplicas"];
-        all.iter().all(|field| self.counted(field) == self.desired)
-    }
-
-    /// Returns whether all pods are updated and available, according to the stored status.
+    /// Returns whether the stored status is current and complete.
     pub(super) fn is_stored_complete(&self) -> bool {
-        let all = ["updatedReplicas", "replicas", "availableReplicas"];
-        all.iter().all(|field| self.reported(field) == self.desired)
-            && self.reported("observedGeneration") >= meta::generation(self.deployment)
+        let stored = self.deployment.status();
+        self.is_complete(stored) && stored.observed_generation() >= meta::generation(self.deployment)
     }
 
     /// Returns whether the counts have improved compared with the stored status.
     fn progresses(&self) -> bool {
-        let more = |field: &str| self.counted(field) > self.reported(field);
-        let old = self.counted("replicas") - self.counted("updatedReplicas");
-        let old_before = self.reported("replicas") - self.reported("updatedReplicas");
-        more("updatedReplicas") || more("readyReplicas") || more("availableReplicas") || old < old_before
+        let (now, before) = (&self.status, self.deployment.status());
+        now.updated_replicas() > before.updated_replicas()
+            || now.ready_replicas() > before.ready_replicas()
+            || now.available_replicas() > before.available_replicas()
+            || now.replicas() - now.updated_replicas() < before.replicas() - before.updated_replicas()
     }
 
     fn has_timed_out(&self) -> bool {
-        let reason = self.progress().map_or("", |existing| text(existing, "/reason"));
+        let reason = self.progress().map_or("", |existing| existing.reason());
         reason == TIMED_OUT || reason != DONE && self.deadline(&self.status).is_some_and(|deadline| deadline < self.now)
     }
 
     fn wake_at_deadline(&mut self) {
-        let reason = self.progress().map_or("", |existing| text(existing, "/reason"));
-        if self.is_complete() || reason == TIMED_OUT || reason == DONE {
+        let reason = self.progress().map_or("", |existing| existing.reason());
+        if self.is_complete(&self.status) || reason == TIMED_OUT || reason == DONE {
             return;
         }
         if let Some(deadline) = self.deadline(&self.status) {
@@ -146,7 +140,7 @@ impl Rollout<'_> {
 
     /// Returns the newest ReplicaSet's ReplicaFailure condition, or else that of any other.
     fn failure(&self) -> Option<DeploymentCondition> {
-        let of = |set: &super::sets::Set| condition::of(set.object.as_ref()?, FAILURE).map(DeploymentCondition::of_set);
+        let of = |set: &super::sets::Set| condition_of(set.object.as_ref()?, FAILURE).map(DeploymentCondition::of_set);
         self.new_set().and_then(of).or_else(|| self.sets.iter().find_map(of))
     }
 
@@ -158,7 +152,7 @@ impl Rollout<'_> {
             return None;
         }
         let mut object = Value::clone(self.deployment);
-        object["status"] = self.status.clone();
+        object["status"] = self.status.to_value();
         if let Some(revision) = &self.revision {
             object["metadata"]["annotations"][REVISION] = revision.as_str().into();
         }

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use api::kinds::pod::POD;
+use api::kinds::read::text;
 use api::kinds::workload::count;
 use api_json::{Value, json};
 
 use super::*;
-use crate::replica_set;
 use crate::world::World;
+use crate::{Object, replica_set};
 
 /// The maximum number of rounds for a rollout.
 const ROUNDS: usize = 100;
@@ -106,7 +107,7 @@ impl Cluster {
     fn condition(&self, kind: &str) -> String {
         let deployment = self.deployment();
         let status = deployment.get("status").unwrap();
-        let found = conditions::find(status, kind).cloned().unwrap_or_default();
+        let found = conditions::find(status, kind).map(|found| found.to_value()).unwrap_or_default();
         format!("{} {}", text(&found, "/status"), text(&found, "/reason"))
     }
 

@@ -5,13 +5,14 @@
 use std::collections::BTreeMap;
 
 use api::kinds::deployment::DEPLOYMENT;
-use api::kinds::read::text;
 use api::kinds::replica_set::REPLICA_SET;
 use api::kinds::workload::{count, percent};
 use api::meta;
 use api_json::Value;
+use api_views::{OwnerReference, Pod, PodDisruptionBudget};
 
 use crate::View;
+use crate::lister::controller_of;
 use crate::view::Object;
 
 /// The pod counts that a budget requires.
@@ -26,7 +27,7 @@ pub(super) struct ExpectedPods {
 
 impl ExpectedPods {
     /// Computes the counts, or returns why they cannot be determined.
-    pub(super) fn of(view: &dyn View, budget: &Value, pods: &[Object]) -> Result<Self, String> {
+    pub(super) fn of(view: &dyn View, budget: &PodDisruptionBudget, pods: &[Pod]) -> Result<Self, String> {
         let bound = |field: &str| budget.pointer(&format!("/spec/{field}")).filter(|bound| !bound.is_null());
         match (bound("maxUnavailable"), bound("minAvailable")) {
             (Some(most), _) => {
@@ -47,10 +48,10 @@ impl ExpectedPods {
 }
 
 /// Returns the total scale of the pods' controllers, and whether any pod has no controller.
-fn sizes(view: &dyn View, pods: &[Object]) -> Result<(i64, bool), String> {
+fn sizes(view: &dyn View, pods: &[Pod]) -> Result<(i64, bool), String> {
     let (mut sizes, mut unmanaged) = (BTreeMap::new(), false);
     for pod in pods {
-        match meta::controller_of(pod) {
+        match controller_of(pod) {
             None => unmanaged = true,
             Some(owner) => {
                 let (uid, size) = size(view, pod, owner)?;
@@ -62,12 +63,12 @@ fn sizes(view: &dyn View, pods: &[Object]) -> Result<(i64, bool), String> {
 }
 
 /// Returns the UID and scale of the pod's controller, or of the Deployment that owns that controller.
-fn size(view: &dyn View, pod: &Value, owner: &Value) -> Result<(String, i64), String> {
+fn size(view: &dyn View, pod: &Pod, owner: &OwnerReference) -> Result<(String, i64), String> {
     let missing = || format!("found no controllers for pod {:?}", meta::name(pod));
     let set = controller(view, meta::namespace(pod), owner)?.ok_or_else(missing)?;
     let of = |one: &Value| (meta::uid(one).to_owned(), count(one, "/spec/replicas"));
-    let above = meta::controller_of(&set).filter(|_| meta::kind(&set) == REPLICA_SET.kind);
-    match above.filter(|above| text(above, "/kind") == DEPLOYMENT.kind) {
+    let above = controller_of(&set).filter(|_| meta::kind(&set) == REPLICA_SET.kind);
+    match above.filter(|above| above.kind() == DEPLOYMENT.kind) {
         Some(above) => {
             controller(view, meta::namespace(pod), above)?.map(|deployment| of(&deployment)).ok_or_else(missing)
         }
@@ -76,12 +77,12 @@ fn size(view: &dyn View, pod: &Value, owner: &Value) -> Result<(String, i64), St
 }
 
 /// Resolves an owner reference. Fails if the kind has no scale subresource.
-fn controller(view: &dyn View, namespace: &str, owner: &Value) -> Result<Option<Object>, String> {
-    let (group, version) = text(owner, "/apiVersion").split_once('/').unwrap_or(("", text(owner, "/apiVersion")));
-    let Some(kind) = view.catalog().by_kind(group, version, text(owner, "/kind")) else { return Ok(None) };
+fn controller(view: &dyn View, namespace: &str, owner: &OwnerReference) -> Result<Option<Object>, String> {
+    let (group, version) = owner.api_version().split_once('/').unwrap_or(("", owner.api_version()));
+    let Some(kind) = view.catalog().by_kind(group, version, owner.kind()) else { return Ok(None) };
     if kind.subresource("scale").is_none() {
         return Err(format!("{} does not implement the scale subresource", kind.group_resource()));
     }
-    let found = view.get(kind.stored(), namespace, text(owner, "/name"));
-    Ok(found.filter(|found| meta::uid(found) == text(owner, "/uid")))
+    let found = view.get(kind.stored(), namespace, owner.name());
+    Ok(found.filter(|found| meta::uid(found) == owner.uid()))
 }

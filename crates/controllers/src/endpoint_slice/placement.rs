@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::read::{items, text};
 use api::meta;
 use api_json::{Map, Value, json};
-
-use crate::view::Object;
+use api_views::EndpointSlice;
 
 /// The maximum number of endpoints per slice. This is upstream's default; the API allows 1000.
 const MAX_ENDPOINTS: usize = 100;
@@ -22,7 +20,7 @@ pub(super) struct SliceChanges {
     /// Existing slices with their new content.
     pub(super) updates: Vec<Value>,
     /// Existing slices that are now empty.
-    pub(super) deletes: Vec<Object>,
+    pub(super) deletes: Vec<EndpointSlice>,
 }
 
 /// A slice's endpoints and ports.
@@ -42,16 +40,16 @@ impl Content {
 }
 
 /// Returns the slice's IP family.
-pub(super) fn address_type(slice: &Value) -> &str {
-    text(slice, "/addressType")
+pub(super) fn address_type(slice: &EndpointSlice) -> &str {
+    slice.address_type()
 }
 
 /// Distributes the desired endpoints of one IP family over existing and new slices.
-pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<Object>, labels: &Map) -> SliceChanges {
+pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<EndpointSlice>, labels: &Map) -> SliceChanges {
     let mut changes = SliceChanges::default();
-    let mut by_ports: BTreeMap<String, Vec<Object>> = BTreeMap::new();
+    let mut by_ports: BTreeMap<String, Vec<EndpointSlice>> = BTreeMap::new();
     for slice in slices {
-        let ports = slice.get("ports").filter(|ports| !ports.is_null()).cloned().unwrap_or_else(|| json!([]));
+        let ports = json!(slice.ports());
         by_ports.entry(ports.to_string()).or_default().push(slice);
     }
     let mut existing = 0;
@@ -72,7 +70,7 @@ pub(super) fn distribute(desired: DesiredEndpoints, slices: Vec<Object>, labels:
 
 /// An existing slice with the endpoints that remain in it.
 struct ExistingSlice {
-    slice: Object,
+    slice: EndpointSlice,
     endpoints: Vec<Value>,
     changed: bool,
 }
@@ -80,7 +78,7 @@ struct ExistingSlice {
 fn distribute_group(
     ports: &str,
     mut desired: BTreeMap<String, Value>,
-    slices: Vec<Object>,
+    slices: Vec<EndpointSlice>,
     labels: &Map,
     changes: &mut SliceChanges,
 ) {
@@ -110,9 +108,9 @@ fn distribute_group(
 }
 
 /// Removes the endpoints that are already in this slice from the desired set.
-fn keep(slice: Object, desired: &mut BTreeMap<String, Value>, labels: &Map) -> ExistingSlice {
-    let own = items(&slice, "/endpoints");
-    let endpoints: Vec<Value> = own.iter().filter_map(|one| desired.remove(text(one, "/targetRef/uid"))).collect();
+fn keep(slice: EndpointSlice, desired: &mut BTreeMap<String, Value>, labels: &Map) -> ExistingSlice {
+    let own = slice.endpoints();
+    let endpoints: Vec<Value> = own.iter().filter_map(|one| desired.remove(one.target_ref().uid())).collect();
     let changed = endpoints != own || !has_labels(&slice, labels);
     ExistingSlice { endpoints, changed, slice }
 }
@@ -123,15 +121,15 @@ fn fill(slice: &mut ExistingSlice, rest: &mut Vec<Value>) {
     slice.changed |= free > 0;
 }
 
-fn has_labels(slice: &Value, labels: &Map) -> bool {
-    slice.pointer("/metadata/labels").and_then(Value::as_object) == Some(labels)
+fn has_labels(slice: &EndpointSlice, labels: &Map) -> bool {
+    slice.metadata().labels() == labels
 }
 
-fn updated(slice: &Value, endpoints: Vec<Value>, labels: &Map) -> Value {
+fn updated(slice: &EndpointSlice, endpoints: Vec<Value>, labels: &Map) -> Value {
     let mut slice = slice.clone();
     meta::set(&mut slice, "labels", Some(labels.clone().into()));
     slice["endpoints"] = endpoints.into();
-    slice
+    slice.into()
 }
 
 /// Turns pairs of a deletion and a creation into updates.

@@ -1,11 +1,11 @@
 //! Breaks ownership cycles during foreground deletion. As upstream, the dependent that closes the cycle stops blocking
 //! its owner.
 
-use api::kinds::read::{is_true, text};
 use api::meta;
 use api_json::Value;
 
 use super::{FOREGROUND, metadata, owner, waits};
+use crate::lister::owners_of;
 use crate::view::Object;
 use crate::{Action, View};
 
@@ -38,16 +38,16 @@ fn blocked_by(view: &dyn View, object: &Value) -> Vec<String> {
 
 /// Returns the owners that this object directly blocks.
 fn waiting_owners(view: &dyn View, object: &Value) -> Vec<Object> {
-    let blocking = meta::owner_references(object).iter().filter(|reference| is_true(reference, "/blockOwnerDeletion"));
+    let blocking = owners_of(object).iter().filter(|reference| reference.block_owner_deletion());
     let owners = blocking.filter_map(|reference| owner::find(view, meta::namespace(object), reference));
     owners.filter(|owner| waits(owner, FOREGROUND)).collect()
 }
 
 /// Clears `blockOwnerDeletion`, but keeps the owner reference.
 fn unblock(view: &dyn View, dependent: &Value, uid: &str) -> Option<Action> {
-    let mut references = meta::owner_references(dependent).to_vec();
-    for reference in references.iter_mut().filter(|reference| text(reference, "/uid") == uid) {
+    let mut references = owners_of(dependent).to_vec();
+    for reference in references.iter_mut().filter(|reference| reference.uid() == uid) {
         reference["blockOwnerDeletion"] = false.into();
     }
-    metadata(view, dependent, "ownerReferences", references)
+    metadata(view, dependent, "ownerReferences", references.into_iter().map(Value::from).collect())
 }

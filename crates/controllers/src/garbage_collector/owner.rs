@@ -8,8 +8,10 @@ use api::kinds::Kind;
 use api::kinds::read::text;
 use api::meta;
 use api_json::Value;
+use api_views::OwnerReference;
 
 use super::{FOREGROUND, key_of, waits};
+use crate::lister::owners_of;
 use crate::view::Object;
 use crate::{Event, Key, View};
 
@@ -29,14 +31,14 @@ enum State {
 }
 
 /// An object's owner references, each with the owner's state.
-pub(super) struct Owners<'a>(Vec<(&'a Value, State)>);
+pub(super) struct Owners<'a>(Vec<(&'a OwnerReference, State)>);
 
 impl<'a> Owners<'a> {
     pub(super) fn of(view: &dyn View, object: &'a Value, deleted: Option<&str>) -> Self {
         let namespace = meta::namespace(object);
-        let references = meta::owner_references(object).iter();
-        let of = |reference: &Value| match state(view, namespace, reference) {
-            State::Unknown if deleted == Some(text(reference, "/uid")) => State::Gone,
+        let references = owners_of(object).iter();
+        let of = |reference: &OwnerReference| match state(view, namespace, reference) {
+            State::Unknown if deleted == Some(reference.uid()) => State::Gone,
             known => known,
         };
         Self(references.map(|reference| (reference, of(reference))).collect())
@@ -60,7 +62,7 @@ impl<'a> Owners<'a> {
 
     /// The references to owners that exist and are not waiting for their dependents.
     pub(super) fn solid(&self) -> HashSet<&'a Value> {
-        self.0.iter().filter(|(_, state)| *state == State::Solid).map(|(reference, _)| *reference).collect()
+        self.0.iter().filter(|(_, state)| *state == State::Solid).map(|&(reference, _)| reference.as_ref()).collect()
     }
 
     /// Returns a warning Event for a reference that can never be resolved.
@@ -85,8 +87,8 @@ impl<'a> Owners<'a> {
     }
 }
 
-fn state(view: &dyn View, namespace: &str, reference: &Value) -> State {
-    let kind = kind(view.catalog(), text(reference, "/apiVersion"), text(reference, "/kind"));
+fn state(view: &dyn View, namespace: &str, reference: &OwnerReference) -> State {
+    let kind = kind(view.catalog(), reference.api_version(), reference.kind());
     let Some(kind) = kind.filter(|kind| kind.storage.is_some()) else { return State::Unknown };
     if kind.namespaced && namespace.is_empty() {
         return State::Misplaced;
@@ -99,12 +101,11 @@ fn state(view: &dyn View, namespace: &str, reference: &Value) -> State {
 }
 
 /// Returns the referenced owner. An object with the same name but another UID does not match.
-pub(super) fn find(view: &dyn View, namespace: &str, reference: &Value) -> Option<Object> {
-    let kind = kind(view.catalog(), text(reference, "/apiVersion"), text(reference, "/kind"))
-        .filter(|kind| kind.storage.is_some())?;
+pub(super) fn find(view: &dyn View, namespace: &str, reference: &OwnerReference) -> Option<Object> {
+    let kind = kind(view.catalog(), reference.api_version(), reference.kind()).filter(|kind| kind.storage.is_some())?;
     let namespace = if kind.namespaced { namespace } else { "" };
-    let owner = view.get(kind, namespace, text(reference, "/name"));
-    owner.filter(|owner| meta::uid(owner) == text(reference, "/uid"))
+    let owner = view.get(kind, namespace, reference.name());
+    owner.filter(|owner| meta::uid(owner) == reference.uid())
 }
 
 /// Returns the stored kind for an API version and kind, if it is served.
@@ -116,14 +117,14 @@ pub(super) fn kind(catalog: &Catalog, api_version: &str, kind: &str) -> Option<&
 /// Returns the keys of an object's owners.
 pub(super) fn keys<'a>(catalog: &'a Catalog, object: &'a Value) -> impl Iterator<Item = Key> + 'a {
     let namespace = meta::namespace(object);
-    meta::owner_references(object).iter().filter_map(move |reference| {
-        let kind = kind(catalog, text(reference, "/apiVersion"), text(reference, "/kind"))?;
-        key_of(kind, namespace, text(reference, "/name"))
+    owners_of(object).iter().filter_map(move |reference| {
+        let kind = kind(catalog, reference.api_version(), reference.kind())?;
+        key_of(kind, namespace, reference.name())
     })
 }
 
 /// Returns whether the object blocks this owner's deletion.
 pub(super) fn blocks(object: &Value, uid: &str) -> bool {
-    let references = meta::owner_references(object).iter();
-    references.filter(|reference| reference["uid"] == uid).any(|reference| reference["blockOwnerDeletion"] == true)
+    let references = owners_of(object).iter();
+    references.filter(|reference| reference.uid() == uid).any(OwnerReference::block_owner_deletion)
 }

@@ -1,9 +1,8 @@
 //! Limits the rate of scaling with stabilization windows and scaling policies.
 //! Spec: <https://kubernetes.io/docs/tasks/run-application/horizontal-pod-autoscale/#configurable-scaling-behavior>.
 
-use api::kinds::read::{items, text};
-use api::kinds::workload::count;
 use api_json::Value;
+use api_views::{HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior};
 use jiff::{SignedDuration, Timestamp};
 
 /// The default stabilization window for scaling down.
@@ -79,12 +78,11 @@ impl ScalingHistory {
     /// Applies stabilization and rate limits to a recommendation.
     pub(super) fn normalize(
         &mut self,
-        behavior: Option<&Value>,
+        behavior: Option<&HorizontalPodAutoscalerBehavior>,
         (current, recommendation): (i64, i64),
         (min, max): (i64, i64),
         now: Timestamp,
     ) -> Normalized {
-        let behavior = behavior.filter(|behavior| behavior.is_object());
         let (stabilized, able) = match behavior {
             None => (self.highest(recommendation, now, DEFAULT_DOWN_WINDOW), STABILIZED_DOWN),
             Some(rules) => self.stabilized(rules, (current, recommendation), now),
@@ -126,51 +124,50 @@ impl ScalingHistory {
     /// Returns the allowed range of replicas, and the reason for the limit.
     fn bounds(
         &self,
-        rules: &Value,
+        behavior: &HorizontalPodAutoscalerBehavior,
         (current, recommendation): (i64, i64),
         (min, max): (i64, i64),
         now: Timestamp,
     ) -> ((i64, i64), Reason) {
-        let step = |direction: &str, proposed: fn(i64, &Value) -> i64| {
-            let rules = &rules[direction];
-            let sizes = items(rules, "/policies").iter().map(|policy| {
-                let period = SignedDuration::from_secs(count(policy, "/periodSeconds"));
+        let step = |rules: &HPAScalingRules, proposed: fn(i64, &HPAScalingPolicy) -> i64| {
+            let sizes = rules.policies().iter().map(|policy| {
+                let period = SignedDuration::from_secs(policy.period_seconds());
                 let moved = |list: &[(Timestamp, i64)]| {
                     list.iter().filter(|(at, _)| now.duration_since(*at) < period).map(|(_, by)| by).sum::<i64>()
                 };
                 proposed(current - moved(&self.scale_ups) + moved(&self.scale_downs), policy)
             });
-            let picks_most = (text(rules, "/selectPolicy") != "Min") == (direction == "scaleUp");
-            match (text(rules, "/selectPolicy"), picks_most) {
+            let picks_most = (rules.select_policy() != "Min") == (recommendation > current);
+            match (rules.select_policy(), picks_most) {
                 ("Disabled", _) => None,
                 (_, true) => sizes.max(),
                 (_, false) => sizes.min(),
             }
         };
         if recommendation > current {
-            let limit = step("scaleUp", more).unwrap_or(current).max(current);
+            let limit = step(behavior.scale_up(), more).unwrap_or(current).max(current);
             return if max > limit { ((i64::MIN, limit), TOO_FAST_UP) } else { ((i64::MIN, max), TOO_MANY) };
         }
         if recommendation < current {
-            let limit = step("scaleDown", fewer).unwrap_or(current).min(current);
+            let limit = step(behavior.scale_down(), fewer).unwrap_or(current).min(current);
             return if min < limit { ((limit, i64::MAX), TOO_FAST_DOWN) } else { ((min, i64::MAX), TOO_FEW) };
         }
         ((i64::MIN, i64::MAX), WITHIN)
     }
 }
 
-fn more(from: i64, policy: &Value) -> i64 {
-    let value = count(policy, "/value");
-    match text(policy, "/type") {
+fn more(from: i64, policy: &HPAScalingPolicy) -> i64 {
+    let value = policy.value();
+    match policy.type_() {
         // Round up, or a small replica count would never grow.
         "Percent" => (from as f64 * (1.0 + value as f64 / 100.0)).ceil() as i64,
         _ => from + value,
     }
 }
 
-fn fewer(from: i64, policy: &Value) -> i64 {
-    let value = count(policy, "/value");
-    match text(policy, "/type") {
+fn fewer(from: i64, policy: &HPAScalingPolicy) -> i64 {
+    let value = policy.value();
+    match policy.type_() {
         "Percent" => (from as f64 * (1.0 - value as f64 / 100.0)) as i64,
         _ => from - value,
     }

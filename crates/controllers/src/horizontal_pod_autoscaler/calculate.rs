@@ -1,17 +1,15 @@
 //! Calculates replica counts from metric values.
 
 use api::kinds::pod::amounts;
-use api::kinds::read::{items, text};
-use api::kinds::workload::count;
+use api::meta;
 use api::quantity::Quantity;
-use api::{condition, meta};
-use api_json::Value;
+use api_views::Pod;
 use jiff::{SignedDuration, Timestamp};
 
 use super::ScalingInput;
 use super::metrics::{Sample, Samples};
+use crate::lister::condition_of;
 use crate::service_pods::is_ready;
-use crate::view::Object;
 
 /// The default relative deviation from the target that causes no scaling.
 const TOLERANCE: f64 = 0.1;
@@ -28,7 +26,7 @@ const MAX_REPLICAS: f64 = i32::MAX as f64;
 /// The scale target's pods and replica counts.
 #[derive(Debug)]
 pub(super) struct ReplicaCalculator<'a> {
-    pods: &'a [Object],
+    pods: &'a [Pod],
     now: Timestamp,
     /// The replica count in the target's spec, followed by the one in its status.
     current: i64,
@@ -55,13 +53,7 @@ impl<'a> ReplicaCalculator<'a> {
             own.and_then(|own| Quantity::from_json(own).ok()).map_or(TOLERANCE, |own| own.nanos() as f64 / 1e9)
         };
         let tolerated = (1.0 - tolerance("scaleDown"), 1.0 + tolerance("scaleUp"));
-        Self {
-            pods: seen.pods,
-            now: seen.now,
-            current,
-            status_replicas: count(seen.scale, "/status/replicas"),
-            tolerated,
-        }
+        Self { pods: seen.pods, now: seen.now, current, status_replicas: seen.scale.status().replicas(), tolerated }
     }
 
     fn tolerates(&self, ratio: f64) -> bool {
@@ -151,7 +143,7 @@ impl<'a> ReplicaCalculator<'a> {
         if self.pods.is_empty() {
             return Err(format!("unable to calculate ready pods: {NO_PODS}"));
         }
-        let ready = self.pods.iter().filter(|pod| text(pod, "/status/phase") == "Running" && is_ready(pod)).count();
+        let ready = self.pods.iter().filter(|pod| pod.status().phase() == "Running" && is_ready(pod)).count();
         Ok((whole(ratio * ready as f64), value))
     }
 
@@ -170,7 +162,7 @@ impl<'a> ReplicaCalculator<'a> {
         }
         let mut grouped = PodGroups::default();
         for pod in self.pods {
-            let (name, phase) = (meta::name(pod), text(pod, "/status/phase"));
+            let (name, phase) = (meta::name(pod), pod.status().phase());
             if meta::is_being_deleted(pod) || phase == "Failed" {
                 samples.remove(name);
                 continue;
@@ -188,13 +180,13 @@ impl<'a> ReplicaCalculator<'a> {
     }
 
     /// Returns whether the pod's CPU sample may include its startup.
-    fn is_starting(&self, pod: &Value, sample: &Sample) -> bool {
+    fn is_starting(&self, pod: &Pod, sample: &Sample) -> bool {
         let time = |text: &str| meta::parse_time(text);
-        let (Some(ready), Some(started)) = (condition::of(pod, "Ready"), time(text(pod, "/status/startTime"))) else {
+        let (Some(ready), Some(started)) = (condition_of(pod, "Ready"), time(pod.status().start_time())) else {
             return true;
         };
-        let since = time(text(ready, "/lastTransitionTime")).unwrap_or(Timestamp::MIN);
-        let is_unready = text(ready, "/status") == "False";
+        let since = time(ready.last_transition_time()).unwrap_or(Timestamp::MIN);
+        let is_unready = ready.status() == "False";
         match self.now.duration_since(started) < CPU_INITIALIZATION {
             true => is_unready || sample.at.duration_since(since) < sample.window,
             false => is_unready && since.duration_since(started) < INITIAL_READINESS,
@@ -215,22 +207,22 @@ fn average(samples: &Samples) -> i64 {
 
 /// Returns a pod's request in milli-units: that of the named container, or else the pod-level request or the sum over
 /// its containers.
-fn request(pod: &Value, container: Option<&str>, resource: &str) -> Result<i64, String> {
-    let (name, spec) = (meta::name(pod), &pod["spec"]);
+fn request(pod: &Pod, container: Option<&str>, resource: &str) -> Result<i64, String> {
+    let (name, spec) = (meta::name(pod), pod.spec());
     if container.is_none() && amounts::has_pod_level_resources(spec) {
         let whole = amounts::effective_requests(spec).get(resource).map(Quantity::milli_value);
         return whole.ok_or_else(|| format!("missing pod-level request for {resource} in Pod {name}"));
     }
-    let sidecars = items(spec, "/initContainers").iter().filter(|one| text(one, "/restartPolicy") == "Always");
-    let all = items(spec, "/containers").iter().chain(sidecars);
-    let mut selected = all.filter(|one| container.is_none_or(|name| text(one, "/name") == name)).peekable();
+    let sidecars = spec.init_containers().iter().filter(|one| one.restart_policy() == "Always");
+    let all = spec.containers().iter().chain(sidecars);
+    let mut selected = all.filter(|one| container.is_none_or(|name| one.name() == name)).peekable();
     if let (None, Some(container)) = (selected.peek(), container) {
         return Err(format!("container {container} not found in Pod {name}"));
     }
     selected.try_fold(0, |sum: i64, one| {
-        let requested = one.pointer("/resources/requests").and_then(|requests| requests.get(resource));
+        let requested = one.resources().requests().get(resource);
         let requested = requested.and_then(|requested| Quantity::from_json(requested).ok());
-        let missing = || format!("missing request for {resource} in container {} of Pod {name}", text(one, "/name"));
+        let missing = || format!("missing request for {resource} in container {} of Pod {name}", one.name());
         Ok(sum.saturating_add(requested.ok_or_else(missing)?.milli_value()))
     })
 }

@@ -1,8 +1,10 @@
 //! Evaluates one autoscaler metric into a proposed replica count and a status entry.
 
-use api::kinds::read::{items, text};
 use api::quantity::{Format, Quantity};
 use api_json::{Value, json};
+use api_views::{
+    ExternalMetricSource, MetricIdentifier, MetricSpec, ObjectMetricSource, PodsMetricSource, ResourceMetricSource,
+};
 
 use super::calculate::ReplicaCalculator;
 use super::metrics;
@@ -34,35 +36,33 @@ type Evaluation = Result<(i64, String, Value), String>;
 
 /// Computes a proposal from a metrics API response.
 pub(super) fn evaluate(
-    metric: &Value,
+    metric: &MetricSpec,
     response: &MetricResponse,
     calculator: &ReplicaCalculator<'_>,
 ) -> Result<Proposal, Failure> {
-    let sort = text(metric, "/type");
+    let sort = metric.type_();
     let (field, reason, evaluation, of) = match sort {
         "Resource" => {
-            let source = &metric["resource"];
-            let of = format!("{} resource metric", text(source, "/name"));
+            let source = metric.resource();
+            let of = format!("{} resource metric", source.name());
             ("resource", "FailedGetResourceMetric", resource(source, None, response, calculator), of)
         }
         "ContainerResource" => {
-            let source = &metric["containerResource"];
-            let name = text(source, "/container");
-            let evaluation = resource(source, Some(name), response, calculator);
+            let source = metric.container_resource();
+            let name = source.container();
+            let evaluation = resource(ResourceMetricSource::of(source), Some(name), response, calculator);
             ("containerResource", "FailedGetContainerResourceMetric", evaluation, format!("{name} container metric"))
         }
-        "Pods" => {
-            ("pods", "FailedGetPodsMetric", pods(&metric["pods"], response, calculator), "pods metric".to_owned())
-        }
+        "Pods" => ("pods", "FailedGetPodsMetric", pods(metric.pods(), response, calculator), "pods metric".to_owned()),
         "Object" => (
             "object",
             "FailedGetObjectMetric",
-            object(&metric["object"], response, calculator),
+            object(metric.object(), response, calculator),
             "object metric".to_owned(),
         ),
         "External" => {
-            let of = format!("{} external metric", text(metric, "/external/metric/name"));
-            ("external", "FailedGetExternalMetric", external(&metric["external"], response, calculator), of)
+            let of = format!("{} external metric", metric.external().metric().name());
+            ("external", "FailedGetExternalMetric", external(metric.external(), response, calculator), of)
         }
         _ => {
             let why = format!("unknown metric source type {sort:?}");
@@ -80,12 +80,12 @@ pub(super) fn evaluate(
 }
 
 fn resource(
-    source: &Value,
+    source: &ResourceMetricSource,
     container: Option<&str>,
     response: &MetricResponse,
     calculator: &ReplicaCalculator<'_>,
 ) -> Evaluation {
-    let name = text(source, "/name");
+    let name = source.name();
     let fetched = || {
         let fetched =
             response.as_ref().map_err(|why| format!("unable to fetch metrics from resource metrics API: {why}"));
@@ -99,7 +99,7 @@ fn resource(
         return Ok((size, format!("{name} resource"), json!({ "averageValue": amount(average) })));
     }
     let missing = "invalid resource metric source: neither an average utilization target nor an average value (usage) target was set";
-    let target = source.pointer("/target/averageUtilization").and_then(Value::as_i64).filter(|target| *target > 0);
+    let target = source.target().average_utilization_opt().filter(|target| *target > 0);
     let target = target.ok_or(missing)?;
     let size = fetched().and_then(|samples| calculator.by_utilization(samples, (name, container), target));
     let (size, (percent, average)) = size.map_err(|why| format!("failed to get {name} utilization: {why}"))?;
@@ -108,8 +108,8 @@ fn resource(
     Ok((size, metric, json!({ "averageUtilization": percent, "averageValue": amount(average) })))
 }
 
-fn pods(source: &Value, response: &MetricResponse, calculator: &ReplicaCalculator<'_>) -> Evaluation {
-    let name = text(source, "/metric/name");
+fn pods(source: &PodsMetricSource, response: &MetricResponse, calculator: &ReplicaCalculator<'_>) -> Evaluation {
+    let name = source.metric().name();
     let target = target(source, "averageValue").ok_or("invalid pods metric source: no average value target was set")?;
     let samples = response.as_ref().map_err(|why| custom(why)).and_then(metrics::of_pods);
     let samples = samples.map_err(|why| format!("unable to get metric {name}: {why}"))?;
@@ -117,15 +117,15 @@ fn pods(source: &Value, response: &MetricResponse, calculator: &ReplicaCalculato
     Ok((size, format!("pods metric {name}"), json!({ "averageValue": quantity(average, Format::DecimalSi) })))
 }
 
-fn object(source: &Value, response: &MetricResponse, calculator: &ReplicaCalculator<'_>) -> Evaluation {
-    let (name, kind) = (text(source, "/metric/name"), text(source, "/describedObject/kind"));
+fn object(source: &ObjectMetricSource, response: &MetricResponse, calculator: &ReplicaCalculator<'_>) -> Evaluation {
+    let (name, kind) = (source.metric().name(), source.described_object().kind());
     let fetched = || {
         let value = response.as_ref().map_err(|why| custom(why)).and_then(metrics::of_object);
-        let object = text(source, "/describedObject/name");
+        let object = source.described_object().name();
         value.map_err(|why| format!("unable to get metric {name}: {kind} on {object}: {why}"))
     };
     let decimal = |value| quantity(value, Format::DecimalSi);
-    match (text(source, "/target/type"), target(source, "value"), target(source, "averageValue")) {
+    match (source.target().type_(), target(source, "value"), target(source, "averageValue")) {
         ("Value", Some(target), _) => {
             let (size, value) = calculator.by_value(fetched()?, target)?;
             Ok((size, format!("{kind} metric {name}"), json!({ "value": decimal(value) })))
@@ -133,31 +133,35 @@ fn object(source: &Value, response: &MetricResponse, calculator: &ReplicaCalcula
         ("AverageValue", _, Some(target)) => {
             let value = fetched().map_err(|why| format!("failed to get {name} object metric: {why}"))?;
             let (size, average) = calculator.by_share(value, target);
-            Ok((size, external_name(source), json!({ "averageValue": decimal(average) })))
+            Ok((size, external_name(source.metric()), json!({ "averageValue": decimal(average) })))
         }
         _ => Err("invalid object metric source: neither a value target nor an average value target was set".to_owned()),
     }
 }
 
-fn external(source: &Value, response: &MetricResponse, calculator: &ReplicaCalculator<'_>) -> Evaluation {
-    let name = text(source, "/metric/name");
+fn external(
+    source: &ExternalMetricSource,
+    response: &MetricResponse,
+    calculator: &ReplicaCalculator<'_>,
+) -> Evaluation {
+    let name = source.metric().name();
     let fetched = |of: String| {
         let value =
             response.as_ref().map_err(|why| format!("unable to fetch metrics from external metrics API: {why}"));
         let value = value.and_then(metrics::of_external);
         value.map_err(|why| {
-            format!("failed to get {of}: unable to get external metric {name}/{}: {why}", selector(source))
+            format!("failed to get {of}: unable to get external metric {name}/{}: {why}", selector(source.metric()))
         })
     };
     let decimal = |value| quantity(value, Format::DecimalSi);
     if let Some(target) = target(source, "averageValue") {
         let (size, average) = calculator.by_share(fetched(format!("{name} external metric"))?, target);
-        return Ok((size, external_name(source), json!({ "averageValue": decimal(average) })));
+        return Ok((size, external_name(source.metric()), json!({ "averageValue": decimal(average) })));
     }
     let missing = "invalid external metric source: neither a value target nor an average value target was set";
     let target = target(source, "value").ok_or(missing)?;
     let (size, value) = calculator.by_value(fetched(format!("external metric {name}"))?, target)?;
-    Ok((size, external_name(source), json!({ "value": decimal(value) })))
+    Ok((size, external_name(source.metric()), json!({ "value": decimal(value) })))
 }
 
 fn custom(why: &str) -> String {
@@ -174,20 +178,20 @@ fn quantity(milli: i64, format: Format) -> String {
     Quantity::from_nanos(i128::from(milli) * 1_000_000, format).to_string()
 }
 
-fn external_name(source: &Value) -> String {
-    format!("external metric {}({})", text(source, "/metric/name"), selector(source))
+fn external_name(metric: &MetricIdentifier) -> String {
+    format!("external metric {}({})", metric.name(), selector(metric))
 }
 
 /// Formats the metric's selector as Go prints it.
-fn selector(source: &Value) -> String {
-    let Some(selector) = source.pointer("/metric/selector").filter(|one| one.is_object()) else {
+fn selector(metric: &MetricIdentifier) -> String {
+    let Some(selector) = metric.selector_opt() else {
         return "nil".to_owned();
     };
-    let labels = selector.get("matchLabels").and_then(Value::as_object).into_iter().flatten();
+    let labels = selector.match_labels().iter();
     let labels: String = labels.map(|(key, value)| format!("{key}: {},", value.as_str().unwrap_or_default())).collect();
-    let expressions = items(selector, "/matchExpressions").iter().map(|one| {
-        let values: Vec<&str> = items(one, "/values").iter().filter_map(Value::as_str).collect();
-        let (key, operator) = (text(one, "/key"), text(one, "/operator"));
+    let expressions = selector.match_expressions().iter().map(|one| {
+        let values: Vec<&str> = one.values().iter().filter_map(Value::as_str).collect();
+        let (key, operator) = (one.key(), one.operator());
         format!("LabelSelectorRequirement{{Key:{key},Operator:{operator},Values:[{}],}},", values.join(" "))
     });
     let expressions: String = expressions.collect();

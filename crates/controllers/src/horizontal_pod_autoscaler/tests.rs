@@ -1,6 +1,7 @@
 //! Tests of single autoscaling decisions.
 
-use std::sync::Arc;
+use api::kinds::read::text;
+use api::kinds::workload::count;
 
 use super::*;
 
@@ -13,7 +14,7 @@ const NOW: i64 = 10_000;
 
 /// Returns a pod that requests 100m CPU. `state` is `ready`, `unready` (since it started), `Pending`, `Failed` or
 /// `leaving`.
-fn pod(name: &str, state: &str) -> Object {
+fn pod(name: &str, state: &str) -> Pod {
     let phase = if ["Pending", "Failed"].contains(&state) { state } else { "Running" };
     let ready = if state == "ready" { "True" } else { "False" };
     let mut pod = json!({
@@ -26,7 +27,7 @@ fn pod(name: &str, state: &str) -> Object {
     if state == "leaving" {
         meta::set_deletion_timestamp(&mut pod, meta::time(at(NOW)));
     }
-    Arc::new(pod)
+    Pod::from(pod)
 }
 
 /// Returns a `metrics.k8s.io` response for the pods.
@@ -49,7 +50,7 @@ fn cpu(percent: i64) -> Value {
 struct Case {
     autoscaler: Value,
     scale: Value,
-    pods: Vec<Object>,
+    pods: Vec<Pod>,
     responses: Vec<Result<Value, String>>,
     rivals: Vec<(String, String)>,
     history: ScalingHistory,
@@ -87,10 +88,10 @@ impl Case {
 
     fn decide(&mut self) -> (Option<Rescale>, Outcome) {
         let now = at(self.now);
-        let mut outcome = Outcome::of(&self.autoscaler, now);
+        let mut outcome = Outcome::of(HorizontalPodAutoscaler::of(&self.autoscaler), now);
         let input = ScalingInput {
-            autoscaler: &self.autoscaler,
-            scale: &self.scale,
+            autoscaler: HorizontalPodAutoscaler::of(&self.autoscaler),
+            scale: Scale::of(&self.scale),
             pods: &self.pods,
             selecting_autoscalers: &self.rivals,
             responses: &self.responses,
@@ -173,7 +174,7 @@ fn pods_without_metrics_dampen_scaling() {
         let started = json!({ "phase": "Running", "startTime": meta::time(at(NOW - 60)), "conditions": [
             { "type": "Ready", "status": "True", "lastTransitionTime": meta::time(at(NOW - 10)) },
         ] });
-        Arc::make_mut(&mut case.pods[0])["status"] = started;
+        case.pods[0]["status"] = started;
     });
     check("just ready", young, None, ["SucceededGetScale", "FailedGetResourceMetric", ""]);
 }
@@ -197,8 +198,7 @@ fn reports_metric_errors() {
         events,
         [format!("FailedGetResourceMetric: {why}"), format!("FailedComputeMetricsReplicas: {all}: {why}")]
     );
-    let modest =
-        case(1, "0").with(|case| Arc::make_mut(&mut case.pods[0])["spec"]["containers"][0]["resources"] = json!({}));
+    let modest = case(1, "0").with(|case| case.pods[0]["spec"]["containers"][0]["resources"] = json!({}));
     let (reported, _) = message(modest, "ScalingActive");
     assert!(
         reported.ends_with("failed to get cpu utilization: missing request for cpu in container c of Pod p0"),

@@ -2,9 +2,8 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#pod-backoff-failure-policy>.
 
 use api::kinds::job::{INDEX_FAILURES, INDEX_IGNORED};
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{Pod, PodCondition};
 use jiff::{SignedDuration, Timestamp};
 
 use super::is_tracked;
@@ -19,7 +18,7 @@ const LONGEST_SECONDS: i64 = 600;
 /// Returns when the backoff for the failures since the last success expires.
 pub(super) fn until(state: &JobState<'_>) -> Option<Timestamp> {
     // A pod that the controller deleted before it finished is not a failure.
-    let failed = |pod: &Value| {
+    let failed = |pod: &Pod| {
         let counted = is_tracked(pod) || !meta::is_being_deleted(pod);
         state.is_failed(pod) && counted
     };
@@ -31,13 +30,13 @@ pub(super) fn until(state: &JobState<'_>) -> Option<Timestamp> {
 }
 
 /// Returns when this pod, the latest failure of its index, can be replaced.
-pub(super) fn until_for(pod: &Value) -> Timestamp {
+pub(super) fn until_for(pod: &Pod) -> Timestamp {
     let (counted, ignored) = failures(pod);
     after(finished(pod), counted + ignored + 1)
 }
 
 /// Returns the counted and the ignored failures of the pod's index before this pod.
-pub(super) fn failures(pod: &Value) -> (i64, i64) {
+pub(super) fn failures(pod: &Pod) -> (i64, i64) {
     let number = |name: &str| meta::annotation(pod, name).and_then(|text| text.parse::<i32>().ok()).unwrap_or_default();
     (i64::from(number(INDEX_FAILURES).max(0)), i64::from(number(INDEX_IGNORED).max(0)))
 }
@@ -50,16 +49,16 @@ fn after(last: Timestamp, failures: i64) -> Timestamp {
 
 /// Returns when a pod finished: when its last container exited, or else when it became unready, was deleted or was
 /// created.
-pub(super) fn finished(pod: &Value) -> Timestamp {
-    let containers = items(pod, "/status/containerStatuses").iter();
+pub(super) fn finished(pod: &Pod) -> Timestamp {
+    let containers = pod.status().container_statuses().iter();
     let finish_times: Option<Vec<Timestamp>> =
-        containers.map(|one| meta::parse_time(text(one, "/state/terminated/finishedAt"))).collect();
-    let unready = |one: &&Value| text(one, "/type") == "Ready" && text(one, "/status") == "False";
+        containers.map(|one| meta::parse_time(one.state().terminated().finished_at())).collect();
+    let unready = |one: &&PodCondition| one.type_() == "Ready" && one.status() == "False";
     let ready = || {
-        let condition = items(pod, "/status/conditions").iter().find(unready)?;
-        meta::parse_time(text(condition, "/lastTransitionTime"))
+        let condition = pod.status().conditions().iter().find(unready)?;
+        meta::parse_time(condition.last_transition_time())
     };
-    let grace = pod.pointer("/metadata/deletionGracePeriodSeconds").and_then(Value::as_i64).unwrap_or_default();
+    let grace = pod.metadata().deletion_grace_period_seconds_opt().unwrap_or_default();
     let deleted =
         || meta::parse_time(meta::deletion_timestamp(pod))?.checked_sub(SignedDuration::from_secs(grace)).ok();
     let created = || meta::parse_time(meta::creation_timestamp(pod));

@@ -6,16 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::kinds::job::{INDEX, INDEX_FAILURES, INDEX_IGNORED};
 use api::kinds::pod::POD;
-use api::kinds::read::{child, is_true};
-use api::kinds::workload::count;
+use api::kinds::read::child;
 use api::meta;
 use api_json::{Value, json};
+use api_views::Pod;
 use jiff::Timestamp;
 
 use super::state::{JobState, index_of};
 use super::{BURST, NAME, TRACKING, backoff, is_tracked, remove_finalizer};
 use crate::replica_set::rank;
-use crate::view::Object;
 use crate::workload::{PendingEvent, fresh_name_from, pod_of, strip_generated_suffix};
 use crate::{Action, Plan, Preconditions, Target, View};
 
@@ -27,7 +26,7 @@ const STEM_BYTES: usize = 58;
 
 /// Creates or deletes pods to approach the desired number.
 pub(super) fn manage(view: &dyn View, state: &JobState<'_>) -> Plan {
-    if is_true(state.job, "/spec/suspend") {
+    if state.job.spec().suspend() {
         let all = state.active.iter().take(BURST);
         return Plan { actions: all.flat_map(|pod| delete_uncounted(state, pod)).collect(), wake_at: None };
     }
@@ -46,7 +45,7 @@ pub(super) fn manage(view: &dyn View, state: &JobState<'_>) -> Plan {
 
 /// Returns how many pods should be active now.
 fn desired_active(state: &JobState<'_>) -> usize {
-    let parallelism = usize::try_from(count(state.job, "/spec/parallelism")).unwrap_or_default();
+    let parallelism = usize::try_from(state.job.spec().parallelism()).unwrap_or_default();
     match state.completions {
         None if state.succeeded > 0 => state.active.len(),
         None => parallelism,
@@ -55,19 +54,19 @@ fn desired_active(state: &JobState<'_>) -> usize {
 }
 
 /// Returns the excess pods: those with an invalid or duplicate index, and those above the desired number.
-fn surplus<'a>(state: &JobState<'a>, desired: usize) -> Vec<&'a Object> {
+fn surplus<'a>(state: &JobState<'a>, desired: usize) -> Vec<&'a Pod> {
     let ranked = rank::ranked(&state.active, &[], state.now);
     let mut used_indexes = BTreeSet::new();
     // Pods are ranked in deletion order, so the last pod of each index stays.
-    let stays = |pod: &&Object| state.has_valid_index(pod) && (!state.indexed || used_indexes.insert(index_of(pod)));
-    let (stay, mut go): (Vec<&Object>, Vec<&Object>) = ranked.into_iter().rev().partition(stays);
+    let stays = |pod: &&Pod| state.has_valid_index(pod) && (!state.indexed || used_indexes.insert(index_of(pod)));
+    let (stay, mut go): (Vec<&Pod>, Vec<&Pod>) = ranked.into_iter().rev().partition(stays);
     let more = state.active.len().saturating_sub(desired + go.len());
     go.extend(stay.into_iter().rev().take(more));
     go
 }
 
 /// Deletes a pod without counting it, by removing its finalizer first.
-fn delete_uncounted(state: &JobState<'_>, pod: &Object) -> Vec<Action> {
+fn delete_uncounted(state: &JobState<'_>, pod: &Pod) -> Vec<Action> {
     let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
     let event = event.record(state.job, NAME);
     if is_tracked(pod) {
@@ -76,13 +75,13 @@ fn delete_uncounted(state: &JobState<'_>, pod: &Object) -> Vec<Action> {
     vec![delete(pod).then(event)]
 }
 
-fn delete(pod: &Value) -> Action {
+fn delete(pod: &Pod) -> Action {
     Action::Delete { target: Target::of(&POD, pod), only: Preconditions::uid(pod), propagation: None }
 }
 
 /// Deletes the active pods of a Job that is finishing.
 pub(super) fn stop(state: &JobState<'_>) -> Vec<Action> {
-    let one = |pod: &&Object| {
+    let one = |pod: &&Pod| {
         let event = PendingEvent::normal("SuccessfulDelete", format!("Deleted pod: {}", meta::name(pod)));
         delete(pod).then(event.record(state.job, NAME))
     };
@@ -133,8 +132,8 @@ fn batch(state: &JobState<'_>, missing: usize, failed: bool) -> usize {
 
 /// Returns the indexes that have no pod and have neither completed nor failed.
 fn open_indexes(state: &JobState<'_>) -> Vec<i64> {
-    let running = state.active.iter().copied().filter_map(|pod| index_of(pod));
-    let terminating = state.terminating().filter(|_| state.only_failed).filter_map(|pod| index_of(pod));
+    let running = state.active.iter().copied().filter_map(index_of);
+    let terminating = state.terminating().filter(|_| state.only_failed).filter_map(index_of);
     let taken = state.done.with(running.chain(terminating));
     let taken = state.failed_indexes.as_ref().map_or_else(|| taken.clone(), |lost| taken.union(lost));
     taken.missing(state.completions.unwrap_or_default()).take(BURST).collect()
@@ -142,8 +141,8 @@ fn open_indexes(state: &JobState<'_>) -> Vec<i64> {
 
 /// Returns the failed pod to replace for each index. That pod is retained until its replacement carries its failure
 /// count.
-pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Object> {
-    let mut last: BTreeMap<i64, &Object> = BTreeMap::new();
+pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Pod> {
+    let mut last: BTreeMap<i64, &Pod> = BTreeMap::new();
     let Some(lost) = &state.failed_indexes else { return last };
     let running: BTreeSet<Option<i64>> = state.active.iter().map(|pod| index_of(pod)).collect();
     let failed =
@@ -153,7 +152,7 @@ pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Object> {
         if state.done.has(index) || lost.has(index) || running.contains(&Some(index)) {
             continue;
         }
-        let order = |pod: &Object| {
+        let order = |pod: &Pod| {
             let (counted, ignored) = backoff::failures(pod);
             (counted + ignored, backoff::finished(pod))
         };
@@ -165,8 +164,8 @@ pub(super) fn replaced<'a>(state: &JobState<'a>) -> BTreeMap<i64, &'a Object> {
 }
 
 /// Creates one pod. For an Indexed Job, `index` holds its index and the pod it replaces, if any.
-fn pod(view: &dyn View, state: &JobState<'_>, at: usize, index: Option<(i64, Option<&Object>)>) -> Action {
-    let mut template = state.job.pointer("/spec/template").cloned().unwrap_or_default();
+fn pod(view: &dyn View, state: &JobState<'_>, at: usize, index: Option<(i64, Option<&Pod>)>) -> Action {
+    let mut template = state.job.spec().template().to_value();
     if let Some((index, before)) = index {
         set_index(state, &mut template, index, before);
     }
@@ -186,7 +185,7 @@ fn pod(view: &dyn View, state: &JobState<'_>, at: usize, index: Option<(i64, Opt
 }
 
 /// Sets the completion index in the pod's environment, hostname, labels and annotations.
-fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Option<&Object>) {
+fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Option<&Pod>) {
     for list in ["/spec/initContainers", "/spec/containers"] {
         let containers = template.pointer_mut(list).and_then(Value::as_array_mut);
         containers.into_iter().flatten().for_each(add_index_env);
@@ -204,7 +203,7 @@ fn set_index(state: &JobState<'_>, template: &mut Value, index: i64, before: Opt
     if state.failed_indexes.is_none() {
         return;
     }
-    let (mut counted, mut ignored) = before.map_or((0, 0), |pod| backoff::failures(pod));
+    let (mut counted, mut ignored) = before.map_or((0, 0), backoff::failures);
     if let Some(pod) = before {
         let counts = i64::from(state.counts(pod));
         counted += counts;

@@ -5,22 +5,21 @@ use std::collections::BTreeSet;
 use api::kinds::job::indexes::Indexes;
 use api::kinds::job::{INDEX, is_indexed};
 use api::kinds::pod::is_terminal;
-use api::kinds::read::{items, text};
-use api::kinds::workload::count;
+use api::kinds::read::items;
 use api::meta;
 use api_json::Value;
+use api_views::{Job, Pod};
 use jiff::Timestamp;
 
 use super::{is_tracked, policy};
-use crate::view::Object;
 use crate::workload::{is_active, is_bound, is_terminating};
 
 /// A Job, its pods and the counts derived from them.
 pub(super) struct JobState<'a> {
-    pub(super) job: &'a Value,
+    pub(super) job: &'a Job,
     /// The Job's pods, sorted by index for an Indexed Job.
-    pub(super) pods: Vec<&'a Object>,
-    pub(super) active: Vec<&'a Object>,
+    pub(super) pods: Vec<&'a Pod>,
+    pub(super) active: Vec<&'a Pod>,
     pub(super) now: Timestamp,
     /// The required completions, or `None` for a work queue Job, where one success is enough.
     pub(super) completions: Option<i64>,
@@ -48,21 +47,21 @@ pub(super) struct UncountedPods<'a> {
 }
 
 /// Returns a pod's completion index.
-pub(super) fn index_of(pod: &Value) -> Option<i64> {
+pub(super) fn index_of(pod: &Pod) -> Option<i64> {
     meta::annotation(pod, INDEX)?.parse().ok().filter(|index| *index >= 0)
 }
 
 impl<'a> JobState<'a> {
-    pub(super) fn of(job: &'a Value, all: &'a [Object], now: Timestamp) -> Self {
+    pub(super) fn of(job: &'a Job, all: &'a [Pod], now: Timestamp) -> Self {
         let list = |name: &str| -> BTreeSet<&'a str> {
             let uids = items(job, &format!("/status/uncountedTerminatedPods/{name}"));
             uids.iter().filter_map(Value::as_str).collect()
         };
         let indexed = is_indexed(job);
-        let completions = job.pointer("/spec/completions").and_then(Value::as_i64);
-        let read = |field: &str| Indexes::read(text(job, &format!("/status/{field}")), completions.unwrap_or_default());
-        let has_policy = job.pointer("/spec/podFailurePolicy").is_some_and(Value::is_object);
-        let mut pods: Vec<&Object> = all.iter().collect();
+        let completions = job.spec().completions_opt();
+        let read = |text: &str| Indexes::read(text, completions.unwrap_or_default());
+        let has_policy = job.spec().pod_failure_policy_opt().is_some();
+        let mut pods: Vec<&Pod> = all.iter().collect();
         pods.sort_by_key(|pod| (index_of(pod).filter(|_| indexed), meta::name(pod).to_owned()));
         let mut state = Self {
             job,
@@ -71,32 +70,31 @@ impl<'a> JobState<'a> {
             now,
             completions,
             indexed,
-            only_failed: has_policy || text(job, "/spec/podReplacementPolicy") == "Failed",
+            only_failed: has_policy || job.spec().pod_replacement_policy() == "Failed",
             uncounted: UncountedPods { succeeded: list("succeeded"), failed: list("failed") },
-            stored: read("completedIndexes"),
+            stored: read(job.status().completed_indexes()),
             done: Indexes::default(),
             failed_indexes: None,
             succeeded: 0,
             failed: 0,
         };
         state.count();
-        if job.pointer("/spec/backoffLimitPerIndex").is_some_and(Value::is_number) && indexed {
+        if job.spec().backoff_limit_per_index_opt().is_some() && indexed {
             let new =
                 state.pods.iter().filter(|pod| is_tracked(pod) && state.has_valid_index(pod) && state.fails_index(pod));
-            state.failed_indexes = Some(read("failedIndexes").with(new.filter_map(|pod| index_of(pod))));
+            state.failed_indexes = Some(read(job.status().failed_indexes()).with(new.filter_map(|pod| index_of(pod))));
         }
         state
     }
 
     fn count(&mut self) {
-        let stored = |field: &str| count(self.job, &format!("/status/{field}"));
-        let open = |pod: &&&Object| is_tracked(pod) && self.has_valid_index(pod) && !self.uncounted.has(meta::uid(pod));
+        let open = |pod: &&&Pod| is_tracked(pod) && self.has_valid_index(pod) && !self.uncounted.has(meta::uid(pod));
         let length = |number: usize| i64::try_from(number).unwrap_or(i64::MAX);
-        let fresh: Vec<&&Object> = self.pods.iter().filter(open).collect();
+        let fresh: Vec<&&Pod> = self.pods.iter().filter(open).collect();
         let succeeded = fresh.iter().filter(|pod| is_succeeded(pod)).count();
         let failed = fresh.iter().filter(|pod| self.is_failed(pod) && self.counts(pod)).count();
-        self.failed = stored("failed") + length(failed + self.uncounted.failed.len());
-        self.succeeded = stored("succeeded") + length(succeeded + self.uncounted.succeeded.len());
+        self.failed = self.job.status().failed() + length(failed + self.uncounted.failed.len());
+        self.succeeded = self.job.status().succeeded() + length(succeeded + self.uncounted.succeeded.len());
         if self.indexed {
             let ended =
                 self.pods.iter().filter(|pod| is_tracked(pod) && is_succeeded(pod) && self.has_valid_index(pod));
@@ -106,35 +104,35 @@ impl<'a> JobState<'a> {
     }
 
     /// Returns whether the pod's index is in range. Always true for a Job that is not Indexed.
-    pub(super) fn has_valid_index(&self, pod: &Value) -> bool {
+    pub(super) fn has_valid_index(&self, pod: &Pod) -> bool {
         let below = |index| self.completions.is_none_or(|completions| index < completions);
         !self.indexed || index_of(pod).is_some_and(below)
     }
 
     /// Returns whether the pod has failed, or counts as failed because it was deleted before it succeeded.
-    pub(super) fn is_failed(&self, pod: &Value) -> bool {
-        let phase = text(pod, "/status/phase");
+    pub(super) fn is_failed(&self, pod: &Pod) -> bool {
+        let phase = pod.status().phase();
         // An unbound pod never reaches the Failed phase by itself.
         let deletion_fails = !self.only_failed || !is_bound(pod);
         phase == "Failed" || (deletion_fails && meta::is_being_deleted(pod) && phase != "Succeeded")
     }
 
     /// Returns whether the failure policy counts this pod's failure.
-    pub(super) fn counts(&self, pod: &Value) -> bool {
+    pub(super) fn counts(&self, pod: &Pod) -> bool {
         policy::matched(self.job, pod).is_none_or(|rule| rule.action != "Ignore")
     }
 
     /// Returns whether this pod's failure permanently fails its index.
-    fn fails_index(&self, pod: &Value) -> bool {
+    fn fails_index(&self, pod: &Pod) -> bool {
         let rule = policy::matched(self.job, pod);
         let at_once = rule.as_ref().is_some_and(|rule| rule.action == "FailIndex");
         let counts = rule.is_none_or(|rule| rule.action != "Ignore");
-        let limit = count(self.job, "/spec/backoffLimitPerIndex");
+        let limit = self.job.spec().backoff_limit_per_index();
         self.is_failed(pod) && (at_once || (counts && super::backoff::failures(pod).0 >= limit))
     }
 
     /// Returns the terminating pods.
-    pub(super) fn terminating(&self) -> impl Iterator<Item = &'a Object> {
+    pub(super) fn terminating(&self) -> impl Iterator<Item = &'a Pod> {
         self.pods.iter().copied().filter(|pod| is_terminating(pod))
     }
 }
@@ -145,6 +143,6 @@ impl UncountedPods<'_> {
     }
 }
 
-pub(super) fn is_succeeded(pod: &Value) -> bool {
-    is_terminal(pod) && text(pod, "/status/phase") == "Succeeded"
+pub(super) fn is_succeeded(pod: &Pod) -> bool {
+    is_terminal(pod) && pod.status().phase() == "Succeeded"
 }

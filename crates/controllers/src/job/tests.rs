@@ -1,9 +1,10 @@
 //! Job tests: whole lifecycles, where each step uses only stored state, and single decisions.
 
 use api::kinds::job::{INDEX, INDEX_FAILURES};
-use api::kinds::read::items;
+use api::kinds::read::{items, text};
 
 use super::*;
+use crate::Object;
 use crate::world::World;
 
 /// The maximum number of steps for a Job to converge.
@@ -80,7 +81,7 @@ fn counts(world: &World) -> [i64; 3] {
 }
 
 fn tracked(world: &World) -> usize {
-    pods(world).iter().filter(|pod| is_tracked(pod)).count()
+    pods(world).iter().filter(|pod| is_tracked(Pod::of(pod))).count()
 }
 
 #[test]
@@ -192,7 +193,7 @@ fn tracks_failures_per_index() {
     assert_eq!(world.plan(&CONTROLLER, &key()).wake_at.map(|at| at.as_second()), Some(1010));
     world = world.at(1010);
     settle(&mut world);
-    let second = pods(&world).into_iter().find(|pod| is_one(pod) && is_tracked(pod)).expect("another");
+    let second = pods(&world).into_iter().find(|pod| is_one(pod) && is_tracked(Pod::of(pod))).expect("another");
     assert_eq!(meta::annotation(&second, INDEX_FAILURES), Some("1"));
     end(&mut world, "Failed", is_one, 1020);
     settle(&mut world);

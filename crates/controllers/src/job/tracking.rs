@@ -6,13 +6,13 @@ use api::kinds::read::{items, text};
 use api::kinds::workload::count;
 use api::{condition, meta};
 use api_json::{Value, json};
+use api_views::{JobStatus, Pod};
 use jiff::Timestamp;
 
 use super::state::{JobState, index_of, is_succeeded};
 use super::verdict::Verdict;
 use super::{BURST, NAME, is_tracked, pods, remove_finalizer};
 use crate::Action;
-use crate::view::Object;
 use crate::workload::{PendingEvent, is_active, ready_since, set_count, write_status};
 
 /// The maximum number of uncounted UIDs in the status, about 20 KiB.
@@ -32,10 +32,10 @@ enum TrackingStep {
 }
 
 /// Returns the next step for a tracked pod. Unfinished pods are left alone until the Job's verdict is stored.
-fn next_step(state: &JobState<'_>, pod: &Object, outcome: Option<&Verdict>, retained: bool) -> TrackingStep {
+fn next_step(state: &JobState<'_>, pod: &Pod, outcome: Option<&Verdict>, retained: bool) -> TrackingStep {
     let outcome = outcome.filter(|verdict| verdict.stored);
     // A pod that is stopped because the Job succeeded is not a failure.
-    let stopped = outcome.is_some_and(|verdict| !verdict.failed) && text(pod, "/status/phase") != "Failed";
+    let stopped = outcome.is_some_and(|verdict| !verdict.failed) && pod.status().phase() != "Failed";
     let (uid, succeeded, failed) = (meta::uid(pod), is_succeeded(pod), state.is_failed(pod) && !stopped);
     let over = meta::is_being_deleted(state.job) || outcome.is_some() || succeeded || (failed && !retained);
     if !is_tracked(pod) || !over {
@@ -54,9 +54,9 @@ fn next_step(state: &JobState<'_>, pod: &Object, outcome: Option<&Verdict>, reta
 }
 
 /// Returns each pod with its next step.
-fn next_steps<'a>(state: &JobState<'a>, outcome: Option<&Verdict>) -> Vec<(&'a Object, TrackingStep)> {
+fn next_steps<'a>(state: &JobState<'a>, outcome: Option<&Verdict>) -> Vec<(&'a Pod, TrackingStep)> {
     let replaced = pods::replaced(state);
-    let retained = |pod: &Object| {
+    let retained = |pod: &Pod| {
         let before = index_of(pod).and_then(|index| replaced.get(&index));
         before.is_some_and(|before| meta::uid(before) == meta::uid(pod))
     };
@@ -65,14 +65,14 @@ fn next_steps<'a>(state: &JobState<'a>, outcome: Option<&Verdict>) -> Vec<(&'a O
 
 /// Removes the finalizers of the pods whose result is fully reflected in the stored status.
 pub(super) fn release_actions(state: &JobState<'_>, outcome: Option<&Verdict>) -> Vec<Action> {
-    let stored = text(state.job, "/status/failedIndexes");
+    let stored = state.job.status().failed_indexes();
     let settled = outcome.is_none_or(|verdict| verdict.stored)
         && state.failed_indexes.as_ref().map(ToString::to_string).unwrap_or_default() == stored;
     if !settled {
         return Vec::new();
     }
     // Active pods are deleted first, because a concurrent delete and patch would conflict.
-    let is_inactive = |pod: &Value| meta::is_being_deleted(state.job) || !is_active(pod);
+    let is_inactive = |pod: &Pod| meta::is_being_deleted(state.job) || !is_active(pod);
     let go = next_steps(state, outcome)
         .into_iter()
         .filter(|(pod, next_step)| *next_step == TrackingStep::Release && is_inactive(pod));
@@ -112,7 +112,7 @@ fn length(count: usize) -> i64 {
 }
 
 fn start(state: &JobState<'_>, status: &mut Value, suspended: bool) {
-    if !suspended && text(status, "/startTime").is_empty() {
+    if !suspended && JobStatus::of(status).start_time().is_empty() {
         status["startTime"] = meta::time(state.now).into();
     }
 }
@@ -164,7 +164,7 @@ fn record_finished(state: &JobState<'_>, status: &mut Value, outcome: Option<&Ve
     }
 }
 
-fn push(status: &mut Value, list: &str, pod: &Value) {
+fn push(status: &mut Value, list: &str, pod: &Pod) {
     let lists = &mut status["uncountedTerminatedPods"];
     let Some(lists) = lists.as_object_mut() else { return };
     if let Some(list) = lists.entry(list).or_insert_with(|| json!([])).as_array_mut() {
@@ -199,7 +199,7 @@ fn finish(state: &JobState<'_>, status: &mut Value, verdict: &Verdict, events: &
         return;
     }
     status["completionTime"] = meta::time(state.now).into();
-    if state.completions.is_some_and(|completions| count(status, "/succeeded") > completions) {
+    if state.completions.is_some_and(|completions| JobStatus::of(status).succeeded() > completions) {
         let why = "Too many succeeded pods running after completion count reached";
         events.push(PendingEvent::warning("TooManySucceededPods", why.to_owned()));
     }
@@ -222,7 +222,7 @@ fn suspend(state: &JobState<'_>, status: &mut Value, suspended: bool, events: &m
 /// Sets a condition and returns whether it changed. Does not add a missing condition with status False.
 fn set_condition(status: &mut Value, is: (&str, &str), reason: &str, message: &str, now: Timestamp) -> bool {
     let (kind, holds) = is;
-    let known = condition::find(items(status, "/conditions"), kind);
+    let known = JobStatus::of(status).conditions().iter().find(|one| one.type_() == kind);
     let current = |field: &str| known.map_or("", |one| text(one, field));
     let is_new = match known {
         Some(_) => [current("/status"), current("/reason"), current("/message")] != [holds, reason, message],

@@ -2,14 +2,13 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/job/#job-termination-and-cleanup>.
 
 use api::kinds::job::has_condition;
-use api::kinds::read::{is_true, items, text};
-use api::kinds::workload::count;
-use api::{condition, meta};
-use api_json::Value;
+use api::meta;
+use api_views::Job;
 use jiff::{SignedDuration, Timestamp};
 
 use super::policy;
 use super::state::JobState;
+use crate::lister::condition_of;
 
 /// The outcome of a Job that is finishing.
 pub(super) struct Verdict {
@@ -36,8 +35,8 @@ pub(super) fn of(state: &JobState<'_>) -> Option<Verdict> {
     let interim = [("SuccessCriteriaMet", false), ("FailureTarget", true)];
     let interim = interim.into_iter().find(|(condition, _)| has_condition(state.job, condition));
     if let Some((condition, failed)) = interim {
-        let one = condition::of(state.job, condition)?;
-        let verdict = Verdict::new(failed, text(one, "/reason"), text(one, "/message"));
+        let one = condition_of(state.job, condition)?;
+        let verdict = Verdict::new(failed, one.reason(), one.message());
         return Some(Verdict { stored: true, ..verdict });
     }
     by_failures(state).or_else(|| by_indexes(state)).or_else(|| complete(state))
@@ -49,7 +48,7 @@ fn by_failures(state: &JobState<'_>) -> Option<Verdict> {
     if let Some(rule) = rule {
         return Some(Verdict::new(true, "PodFailurePolicy", rule.message));
     }
-    if state.failed > count(state.job, "/spec/backoffLimit") || restarts_too_often(state) {
+    if state.failed > state.job.spec().backoff_limit() || restarts_too_often(state) {
         return Some(Verdict::new(true, "BackoffLimitExceeded", "Job has reached the specified backoff limit"));
     }
     let late = deadline(state.job).is_some_and(|deadline| deadline <= state.now);
@@ -58,27 +57,27 @@ fn by_failures(state: &JobState<'_>) -> Option<Verdict> {
 
 /// Returns whether container restarts have reached the backoff limit.
 fn restarts_too_often(state: &JobState<'_>) -> bool {
-    if text(state.job, "/spec/template/spec/restartPolicy") != "OnFailure" {
+    if state.job.spec().template().spec().restart_policy() != "OnFailure" {
         return false;
     }
-    let running = state.pods.iter().filter(|pod| matches!(text(pod, "/status/phase"), "Running" | "Pending"));
-    let lists = ["/status/initContainerStatuses", "/status/containerStatuses"];
-    let statuses = running.flat_map(|pod| lists.iter().flat_map(|list| items(pod, list)));
-    let restarts: i64 = statuses.map(|status| count(status, "/restartCount")).sum();
-    restarts >= count(state.job, "/spec/backoffLimit").max(1)
+    let running = state.pods.iter().filter(|pod| matches!(pod.status().phase(), "Running" | "Pending"));
+    let statuses =
+        running.flat_map(|pod| pod.status().init_container_statuses().iter().chain(pod.status().container_statuses()));
+    let restarts: i64 = statuses.map(|status| status.restart_count()).sum();
+    restarts >= state.job.spec().backoff_limit().max(1)
 }
 
 /// Returns when a running Job exceeds `activeDeadlineSeconds`.
-pub(super) fn deadline(job: &Value) -> Option<Timestamp> {
-    let seconds = job.pointer("/spec/activeDeadlineSeconds").and_then(Value::as_i64)?;
-    let start = meta::parse_time(text(job, "/status/startTime")).filter(|_| !is_true(job, "/spec/suspend"))?;
+pub(super) fn deadline(job: &Job) -> Option<Timestamp> {
+    let seconds = job.spec().active_deadline_seconds_opt()?;
+    let start = meta::parse_time(job.status().start_time()).filter(|_| !job.spec().suspend())?;
     Some(start.saturating_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX))
 }
 
 fn by_indexes(state: &JobState<'_>) -> Option<Verdict> {
     let completions = state.completions.filter(|_| state.indexed)?;
     let lost = state.failed_indexes.as_ref().map_or(0, api::kinds::job::indexes::Indexes::total);
-    let max_failed = state.job.pointer("/spec/maxFailedIndexes").and_then(Value::as_i64);
+    let max_failed = state.job.spec().max_failed_indexes_opt();
     if max_failed.is_some_and(|max_failed| lost > max_failed) {
         let why = "Job has exceeded the specified maximal number of failed indexes";
         return Some(Verdict::new(true, "MaxFailedIndexesExceeded", why));

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use api::kinds::endpoint_slice::{ENDPOINT_SLICE, SERVICE_NAME};
-use api::kinds::node::{CLOUD_PROVIDER, NODE};
-use api::kinds::read::{items, text};
+use api::kinds::endpoint_slice::SERVICE_NAME;
+use api::kinds::node::CLOUD_PROVIDER;
 use api::{address, condition, meta};
-use api_json::Value;
+use api_views::{Endpoint, EndpointSlice, Node, Service};
 
 use crate::{Cluster, View};
 
@@ -42,22 +41,22 @@ pub(super) struct Nodes {
 impl Nodes {
     /// Excludes nodes that are down, unless all are, in which case the fault probably lies elsewhere.
     pub(super) fn of(view: &dyn View) -> Self {
-        let nodes: Vec<_> = view.list(&NODE, "").collect();
-        let fit = |node: &&Value| !is_excluded(node) && !meta::is_being_deleted(node);
-        let fitting: Vec<&Value> = nodes.iter().map(|node| &**node).filter(fit).collect();
-        let mut alive: Vec<&Value> = fitting.iter().copied().filter(|node| is_alive(node, view.cluster())).collect();
+        let nodes: Vec<_> = view.nodes().list("").collect();
+        let fit = |node: &&Node| !is_excluded(node) && !meta::is_being_deleted(node);
+        let fitting: Vec<&Node> = nodes.iter().filter(fit).collect();
+        let mut alive: Vec<&Node> = fitting.iter().copied().filter(|node| is_alive(node, view.cluster())).collect();
         if alive.is_empty() {
             alive = fitting;
         }
-        let port = |node: &Value| node.pointer("/status/daemonEndpoints/kubeletEndpoint/Port")?.as_i64();
+        let port = |node: &Node| node.status().daemon_endpoints().kubelet_endpoint().port_opt();
         let kubelets = nodes.iter().filter_map(|node| Some((("TCP".to_owned(), port(node)?), "the kubelet")));
         let apis = view.cluster().members.iter().flat_map(|member| &member.api_addresses);
         let apis = apis.map(|address| (("TCP".to_owned(), i64::from(address.port())), "the API"));
         let fixed = RESERVED.iter().map(|(protocol, port, whose)| (((*protocol).to_owned(), *port), *whose));
         Self {
             serving: alive.into_iter().map(|node| (meta::name(node).to_owned(), addresses(node))).collect(),
-            cloud_managed: nodes.iter().any(|node| is_cloud_managed(node)),
-            all: nodes.iter().flat_map(|node| addresses(node)).collect(),
+            cloud_managed: nodes.iter().any(is_cloud_managed),
+            all: nodes.iter().flat_map(addresses).collect(),
             reserved: kubelets.chain(apis).chain(fixed).collect(),
         }
     }
@@ -69,42 +68,42 @@ impl Nodes {
 }
 
 /// Returns the node fields that affect assignment.
-pub(super) fn relevant_state(node: &Value) -> (Vec<IpAddr>, [bool; 4]) {
+pub(super) fn relevant_state(node: &Node) -> (Vec<IpAddr>, [bool; 4]) {
     let states =
         [is_excluded(node), meta::is_being_deleted(node), condition::holds(node, "Ready"), is_cloud_managed(node)];
     (addresses(node), states)
 }
 
-fn is_cloud_managed(node: &Value) -> bool {
+fn is_cloud_managed(node: &Node) -> bool {
     meta::annotation(node, CLOUD_PROVIDER).is_some()
 }
 
-fn is_excluded(node: &Value) -> bool {
+fn is_excluded(node: &Node) -> bool {
     meta::label(node, EXCLUDED).is_some()
 }
 
 /// A node keeps serving while only its control process is down.
-fn is_alive(node: &Value, cluster: &Cluster) -> bool {
+fn is_alive(node: &Node, cluster: &Cluster) -> bool {
     let outage = cluster.member(meta::name(node)).and_then(|member| member.outage);
     outage.map_or_else(|| condition::holds(node, "Ready"), |outage| outage.data_plane_reachable)
 }
 
-fn addresses(node: &Value) -> Vec<IpAddr> {
+fn addresses(node: &Node) -> Vec<IpAddr> {
     let kind = if crate::node_labels::is_private(node) { "ExternalIP" } else { "InternalIP" };
-    let listed = items(node, "/status/addresses").iter().filter(|one| text(one, "/type") == kind);
-    let ips = listed.filter_map(|one| text(one, "/address").parse().ok());
+    let listed = node.status().addresses().iter().filter(|one| one.type_() == kind);
+    let ips = listed.filter_map(|one| one.address().parse().ok());
     // Loopback addresses are not reachable from other hosts.
     ips.filter(|ip| address::special(*ip).is_none()).collect()
 }
 
 /// Returns the nodes with ready endpoints of a Service.
-pub(super) fn with_endpoints(view: &dyn View, service: &Value) -> BTreeSet<String> {
-    let slices = view.labelled(&ENDPOINT_SLICE, meta::namespace(service), &[(SERVICE_NAME, meta::name(service))]);
+pub(super) fn with_endpoints(view: &dyn View, service: &Service) -> BTreeSet<String> {
+    let slices = view.endpoint_slices().labelled(meta::namespace(service), &[(SERVICE_NAME, meta::name(service))]);
     slices.iter().flat_map(|slice| ready_nodes(slice)).map(str::to_owned).collect()
 }
 
 /// Returns the nodes with ready endpoints in a slice.
-pub(super) fn ready_nodes(slice: &Value) -> BTreeSet<&str> {
-    let ready = |one: &&Value| one.pointer("/conditions/ready") != Some(&Value::Bool(false));
-    items(slice, "/endpoints").iter().filter(ready).map(|one| text(one, "/nodeName")).collect()
+pub(super) fn ready_nodes(slice: &EndpointSlice) -> BTreeSet<&str> {
+    let ready = |one: &&Endpoint| one.conditions().ready_opt() != Some(false);
+    slice.endpoints().iter().filter(ready).map(|one| one.node_name()).collect()
 }

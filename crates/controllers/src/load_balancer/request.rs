@@ -6,10 +6,9 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use api::kinds::read::{items, text};
 use api::kinds::service::fields;
 use api::meta;
-use api_json::Value;
+use api_views::{LoadBalancerIngress, Service, ServicePort};
 
 use super::{ownership, settings};
 
@@ -24,7 +23,7 @@ pub(super) type Port<'a> = (&'a str, i64);
 
 /// What one Service requires from the load balancer.
 pub(super) struct AddressRequest<'a> {
-    pub(super) service: &'a Value,
+    pub(super) service: &'a Service,
     /// The currently assigned addresses.
     pub(super) assigned: Vec<IpAddr>,
     /// The requested addresses. Empty if any address is acceptable.
@@ -37,17 +36,17 @@ pub(super) struct AddressRequest<'a> {
 }
 
 impl<'a> AddressRequest<'a> {
-    pub(super) fn of(service: &'a Value) -> Self {
+    pub(super) fn of(service: &'a Service) -> Self {
         let annotation = |names: &[&str]| names.iter().find_map(|name| meta::annotation(service, name));
         let listed = annotation(REQUESTED_IPS).into_iter().flat_map(settings::parse_list);
-        let port = |port: &'a Value| (text(port, "/protocol"), fields::number(port, "port"));
+        let port = |port: &'a ServicePort| (port.protocol(), fields::number(port, "port"));
         Self {
             service,
             assigned: ownership::addresses(service),
             requested: settings::requested_ip(service).into_iter().chain(listed).collect(),
-            ports: fields::ports(service).iter().map(port).collect(),
+            ports: service.spec().ports().iter().map(port).collect(),
             sharing: annotation(SHARING).unwrap_or_default(),
-            is_local: text(service, "/spec/externalTrafficPolicy") == "Local",
+            is_local: service.spec().external_traffic_policy() == "Local",
         }
     }
 
@@ -58,7 +57,7 @@ impl<'a> AddressRequest<'a> {
 
     /// Returns whether the Service needs an address in every family.
     pub(super) fn needs_both(&self) -> bool {
-        text(self.service, "/spec/ipFamilyPolicy") == "RequireDualStack"
+        self.service.spec().ip_family_policy() == "RequireDualStack"
     }
 
     /// Returns the assignment order: Services that request specific addresses first, then older ones.
@@ -87,6 +86,6 @@ pub(super) fn is_of(ip: &IpAddr, family: &str) -> bool {
 }
 
 /// Returns the Service's `status.loadBalancer.ingress`.
-pub(super) fn ingress(service: &Value) -> &[Value] {
-    items(service, "/status/loadBalancer/ingress")
+pub(super) fn ingress(service: &Service) -> &[LoadBalancerIngress] {
+    service.status().load_balancer().ingress()
 }

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use api::address;
-use api::kinds::read::{entries, text};
 use api_json::Value;
+use api_views::{ConfigMap, Service};
 
 /// The name of the ConfigMap in `kube-system`.
 pub const NAME: &str = "mesh-load-balancer";
@@ -49,7 +49,10 @@ impl Settings {
     pub fn read(config: Option<&Value>) -> Self {
         let mut settings = Self { enabled: None, pools: BTreeMap::new(), errors: Vec::new() };
         let mut left = RANGES_MAX;
-        for (key, value) in config.into_iter().flat_map(|config| entries(config, "/data")) {
+        for (key, value) in config
+            .into_iter()
+            .flat_map(|config| ConfigMap::of(config).data().iter().map(|(key, value)| (key.as_str(), value)))
+        {
             let value = value.as_str().unwrap_or_default();
             match (key.split_once('.').unwrap_or((key, "")), value.trim()) {
                 ((ENABLED, ""), "true") => settings.enabled = Some(true),
@@ -171,8 +174,8 @@ pub(super) fn parse_list(texts: &str) -> impl Iterator<Item = IpAddr> {
 }
 
 /// Returns the address in `spec.loadBalancerIP`.
-pub(super) fn requested_ip(service: &Value) -> Option<IpAddr> {
-    address::ip(text(service, "/spec/loadBalancerIP")).ok()
+pub(super) fn requested_ip(service: &Service) -> Option<IpAddr> {
+    address::ip(service.spec().load_balancer_ip()).ok()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use api::kinds::config_map::CONFIG_MAP;
 use jiff::Timestamp;
 
 use super::*;
+use crate::Object;
 use crate::view::Member;
 use crate::world::{World, dying};
 
@@ -59,7 +60,8 @@ fn settle(world: &mut World) -> Vec<String> {
     for _ in 0..3 {
         if world.step(&CONTROLLER, &addresses()).is_empty() {
             let describe = |service: Object| {
-                let has: Vec<String> = ownership::addresses(&service).iter().map(ToString::to_string).collect();
+                let has: Vec<String> =
+                    ownership::addresses(Service::of(&service)).iter().map(ToString::to_string).collect();
                 let why =
                     condition::of(&service, READY).map(|one| one["reason"].as_str().unwrap_or_default().to_owned());
                 format!("{} {}", meta::name(&service), why.unwrap_or_else(|| has.join(",")))

@@ -1,10 +1,12 @@
 //! Derives a node's taints from its conditions.
 //! Spec: <https://kubernetes.io/docs/reference/labels-annotations-taints/#node-kubernetes-io-not-ready>.
 
-use api::kinds::read::{is_true, items, text};
-use api::{condition, meta};
-use api_json::{Value, json};
+use api::meta;
+use api_json::json;
+use api_views::{Node, Taint};
 use jiff::Timestamp;
+
+use crate::lister::condition_of;
 
 const NOT_READY: &str = "node.kubernetes.io/not-ready";
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
@@ -28,40 +30,40 @@ const EVICTING: [&str; 2] = [NOT_READY, UNREACHABLE];
 /// An unresponsive node with a reachable data plane is tainted not-ready rather than unreachable. New taints are dated
 /// `since`, so that tolerations count from the start of the outage and not from the write. Without `may_evict`, no
 /// NoExecute taint is added.
-pub(super) fn desired(node: &Value, reachable: bool, may_evict: bool, since: Timestamp) -> Option<Vec<Value>> {
-    let present = items(node, "/spec/taints");
+pub(super) fn desired(node: &Node, reachable: bool, may_evict: bool, since: Timestamp) -> Option<Vec<Taint>> {
+    let present = node.spec().taints();
     // A node that has not reported readiness yet keeps its initial taint.
-    let is_new = condition::of(node, "Ready").is_none();
-    let stays = |taint: &&Value| !is_ours(taint) || is_new && text(taint, "/key") == NOT_READY;
-    let mut desired: Vec<Value> = present.iter().filter(stays).cloned().collect();
+    let is_new = condition_of(node, "Ready").is_none();
+    let stays = |taint: &&Taint| !is_ours(taint) || is_new && taint.key() == NOT_READY;
+    let mut desired: Vec<Taint> = present.iter().filter(stays).cloned().collect();
     for (key, effect) in required(node, reachable) {
-        let same = |taint: &&Value| text(taint, "/key") == key && text(taint, "/effect") == effect;
+        let same = |taint: &&Taint| taint.key() == key && taint.effect() == effect;
         let existing = present.iter().find(same).cloned();
         if existing.is_none() && effect == "NoExecute" && !may_evict {
             continue;
         }
-        desired
-            .push(existing.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) })));
+        desired.push(
+            existing.unwrap_or_else(|| json!({ "key": key, "effect": effect, "timeAdded": meta::time(since) }).into()),
+        );
     }
-    let missing = |of: &[Value], other: &[Value]| of.iter().any(|taint| !other.contains(taint));
+    let missing = |of: &[Taint], other: &[Taint]| of.iter().any(|taint| !other.contains(taint));
     (missing(&desired, present) || missing(present, &desired)).then_some(desired)
 }
 
 /// Returns the taint keys and effects that the node's state requires.
-fn required(node: &Value, reachable: bool) -> Vec<(&'static str, &'static str)> {
-    let has_condition =
-        |name: &str, status: &str| condition::of(node, name).is_some_and(|one| text(one, "/status") == status);
+fn required(node: &Node, reachable: bool) -> Vec<(&'static str, &'static str)> {
+    let has_condition = |name: &str, status: &str| condition_of(node, name).is_some_and(|one| one.status() == status);
     let milder = |key| if reachable && key == UNREACHABLE { NOT_READY } else { key };
     let by_condition =
         BY_CONDITION.iter().filter(|(name, status, _)| has_condition(name, status)).map(|(_, _, key)| milder(*key));
-    let keys: Vec<&str> = by_condition.chain(is_true(node, "/spec/unschedulable").then_some(UNSCHEDULABLE)).collect();
+    let keys: Vec<&str> = by_condition.chain(node.spec().unschedulable().then_some(UNSCHEDULABLE)).collect();
     let evicting = keys.iter().filter(|key| EVICTING.contains(key)).map(|key| (*key, "NoExecute"));
     keys.iter().map(|key| (*key, "NoSchedule")).chain(evicting).collect()
 }
 
 /// Returns whether this controller manages the taint.
-fn is_ours(taint: &Value) -> bool {
-    let (key, effect) = (text(taint, "/key"), text(taint, "/effect"));
+fn is_ours(taint: &Taint) -> bool {
+    let (key, effect) = (taint.key(), taint.effect());
     let known = BY_CONDITION.iter().any(|(_, _, ours)| *ours == key) || key == UNSCHEDULABLE;
     known && (effect == "NoSchedule" || (effect == "NoExecute" && EVICTING.contains(&key)))
 }

@@ -1,5 +1,7 @@
 //! Table-driven tests of node conditions, taints and Node deletion.
 
+use api_json::Value;
+
 use super::*;
 use crate::view::Member;
 use crate::world::World;
@@ -125,7 +127,7 @@ fn pods_of_a_site_that_is_cut_off_are_evicted_late() {
     let world = |seconds| {
         let mut member = member(Some(seconds));
         member.outage = member.outage.map(|outage| Outage { is_site_cut_off: true, ..outage });
-        let node = json!({ "status": { "conditions": conditions::unknown(&node("True"), NOW) } });
+        let node = json!({ "status": { "conditions": conditions::unknown(&node("True").into(), NOW) } });
         World::default().member(member).with(&NODE, "", "a", node).with(&POD, "n", "p", pod())
     };
     let evicts = |world: &World| world.planned(&CONTROLLER, &Key::new("", "a")).concat().contains("NoExecute");

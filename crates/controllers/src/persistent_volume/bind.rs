@@ -3,9 +3,9 @@
 
 use api::kinds::persistent_volume::{self, PERSISTENT_VOLUME, fit};
 use api::kinds::persistent_volume_claim::{self, BIND_COMPLETED, PERSISTENT_VOLUME_CLAIM};
-use api::kinds::read::text;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{PersistentVolume, PersistentVolumeClaim};
 
 use crate::Action;
 use crate::workload::write_status;
@@ -15,7 +15,7 @@ const YES: &str = "yes";
 
 /// Returns the next binding writes: first the volume, then the claim, then the claim's status. Each write triggers the
 /// run for the next.
-pub(super) fn bind(claim: &Value, volume: &Value) -> Vec<Action> {
+pub(super) fn bind(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Vec<Action> {
     if let Some(update) = bind_volume(volume, claim) {
         return vec![update];
     }
@@ -24,19 +24,19 @@ pub(super) fn bind(claim: &Value, volume: &Value) -> Vec<Action> {
 }
 
 /// Sets the volume's `claimRef`.
-fn bind_volume(volume: &Value, claim: &Value) -> Option<Action> {
+fn bind_volume(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<Action> {
     let mut new = volume.clone();
     if !fit::is_for(volume, claim) {
         annotate(&mut new, persistent_volume::BOUND_BY_CONTROLLER, Some(YES));
     }
-    if !fit::is_for(volume, claim) || text(volume, "/spec/claimRef/uid") != meta::uid(claim) {
+    if !fit::is_for(volume, claim) || volume.spec().claim_ref().uid() != meta::uid(claim) {
         new["spec"]["claimRef"] = reference(claim);
     }
-    changed(&PERSISTENT_VOLUME, volume, new)
+    changed(&PERSISTENT_VOLUME, volume, new.into())
 }
 
 /// Returns a `claimRef` for the claim.
-pub(super) fn reference(claim: &Value) -> Value {
+pub(super) fn reference(claim: &PersistentVolumeClaim) -> Value {
     json!({
         "apiVersion": "v1", "kind": "PersistentVolumeClaim", "namespace": meta::namespace(claim),
         "name": meta::name(claim), "uid": meta::uid(claim), "resourceVersion": meta::resource_version(claim),
@@ -44,20 +44,20 @@ pub(super) fn reference(claim: &Value) -> Value {
 }
 
 /// Sets the claim's `volumeName` and binding annotations.
-fn bind_claim(claim: &Value, volume: &Value) -> Option<Action> {
+fn bind_claim(claim: &PersistentVolumeClaim, volume: &PersistentVolume) -> Option<Action> {
     let mut new = claim.clone();
-    if text(claim, "/spec/volumeName") != meta::name(volume) {
+    if claim.spec().volume_name() != meta::name(volume) {
         new["spec"]["volumeName"] = meta::name(volume).into();
         annotate(&mut new, persistent_volume_claim::BOUND_BY_CONTROLLER, Some(YES));
     }
     if meta::annotation(claim, BIND_COMPLETED).is_none() {
         annotate(&mut new, BIND_COMPLETED, Some(YES));
     }
-    changed(&PERSISTENT_VOLUME_CLAIM, claim, new)
+    changed(&PERSISTENT_VOLUME_CLAIM, claim, new.into())
 }
 
 /// Unbinds a volume. A volume that a user pre-bound stays reserved for the claim's name.
-pub(super) fn unbind(volume: &Value) -> Option<Action> {
+pub(super) fn unbind(volume: &PersistentVolume) -> Option<Action> {
     let mut new = volume.clone();
     if meta::annotation(volume, persistent_volume::BOUND_BY_CONTROLLER).is_some() {
         new["spec"].as_object_mut()?.remove("claimRef");
@@ -65,7 +65,7 @@ pub(super) fn unbind(volume: &Value) -> Option<Action> {
     } else {
         new["spec"]["claimRef"].as_object_mut()?.remove("uid");
     }
-    changed(&PERSISTENT_VOLUME, volume, new)
+    changed(&PERSISTENT_VOLUME, volume, new.into())
 }
 
 /// Returns an update if the object changed.
@@ -85,8 +85,8 @@ pub(super) fn annotate(object: &mut Value, key: &str, value: Option<&str>) {
 }
 
 /// Sets a volume's phase and message.
-pub(super) fn volume_phase(volume: &Value, phase: &str, message: &str) -> Option<Action> {
-    if text(volume, "/status/phase") == phase {
+pub(super) fn volume_phase(volume: &PersistentVolume, phase: &str, message: &str) -> Option<Action> {
+    if volume.status().phase() == phase {
         return None;
     }
     let mut status = json!({ "phase": phase });
@@ -98,9 +98,13 @@ pub(super) fn volume_phase(volume: &Value, phase: &str, message: &str) -> Option
 
 /// Sets a claim's phase and copies the volume's properties. Capacity is copied only on binding, because a volume can be
 /// expanded before its claim.
-pub(super) fn claim_phase(claim: &Value, phase: &str, volume: Option<&Value>) -> Option<Action> {
+pub(super) fn claim_phase(
+    claim: &PersistentVolumeClaim,
+    phase: &str,
+    volume: Option<&PersistentVolume>,
+) -> Option<Action> {
     let mut status = claim.get("status").cloned().unwrap_or_else(|| json!({}));
-    let is_new = text(claim, "/status/phase") != phase;
+    let is_new = claim.status().phase() != phase;
     status["phase"] = phase.into();
     let mut copy = |field: &str, to: &str| match volume.and_then(|volume| volume.pointer(&format!("/spec/{field}"))) {
         Some(offered) => status[to] = offered.clone(),

@@ -4,12 +4,11 @@
 //! node could be lost together with the directory.
 
 use api::kinds::persistent_volume::PERSISTENT_VOLUME;
-use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::pod::{CLAIM_INDEX, POD, claim_name};
-use api::kinds::read::{items, text};
+use api::kinds::pod::{CLAIM_INDEX, claim_name};
 use api::kinds::storage_class::LOCAL_INITIALIZED;
 use api::meta;
 use api_json::Value;
+use api_views::{PersistentVolume, Pod};
 use jiff::Timestamp;
 
 use super::{bind, local, reclaim};
@@ -20,41 +19,41 @@ pub(super) fn of_pod(change: &dyn Change, keys: &mut Vec<Key>) {
     if !change.may_have("claimName") && !change.may_have("volumeClaimTemplate") {
         return;
     }
-    let Some(pod) = change.after() else { return };
-    if last_start(&pod) > change.before().and_then(|pod| last_start(&pod)) {
-        let names = items(&pod, "/spec/volumes").iter().filter_map(|volume| claim_name(&pod, volume));
+    let Some(pod) = change.after_as::<Pod>() else { return };
+    if last_start(&pod) > change.before_as().and_then(|pod| last_start(&pod)) {
+        let names = pod.spec().volumes().iter().filter_map(|volume| claim_name(&pod, volume));
         keys.extend(names.map(|name| Key::new(change.namespace(), name)));
     }
 }
 
 /// Annotates the local volume of a claim once a pod has started with it.
 pub(super) fn record(view: &dyn View, namespace: &str, name: &str) -> Option<Action> {
-    let claim = view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name)?;
-    let volume = view.get(&PERSISTENT_VOLUME, "", text(&claim, "/spec/volumeName"))?;
+    let claim = view.persistent_volume_claims().get(namespace, name)?;
+    let volume = view.persistent_volumes().get("", claim.spec().volume_name())?;
     if !reclaim::is_local(&volume)
         || meta::annotation(&volume, LOCAL_INITIALIZED).is_some()
-        || text(&volume, "/spec/claimRef/uid") != meta::uid(&claim)
+        || volume.spec().claim_ref().uid() != meta::uid(&claim)
     {
         return None;
     }
     let index = format!("{namespace}/{name}");
-    view.by_index(&POD, CLAIM_INDEX, &index).find(|pod| has_mounted(pod, &volume))?;
+    view.pods().by_index(CLAIM_INDEX, &index).find(|pod| has_mounted(pod, &volume))?;
     let mut new = Value::clone(&volume);
     bind::annotate(&mut new, LOCAL_INITIALIZED, Some("true"));
     bind::changed(&PERSISTENT_VOLUME, &volume, new)
 }
 
-fn has_mounted(pod: &Value, volume: &Value) -> bool {
+fn has_mounted(pod: &Pod, volume: &PersistentVolume) -> bool {
     let Some(started) = last_start(pod) else { return false };
     // A pod that has finished may have used an earlier claim of the same name.
-    let has_finished = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
-    local::node_of(volume) == Some(text(pod, "/spec/nodeName"))
+    let has_finished = ["Succeeded", "Failed"].contains(&pod.status().phase());
+    local::node_of(volume) == Some(pod.spec().node_name())
         && (!has_finished || Some(started) >= meta::parse_time(meta::creation_timestamp(volume)))
 }
 
 /// Returns the latest start time of the pod's containers. All volumes are mounted before the first container starts.
-fn last_start(pod: &Value) -> Option<Timestamp> {
-    let statuses = items(pod, "/status/initContainerStatuses").iter().chain(items(pod, "/status/containerStatuses"));
+fn last_start(pod: &Pod) -> Option<Timestamp> {
+    let statuses = pod.status().init_container_statuses().iter().chain(pod.status().container_statuses());
     let starts = statuses.flat_map(|status| {
         [&status["state"]["running"], &status["state"]["terminated"], &status["lastState"]["terminated"]]
     });

@@ -2,10 +2,9 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/dynamic-provisioning/>.
 
 use api::kinds::persistent_volume_claim::{PERSISTENT_VOLUME_CLAIM, STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA};
-use api::kinds::read::text;
 use api::kinds::storage_class::LOCAL;
 use api::meta;
-use api_json::Value;
+use api_views::{PersistentVolumeClaim, StorageClass};
 
 use super::{Run, bind, local, normal, pending, plan, warning};
 use crate::Plan;
@@ -14,16 +13,16 @@ use crate::Plan;
 const IN_TREE_PREFIX: &str = "kubernetes.io/";
 
 /// Returns whether the class delays binding until a pod uses the claim.
-pub(super) fn delays(class: &Value) -> bool {
-    text(class, "/volumeBindingMode") == "WaitForFirstConsumer"
+pub(super) fn delays(class: &StorageClass) -> bool {
+    class.volume_binding_mode() == "WaitForFirstConsumer"
 }
 
 impl Run<'_> {
     /// Requests a volume from the class's provisioner, built-in or external.
-    pub(super) fn provision(&self, claim: &Value, class: Option<&Value>, name: &str) -> Plan {
+    pub(super) fn provision(&self, claim: &PersistentVolumeClaim, class: Option<&StorageClass>, name: &str) -> Plan {
         let failed = |why: String| plan(pending(claim, warning(claim, "ProvisioningFailed", why)));
         let Some(class) = class else { return failed(format!("storageclass.storage.k8s.io \"{name}\" not found")) };
-        let provisioner = text(class, "/provisioner");
+        let provisioner = class.provisioner();
         if provisioner.starts_with(IN_TREE_PREFIX) {
             return failed(format!("no volume plugin matched name: {provisioner}"));
         }
@@ -34,7 +33,7 @@ impl Run<'_> {
         for key in [STORAGE_PROVISIONER, STORAGE_PROVISIONER_BETA] {
             bind::annotate(&mut new, key, Some(provisioner));
         }
-        match bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new) {
+        match bind::changed(&PERSISTENT_VOLUME_CLAIM, claim, new.into()) {
             Some(update) => plan(vec![update]),
             None if provisioner == LOCAL => local::provision(self.view, claim, class, self.now),
             None => plan(pending(claim, normal(claim, "ExternalProvisioning", external_message(provisioner)))),

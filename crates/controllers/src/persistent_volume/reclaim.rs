@@ -5,25 +5,25 @@
 //! the node is no longer a member, the data counts as removed.
 
 use api::kinds::persistent_volume::{PERSISTENT_VOLUME, PROVISIONED_BY, REMOVE_DATA};
-use api::kinds::read::{items, text};
 use api::kinds::storage_class::LOCAL;
 use api::meta;
 use api_json::Value;
+use api_views::PersistentVolume;
 
 use super::{bind, local, warning};
 use crate::{Action, Preconditions, Target, View};
 
 /// Returns whether the volume uses the built-in local driver.
-pub(super) fn is_local(volume: &Value) -> bool {
-    text(volume, "/spec/csi/driver") == LOCAL
+pub(super) fn is_local(volume: &PersistentVolume) -> bool {
+    volume.spec().csi().driver() == LOCAL
 }
 
 /// Applies a released volume's reclaim policy.
-pub(super) fn reclaim(view: &dyn View, volume: &Value) -> Vec<Action> {
+pub(super) fn reclaim(view: &dyn View, volume: &PersistentVolume) -> Vec<Action> {
     if is_local(volume) && meta::is_being_deleted(volume) {
         return delete_local(view, volume);
     }
-    match text(volume, "/spec/persistentVolumeReclaimPolicy") {
+    match volume.spec().persistent_volume_reclaim_policy() {
         "Retain" => Vec::new(),
         "Recycle" => failed(volume, "VolumeFailedRecycle", "No recycler plugin found for the volume!"),
         "Delete" if is_local(volume) => delete_local(view, volume),
@@ -35,12 +35,12 @@ pub(super) fn reclaim(view: &dyn View, volume: &Value) -> Vec<Action> {
 const FAILED: &str = "VolumeFailedDelete";
 
 /// Returns why a non-local volume cannot be deleted, or `None` if its provisioner deletes it.
-fn undeletable(volume: &Value) -> Option<String> {
+fn undeletable(volume: &PersistentVolume) -> Option<String> {
     let by = meta::annotation(volume, PROVISIONED_BY).unwrap_or_default();
-    if volume.pointer("/spec/csi").is_some() || !by.is_empty() && !by.starts_with("kubernetes.io/") {
+    if volume.spec().csi_opt().is_some() || !by.is_empty() && !by.starts_with("kubernetes.io/") {
         return None;
     }
-    let path = text(volume, "/spec/hostPath/path");
+    let path = volume.spec().host_path().path();
     if !path.is_empty() && !path.starts_with("/tmp/") {
         return Some(format!("host_path deleter only supports /tmp/.+ but received provided {path}"));
     }
@@ -49,9 +49,9 @@ fn undeletable(volume: &Value) -> Option<String> {
 }
 
 /// Deletes a local volume in steps: delete the object, remove the data if the policy requires it, remove the finalizer.
-pub(super) fn delete_local(view: &dyn View, volume: &Value) -> Vec<Action> {
+pub(super) fn delete_local(view: &dyn View, volume: &PersistentVolume) -> Vec<Action> {
     let is_held = meta::finalizers(volume).any(|one| one == REMOVE_DATA);
-    let retains_data = text(volume, "/spec/persistentVolumeReclaimPolicy") != "Delete";
+    let retains_data = volume.spec().persistent_volume_reclaim_policy() != "Delete";
     match (meta::is_being_deleted(volume), is_held) {
         (true, false) => Vec::new(),
         (true, true) if retains_data => remove_finalizer(volume).into_iter().collect(),
@@ -62,7 +62,7 @@ pub(super) fn delete_local(view: &dyn View, volume: &Value) -> Vec<Action> {
 }
 
 /// Removes the data, then runs `then`. An earlier failure is reported first.
-fn remove_data(view: &dyn View, volume: &Value, then: Action) -> Vec<Action> {
+fn remove_data(view: &dyn View, volume: &PersistentVolume, then: Action) -> Vec<Action> {
     let report = view.failure().map(|why| failed(volume, FAILED, why)).filter(|report| !report.is_empty());
     if let Some(report) = report {
         return report;
@@ -70,25 +70,25 @@ fn remove_data(view: &dyn View, volume: &Value, then: Action) -> Vec<Action> {
     let Some(node) = local::node_of(volume) else {
         return failed(volume, FAILED, "nodeAffinity does not select a node by kubernetes.io/hostname");
     };
-    let handle = text(volume, "/spec/csi/volumeHandle").to_owned();
+    let handle = volume.spec().csi().volume_handle().to_owned();
     vec![Action::RemoveData { node: node.to_owned(), handle }.then(then)]
 }
 
-fn delete(volume: &Value) -> Action {
+fn delete(volume: &PersistentVolume) -> Action {
     let (target, only) = (Target::of(&PERSISTENT_VOLUME, volume), Preconditions::unchanged(volume));
     Action::Delete { target, only, propagation: None }
 }
 
-fn remove_finalizer(volume: &Value) -> Option<Action> {
+fn remove_finalizer(volume: &PersistentVolume) -> Option<Action> {
     let mut new = volume.clone();
-    let others = items(volume, "/metadata/finalizers").iter().filter(|one| **one != REMOVE_DATA);
+    let others = volume.metadata().finalizers().iter().filter(|one| **one != REMOVE_DATA);
     let others: Vec<Value> = others.cloned().collect();
     meta::set(&mut new, "finalizers", (!others.is_empty()).then(|| others.into()));
-    bind::changed(&PERSISTENT_VOLUME, volume, new)
+    bind::changed(&PERSISTENT_VOLUME, volume, new.into())
 }
 
 /// Sets the volume to Failed and records one Event.
-fn failed(volume: &Value, reason: &'static str, why: &str) -> Vec<Action> {
+fn failed(volume: &PersistentVolume, reason: &'static str, why: &str) -> Vec<Action> {
     let update = bind::volume_phase(volume, "Failed", why);
     update.map(|update| update.then(warning(volume, reason, why))).into_iter().collect()
 }

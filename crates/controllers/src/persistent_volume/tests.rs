@@ -4,6 +4,7 @@ use api::kinds::node::NODE;
 use api::kinds::persistent_volume::{self as pv, PROVISIONED_BY, REMOVE_DATA};
 use api::kinds::persistent_volume_claim::{BIND_COMPLETED, SELECTED_NODE};
 use api::kinds::pod::POD;
+use api::kinds::read::text;
 use api::kinds::storage_class::{DEFAULT_ANNOTATION, LOCAL, LOCAL_CLASS};
 use api_json::json;
 

@@ -2,24 +2,22 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#phase>.
 
 use api::kinds::persistent_volume::{PROVISIONED_BY, index};
-use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::read::text;
 use api::meta;
-use api_json::Value;
+use api_views::{PersistentVolume, PersistentVolumeClaim};
 
 use super::{Run, bind, reclaim, warning};
 use crate::Action;
 
 impl Run<'_> {
     /// Reconciles a volume against the current state of its claim.
-    pub(super) fn volume(&self, volume: &Value) -> Vec<Action> {
-        let uid = text(volume, "/spec/claimRef/uid");
+    pub(super) fn volume(&self, volume: &PersistentVolume) -> Vec<Action> {
+        let uid = volume.spec().claim_ref().uid();
         let Some((namespace, name)) = index::claim(volume).filter(|_| !uid.is_empty()) else {
             return self.free(volume);
         };
-        let claim = self.view.get(&PERSISTENT_VOLUME_CLAIM, namespace, name).filter(|claim| meta::uid(claim) == uid);
+        let claim = self.view.persistent_volume_claims().get(namespace, name).filter(|claim| meta::uid(claim) == uid);
         let Some(claim) = claim else { return self.released(volume) };
-        match text(&claim, "/spec/volumeName") {
+        match claim.spec().volume_name() {
             // Reconciling the claim completes the binding.
             "" => mode_mismatch_events(volume, &claim),
             has if has == meta::name(volume) => bind::volume_phase(volume, "Bound", "").into_iter().collect(),
@@ -29,7 +27,7 @@ impl Run<'_> {
     }
 
     /// Handles an unbound volume, which may be reserved for a claim.
-    fn free(&self, volume: &Value) -> Vec<Action> {
+    fn free(&self, volume: &PersistentVolume) -> Vec<Action> {
         if meta::is_being_deleted(volume) && reclaim::is_local(volume) {
             return reclaim::delete_local(self.view, volume);
         }
@@ -37,8 +35,8 @@ impl Run<'_> {
     }
 
     /// Handles a volume whose claim is deleted: sets it to Released first, then reclaims it.
-    fn released(&self, volume: &Value) -> Vec<Action> {
-        match text(volume, "/status/phase") {
+    fn released(&self, volume: &PersistentVolume) -> Vec<Action> {
+        match volume.status().phase() {
             "Released" | "Failed" => reclaim::reclaim(self.view, volume),
             _ => bind::volume_phase(volume, "Released", "").into_iter().collect(),
         }
@@ -46,15 +44,13 @@ impl Run<'_> {
 }
 
 /// Returns whether the volume was provisioned for its claim and is deleted with it.
-fn is_for_one_claim(volume: &Value) -> bool {
-    meta::annotation(volume, PROVISIONED_BY).is_some()
-        && text(volume, "/spec/persistentVolumeReclaimPolicy") == "Delete"
+fn is_for_one_claim(volume: &PersistentVolume) -> bool {
+    meta::annotation(volume, PROVISIONED_BY).is_some() && volume.spec().persistent_volume_reclaim_policy() == "Delete"
 }
 
 /// Returns Events if a pre-bound volume and claim have different volume modes.
-fn mode_mismatch_events(volume: &Value, claim: &Value) -> Vec<Action> {
-    let is_block = |object: &Value| text(object, "/spec/volumeMode") == "Block";
-    if is_block(volume) == is_block(claim) {
+fn mode_mismatch_events(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Vec<Action> {
+    if (volume.spec().volume_mode() == "Block") == (claim.spec().volume_mode() == "Block") {
         return Vec::new();
     }
     let what = |bound: &str, to: &str| format!("Cannot bind {bound} to {to} due to incompatible volumeMode.");

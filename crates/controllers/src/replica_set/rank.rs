@@ -4,12 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{ContainerStatus, Pod};
 use jiff::Timestamp;
 
-use crate::view::Object;
 use crate::workload::{is_bound, ready_since};
 
 /// The annotation that holds a pod's deletion cost.
@@ -35,19 +33,19 @@ struct Rank<'a> {
 type Magnitude = Option<u32>;
 
 /// Sorts pods in deletion order. `related` is used to count the pods per node.
-pub(crate) fn ranked<'a>(pods: &[&'a Object], related: &[Object], now: Timestamp) -> Vec<&'a Object> {
+pub(crate) fn ranked<'a>(pods: &[&'a Pod], related: &[Pod], now: Timestamp) -> Vec<&'a Pod> {
     let mut per_node: BTreeMap<&str, usize> = BTreeMap::new();
     for pod in related {
-        *per_node.entry(text(pod, "/spec/nodeName")).or_default() += 1;
+        *per_node.entry(pod.spec().node_name()).or_default() += 1;
     }
     let mut ranked = pods.to_vec();
-    let colocated = |pod: &Value| per_node.get(text(pod, "/spec/nodeName")).copied().unwrap_or_default();
+    let colocated = |pod: &Pod| per_node.get(pod.spec().node_name()).copied().unwrap_or_default();
     ranked.sort_by(|one, other| rank(one, colocated(one), now).cmp(&rank(other, colocated(other), now)));
     ranked
 }
 
-fn rank(pod: &Value, colocated: usize, now: Timestamp) -> Rank<'_> {
-    let phase = match text(pod, "/status/phase") {
+fn rank(pod: &Pod, colocated: usize, now: Timestamp) -> Rank<'_> {
+    let phase = match pod.status().phase() {
         "Pending" | "" => 0,
         "Unknown" => 1,
         _ => 2,
@@ -71,7 +69,7 @@ fn magnitude(since: Timestamp, now: Timestamp) -> u32 {
     seconds.checked_ilog2().map_or(0, |log| log + 1)
 }
 
-fn restarts(pod: &Value) -> i64 {
-    let of = |status: &Value| status.get("restartCount").and_then(Value::as_i64).unwrap_or_default();
-    items(pod, "/status/containerStatuses").iter().map(of).max().unwrap_or_default()
+fn restarts(pod: &Pod) -> i64 {
+    let of = |status: &ContainerStatus| status.restart_count();
+    pod.status().container_statuses().iter().map(of).max().unwrap_or_default()
 }

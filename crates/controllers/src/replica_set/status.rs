@@ -1,13 +1,11 @@
 //! Computes a ReplicaSet's status.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/workload-resources/replica-set-v1/#ReplicaSetStatus>.
 
-use api::kinds::read::{items, text};
-use api::kinds::workload::count;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{Pod, ReplicaSet, ReplicaSetCondition};
 use jiff::Timestamp;
 
-use crate::view::Object;
 use crate::workload::{available_at, labels, ready_since, set_count};
 
 /// The condition for pods that could not be created or deleted.
@@ -15,8 +13,8 @@ const FAILURE: &str = "ReplicaFailure";
 
 /// The observed state of a ReplicaSet.
 pub(super) struct ObservedSet<'a> {
-    pub(super) set: &'a Value,
-    pub(super) active: &'a [&'a Object],
+    pub(super) set: &'a ReplicaSet,
+    pub(super) active: &'a [&'a Pod],
     /// The number of terminating pods, if the kind reports it.
     pub(super) terminating: Option<usize>,
     /// The reason and message of a failed creation or deletion.
@@ -26,7 +24,7 @@ pub(super) struct ObservedSet<'a> {
 
 impl ObservedSet<'_> {
     fn available(&self) -> impl Iterator<Item = Timestamp> {
-        let min_ready = count(self.set, "/spec/minReadySeconds");
+        let min_ready = self.set.spec().min_ready_seconds();
         self.active.iter().filter_map(move |pod| available_at(pod, min_ready))
     }
 
@@ -37,8 +35,8 @@ impl ObservedSet<'_> {
 
     pub(super) fn status(&self) -> Value {
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        let template: Vec<(&str, &str)> = self.set.pointer("/spec/template").map(labels).unwrap_or_default();
-        let labelled = |pod: &&&Object| template.iter().all(|(key, value)| meta::label(pod, key) == Some(value));
+        let template: Vec<(&str, &str)> = labels(self.set.spec().template());
+        let labelled = |pod: &&&Pod| template.iter().all(|(key, value)| meta::label(pod, key) == Some(value));
         let mut status = json!({ "replicas": self.active.len() });
         if let Some(terminating) = self.terminating {
             status["terminatingReplicas"] = terminating.into();
@@ -58,14 +56,15 @@ impl ObservedSet<'_> {
         status
     }
 
-    fn conditions(&self) -> Vec<Value> {
-        let known = items(self.set, "/status/conditions");
-        let (failures, mut others): (Vec<Value>, Vec<Value>) =
-            known.iter().cloned().partition(|condition| text(condition, "/type") == FAILURE);
+    fn conditions(&self) -> Vec<ReplicaSetCondition> {
+        let known = self.set.status().conditions();
+        let (failures, mut others): (Vec<ReplicaSetCondition>, Vec<ReplicaSetCondition>) =
+            known.iter().cloned().partition(|condition| condition.type_() == FAILURE);
         if let Some((reason, message)) = self.failure {
             let new = || {
                 json!({ "type": FAILURE, "status": "True", "reason": reason, "message": message,
                         "lastTransitionTime": meta::time(self.now) })
+                .into()
             };
             others.push(failures.into_iter().next().unwrap_or_else(new));
         }

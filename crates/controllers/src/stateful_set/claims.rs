@@ -6,40 +6,42 @@
 //! the pod being removed owns them.
 
 use api::kinds::persistent_volume_claim::PERSISTENT_VOLUME_CLAIM;
-use api::kinds::read::{entries, items, text};
+use api::kinds::read::entries;
 use api::meta;
 use api_json::{Value, json};
+use api_views::{OwnerReference, PersistentVolumeClaim, Pod, PodSpec, StatefulSet, Volume};
 
 use super::identity::{name_of, ordinal_of};
 use super::steps::Set;
 use super::{NAME, start};
 use crate::Action;
-use crate::view::Object;
+use crate::lister::owners_of;
 use crate::workload::{PendingEvent, owner_reference};
 
 /// Returns the volume name and claim name for each claim of the pod with this ordinal.
-pub(super) fn of(set: &Value, ordinal: i64) -> impl Iterator<Item = (&str, String)> {
-    let templates = items(set, "/spec/volumeClaimTemplates").iter().map(meta::name);
+pub(super) fn of(set: &StatefulSet, ordinal: i64) -> impl Iterator<Item = (&str, String)> {
+    let templates = set.spec().volume_claim_templates().iter().map(|template| template.metadata().name());
     templates.map(move |template| (template, format!("{template}-{}-{ordinal}", meta::name(set))))
 }
 
 /// Returns whether a claim name belongs to one of the set's pods.
-pub(super) fn is_of(set: &Value, claim: &str) -> bool {
+pub(super) fn is_of(set: &StatefulSet, claim: &str) -> bool {
     let start = |template: &Value| format!("{}-{}-", meta::name(template), meta::name(set));
-    let number = |template: &Value| claim.strip_prefix(&start(template)).map(|end| end.parse::<u32>().is_ok());
-    items(set, "/spec/volumeClaimTemplates").iter().filter_map(number).any(|is_number| is_number)
+    let number =
+        |template: &PersistentVolumeClaim| claim.strip_prefix(&start(template)).map(|end| end.parse::<u32>().is_ok());
+    set.spec().volume_claim_templates().iter().filter_map(number).any(|is_number| is_number)
 }
 
 /// Adds volumes for the pod's claims, replacing template volumes with the same names.
-pub(super) fn mount(set: &Value, ordinal: i64, spec: &mut Value) {
+pub(super) fn mount(set: &StatefulSet, ordinal: i64, spec: &mut Value) {
     let own: Vec<(&str, String)> = of(set, ordinal).collect();
     if own.is_empty() {
         return;
     }
     let claimed =
         own.iter().map(|(name, claim)| json!({ "name": name, "persistentVolumeClaim": { "claimName": claim } }));
-    let others = items(spec, "/volumes").iter().filter(|one| own.iter().all(|(name, _)| *name != text(one, "/name")));
-    let all: Vec<Value> = claimed.chain(others.cloned()).collect();
+    let others = PodSpec::of(spec).volumes().iter().filter(|one| own.iter().all(|(name, _)| *name != one.name()));
+    let all: Vec<Value> = claimed.chain(others.map(Volume::to_value)).collect();
     spec["volumes"] = all.into();
 }
 
@@ -54,15 +56,16 @@ pub(super) enum ClaimBlocker {
 }
 
 impl Set<'_> {
-    fn claim(&self, name: &str) -> Option<Object> {
-        self.view.get(&PERSISTENT_VOLUME_CLAIM, meta::namespace(self.set), name)
+    fn claim(&self, name: &str) -> Option<PersistentVolumeClaim> {
+        self.view.persistent_volume_claims().get(meta::namespace(self.set), name)
     }
 
     /// Returns what a new pod must wait for, if anything.
     pub(super) fn claim_blocker(&self, ordinal: i64) -> Option<ClaimBlocker> {
-        let claims: Vec<Object> = of(self.set, ordinal).filter_map(|(_, name)| self.claim(&name)).collect();
+        let claims: Vec<PersistentVolumeClaim> =
+            of(self.set, ordinal).filter_map(|(_, name)| self.claim(&name)).collect();
         let pod = name_of(self.set, ordinal);
-        let is_owned = |claim: &Object| meta::owner_references(claim).iter().any(|one| is(one, "Pod", &pod));
+        let is_owned = |claim: &PersistentVolumeClaim| owners_of(claim).iter().any(|one| is(one, "Pod", &pod));
         if deletes_when_scaled(self.set) && claims.iter().any(is_owned) {
             return Some(ClaimBlocker::Stale);
         }
@@ -76,7 +79,7 @@ impl Set<'_> {
 
     /// Creates a pod's missing claims and reports an earlier failure to create them.
     pub(super) fn missing(&self, ordinal: i64) -> Vec<Action> {
-        let templates = items(self.set, "/spec/volumeClaimTemplates").iter().zip(of(self.set, ordinal));
+        let templates = self.set.spec().volume_claim_templates().iter().zip(of(self.set, ordinal));
         let missing = templates.filter(|(_, (_, name))| self.claim(name).is_none());
         missing.flat_map(|(template, (_, name))| self.make_claim(template, name, ordinal)).collect()
     }
@@ -99,12 +102,12 @@ impl Set<'_> {
     }
 
     /// Sets the owners of a pod's claims according to the retention policy.
-    pub(super) fn own_claims(&self, pod: &Value) -> Vec<Action> {
+    pub(super) fn own_claims(&self, pod: &Pod) -> Vec<Action> {
         let Some(ordinal) = ordinal_of(self.set, pod) else { return Vec::new() };
         let desired = start(self.set)..start(self.set) + self.desired_replicas();
         let owner = match (deletes_when_scaled(self.set) && !desired.contains(&ordinal), deletes_with_set(self.set)) {
-            (true, _) => Some(pod),
-            (false, true) => Some(self.set),
+            (true, _) => Some(pod.as_ref()),
+            (false, true) => Some(self.set.as_ref()),
             (false, false) => None,
         };
         let claims = of(self.set, ordinal).filter_map(|(_, name)| self.claim(&name));
@@ -112,33 +115,34 @@ impl Set<'_> {
     }
 
     /// Makes `owner` the claim's controller, unless it has another controller or a stale reference.
-    fn own(&self, claim: &Value, pod: &Value, owner: Option<&Value>) -> Vec<Action> {
-        let references = meta::owner_references(claim);
-        let ours =
-            |one: &Value| [self.set, pod].into_iter().find(|owner| is(one, meta::kind(owner), meta::name(owner)));
-        if references.iter().any(|one| ours(one).is_some_and(|owner| meta::uid(owner) != text(one, "/uid"))) {
+    fn own(&self, claim: &PersistentVolumeClaim, pod: &Pod, owner: Option<&Value>) -> Vec<Action> {
+        let references = owners_of(claim);
+        let ours = |one: &OwnerReference| {
+            [self.set.as_ref(), pod.as_ref()].into_iter().find(|owner| is(one, meta::kind(owner), meta::name(owner)))
+        };
+        if references.iter().any(|one| ours(one).is_some_and(|owner| meta::uid(owner) != one.uid())) {
             return Vec::new();
         }
-        let (own, mut others): (Vec<&Value>, Vec<&Value>) = references.iter().partition(|one| ours(one).is_some());
+        let (own, mut others): (Vec<&OwnerReference>, Vec<&OwnerReference>) =
+            references.iter().partition(|one| ours(one).is_some());
         let follows = deletes_when_scaled(self.set) || deletes_with_set(self.set);
-        let foreign = follows && others.iter().any(|one| one["controller"] == true);
+        let foreign = follows && others.iter().any(|one| one.controller());
         let desired = owner.filter(|_| !foreign).map(owner_reference);
-        let is_right = |one: &&Value| {
-            desired.as_ref().is_some_and(|desired| text(one, "/uid") == text(desired, "/uid"))
-                && one["controller"] == true
+        let is_right = |one: &&OwnerReference| {
+            desired.as_ref().is_some_and(|desired| one.uid() == OwnerReference::of(desired).uid()) && one.controller()
         };
         if own.len() == usize::from(desired.is_some()) && own.iter().all(is_right) {
             return Vec::new();
         }
-        others.extend(&desired);
-        let others: Vec<Value> = others.into_iter().cloned().collect();
+        others.extend(desired.as_ref().map(OwnerReference::of));
+        let others: Vec<Value> = others.into_iter().map(OwnerReference::to_value).collect();
         let mut new = claim.clone();
         meta::set(&mut new, "ownerReferences", (!others.is_empty()).then(|| others.into()));
-        let update = Action::Update { kind: &PERSISTENT_VOLUME_CLAIM, part: "", object: new };
+        let update = Action::Update { kind: &PERSISTENT_VOLUME_CLAIM, part: "", object: new.into() };
         foreign.then(|| self.ignored(claim)).into_iter().chain([update]).collect()
     }
 
-    fn ignored(&self, claim: &Value) -> Action {
+    fn ignored(&self, claim: &PersistentVolumeClaim) -> Action {
         let message = format!(
             "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a managing controller, the retention \
              policy is ignored for this claim",
@@ -149,7 +153,7 @@ impl Set<'_> {
 }
 
 /// Builds a claim from a template, adding the set's selector labels.
-fn from_template(set: &Value, template: &Value, name: String) -> Value {
+fn from_template(set: &StatefulSet, template: &Value, name: String) -> Value {
     let mut labels = json!({});
     for (key, value) in entries(template, "/metadata/labels").chain(entries(set, "/spec/selector/matchLabels")) {
         labels[key] = value.clone();
@@ -164,16 +168,16 @@ fn from_template(set: &Value, template: &Value, name: String) -> Value {
 }
 
 /// Returns whether an owner reference has this kind and name, regardless of UID.
-fn is(reference: &Value, kind: &str, name: &str) -> bool {
-    text(reference, "/kind") == kind && text(reference, "/name") == name
+fn is(reference: &OwnerReference, kind: &str, name: &str) -> bool {
+    reference.kind() == kind && reference.name() == name
 }
 
-fn deletes_when_scaled(set: &Value) -> bool {
-    text(set, "/spec/persistentVolumeClaimRetentionPolicy/whenScaled") == "Delete"
+fn deletes_when_scaled(set: &StatefulSet) -> bool {
+    set.spec().persistent_volume_claim_retention_policy().when_scaled() == "Delete"
 }
 
-fn deletes_with_set(set: &Value) -> bool {
-    text(set, "/spec/persistentVolumeClaimRetentionPolicy/whenDeleted") == "Delete"
+fn deletes_with_set(set: &StatefulSet) -> bool {
+    set.spec().persistent_volume_claim_retention_policy().when_deleted() == "Delete"
 }
 
 /// Returns whether an action writes a claim. Such writes trigger no watch, so the key must be requeued.

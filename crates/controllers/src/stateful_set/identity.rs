@@ -2,9 +2,9 @@
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/controllers/statefulset/#pod-identity>.
 
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::meta;
-use api_json::{Value, json};
+use api_json::json;
+use api_views::{ControllerRevision, Pod, StatefulSet};
 
 use super::claims;
 use crate::controller_revision::template_of;
@@ -21,31 +21,31 @@ const INDEX_LABEL: &str = "apps.kubernetes.io/pod-index";
 const REVISION_LABEL: &str = "controller-revision-hash";
 
 /// Parses the ordinal from a pod's name, if the name belongs to this set.
-pub(super) fn ordinal_of(set: &Value, pod: &Value) -> Option<i64> {
+pub(super) fn ordinal_of(set: &StatefulSet, pod: &Pod) -> Option<i64> {
     let digits = meta::name(pod).strip_prefix(meta::name(set))?.strip_prefix('-')?;
     let ordinal = digits.parse::<i32>().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     (digits == ordinal.to_string()).then_some(ordinal.into())
 }
 
 /// Returns the name of the pod with this ordinal.
-pub(super) fn name_of(set: &Value, ordinal: i64) -> String {
+pub(super) fn name_of(set: &StatefulSet, ordinal: i64) -> String {
     format!("{}-{ordinal}", meta::name(set))
 }
 
 /// Returns the name of the revision that a pod was created from.
-pub(super) fn revision_of(pod: &Value) -> &str {
+pub(super) fn revision_of(pod: &Pod) -> &str {
     meta::label(pod, REVISION_LABEL).unwrap_or_default()
 }
 
 /// Creates a pod from a revision.
-pub(super) fn make(set: &Value, revision: &Value, ordinal: i64) -> Action {
+pub(super) fn make(set: &StatefulSet, revision: &ControllerRevision, ordinal: i64) -> Action {
     let name = name_of(set, ordinal);
     let mut template = template_of(revision);
     template["metadata"]["labels"][NAME_LABEL] = name.as_str().into();
     template["metadata"]["labels"][INDEX_LABEL] = ordinal.to_string().into();
     template["metadata"]["labels"][REVISION_LABEL] = meta::name(revision).into();
     template["spec"]["hostname"] = name.as_str().into();
-    let service = text(set, "/spec/serviceName");
+    let service = set.spec().service_name();
     if !service.is_empty() {
         template["spec"]["subdomain"] = service.into();
     }
@@ -54,7 +54,7 @@ pub(super) fn make(set: &Value, revision: &Value, ordinal: i64) -> Action {
 }
 
 /// Restores the pod name label.
-pub(super) fn repair(pod: &Value) -> Option<Action> {
+pub(super) fn repair(pod: &Pod) -> Option<Action> {
     if meta::label(pod, NAME_LABEL) == Some(meta::name(pod)) {
         return None;
     }

@@ -4,18 +4,16 @@
 //! First, missing pods are created in ascending order. Then excess pods are deleted, and finally outdated pods, both in
 //! descending order. `OrderedReady` takes one step at a time and stops at the first unavailable pod.
 
-use api::kinds::pod::{POD, is_terminal};
-use api::kinds::read::text;
+use api::kinds::pod::is_terminal;
 use api::kinds::stateful_set::max_unavailable;
-use api::kinds::workload::{count, percent};
+use api::kinds::workload::percent;
 use api::meta;
-use api_json::Value;
+use api_views::{ControllerRevision, Pod, StatefulSet};
 use jiff::{SignedDuration, Timestamp};
 
 use super::claims::{self, ClaimBlocker};
 use super::identity::{self, name_of, ordinal_of, revision_of};
 use super::{NAME, start};
-use crate::view::Object;
 use crate::workload::{PendingEvent, available_at, batch, delete_pod_then, ready_since, sooner};
 use crate::{Action, Plan, View};
 
@@ -32,19 +30,19 @@ const CONFLICT_RETRY_DELAY: SignedDuration = SignedDuration::from_secs(10);
 /// A StatefulSet and its pods, for one run.
 pub(super) struct Set<'a> {
     pub(super) view: &'a dyn View,
-    pub(super) set: &'a Value,
+    pub(super) set: &'a StatefulSet,
     pub(super) now: Timestamp,
     /// The revision of the pods below the partition.
-    pub(super) current: &'a Value,
+    pub(super) current: &'a ControllerRevision,
     /// The target revision of all other pods.
-    pub(super) update: &'a Value,
-    pub(super) pods: &'a [Object],
+    pub(super) update: &'a ControllerRevision,
+    pub(super) pods: &'a [Pod],
 }
 
 /// A desired ordinal and its pod, if it exists.
 struct Slot {
     ordinal: i64,
-    pod: Option<Object>,
+    pod: Option<Pod>,
 }
 
 /// The actions for one ordinal, and whether they block later ordinals.
@@ -62,26 +60,26 @@ impl Step {
 impl Set<'_> {
     /// Returns the desired replica count.
     pub(super) fn desired_replicas(&self) -> i64 {
-        count(self.set, "/spec/replicas")
+        self.set.spec().replicas()
     }
 
     /// Returns whether the pod is running and ready.
-    pub(super) fn is_ready(&self, pod: &Value) -> bool {
-        text(pod, "/status/phase") == "Running" && ready_since(pod).is_some()
+    pub(super) fn is_ready(&self, pod: &Pod) -> bool {
+        pod.status().phase() == "Running" && ready_since(pod).is_some()
     }
 
     /// Returns whether the pod has been ready for `minReadySeconds`.
-    pub(super) fn is_available(&self, pod: &Value) -> bool {
-        let at = available_at(pod, count(self.set, "/spec/minReadySeconds"));
-        text(pod, "/status/phase") == "Running" && at.is_some_and(|at| at <= self.now)
+    pub(super) fn is_available(&self, pod: &Pod) -> bool {
+        let at = available_at(pod, self.set.spec().min_ready_seconds());
+        pod.status().phase() == "Running" && at.is_some_and(|at| at <= self.now)
     }
 
-    fn is_healthy(&self, pod: &Value) -> bool {
+    fn is_healthy(&self, pod: &Pod) -> bool {
         self.is_available(pod) && !meta::is_being_deleted(pod)
     }
 
     fn in_order(&self) -> bool {
-        text(self.set, "/spec/podManagementPolicy") != "Parallel"
+        self.set.spec().pod_management_policy() != "Parallel"
     }
 
     /// Plans the pod changes and the next wake-up.
@@ -90,7 +88,7 @@ impl Set<'_> {
             return Plan::default();
         }
         let slots = self.slots();
-        let least = count(self.set, "/spec/minReadySeconds");
+        let least = self.set.spec().min_ready_seconds();
         let later = self.pods.iter().filter_map(|pod| available_at(pod, least)).filter(|at| *at > self.now).min();
         let missing = slots.iter().find(|slot| slot.pod.is_none());
         let taken =
@@ -108,7 +106,7 @@ impl Set<'_> {
         }
         let (deletions, blocked) = self.shrink(slots, &condemned);
         actions.extend(deletions);
-        if !blocked && text(self.set, "/spec/updateStrategy/type") != "OnDelete" {
+        if !blocked && self.set.spec().update_strategy().type_() != "OnDelete" {
             actions.extend(self.roll(slots));
         }
         actions
@@ -129,10 +127,10 @@ impl Set<'_> {
     }
 
     /// Returns the pods outside the desired ordinals, highest first.
-    fn condemned(&self) -> Vec<&Object> {
+    fn condemned(&self) -> Vec<&Pod> {
         let desired = start(self.set)..start(self.set) + self.desired_replicas();
         let numbered = self.pods.iter().filter_map(|pod| Some((ordinal_of(self.set, pod)?, pod)));
-        let mut others: Vec<(i64, &Object)> = numbered.filter(|(ordinal, _)| !desired.contains(ordinal)).collect();
+        let mut others: Vec<(i64, &Pod)> = numbered.filter(|(ordinal, _)| !desired.contains(ordinal)).collect();
         others.sort_by_key(|(ordinal, _)| std::cmp::Reverse(*ordinal));
         others.into_iter().map(|(_, pod)| pod).collect()
     }
@@ -177,15 +175,15 @@ impl Set<'_> {
 
     /// Returns whether a pod that this set does not own has the name.
     fn is_taken(&self, ordinal: i64) -> bool {
-        self.view.get(&POD, meta::namespace(self.set), &name_of(self.set, ordinal)).is_some()
+        self.view.pods().get(meta::namespace(self.set), &name_of(self.set, ordinal)).is_some()
     }
 
-    fn sync_pod(&self, pod: &Object) -> Step {
+    fn sync_pod(&self, pod: &Pod) -> Step {
         if is_terminal(pod) {
             return Step::of((!meta::is_being_deleted(pod)).then(|| self.delete_pod(pod)), true);
         }
         let mut actions = self.own_claims(pod);
-        if text(pod, "/status/phase") == "Pending" && !meta::is_being_deleted(pod) {
+        if pod.status().phase() == "Pending" && !meta::is_being_deleted(pod) {
             actions.extend(ordinal_of(self.set, pod).map(|ordinal| self.missing(ordinal)).unwrap_or_default());
         }
         if !self.is_healthy(pod) && self.in_order() {
@@ -197,7 +195,7 @@ impl Set<'_> {
 
     /// Deletes excess pods, and returns whether further steps are blocked. With `OrderedReady`, deletes only the
     /// highest, and only if it is available or is the first unhealthy pod.
-    fn shrink(&self, slots: &[Slot], condemned: &[&Object]) -> (Vec<Action>, bool) {
+    fn shrink(&self, slots: &[Slot], condemned: &[&Pod]) -> (Vec<Action>, bool) {
         // Update the claims' owners while the pods still exist.
         let owned: Vec<Action> = condemned.iter().flat_map(|pod| self.own_claims(pod)).collect();
         if !owned.is_empty() {
@@ -218,7 +216,7 @@ impl Set<'_> {
 
     /// Deletes pods of old revisions so that they are recreated.
     fn roll(&self, slots: &[Slot]) -> Vec<Action> {
-        let partition = usize::try_from(count(self.set, "/spec/updateStrategy/rollingUpdate/partition"));
+        let partition = usize::try_from(self.set.spec().update_strategy().rolling_update().partition());
         let Some(slots) = slots.get(partition.unwrap_or_default()..) else { return Vec::new() };
         match max_unavailable(self.set) {
             Some(most) => self.roll_several(slots, percent::of(most, self.desired_replicas(), false).max(1)),
@@ -243,7 +241,7 @@ impl Set<'_> {
     /// Deletes outdated pods, highest first, within `maxUnavailable`. Unhealthy outdated pods count only once they are
     /// being replaced, so a broken revision can be rolled back.
     fn roll_several(&self, slots: &[Slot], most: i64) -> Vec<Action> {
-        let is_old = |pod: &Object| self.is_old(pod) && !meta::is_being_deleted(pod);
+        let is_old = |pod: &Pod| self.is_old(pod) && !meta::is_being_deleted(pod);
         let is_missing = |slot: &&Slot| slot.pod.as_ref().is_none_or(|pod| !is_old(pod) && !self.is_healthy(pod));
         let missing = slots.iter().filter(is_missing).count();
         let allowed = usize::try_from(most).unwrap_or_default().saturating_sub(missing).min(BURST);
@@ -251,16 +249,16 @@ impl Set<'_> {
         old.take(allowed).map(|pod| self.delete_pod(pod)).collect()
     }
 
-    fn is_old(&self, pod: &Value) -> bool {
+    fn is_old(&self, pod: &Pod) -> bool {
         revision_of(pod) != meta::name(self.update)
     }
 
     /// Returns the revision for a new pod with this ordinal.
-    fn revision(&self, ordinal: i64) -> &Value {
-        let rolling = self.set.pointer("/spec/updateStrategy/rollingUpdate").filter(|rolling| rolling.is_object());
-        let is_rolling = text(self.set, "/spec/updateStrategy/type") == "RollingUpdate";
+    fn revision(&self, ordinal: i64) -> &ControllerRevision {
+        let rolling = self.set.spec().update_strategy().rolling_update_opt();
+        let is_rolling = self.set.spec().update_strategy().type_() == "RollingUpdate";
         let below = match rolling {
-            Some(rolling) => count(rolling, "/partition"),
+            Some(rolling) => rolling.partition(),
             None if is_rolling => self.of_revision(self.current),
             None => 0,
         };
@@ -284,7 +282,7 @@ impl Set<'_> {
         PendingEvent::warning("FailedCreate", self.create_error(ordinal, why)).record(self.set, NAME)
     }
 
-    fn delete_pod(&self, pod: &Value) -> Action {
+    fn delete_pod(&self, pod: &Pod) -> Action {
         let message = format!("delete Pod {} in StatefulSet {} successful", meta::name(pod), meta::name(self.set));
         delete_pod_then(pod, PendingEvent::normal("SuccessfulDelete", message).record(self.set, NAME))
     }

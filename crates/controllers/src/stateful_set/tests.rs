@@ -1,12 +1,14 @@
 //! StatefulSet tests on a simulated cluster.
 
 use api::kinds::Kind;
+use api::kinds::read::text;
+use api::kinds::workload::count;
 use api::meta;
 use api_json::{Value, json};
 
 use super::*;
-use crate::Key;
 use crate::world::World;
+use crate::{Key, Object};
 
 const TEMPLATE: &str = r#"{"metadata":{"labels":{"app":"x"}},"spec":{"containers":[{"name":"c","image":"a:1"}]}}"#;
 
@@ -253,7 +255,7 @@ fn pod_has_stable_identity() {
 fn owns_only_pods_with_ordinal_names() {
     let check = |name: &str, expect: Option<i64>| {
         let named = |name: &str| json!({ "metadata": { "name": name } });
-        assert_eq!(identity::ordinal_of(&named("web"), &named(name)), expect, "{name}");
+        assert_eq!(identity::ordinal_of(&named("web").into(), &named(name).into()), expect, "{name}");
     };
     check("web-0", Some(0));
     check("web-12", Some(12));

@@ -4,10 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use api::kinds::node::NODE;
-use api::kinds::read::{items, text};
 use api::meta;
-use api_json::Value;
+use api_views::{Node, Taint};
 use jiff::{SignedDuration, Timestamp};
 
 use crate::View;
@@ -45,12 +43,12 @@ struct Zone {
 
 /// Returns the earliest time to evict a node's pods, which is in the past if nothing delays it. `taints` are its
 /// NoExecute taints.
-pub(super) fn earliest(view: &dyn View, node: &Value, taints: &[&Value], now: Timestamp) -> Timestamp {
-    if !taints.iter().any(|taint| KEYS.contains(&text(taint, "/key"))) {
+pub(super) fn earliest(view: &dyn View, node: &Node, taints: &[&Taint], now: Timestamp) -> Timestamp {
+    if !taints.iter().any(|taint| KEYS.contains(&taint.key())) {
         return Timestamp::MIN;
     }
     let mut zones: BTreeMap<String, Zone> = BTreeMap::new();
-    for other in view.list(&NODE, "") {
+    for other in view.nodes().list("") {
         let zone = zones.entry(zone_of(&other)).or_default();
         zone.nodes += 1;
         zone.lost.extend(lost_since(&other).map(|since| (since, meta::name(&other).to_owned())));
@@ -89,14 +87,14 @@ impl Zone {
     }
 }
 
-fn zone_of(node: &Value) -> String {
+fn zone_of(node: &Node) -> String {
     meta::label(node, ZONE).unwrap_or_default().to_owned()
 }
 
-fn lost_since(node: &Value) -> Option<Timestamp> {
-    let lost = |taint: &&Value| KEYS.contains(&text(taint, "/key")) && text(taint, "/effect") == "NoExecute";
-    let taint = items(node, "/spec/taints").iter().find(lost)?;
-    Some(meta::parse_time(text(taint, "/timeAdded")).unwrap_or(Timestamp::UNIX_EPOCH))
+fn lost_since(node: &Node) -> Option<Timestamp> {
+    let lost = |taint: &&Taint| KEYS.contains(&taint.key()) && taint.effect() == "NoExecute";
+    let taint = node.spec().taints().iter().find(lost)?;
+    Some(meta::parse_time(taint.time_added()).unwrap_or(Timestamp::UNIX_EPOCH))
 }
 
 fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
@@ -105,6 +103,8 @@ fn after(at: Timestamp, wait: SignedDuration) -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+
+    use api::kinds::node::NODE;
     use api_json::json;
 
     use super::*;
@@ -130,8 +130,8 @@ mod tests {
                 );
             }
         }
-        let node = world.object(&NODE, "", &last);
-        let taints: Vec<&Value> = items(&node, "/spec/taints").iter().collect();
+        let node = Node::from(world.object(&NODE, "", &last));
+        let taints: Vec<&Taint> = node.spec().taints().iter().collect();
         let now = Timestamp::from_second(10_000).unwrap();
         let found = earliest(&world, &node, &taints, now);
         assert_eq!((found < now).then_some(found.as_second()), expect, "{zones:?}");

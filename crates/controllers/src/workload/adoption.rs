@@ -6,12 +6,13 @@
 use api::kinds::Kind;
 use api::kinds::controller_revision::CONTROLLER_REVISION;
 use api::kinds::pod::POD;
-use api::kinds::read::text;
 use api::kinds::workload::{count, selector};
 use api::meta;
 use api_json::Value;
+use api_views::{OwnerReference, Pod};
 
 use super::{adopt, controlled, is_active, labels, release};
+use crate::lister::controller_of;
 use crate::view::Object;
 use crate::{Action, Change, Key, Plan, View};
 
@@ -22,14 +23,14 @@ const ORPHAN: &str = "orphan/";
 pub(crate) struct Adoption {
     pub(crate) kind: &'static Kind,
     /// An extra `(owner, pod)` check besides the selector.
-    fits: fn(&Value, &Value) -> bool,
+    fits: fn(&Value, &Pod) -> bool,
     /// Whether owners also adopt ControllerRevisions.
     keeps_revisions: bool,
 }
 
 /// An owner's pods, and the actions that release those that no longer match.
 pub(crate) struct OwnedPods {
-    pub(crate) pods: Vec<Object>,
+    pub(crate) pods: Vec<Pod>,
     pub(crate) actions: Vec<Action>,
 }
 
@@ -40,7 +41,7 @@ impl Adoption {
     }
 
     /// Rules for owners that adopt only the selected pods that `fits` accepts.
-    pub(crate) const fn only(kind: &'static Kind, fits: fn(&Value, &Value) -> bool) -> Self {
+    pub(crate) const fn only(kind: &'static Kind, fits: fn(&Value, &Pod) -> bool) -> Self {
         Self { kind, fits, keeps_revisions: false }
     }
 
@@ -49,16 +50,16 @@ impl Adoption {
         Self { keeps_revisions: true, ..self }
     }
 
-    fn owns(&self, owner: &Value) -> bool {
-        text(owner, "/kind") == self.kind.kind && text(owner, "/apiVersion") == self.kind.api_version()
+    fn owns(&self, owner: &OwnerReference) -> bool {
+        owner.kind() == self.kind.kind && owner.api_version() == self.kind.api_version()
     }
 
     /// Enqueues the pod's controller, or the pod itself if it is an orphan that may now be adopted.
     pub(crate) fn of_pods(&self, change: &dyn Change, keys: &mut Vec<Key>) {
         self.of_owned(change, keys);
         let (old, new) = (change.before(), change.after());
-        let Some(pod) = new.filter(|pod| meta::controller_of(pod).is_none()) else { return };
-        let same = |old: &Object| labels(old) == labels(&pod) && meta::controller_of(old).is_none();
+        let Some(pod) = new.filter(|pod| controller_of(pod).is_none()) else { return };
+        let same = |old: &Object| labels(old) == labels(&pod) && controller_of(old).is_none();
         if !old.is_some_and(|old| same(&old)) && !labels(&pod).is_empty() {
             keys.push(Key::new(change.namespace(), format!("{ORPHAN}{}", change.name())));
         }
@@ -67,9 +68,9 @@ impl Adoption {
     /// Enqueues the controller of any owned object.
     pub(crate) fn of_owned(&self, change: &dyn Change, keys: &mut Vec<Key>) {
         let (old, new) = (change.before(), change.after());
-        let owners = [&old, &new].into_iter().flatten().filter_map(|one| meta::controller_of(one));
+        let owners = [&old, &new].into_iter().flatten().filter_map(|one| controller_of(one));
         let own = owners.filter(|owner| self.owns(owner));
-        keys.extend(own.map(|owner| Key::new(change.namespace(), text(owner, "/name"))));
+        keys.extend(own.map(|owner| Key::new(change.namespace(), owner.name())));
     }
 
     /// Handles an orphan's key, or adopts orphans for an owner and otherwise reconciles it.
@@ -84,7 +85,8 @@ impl Adoption {
 
     /// Adopts the matching pods and revisions for a new owner.
     fn adopted(&self, view: &dyn View, owner: &Value) -> Vec<Action> {
-        let mut actions = adopt_all(view, &POD, owner, |pod| is_active(pod) && (self.fits)(owner, pod));
+        let mut actions =
+            adopt_all(view, &POD, owner, |pod| is_active(Pod::of(pod)) && (self.fits)(owner, Pod::of(pod)));
         if self.keeps_revisions {
             actions.extend(adopt_all(view, &CONTROLLER_REVISION, owner, |_| true));
         }
@@ -93,21 +95,21 @@ impl Adoption {
 
     /// Lets an owner whose selector matches adopt the orphan.
     fn adopt_orphan(&self, view: &dyn View, namespace: &str, pod: &str) -> Vec<Action> {
-        let orphan = view.get(&POD, namespace, pod).filter(|pod| is_orphan(pod));
+        let orphan = view.pods().get(namespace, pod).filter(is_orphan);
         let Some(pod) = orphan else { return Vec::new() };
         let wants = |owner: &Object| !meta::is_being_deleted(owner) && self.selects(owner, &pod);
         view.list(self.kind, namespace).find(wants).map(|owner| adopt(&POD, &pod, &owner)).into_iter().collect()
     }
 
-    fn selects(&self, owner: &Value, pod: &Value) -> bool {
+    fn selects(&self, owner: &Value, pod: &Pod) -> bool {
         selector(owner).matches(&labels(pod)) && (self.fits)(owner, pod)
     }
 
     /// Returns the owner's pods.
     pub(crate) fn pods(&self, view: &dyn View, owner: &Value) -> OwnedPods {
         let is_deleting = meta::is_being_deleted(owner);
-        let selected = |pod: &Object| is_deleting || self.selects(owner, pod);
-        let (pods, others): (Vec<Object>, Vec<Object>) = controlled(view, &POD, owner).into_iter().partition(selected);
+        let selected = |pod: &Pod| is_deleting || self.selects(owner, pod);
+        let (pods, others): (Vec<Pod>, Vec<Pod>) = controlled::<Pod>(view, owner).into_iter().partition(selected);
         OwnedPods { pods, actions: others.iter().map(|pod| release(&POD, pod, owner)).collect() }
     }
 }
@@ -128,12 +130,12 @@ pub(crate) fn adopt_all(
     if !is_new(owner) || meta::is_being_deleted(owner) {
         return Vec::new();
     }
-    let free = |one: &Object| meta::controller_of(one).is_none() && !meta::is_being_deleted(one);
+    let free = |one: &Object| controller_of(one).is_none() && !meta::is_being_deleted(one);
     let orphans =
         view.matching(kind, meta::namespace(owner), &selector(owner)).into_iter().filter(|one| free(one) && mine(one));
     orphans.map(|one| adopt(kind, &one, owner)).collect()
 }
 
-fn is_orphan(pod: &Value) -> bool {
-    is_active(pod) && meta::controller_of(pod).is_none()
+fn is_orphan(pod: &Pod) -> bool {
+    is_active(pod) && controller_of(pod).is_none()
 }

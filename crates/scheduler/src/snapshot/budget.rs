@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use api::kinds::workload::count;
 use api::{meta, selector};
 use api_json::Value;
+use api_views::PodDisruptionBudget;
 
 use super::ClusterSnapshot;
 use crate::pod::Pod;
@@ -26,11 +26,12 @@ impl Budget {
     /// Parses a PodDisruptionBudget.
     #[must_use]
     pub fn read(object: &Value) -> Self {
+        let object = PodDisruptionBudget::of(object);
         let disrupted = object.pointer("/status/disruptedPods").and_then(Value::as_object);
         Self {
             namespace: meta::namespace(object).to_owned(),
-            selector: terms::read(&object["spec"]["selector"], std::iter::empty()),
-            allowed: count(object, "/status/disruptionsAllowed"),
+            selector: terms::read(object.spec().selector(), std::iter::empty()),
+            allowed: object.status().disruptions_allowed(),
             disrupted: disrupted.into_iter().flatten().map(|(name, _)| name.clone()).collect(),
         }
     }

@@ -1,10 +1,10 @@
 //! The scheduler's view of a StorageClass.
 //! Spec: <https://kubernetes.io/docs/reference/kubernetes-api/config-and-storage-resources/storage-class-v1/>.
 
-use api::kinds::read::{items, text};
 use api::kinds::storage_class::NO_PROVISIONER;
 use api::selector::{Operator, Requirement};
 use api_json::Value;
+use api_views::{StorageClass, TopologySelectorLabelRequirement, TopologySelectorTerm};
 
 use crate::node::Node;
 
@@ -21,18 +21,18 @@ pub(crate) struct Class {
 }
 
 impl Class {
-    pub(super) fn read(class: &Value) -> Self {
-        let provisioner = text(class, "/provisioner");
-        let requirement = |one: &Value| {
-            let values = items(one, "/values").iter().filter_map(Value::as_str).map(str::to_owned).collect();
-            Requirement::new(text(one, "/key"), Operator::In, values).ok()
+    pub(super) fn read(class: &StorageClass) -> Self {
+        let provisioner = class.provisioner();
+        let requirement = |one: &TopologySelectorLabelRequirement| {
+            let values = one.values().iter().filter_map(Value::as_str).map(str::to_owned).collect();
+            Requirement::new(one.key(), Operator::In, values).ok()
         };
-        let term = |term: &Value| items(term, "/matchLabelExpressions").iter().map(requirement).collect();
+        let term = |term: &TopologySelectorTerm| term.match_label_expressions().iter().map(requirement).collect();
         Self {
-            delays_binding: text(class, "/volumeBindingMode") == "WaitForFirstConsumer",
+            delays_binding: class.volume_binding_mode() == "WaitForFirstConsumer",
             provisioner: provisioner.to_owned(),
             provisions: !provisioner.is_empty() && provisioner != NO_PROVISIONER,
-            topologies: items(class, "/allowedTopologies").iter().map(term).collect(),
+            topologies: class.allowed_topologies().iter().map(term).collect(),
         }
     }
 

@@ -4,11 +4,11 @@
 
 use std::collections::{HashMap, HashSet};
 
-use api::kinds::read::{is_true, items, text};
 use api::meta;
 use api::quantity::Quantity;
 use api::selector::Labels;
 use api_json::Value;
+use api_views::{CSIDriver, CSINode, CSINodeDriver, CSIStorageCapacity, PersistentVolumeClaim};
 
 use crate::node::Node;
 
@@ -34,13 +34,13 @@ struct StorageCapacity {
 
 impl Drivers {
     /// Adds, updates or removes a CSINode.
-    pub(crate) fn set_node(&mut self, name: &str, node: Option<&Value>) {
-        let limit = |driver: &Value| {
-            let max = usize::try_from(driver.pointer("/allocatable/count")?.as_i64()?).ok()?;
-            Some((text(driver, "/name").to_owned(), max))
+    pub(crate) fn set_node(&mut self, name: &str, node: Option<&CSINode>) {
+        let limit = |driver: &CSINodeDriver| {
+            let max = usize::try_from(driver.allocatable().count_opt()?).ok()?;
+            Some((driver.name().to_owned(), max))
         };
         let limits: HashMap<String, usize> =
-            node.map(|node| items(node, "/spec/drivers").iter().filter_map(limit).collect()).unwrap_or_default();
+            node.map(|node| node.spec().drivers().iter().filter_map(limit).collect()).unwrap_or_default();
         match limits.is_empty() {
             true => _ = self.limits.remove(name),
             false => _ = self.limits.insert(name.to_owned(), limits),
@@ -48,8 +48,8 @@ impl Drivers {
     }
 
     /// Adds, updates or removes a CSIDriver.
-    pub(crate) fn set_driver(&mut self, name: &str, driver: Option<&Value>) {
-        match driver.is_some_and(|driver| is_true(driver, "/spec/storageCapacity")) {
+    pub(crate) fn set_driver(&mut self, name: &str, driver: Option<&CSIDriver>) {
+        match driver.is_some_and(|driver| driver.spec().storage_capacity()) {
             true => _ = self.measured.insert(name.to_owned()),
             false => _ = self.measured.remove(name),
         }
@@ -57,14 +57,14 @@ impl Drivers {
 
     /// Adds, updates or removes a CSIStorageCapacity.
     pub(crate) fn set_capacity(&mut self, key: &str, capacity: Option<&Value>) {
-        let Some(capacity) = capacity else {
+        let Some(capacity) = capacity.map(CSIStorageCapacity::of) else {
             self.capacities.remove(key);
             return;
         };
         let max = capacity.get("maximumVolumeSize").or_else(|| capacity.get("capacity"));
         let parsed = StorageCapacity {
-            class: text(capacity, "/storageClassName").to_owned(),
-            nodes: capacity.get("nodeTopology").map_or_else(Labels::nothing, |selector| {
+            class: capacity.storage_class_name().to_owned(),
+            nodes: capacity.node_topology_opt().map_or_else(Labels::nothing, |selector| {
                 Labels::from_object(selector).unwrap_or_else(|_| Labels::nothing())
             }),
             bytes: max.and_then(|max| Quantity::from_json(max).ok()).map_or(0, |max| max.value()),
@@ -79,8 +79,8 @@ impl Drivers {
 
     /// Returns whether the driver has capacity for the claim on the node. True if the driver does not publish its
     /// capacity.
-    pub(crate) fn has_capacity(&self, driver: &str, class: &str, claim: &Value, node: &Node) -> bool {
-        let size = claim.pointer("/spec/resources/requests/storage").and_then(|size| Quantity::from_json(size).ok());
+    pub(crate) fn has_capacity(&self, driver: &str, class: &str, claim: &PersistentVolumeClaim, node: &Node) -> bool {
+        let size = claim.spec().resources().requests().get("storage").and_then(|size| Quantity::from_json(size).ok());
         let Some(size) = size.filter(|_| self.measured.contains(driver)) else { return true };
         let fits = |capacity: &StorageCapacity| {
             capacity.class == class && capacity.bytes >= size.value() && capacity.nodes.matches(&node.labels)

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use api::kinds::persistent_volume::fit;
-use api::kinds::read::text;
 use api::meta;
 use api::quantity::Quantity;
 use api_json::Value;
+use api_views::{OwnerReference, PersistentVolumeClaim};
 
 use super::drivers::is_in_zone;
 use super::{Choice, Class, Drivers, Storage, Volume, bound, is_single_pod};
@@ -41,7 +41,7 @@ pub(crate) struct PodVolumes<'a> {
 /// An unbound claim with delayed binding.
 struct DelayedClaim<'a> {
     key: String,
-    claim: &'a Value,
+    claim: &'a PersistentVolumeClaim,
     class: &'a Class,
     candidates: Vec<&'a Volume>,
     /// Whether a volume is already assumed for another pod with this claim, so that none is provisioned.
@@ -64,7 +64,7 @@ impl<'a> PodVolumes<'a> {
             let claim = resolve_claim(storage, &key, pod, *ephemeral)?;
             volumes.taken |= is_single_pod(claim) && snapshot.uses_of_claim(&key) > 0;
             if bound(claim) {
-                volumes.bound.push(storage.volumes.get(text(claim, "/spec/volumeName")));
+                volumes.bound.push(storage.volumes.get(claim.spec().volume_name()));
             } else if let Some(class) = storage.delayed(claim) {
                 volumes.waiting.push(DelayedClaim::of(storage, key, claim, class));
             } else {
@@ -74,7 +74,7 @@ impl<'a> PodVolumes<'a> {
         if let Some(held) = volumes.bound.iter().flatten().find(|volume| volume.is_held()) {
             return Err(format!("persistentvolume {:?} is being moved or restored", held.name()));
         }
-        volumes.waiting.sort_by_key(|one| one.claim.pointer("/spec/resources/requests/storage").map(size));
+        volumes.waiting.sort_by_key(|one| one.claim.spec().resources().requests().get("storage").map(size));
         if immediate { Err("pod has unbound immediate PersistentVolumeClaims".to_owned()) } else { Ok(volumes) }
     }
 
@@ -104,7 +104,7 @@ impl<'a> PodVolumes<'a> {
 }
 
 impl<'a> DelayedClaim<'a> {
-    fn of(storage: &'a Storage, key: String, claim: &'a Value, class: &'a Class) -> Self {
+    fn of(storage: &'a Storage, key: String, claim: &'a PersistentVolumeClaim, class: &'a Class) -> Self {
         let assumed = storage.assumed_volume(&key);
         let candidates = assumed.map_or_else(|| storage.candidates(claim).collect(), |volume| vec![volume]);
         let node = storage.node_of(&key, claim);
@@ -135,20 +135,25 @@ impl DelayedClaim<'_> {
     }
 }
 
-fn resolve_claim<'a>(storage: &'a Storage, key: &str, pod: &Pod, ephemeral: bool) -> Result<&'a Value, String> {
+fn resolve_claim<'a>(
+    storage: &'a Storage,
+    key: &str,
+    pod: &Pod,
+    ephemeral: bool,
+) -> Result<&'a PersistentVolumeClaim, String> {
     let name = key.rsplit('/').next().unwrap_or_default();
     let claim = storage.claim(key).ok_or_else(|| match ephemeral {
         true => format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}"),
         false => format!("persistentvolumeclaim {name:?} not found"),
     })?;
-    if text(claim, "/status/phase") == "Lost" {
-        let volume = text(claim, "/spec/volumeName");
+    if claim.status().phase() == "Lost" {
+        let volume = claim.spec().volume_name();
         return Err(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"));
     }
     if meta::is_being_deleted(claim) {
         return Err(format!("persistentvolumeclaim {name:?} is being deleted"));
     }
-    let owned = || meta::controller_of(claim).is_some_and(|owner| text(owner, "/uid") == pod.uid);
+    let owned = || meta::controller_of(claim).is_some_and(|owner| OwnerReference::of(owner).uid() == pod.uid);
     if ephemeral && !owned() {
         return Err(format!("PVC {key:?} was not created for pod {:?} (pod is not owner)", pod.key()));
     }

@@ -2,10 +2,10 @@
 //! Spec: <https://kubernetes.io/docs/concepts/storage/persistent-volumes/#node-affinity>.
 
 use api::kinds::persistent_volume::fit;
-use api::kinds::read::text;
 use api::kinds::storage_class::LOCAL_HOLD;
 use api::meta;
 use api_json::Value;
+use api_views::PersistentVolume;
 use serde::Deserialize;
 
 use crate::node::Node;
@@ -15,7 +15,7 @@ use crate::terms::NodeTerm;
 /// A PersistentVolume with its parsed node affinity.
 #[derive(Clone, Debug)]
 pub(crate) struct Volume {
-    object: Value,
+    object: PersistentVolume,
     /// The terms of which a node must match one, or `None` if every node has access. An invalid term matches no node.
     terms: Option<Vec<NodeTerm>>,
 }
@@ -28,9 +28,10 @@ impl AsRef<Value> for Volume {
 
 impl Volume {
     pub(super) fn new(object: Value) -> Self {
-        let required = object.pointer("/spec/nodeAffinity/required").filter(|required| required.is_object());
+        let object = PersistentVolume::from(object);
+        let required = object.spec().node_affinity().required_opt();
         let terms = required.map(|required| {
-            let selector = raw::NodeSelector::deserialize(required).unwrap_or_default();
+            let selector = raw::NodeSelector::deserialize(&**required).unwrap_or_default();
             selector.node_selector_terms.iter().map(NodeTerm::of).collect()
         });
         Self { object, terms }
@@ -46,7 +47,7 @@ impl Volume {
 
     /// Returns whether the volume can still be bound.
     pub(super) fn is_free(&self) -> bool {
-        !matches!(text(&self.object, "/status/phase"), "Bound" | "Released" | "Failed")
+        !matches!(self.object.status().phase(), "Bound" | "Released" | "Failed")
     }
 
     /// Returns whether the volume is being moved or restored, so that its node is about to change.

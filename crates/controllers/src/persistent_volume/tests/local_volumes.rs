@@ -13,7 +13,10 @@ fn provisions_local_volume_on_node() {
     assert_eq!((text(&claim, "/status/phase"), text(&claim, "/spec/volumeName")), ("Bound", "pvc-u-c"));
     let volume = world.object(&PERSISTENT_VOLUME, "", "pvc-u-c");
     assert_eq!(volume["spec"]["csi"], json!({ "driver": LOCAL, "volumeHandle": "pvc-u-c" }));
-    assert_eq!((local::node_of(&volume), text(&volume, "/status/phase")), (Some("n1"), "Bound"));
+    assert_eq!(
+        (local::node_of(api_views::PersistentVolume::of(&volume)), text(&volume, "/status/phase")),
+        (Some("n1"), "Bound")
+    );
     assert_eq!(text(&volume, "/spec/capacity/storage"), "1Gi");
     assert_eq!(meta::finalizers(&volume).collect::<Vec<_>>(), [pv::PROTECTION, REMOVE_DATA]);
     assert_eq!(meta::annotation(&volume, PROVISIONED_BY), Some(LOCAL));
@@ -62,7 +65,7 @@ fn respects_allowed_topologies() {
         let plan = world.plan(&CONTROLLER, &of_claim());
         let [Action::Then(first, _)] = plan.actions.as_slice() else { panic!("{plan:?}") };
         let Action::Create { object, .. } = &**first else { panic!("{first:?}") };
-        local::node_of(object).unwrap_or_default().to_owned()
+        local::node_of(api_views::PersistentVolume::of(object)).unwrap_or_default().to_owned()
     };
     assert_eq!(node(&world("Immediate", None)), "n2");
     assert_eq!(node(&world(LATER, Some("n2"))), "n2");
