@@ -22,6 +22,9 @@ mod series;
 /// Length of the Event queue, as upstream. Further Events are dropped.
 const QUEUE_LENGTH: usize = 1000;
 
+/// Maximum number of concurrent writes. They share commits, so a slow disk does not fill the queue.
+const CONCURRENT_WRITES: usize = 64;
+
 /// The API's limit on the length of a message, in bytes.
 const NOTE_BYTES: usize = 1024;
 

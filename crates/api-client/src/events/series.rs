@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
 use tracing::debug;
 
-use super::{Event, Sink, truncated};
+use super::{CONCURRENT_WRITES, Event, Sink, truncated};
 
 /// A series ends after this long without an occurrence. Also the interval of that check.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
@@ -25,9 +25,6 @@ const REFRESH_INTERVAL: SignedDuration = SignedDuration::from_mins(30);
 
 /// Maximum number of tracked Events. A full map is cleared, so an Event may then be written twice.
 const MAX_ENTRIES: usize = 4096;
-
-/// Maximum number of concurrent writes. Every scheduled pod has an Event, and concurrent writes share commits.
-const CONCURRENT_WRITES: usize = 64;
 
 /// The background task that writes series.
 pub(super) struct Writer<S> {
