@@ -182,7 +182,7 @@ impl Client {
     /// Patches an object or a subresource such as `status`.
     ///
     /// # Errors
-    /// The API error.
+    /// The API error. A UID in the patch is a precondition, so a mismatch is a conflict, unlike over HTTP.
     pub async fn patch(
         &self,
         kind: &'static Kind,
@@ -193,7 +193,19 @@ impl Client {
         patch_type: PatchType,
     ) -> Result<Value, ApiError> {
         let target = with_subresource(Target::new(kind, namespace, name), subresource)?;
-        self.object(Verb::Patch, target, Vec::new(), Body::Decoded(patch.clone()), patch_type).await
+        self.object(Verb::Patch, target, Vec::new(), Body::Decoded(patch.clone()), patch_type).await.map_err(|error| {
+            let was_replaced = error
+                .status
+                .details
+                .iter()
+                .flat_map(|details| &details.causes)
+                .any(|cause| cause.field == "metadata.uid");
+            if was_replaced {
+                ApiError::conflict(kind, name, "the object was deleted and created again")
+            } else {
+                error
+            }
+        })
     }
 
     /// Applies a manifest server-side, taking over conflicting fields. Returns the warnings.

@@ -108,7 +108,7 @@ const COMMANDS: &[(&str, &[&str])] = &[
     (r#"patch configmap there -n bad --type=merge -p {"metadata":{"name":"other"}}"#, &["name"]),
     (
         r#"patch configmap there -n bad --type=merge -p {"metadata":{"uid":"other"}}"#,
-        &["(Conflict)", "UID in precondition: other"],
+        &["metadata.uid", "field is immutable"],
     ),
     ("create token nobody -n bad", &["serviceaccounts \"nobody\" not found"]),
     ("create token default -n bad --duration=1s", &["10 minutes"]),

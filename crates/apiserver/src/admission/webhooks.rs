@@ -263,14 +263,29 @@ pub(crate) async fn admit_unstored(
     shared: &ServerState,
     request: &Request,
     (connects, dry_run): (bool, bool),
-    mut object: Value,
+    object: Value,
+) -> Result<Value, ApiError> {
+    prepare_and_admit_unstored(shared, request, (connects, dry_run), object, Ok).await
+}
+
+/// Like [`admit_unstored`], but calls `prepare` between mutating and validating admission.
+///
+/// # Errors
+/// Also returns the error of `prepare`.
+pub(crate) async fn prepare_and_admit_unstored(
+    shared: &ServerState,
+    request: &Request,
+    (connects, dry_run): (bool, bool),
+    object: Value,
+    prepare: impl FnOnce(Value) -> Result<Value, ApiError>,
 ) -> Result<Value, ApiError> {
     let view = shared.storage.read(Freshness::Any).await?;
     let mut admission = DynamicAdmission { connects, ..DynamicAdmission::new(request, false, dry_run) };
-    if admission.may_apply(shared, &view) {
-        object = admission.mutate(shared, &view, &object, &Value::Null).await?;
-        admission.validate(shared, &view, Change { new: &object, old: &Value::Null }).await?;
+    if !admission.may_apply(shared, &view) {
+        return prepare(object);
     }
+    let object = prepare(admission.mutate(shared, &view, &object, &Value::Null).await?)?;
+    admission.validate(shared, &view, Change { new: &object, old: &Value::Null }).await?;
     Ok(object)
 }
 

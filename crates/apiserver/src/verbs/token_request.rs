@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use api::field::Errors;
+use api::field::{Errors, Path};
 use api::kinds::read::text;
 use api::kinds::{self};
 use api::meta;
@@ -32,35 +32,59 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     if token_request["spec"]["expirationSeconds"].is_null() {
         token_request["spec"]["expirationSeconds"] = DEFAULT_SECONDS.into();
     }
-    let mut token_request = webhooks::admit_unstored(shared, &request, (false, options.dry_run), token_request).await?;
-    let mut errors = Errors::new();
-    validate_request(&token_request, &mut errors);
-    if !errors.is_empty() {
-        return Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
-    }
     node_restriction::token(shared, &request, &token_request).await?;
+    let view = shared.storage.read(Freshness::Linearizable).await?;
+    let account = stored(&view, "serviceaccounts", &request.target.namespace, &request.target.name)?;
+    let prepare = |mutated: Value| prepare(shared, &request, &account, mutated);
+    let mut token_request =
+        webhooks::prepare_and_admit_unstored(shared, &request, (false, options.dry_run), token_request, prepare)
+            .await?;
     let mut spec = read_request(&token_request, shared.tokens.audiences());
     spec.seconds = spec.seconds.min(i64::try_from(shared.config.max_token_seconds).unwrap_or(i64::MAX));
-    let view = shared.storage.read(Freshness::Linearizable).await?;
-    let token = mint(shared, &request, &view, &mut spec)?;
-    let (namespace, name) = (request.target.namespace.as_str(), request.target.name.as_str());
-    meta::set_name(&mut token_request, name);
-    meta::set_namespace(&mut token_request, namespace);
-    meta::set_creation_timestamp(&mut token_request, meta::time(request.now));
-    token_request["spec"]["audiences"] = json!(spec.audiences);
+    let token = mint(shared, &request, &view, &account, &mut spec)?;
     token_request["spec"]["expirationSeconds"] = json!(spec.seconds);
     token_request["status"] =
         json!({ "token": token, "expirationTimestamp": meta::time(expiry(request.now, spec.seconds)) });
     Ok(Reply::created(Object::Served(token_request)))
 }
 
+/// Validates a TokenRequest, and fills in its ServiceAccount and default audiences so that policies can check them.
+fn prepare(shared: &ServerState, request: &Request, account: &Value, mut object: Value) -> Result<Value, ApiError> {
+    let (name, uid) = (meta::name(account), meta::uid(account));
+    let mut errors = Errors::new();
+    if !["", name].contains(&meta::name(&object)) {
+        let why = "must match the service account name if specified";
+        errors.invalid(&Path::new("metadata").child("name"), meta::name(&object), why);
+    }
+    validate_request(&object, &mut errors);
+    if !errors.is_empty() {
+        return Err(ApiError::invalid("authentication.k8s.io", "TokenRequest", "", &errors));
+    }
+    if !["", uid].contains(&meta::uid(&object)) {
+        let why = format!("the token was requested for UID {}, but the service account has {uid}", meta::uid(&object));
+        return Err(ApiError::conflict(request.target.kind, name, &why));
+    }
+    meta::set_name(&mut object, name);
+    meta::set_namespace(&mut object, meta::namespace(account));
+    meta::set(&mut object, "uid", Some(uid.into()));
+    meta::set_creation_timestamp(&mut object, meta::time(request.now));
+    object["spec"]["audiences"] = json!(read_request(&object, shared.tokens.audiences()).audiences);
+    object["status"] = json!({ "token": "", "expirationTimestamp": null });
+    Ok(object)
+}
+
 fn expiry(now: Timestamp, seconds: i64) -> Timestamp {
     now.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
-fn mint(shared: &ServerState, request: &Request, view: &View, spec: &mut TokenSpec) -> Result<String, ApiError> {
+fn mint(
+    shared: &ServerState,
+    request: &Request,
+    view: &View,
+    account: &Value,
+    spec: &mut TokenSpec,
+) -> Result<String, ApiError> {
     let target = &request.target;
-    let account = stored(view, "serviceaccounts", &target.namespace, &target.name)?;
     let mut node = None;
     if let Some((kind, reference)) = &mut spec.bound {
         let (plural, namespace) = match kind.as_str() {
@@ -82,7 +106,7 @@ fn mint(shared: &ServerState, request: &Request, view: &View, spec: &mut TokenSp
         node = stored(view, "nodes", "", host).ok().filter(|_| kind == "Pod").map(|n| reference_to(&n));
     }
     let id = uuid::Uuid::new_v4().to_string();
-    let claims = spec.claims(&target.namespace, reference_to(&account), node, &id, request.now.as_second());
+    let claims = spec.claims(&target.namespace, reference_to(account), node, &id, request.now.as_second());
     shared.tokens.mint(&claims).map_err(ApiError::internal)
 }
 

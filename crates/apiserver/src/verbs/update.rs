@@ -17,6 +17,7 @@ use super::{create, lifecycle, managed_fields};
 use crate::admission::webhooks::DynamicAdmission;
 use crate::admission::{self};
 use crate::request::options::WriteOptions;
+use crate::request::route::Verb;
 use crate::request::{BodyType, Object, Reply, Request, decode};
 use crate::state::ServerState;
 use crate::status::ApiError;
@@ -49,11 +50,16 @@ fn new_object(request: &Request, mut object: Value, uid: &str) -> Result<Value, 
     create::prepare(request, object, uid)
 }
 
-/// Checks the object's optional UID precondition.
+/// Checks the object's optional UID. It is a precondition in an update, and an immutable field in a patch.
 fn check_uid(request: &Request, object: &Value, found: &str) -> Result<(), ApiError> {
     let uid = meta::uid(object);
     if uid.is_empty() || uid == found {
         return Ok(());
+    }
+    if request.verb == Verb::Patch {
+        let mut errors = Errors::new();
+        errors.invalid(&Path::new("metadata").child("uid"), uid, "field is immutable");
+        return decode::reject_if_invalid(request.target.kind, &request.target.name, &errors);
     }
     let why = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {found}");
     Err(ApiError::conflict(request.target.kind, &request.target.name, &why))

@@ -229,3 +229,30 @@ async fn denial_is_reported_before_a_resource_version_on_create() {
         check(&mut admin, http_request(&format!("POST {MAPS}")).json(&map), code, why).await;
     }
 }
+
+#[tokio::test]
+async fn token_requests_are_completed_before_policies_run() {
+    const ACCOUNTS: &str = "/api/v1/namespaces/default/serviceaccounts";
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let account = json!({ "metadata": { "name": "a" } });
+    let account = check(&mut admin, http_request(&format!("POST {ACCOUNTS}")).json(&account), 201, "").await.json();
+    let rule = json!({ "apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": ["serviceaccounts/token"] });
+    let expression = "object.metadata.name == 'a' && object.spec.audiences == ['vault']";
+    let policy = json!({ "matchConstraints": { "resourceRules": [rule] },
+        "validations": [{ "expression": expression, "message": "only for the vault" }] });
+    make(&mut admin, "validatingadmissionpolicies", "tokens", policy).await;
+    let binding = json!({ "policyName": "tokens", "validationActions": ["Deny"] });
+    make(&mut admin, "validatingadmissionpolicybindings", "tokens", binding).await;
+    let for_vault = |metadata: Value| json!({ "metadata": metadata, "spec": { "audiences": ["vault"] } });
+    let cases = [
+        (json!({}), 422, "only for the vault"),
+        (for_vault(json!({})), 201, "vault"),
+        (for_vault(json!({ "uid": account["metadata"]["uid"] })), 201, "vault"),
+        (for_vault(json!({ "uid": "old" })), 409, "requested for UID old"),
+        (for_vault(json!({ "name": "b" })), 422, "must match the service account name"),
+    ];
+    for (body, code, text) in cases {
+        check(&mut admin, http_request(&format!("POST {ACCOUNTS}/a/token")).json(&body), code, text).await;
+    }
+}

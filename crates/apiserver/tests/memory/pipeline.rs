@@ -56,6 +56,22 @@ async fn errors_match_upstream() {
             409,
             "Operation cannot be fulfilled on configmaps \"a\": Precondition failed: UID in precondition: x",
         ),
+        (
+            code_and_text(
+                admin
+                    .patch(
+                        &CONFIG_MAP,
+                        "default",
+                        "a",
+                        "",
+                        &json!({ "metadata": { "uid": "x" } }),
+                        PatchType::MergePatch,
+                    )
+                    .await,
+            ),
+            409,
+            "Operation cannot be fulfilled on configmaps \"a\": the object was deleted and created again",
+        ),
     ];
     for ((code, message), expect_code, expect) in cases {
         assert_eq!(code, expect_code, "{message}");
