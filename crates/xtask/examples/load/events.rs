@@ -28,6 +28,15 @@ impl Events {
         Self::open(client, collection, &format!("resourceVersion={from}")).await
     }
 
+    /// Watches the objects that match a URL-encoded label selector, from the current revision.
+    ///
+    /// # Errors
+    /// Fails if the watch is rejected.
+    pub(crate) async fn matching(client: &Client, collection: &str, selector: &str) -> Result<Self> {
+        let from = client.revision(collection).await?;
+        Self::open(client, collection, &format!("resourceVersion={from}&labelSelector={selector}")).await
+    }
+
     /// Watches the initial state, which ends with a `BOOKMARK`, and all later changes.
     ///
     /// # Errors

@@ -3,6 +3,7 @@
 //! The requests are the same for Mesh and for upstream's control plane. The Nodes are only objects, and
 //! [`kubelets`] reports their pods' status.
 
+mod backlog;
 mod kubelets;
 mod objects;
 
@@ -15,6 +16,7 @@ use http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
+pub(crate) use self::backlog::backlog;
 use self::kubelets::Kubelets;
 use crate::Target;
 use crate::client::{Client, JSON};

@@ -86,6 +86,7 @@ async fn run(what: &str, target: &Target) -> Result<Sample> {
         "life-delete" => lifecycle::delete(target).await,
         "life-create" => lifecycle::create(target).await,
         "life-status" => lifecycle::status(target).await,
+        "life-backlog" => lifecycle::backlog(target).await,
         "schedule" => schedule::run(target).await,
         "pods" => pods::run(target).await,
         "pods-stream" => pods::stream(target).await,

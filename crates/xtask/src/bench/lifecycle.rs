@@ -111,6 +111,14 @@ pub(crate) fn scale(lab: &mut Lab) -> Result<Measurement> {
     Ok(Measurement { value: large / small, cpu: large, latency: None, note })
 }
 
+/// Reports how long the slowest new Deployment waits for its first pod while a large namespace is being rescheduled.
+pub(crate) fn backlog(lab: &mut Lab) -> Result<Measurement> {
+    let costs = of_mesh(lab, &[PHASES[0], ("life-backlog", false)], SCALE[1])?;
+    let (deploy, sample) = (&costs.phases[0], &costs.phases[1]);
+    let note = format!("deployed in {:.0} s, replaced in {:.0} s", deploy.seconds, sample.seconds);
+    Ok(Measurement { value: sample.p99, cpu: sample.cpu / 1e3, latency: Some([sample.p50, sample.p99]), note })
+}
+
 /// Reports by how many percent auditing raises the CPU time of some loads. Nodes with and without a policy take turns,
 /// so that a change in the machine's speed affects both.
 pub(crate) fn audit_cost(lab: &Lab, loads: &[&str], count: u32) -> Result<Measurement> {

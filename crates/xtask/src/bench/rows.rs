@@ -30,6 +30,7 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     unreferenced("life-status", "patch a pod's status", LIFE, |lab| lifecycle::phase(lab, "life-status")),
     unreferenced("life-memory", "peak memory of those phases", ["MiB", "ms/pod"], lifecycle::peak_memory),
     unreferenced("life-scale", "cost per pod at 10,000 pods / at 100", ["times", "ms/pod"], lifecycle::scale),
+    unreferenced("life-backlog", "first pod while 10,000 are replaced", ["ms", "ms/pod"], lifecycle::backlog),
     unreferenced("audit-life", "extra CPU: deploy and roll, audited", ["%", MICROSECONDS], |lab| {
         lifecycle::audit_cost(lab, &["life-deploy", "life-roll"], lab.pods)
     }),

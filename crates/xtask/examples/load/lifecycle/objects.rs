@@ -73,8 +73,12 @@ pub(super) fn job(name: &str) -> Value {
     json!({ "metadata": { "name": name }, "spec": spec })
 }
 
+pub(super) fn node_name(number: u64) -> String {
+    format!("node-{number:04}")
+}
+
 pub(super) fn node(number: u64) -> Value {
-    let name = format!("node-{number:04}");
+    let name = node_name(number);
     let zone = format!("zone-{}", number % 3);
     let labels =
         json!({ "kubernetes.io/hostname": name, "kubernetes.io/os": "linux", "topology.kubernetes.io/zone": zone });
