@@ -119,13 +119,13 @@ mod tests {
     use super::*;
 
     /// Reports when each write starts and ends.
-    struct Trace(mpsc::UnboundedSender<String>);
+    struct Trace(mpsc::Sender<String>);
 
     impl Trace {
         async fn write(&self, what: String) -> Result<Value, ApiError> {
-            self.0.send(what).unwrap();
+            self.0.try_send(what).unwrap();
             tokio::task::yield_now().await;
-            self.0.send("done".to_owned()).unwrap();
+            self.0.try_send("done".to_owned()).unwrap();
             Ok(Value::Null)
         }
     }
@@ -157,7 +157,7 @@ mod tests {
             queue.try_send(event).unwrap();
         }
         drop(queue);
-        let (sender, mut trace) = mpsc::unbounded_channel();
+        let (sender, mut trace) = mpsc::channel(16);
         Writer::new(Trace(sender), "").run(events).await;
         let trace: Vec<String> = std::iter::from_fn(|| trace.try_recv().ok()).collect();
         assert_eq!(trace, ["create a.0", "create b.0", "done", "done", "count a.0 2", "done"]);
