@@ -106,7 +106,7 @@ mod tests {
             .with(&POD, "n", "a", json!({}));
         let plan = world.plan(&CONTROLLER, &Key::new("n", "c"));
         let wake = wake.map(|at| Timestamp::from_second(at).unwrap());
-        assert_eq!((plan.actions.len(), plan.wake_at), (if evicted { 3 } else { 0 }, wake));
+        assert_eq!((plan.actions.len(), plan.wake_at), (if evicted { 2 } else { 0 }, wake));
         let woken = world.enqueued(&CONTROLLER, &RESOURCE_SLICE, "", "s", None, Some(slice));
         assert_eq!(woken.len(), usize::from(effect == "NoExecute"));
     }

@@ -10,7 +10,7 @@ pub(crate) mod tolerance;
 use std::cell::LazyCell;
 
 use api::kinds::node::NODE;
-use api::kinds::pod::{NODE_INDEX, POD};
+use api::kinds::pod::{Condition, NODE_INDEX, POD, set_condition};
 use api::meta;
 use api_json::json;
 use api_views::{Pod, Taint};
@@ -111,23 +111,25 @@ const EVICTOR: Evictor = Evictor {
     message: "Taint manager: deleting due to NoExecute taint",
 };
 
-/// Deletes a pod, with an Event and a DisruptionTarget condition.
-pub(crate) fn evict(pod: &Pod, now: Timestamp, by: &Evictor) -> [Action; 3] {
-    let mut condition = json!({
-        "type": "DisruptionTarget", "status": "True", "reason": by.reason, "message": by.message,
-        "lastTransitionTime": meta::time(now),
-    });
-    if meta::generation(pod) > 0 {
-        condition["observedGeneration"] = meta::generation(pod).into();
-    }
-    let add = Patch::Json(json!([{ "op": "add", "path": "/status/conditions/-", "value": condition }]));
+/// Deletes a pod, with an Event. The DisruptionTarget condition comes first, because a Job counts a pod as failed as
+/// soon as it is being deleted.
+pub(crate) fn evict(pod: &Pod, now: Timestamp, by: &Evictor) -> [Action; 2] {
+    let disrupted = Condition {
+        r#type: "DisruptionTarget",
+        status: "True",
+        reason: by.reason,
+        message: by.message,
+        observed_generation: meta::generation(pod),
+    };
+    let mut changed = pod.clone();
+    set_condition(&mut changed, disrupted, now);
+    let conditions = changed.pointer("/status/conditions").cloned();
+    let patch = Patch::Merge(json!({ "status": { "conditions": conditions } }));
     let target = || Target::of(&POD, pod);
     let message = format!("Marking for deletion Pod {}/{}", meta::namespace(pod), meta::name(pod));
-    [
-        PendingEvent::normal(by.event, message).record(pod, by.component),
-        Action::Patch { target: target(), part: "status", patch: add, only: Preconditions::uid(pod) },
-        Action::Delete { target: target(), only: Preconditions::uid(pod), propagation: None },
-    ]
+    let mark = Action::Patch { target: target(), part: "status", patch, only: Preconditions::unchanged(pod) };
+    let delete = Action::Delete { target: target(), only: Preconditions::uid(pod), propagation: None };
+    [PendingEvent::normal(by.event, message).record(pod, by.component), mark.then(delete)]
 }
 
 #[cfg(test)]
@@ -157,7 +159,7 @@ mod tests {
         let plan = world.plan(&CONTROLLER, &Key::new("", "a"));
         assert_eq!(
             (plan.actions.len(), plan.wake_at),
-            (if evicted { 3 } else { 0 }, wake.map(|at| Timestamp::from_second(at).unwrap()))
+            (if evicted { 2 } else { 0 }, wake.map(|at| Timestamp::from_second(at).unwrap()))
         );
     }
 
@@ -175,6 +177,20 @@ mod tests {
         check(&world(own(), exists(json!(8)), None), false, Some(3));
         check(&world(own(), exists(json!(5)), None), true, None);
         check(&world(own(), json!([{ "key": "other", "operator": "Exists" }]), None), true, None);
+    }
+
+    #[test]
+    fn sets_one_disruption_condition_before_deleting() {
+        for status in [json!({}), json!({ "conditions": [{ "type": "DisruptionTarget", "status": "False" }] })] {
+            let pod = json!({ "spec": { "nodeName": "a" }, "status": status });
+            let world = world(taint("k", "NoExecute"), json!([]), None).with(&POD, "n", "p", pod);
+            let steps = world.plan(&CONTROLLER, &Key::new("", "a")).actions.pop().unwrap().split();
+            let (Action::Patch { patch: Patch::Merge(patch), .. }, Some(Action::Delete { .. })) = steps else {
+                panic!("expected a patch and then a deletion");
+            };
+            let conditions = patch["status"]["conditions"].as_array().unwrap();
+            assert_eq!((conditions.len(), &conditions[0]["status"]), (1, &json!("True")));
+        }
     }
 
     #[test]
