@@ -39,7 +39,7 @@ pub(crate) fn run(down: bool) -> Result<()> {
     let kubectl = tools.map_or_else(|| PathBuf::from(KUBECTL.program), |dir| dir.join(KUBECTL.program));
     let progress = Progress::start();
     let mut mesh = PathBuf::new();
-    progress.verbose_step("Build mesh (the first build takes several minutes)", || {
+    progress.verbose_step("Build mesh (the first build takes about 15 minutes on two cores)", || {
         mesh = build::build(&workspace.root, "fast", &["-p", "mesh"])?
             .remove("mesh")
             .context("cargo did not build mesh")?;
