@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use crate::Target;
 use crate::client::{Client, JSON};
 use crate::events::Events;
+use crate::lifecycle::objects;
 use crate::sample::Sample;
 
 /// Replicas per Deployment. Each Deployment also has a Service.
@@ -78,19 +79,26 @@ fn namespace(number: u64) -> String {
 async fn create(client: Client, number: u64) -> Result<()> {
     let (namespace, name) = (namespace(number), format!("app-{number}"));
     client.create_namespace(&namespace).await?;
-    let labels = json!({ "app": name });
-    let pod =
-        json!({ "metadata": { "labels": labels }, "spec": { "containers": [{ "name": "c", "image": "swarm:1" }] } });
-    let service = json!({ "selector": labels, "ports": [{ "port": 80 }] });
-    let deployment = json!({ "replicas": REPLICAS, "selector": { "matchLabels": labels }, "template": pod });
-    for (root, version, kind, spec) in
-        [("api", "v1", "Service", service), ("apis", "apps/v1", "Deployment", deployment)]
-    {
-        let path = format!("/{root}/{version}/namespaces/{namespace}/{}s", kind.to_lowercase());
-        let object = json!({ "apiVersion": version, "kind": kind, "metadata": { "name": name }, "spec": spec });
+    let objects = [("api/v1", "services", objects::service(&name)), ("apis/apps/v1", "deployments", deployment(&name))];
+    for (api, resource, object) in objects {
+        let path = format!("/{api}/namespaces/{namespace}/{resource}");
         client.call(Method::POST, &path, JSON, object.to_string().into()).await?;
     }
     Ok(())
+}
+
+/// Returns the lifecycle benchmark's Deployment, adapted to simulated workers. They have this machine's capacity, and
+/// no network for probes.
+fn deployment(name: &str) -> Value {
+    let mut deployment = objects::deployment(name);
+    deployment["spec"]["replicas"] = REPLICAS.into();
+    let containers = deployment["spec"]["template"]["spec"]["containers"].as_array_mut().into_iter().flatten();
+    for container in containers.filter_map(Value::as_object_mut) {
+        container.retain(|field, _| !field.ends_with("Probe"));
+        container["image"] = "swarm:1".into();
+        container["resources"]["requests"] = json!({ "cpu": "1m", "memory": "8Mi" });
+    }
+    deployment
 }
 
 async fn rolled_out(target: &Target, namespace: &str, count: u64, generation: u64) -> Result<Sample> {

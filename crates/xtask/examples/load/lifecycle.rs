@@ -5,7 +5,7 @@
 
 mod backlog;
 mod kubelets;
-mod objects;
+pub(crate) mod objects;
 
 use std::collections::HashSet;
 use std::net::Ipv4Addr;

@@ -49,11 +49,28 @@ fn measure(sandbox: &Sandbox, pods: u32) -> Result<Measurement> {
     let (control, data) = (Memory::of(pids[0])?, Memory::of(pids[1])?);
     // Both processes run the same binary, so its pages are counted once.
     let program = control.files.max(data.files);
+    let helpers = helper_memory(pids[0])?;
     let note = format!(
-        "control {:.1} MiB and {:.1} ms/s, data plane {:.1} and {:.1}, binary {program:.1} MiB",
-        control.own, cpu[0], data.own, cpu[1]
+        "control {:.1} MiB and {:.1} ms/s, data plane {:.1} and {:.1}, binary {program:.1} MiB; \
+         shims and loggers add {helpers:.1} MiB, {:.2} per pod",
+        control.own,
+        cpu[0],
+        data.own,
+        cpu[1],
+        helpers / f64::from(pods)
     );
     Ok(Measurement { value: control.own + data.own + program, cpu: cpu.iter().sum(), note, ..Measurement::default() })
+}
+
+/// Returns the anonymous memory of the shims and loggers in the network namespace of a node's process, in MiB.
+fn helper_memory(node: u32) -> Result<f64> {
+    let namespace = |pid: u32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    let is_helper = |pid: &u32| {
+        let command = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        namespace(*pid) == namespace(node) && (command.contains("containerd-shim") || command.contains("\0logger\0"))
+    };
+    let pids = std::fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    pids.filter(is_helper).map(|pid| Ok(Memory::of(pid)?.own)).sum()
 }
 
 /// Resident memory of a process, in MiB.

@@ -88,9 +88,17 @@ fn in_turns(lab: &mut Lab) -> Result<[Measurement; 4]> {
             turns.push(measure(path, seconds, &[])?);
         }
     }
-    let [pods, through, plain] = turns.map(aggregate);
+    let [mut pods, through, plain] = turns.map(aggregate);
+    pods.note += &format!("; idle round trip {:.2} ms", idle_round_trip(&paths[0])?);
     let lossy = lossy(sandbox, &paths[0], seconds)?;
     Ok([pods, through, plain.clone(), lossy].map(|measured| relative_to(&plain, measured)))
+}
+
+/// Returns the median round-trip time without load, in milliseconds.
+fn idle_round_trip(path: &PathEnds) -> Result<f64> {
+    let pings =
+        times(&output_of(inside(&path.namespaces[0]).args(["ping", "-i", PING_PERIOD, "-c", "200", &path.address]))?);
+    Ok(Sample::new(pings.len() as u64, pings, Duration::ZERO, 0).p50)
 }
 
 /// Measures pod-to-pod traffic with 1% loss between the nodes, and again with the common default congestion control

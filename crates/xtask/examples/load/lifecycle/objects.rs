@@ -54,13 +54,13 @@ pub(super) fn pod(name: &str) -> Value {
     pod
 }
 
-pub(super) fn deployment(name: &str) -> Value {
+pub(crate) fn deployment(name: &str) -> Value {
     let spec =
         json!({ "replicas": REPLICAS, "selector": { "matchLabels": { "app": name } }, "template": template(name) });
     json!({ "metadata": { "name": name, "labels": labels(name) }, "spec": spec })
 }
 
-pub(super) fn service(name: &str) -> Value {
+pub(crate) fn service(name: &str) -> Value {
     let spec = json!({ "selector": { "app": name }, "ports": [{ "name": "http", "port": 80, "targetPort": "app" }] });
     json!({ "metadata": { "name": name, "labels": labels(name) }, "spec": spec })
 }
