@@ -19,6 +19,8 @@ mod pull;
 mod purge;
 mod sandbox;
 mod sandbox_container;
+mod shim_groups;
+mod stdio;
 mod store;
 mod tasks;
 
@@ -47,6 +49,7 @@ pub(crate) use images::{configuration, full};
 use jiff::Timestamp;
 use parking_lot::Mutex;
 pub use purge::PurgeSummary;
+use shim_groups::ShimGroups;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -55,6 +58,7 @@ use tonic::{Code, Request, Status};
 use crate::cgroup::Cgroups;
 use crate::host::Host;
 use crate::keyed_mutex::KeyedMutex;
+use crate::log::LogJobs;
 use crate::pinned_namespaces::PinnedNamespaces;
 use crate::{
     BlobSource, BlobStream, CgroupUsage, Container, ContainerId, ContainerRuntime, ContainerSpec, Credentials, Events,
@@ -111,6 +115,8 @@ struct Shared {
     cgroups: Cgroups,
     pins: PinnedNamespaces,
     installed: InstalledHandlers,
+    logs: Arc<LogJobs>,
+    shims: ShimGroups,
     images: Mutex<images::Cache>,
     /// Serializes imports, which are disk-intensive.
     import: tokio::sync::Mutex<()>,
@@ -153,8 +159,12 @@ impl Containerd {
         let (images, import) = (Mutex::default(), tokio::sync::Mutex::default());
         let channel = channel(config.socket.clone());
         let (pulls, storing) = (tokio::sync::Semaphore::new(PULLS_MAX), KeyedMutex::default());
-        let (cgroups, installed) = (Cgroups::detect(), InstalledHandlers::here());
-        let shared = Shared { pulls, storing, config, channel, host, cgroups, pins, installed, images, import };
+        let cgroups = Cgroups::detect();
+        let installed = InstalledHandlers::here(cgroups.is_unified());
+        let (logs, shims) =
+            (LogJobs::new(config.helper.clone(), config.state.join(stdio::ROOT)), ShimGroups::default());
+        let shared =
+            Shared { logs, shims, pulls, storing, config, channel, host, cgroups, pins, installed, images, import };
         Ok(Self { shared: Arc::new(shared) })
     }
 
@@ -400,6 +410,7 @@ impl ContainerRuntime for Containerd {
     }
 
     async fn containers(&self) -> Result<Vec<Container>, RuntimeError> {
+        self.resume_logs().await;
         self.list_containers(None).await
     }
 

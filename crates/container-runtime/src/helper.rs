@@ -7,8 +7,8 @@ use std::process::ExitCode;
 
 use crate::{freezer, log, pause, user_namespace};
 
-/// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by containerd and
-/// Mesh, not by users.
+/// Runs a helper if the command line names one. Call this first in `main`. The helpers are started by Mesh, not by
+/// users.
 #[must_use]
 pub fn helper_main() -> Option<ExitCode> {
     let mut args = std::env::args_os();

@@ -1,7 +1,6 @@
 //! Container logs: a separate logger process writes them to files, and any process can read them.
 //!
-//! containerd starts `logger_main` next to each container (`binary://`). [`LogReader`] reads a log, even while it is
-//! being written. Rotated files are not compressed.
+//! [`LogReader`] reads a log, even while it is being written. Rotated files are not compressed.
 //!
 //! The files use the CRI log format:
 //! <https://github.com/kubernetes/design-proposals-archive/blob/main/node/kubelet-cri-logging.md>.
@@ -9,16 +8,19 @@
 mod assemble;
 mod attach_server;
 mod cursor;
+mod jobs;
 mod line;
 mod logger;
+mod pump;
 mod reader;
 mod rotate;
 mod watcher;
 
 pub(crate) use attach_server::HEAD_BYTES;
 pub use container_types::log::log_path;
+pub(crate) use jobs::{FIFOS, LogJobs};
 pub use line::{Entry, Stream};
-pub use logger::{LoggerConfig, LoggerError};
 pub(crate) use logger::{SUBCOMMAND, logger_main};
+pub(crate) use pump::LogConfig;
 pub use reader::{LogError, LogReader, ReadOptions};
 pub use watcher::LogWatcher;

@@ -102,7 +102,11 @@ impl<'a> Chatty<'a> {
         let path = "get pod chatty -o 'jsonpath={range .status.containerStatuses[0]}{.containerID} \
                     {.state.running.startedAt} {.ready} {.restartCount}{end}'";
         let container = self.kubectl.prints(path, "", &["containerd://", "true 0"])?;
-        let logger = processes(&["logger", &self.log()?.to_string_lossy()])?;
+        let (log, mut logger) = (self.log()?, processes(&["logger"])?);
+        logger.retain(|pid| {
+            let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+            files.any(|file| fs::read_link(file.path()).is_ok_and(|path| path == log))
+        });
         ensure!(logger.len() == 1, "expected one logger: {logger:?}");
         Ok(Identity { container, logger })
     }

@@ -1,37 +1,18 @@
-//! Container stdio, and attaching to it.
-//!
-//! Output goes through the container's logger, which accepts attach clients; see [`crate::log`]. Input comes through a
-//! FIFO that the shim holds open, so it survives a restart of Mesh. For a container with stdin but no terminal, the
-//! shim accepts only FIFOs. Mesh then starts the logger itself, and the logger still outlives Mesh.
-
-use std::fs::{self, OpenOptions};
-use std::io;
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+//! Attaches to a container. Output comes from the logger's socket, and input goes to the container's FIFO.
 
 use async_trait::async_trait;
 use containerd_client::services::v1::{CloseIoRequest, ResizePtyRequest};
-use nix::errno::Errno;
-use nix::fcntl::OFlag;
-use nix::sys::stat::Mode;
-use nix::unistd::mkfifo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, timeout};
 
-use super::sandbox::blocking;
-use super::sandbox_container::has_container;
-use super::tasks::{TaskStdio, is_alive, is_gone};
-use super::{Containerd, Record};
-use crate::log::{HEAD_BYTES, LoggerConfig};
-use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, UserNamespaceSpec, labels};
-
-/// The length of the ID prefix in socket paths, which must be short. It holds 64 bits of a hash.
-const SHORT_ID: usize = 16;
+use super::Containerd;
+use super::stdio::{ATTACH_SOCKET, STDIN};
+use super::tasks::{is_alive, is_gone};
+use crate::log::HEAD_BYTES;
+use crate::{ContainerId, Exec, ExecControl, RuntimeError, TerminalSize, labels};
 
 /// The buffer size of a stream, in bytes.
 const STREAM_BYTES: usize = 64 * 1024;
@@ -45,78 +26,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for output after the client closes its input while the container's stdin stays open.
 const DETACH_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The stderr source of a container with a terminal.
-const DEV_NULL: &str = "/dev/null";
-
 /// How long to wait for the logger's greeting. Loggers of an earlier release send none.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Containerd {
-    /// Sets up a container's stdio.
-    pub(super) async fn create_stdio(&self, record: &Record) -> Result<TaskStdio, RuntimeError> {
-        let Some(log) = record.labels.get(labels::LOG_PATH) else { return Ok(TaskStdio::default()) };
-        let terminal = record.labels.contains_key(labels::TTY);
-        let stdin = record.labels.contains_key(labels::STDIN);
-        let dir = self.streams(&record.id);
-        let users: Option<UserNamespaceSpec> =
-            record.labels.get(labels::USERS).and_then(|users| serde_json::from_str(users).ok());
-        let owner = users.map(|users| users.first);
-        // Only runc's shim supports logger binaries. Other shims open the given paths.
-        let pipes = has_container(record) || (stdin && !terminal);
-        let mut config = LoggerConfig { audience: Some(dir.join("out")), owner, ..LoggerConfig::new(log.into()) };
-        let limits = record.labels.get(labels::LOG_LIMITS).and_then(|limits| limits.split_once('/'));
-        if let Some((Ok(bytes), Ok(files))) = limits.map(|(bytes, files)| (bytes.parse(), files.parse())) {
-            (config.bytes_max, config.files_max) = (bytes, files);
-        }
-        let logger = self.shared.config.helper.clone();
-        blocking("create a container's streams", move || {
-            fs::create_dir_all(&dir)?;
-            let text = |path: &Path| path.display().to_string();
-            if stdin {
-                fifo(&dir.join("in"))?;
-            }
-            let input = if stdin { text(&dir.join("in")) } else { String::new() };
-            if pipes {
-                let mut pipes = ["1", "2"].map(|name| dir.join(name));
-                pipes.iter().try_for_each(|pipe| fifo(pipe))?;
-                let [stdout, mut stderr] = pipes.clone().map(|pipe| text(&pipe));
-                if terminal {
-                    (pipes[1], stderr) = (DEV_NULL.into(), String::new());
-                }
-                start_logger(&logger, &LoggerConfig { input: Some(pipes), ..config })?;
-                return Ok(TaskStdio { stdin: input, stdout, stderr });
-            }
-            let output = config.uri(&logger);
-            let stderr = if terminal { String::new() } else { output.clone() };
-            Ok(TaskStdio { stdin: input, stdout: output, stderr })
-        })
-        .await
-    }
-
-    fn streams(&self, id: &str) -> PathBuf {
-        self.shared.config.state.join("io").join(id.get(..SHORT_ID).unwrap_or(id))
-    }
-
-    /// Removes a container's streams. Anything left over disappears at the next boot.
-    pub(super) async fn remove_streams(&self, id: &str) {
-        let dir = self.streams(id);
-        let _ = blocking("remove a container's streams", move || {
-            // Opening the FIFOs gives a logger that is still waiting for output an EOF.
-            for name in ["1", "2"] {
-                let _ = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(dir.join(name));
-            }
-            fs::remove_dir_all(dir)
-        })
-        .await;
-    }
-
     pub(super) async fn attach_container(&self, id: &ContainerId, stdin: bool) -> Result<Exec, RuntimeError> {
         let record = self.existing(id).await?;
         if !self.task(id.as_str()).await?.is_some_and(|task| is_alive(&task)) {
             return Err(RuntimeError::Conflict { what: "container", id: id.to_string(), state: "is not running" });
         }
         let dir = self.streams(id.as_str());
-        let listening = UnixStream::connect(dir.join("out")).await;
+        let listening = UnixStream::connect(dir.join(ATTACH_SOCKET)).await;
         let listening = listening.map_err(RuntimeError::host(format!("attach to container {id}")))?;
         let ((stdout, output), (stderr, errors)) = (tokio::io::duplex(STREAM_BYTES), tokio::io::duplex(STREAM_BYTES));
         let (on_greeting, greeted) = oneshot::channel();
@@ -126,7 +46,7 @@ impl Containerd {
         let (leaves, left) = oneshot::channel();
         let input = match record.labels.get(labels::STDIN).filter(|_| stdin) {
             Some(kind) => {
-                let sender = pipe::OpenOptions::new().open_sender(dir.join("in"));
+                let sender = pipe::OpenOptions::new().open_sender(dir.join(STDIN));
                 let sender = sender.map_err(RuntimeError::host(format!("write to container {id}")))?;
                 let (ours, theirs) = tokio::io::duplex(STREAM_BYTES);
                 // A terminal has no end of input.
@@ -143,7 +63,6 @@ impl Containerd {
         let (containerd, of) = (self.clone(), id.to_string());
         let exit = async move {
             let drain = tokio::select! {
-                // The next listing reaps the container, which ends the logger.
                 ended = containerd.wait(&of) => ended.map(|()| DRAIN_TIMEOUT)?,
                 Ok(()) = left => DETACH_DRAIN_TIMEOUT,
             };
@@ -175,26 +94,7 @@ impl Drop for AbortOnDrop {
     }
 }
 
-/// Creates a FIFO, reusing one from an earlier start.
-fn fifo(path: &Path) -> io::Result<()> {
-    match mkfifo(path, Mode::S_IRUSR | Mode::S_IWUSR) {
-        Ok(()) | Err(Errno::EEXIST) => Ok(()),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Starts a logger in its own process group, so that signals to Mesh do not reach it.
-fn start_logger(program: &Path, config: &LoggerConfig) -> io::Result<()> {
-    let config = serde_json::to_string(config).map_err(io::Error::other)?;
-    let mut command = Command::new(program);
-    command.arg("logger").arg(config).process_group(0);
-    let mut logger = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    // This thread only reaps the logger, which keeps running if Mesh exits first.
-    std::thread::Builder::new().name("logger".into()).spawn(move || logger.wait())?;
-    Ok(())
-}
-
-/// Demultiplexes a logger's frames until it exits. The first frame, usually a greeting, confirms the attachment.
+/// Demultiplexes a logger's frames. The first frame, usually a greeting, confirms the attachment.
 async fn listen(
     mut from: UnixStream,
     on_greeting: oneshot::Sender<()>,

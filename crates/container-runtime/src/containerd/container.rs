@@ -246,6 +246,8 @@ impl Containerd {
         if let Some(record) = self.record(id.as_str()).await? {
             self.remove_idmapped(&record).await?;
         }
+        // A task that was lost with its shim has not been deleted.
+        self.shared.shims.leave(id.as_str()).await;
         self.delete_record(id.as_str()).await?;
         self.remove_streams(id.as_str()).await;
         let remove = RemoveSnapshotRequest { snapshotter: self.snapshotter(), key: id.to_string() };

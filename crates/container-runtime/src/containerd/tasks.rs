@@ -15,16 +15,9 @@ use prost::Message;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use super::stdio::TaskStdio;
 use super::{Containerd, Record, time};
 use crate::{ContainerEvent, ContainerId, Exit, Resources, RuntimeError, labels, oci};
-
-/// The stdio paths or URIs of a task.
-#[derive(Default)]
-pub(super) struct TaskStdio {
-    pub(super) stdin: String,
-    pub(super) stdout: String,
-    pub(super) stderr: String,
-}
 
 /// The type URL of a container's resources.
 const RESOURCES_TYPE: &str = "types.containerd.io/opencontainers/runtime-spec/1/LinuxResources";
@@ -84,7 +77,7 @@ impl Containerd {
             ..CreateTaskRequest::default()
         };
         let started = async {
-            match self.tasks().create(self.request(create)).await {
+            match self.create_task(record, create).await {
                 Err(status) if status.code() != Code::AlreadyExists => return Err(status),
                 _ => {}
             }
@@ -110,7 +103,6 @@ impl Containerd {
         };
         self.label(id, labels::exit_to_labels(&failed)).await?;
         self.delete_task(id).await?;
-        self.remove_streams(id).await;
         Err(RuntimeError::Start { message })
     }
 
@@ -189,10 +181,13 @@ impl Containerd {
         }
     }
 
-    /// Deletes the task of an exited process.
+    /// Deletes the task of an exited process, and completes its log.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), RuntimeError> {
+        self.shared.shims.leave(id).await;
         let result = self.tasks().delete(self.request(DeleteTaskRequest { container_id: id.to_owned() })).await;
-        self.unless_gone(id, "remove a task", result).await
+        self.unless_gone(id, "remove a task", result).await?;
+        self.remove_streams(id).await;
+        Ok(())
     }
 }
 

@@ -5,19 +5,17 @@
 //! client can reconnect after a restart.
 
 use std::io::Write;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io, thread};
-
-use parking_lot::Mutex;
+use std::{fs, io};
 
 use super::line::Stream;
 
 /// Maximum concurrent clients. Further ones are disconnected.
-const LISTENERS_MAX: usize = 32;
+const CLIENTS_MAX: usize = 32;
 
 /// How long output blocks on a client that is not reading before the client is dropped.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -31,16 +29,12 @@ const GREETING: [u8; HEAD_BYTES] = [0; HEAD_BYTES];
 /// The clients attached to one container's output. Dropping it removes the socket.
 #[derive(Debug)]
 pub(super) struct AttachServer {
-    path: Option<PathBuf>,
-    listeners: Arc<Mutex<Vec<UnixStream>>>,
+    path: PathBuf,
+    socket: UnixListener,
+    clients: Vec<UnixStream>,
 }
 
 impl AttachServer {
-    /// Creates a server that accepts no clients.
-    pub(super) fn none() -> Self {
-        Self { path: None, listeners: Arc::default() }
-    }
-
     /// Listens at `path`, replacing the socket of an earlier logger.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         if let Some(dir) = path.parent() {
@@ -49,25 +43,22 @@ impl AttachServer {
         let _ = fs::remove_file(path);
         let socket = UnixListener::bind(path)?;
         fs::set_permissions(path, fs::Permissions::from_mode(0o600))?;
-        let listeners: Arc<Mutex<Vec<UnixStream>>> = Arc::default();
-        let clients = listeners.clone();
-        // This thread runs until the process exits.
-        thread::Builder::new().name("audience".into()).spawn(move || {
-            for mut listener in socket.incoming().flatten() {
-                let mut clients = clients.lock();
-                let fits = clients.len() < LISTENERS_MAX && listener.set_write_timeout(Some(TIMEOUT)).is_ok();
-                if fits && listener.write_all(&GREETING).is_ok() {
-                    clients.push(listener);
-                }
-            }
-        })?;
-        Ok(Self { path: Some(path.to_owned()), listeners })
+        socket.set_nonblocking(true)?;
+        Ok(Self { path: path.to_owned(), socket, clients: Vec::new() })
+    }
+
+    /// Registers a client, if one is waiting.
+    pub(super) fn accept(&mut self) {
+        let Ok((mut client, _)) = self.socket.accept() else { return };
+        let fits = self.clients.len() < CLIENTS_MAX && client.set_write_timeout(Some(TIMEOUT)).is_ok();
+        if fits && client.write_all(&GREETING).is_ok() {
+            self.clients.push(client);
+        }
     }
 
     /// Sends output to all clients, and drops those that do not accept it.
-    pub(super) fn broadcast(&self, stream: Stream, part: &[u8]) {
-        let mut listeners = self.listeners.lock();
-        if listeners.is_empty() || part.is_empty() {
+    pub(super) fn broadcast(&mut self, stream: Stream, part: &[u8]) {
+        if self.clients.is_empty() || part.is_empty() {
             return;
         }
         let number = match stream {
@@ -78,15 +69,19 @@ impl AttachServer {
         frame.push(number);
         frame.extend_from_slice(&u32::try_from(part.len()).unwrap_or(u32::MAX).to_be_bytes());
         frame.extend_from_slice(part);
-        listeners.retain_mut(|listener| listener.write_all(&frame).is_ok());
+        self.clients.retain_mut(|client| client.write_all(&frame).is_ok());
+    }
+}
+
+impl AsFd for AttachServer {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
     }
 }
 
 impl Drop for AttachServer {
     fn drop(&mut self) {
-        if let Some(path) = &self.path {
-            let _ = fs::remove_file(path);
-        }
+        let _ = fs::remove_file(&self.path);
     }
 }
 
@@ -100,14 +95,15 @@ mod tests {
     fn clients_receive_all_output_after_greeting() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("deep/door");
-        let audience = AttachServer::open(&path).expect("opens");
-        audience.broadcast(Stream::Stdout, b"missed");
+        let mut server = AttachServer::open(&path).expect("opens");
+        server.broadcast(Stream::Stdout, b"missed");
         let mut listener = UnixStream::connect(&path).expect("connects");
+        server.accept();
         let mut greeting = [1; HEAD_BYTES];
         listener.read_exact(&mut greeting).expect("the greeting arrives");
         assert_eq!(greeting, GREETING);
-        audience.broadcast(Stream::Stderr, b"heard");
-        drop(audience);
+        server.broadcast(Stream::Stderr, b"heard");
+        drop(server);
         let mut received = [0; HEAD_BYTES + 5];
         listener.read_exact(&mut received).expect("hears");
         assert_eq!(&received, b"\x02\0\0\0\x05heard");

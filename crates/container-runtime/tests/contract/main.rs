@@ -8,6 +8,7 @@ mod image;
 mod pulls;
 mod real;
 mod registry;
+mod sharing;
 mod shims;
 mod suite;
 mod users;

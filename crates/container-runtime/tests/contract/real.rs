@@ -20,14 +20,14 @@ const CHATTY: &str =
     "i=0; while [ $i -lt 40 ]; do seq $((i*16384)) $((i*16384+16383)); usleep 100000; i=$((i+1)); done";
 const CHATTY_LINES: usize = 40 * 16384;
 
-async fn pod(host: &Host, name: &str) -> Pod {
+pub(crate) async fn pod(host: &Host, name: &str) -> Pod {
     let client = host.connect().await;
     client.import(&image::write(host.dir())).await.expect("imports");
     let client: Arc<dyn ContainerRuntime> = Arc::new(client);
     Pod::new(&client, name).await
 }
 
-async fn read_all(path: &Path, options: ReadOptions, watcher: &LogWatcher) -> String {
+pub(crate) async fn read_all(path: &Path, options: ReadOptions, watcher: &LogWatcher) -> String {
     let mut reader = LogReader::open(path, options, watcher).await.expect("a log");
     let mut text = Vec::new();
     while let Some(part) = reader.next().await.expect("reads") {
@@ -36,7 +36,7 @@ async fn read_all(path: &Path, options: ReadOptions, watcher: &LogWatcher) -> St
     String::from_utf8(text).expect("text")
 }
 
-fn with_log(host: &Host, spec: ContainerSpec) -> ContainerSpec {
+pub(crate) fn with_log(host: &Host, spec: ContainerSpec) -> ContainerSpec {
     let pod = crate::suite::sandbox_spec("logs").pod;
     let path = log_path(&host.dir().join("logs"), &pod, &spec.name, spec.attempt);
     ContainerSpec { log_path: Some(path), ..spec }

@@ -1,0 +1,132 @@
+//! Gives jobs to the [logger process](super::logger), and replaces a logger that has died. All methods block.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use nix::fcntl::OFlag;
+use parking_lot::Mutex;
+
+use super::logger::{SHARED, SUBCOMMAND};
+use super::pump::LogConfig;
+
+/// The names of the FIFOs for stdout and stderr in a container's directory.
+pub(crate) const FIFOS: [&str; 2] = ["1", "2"];
+
+/// The name of the job in a container's directory.
+const JOB: &str = "log.json";
+
+/// How long a logger may take to open a log, even on a slow disk.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
+
+type Connection = BufReader<UnixStream>;
+
+/// The log jobs of one node.
+#[derive(Debug)]
+pub(crate) struct LogJobs {
+    program: PathBuf,
+    /// Holds a directory for each container.
+    root: PathBuf,
+    /// The logger that takes new jobs. The lock also orders starting, resuming and finishing a job.
+    logger: Mutex<Option<Connection>>,
+}
+
+impl LogJobs {
+    pub(crate) fn new(program: PathBuf, root: PathBuf) -> Arc<Self> {
+        Arc::new(Self { program, root, logger: Mutex::default() })
+    }
+
+    /// Returns once a logger has opened the container's FIFOs and log. It is safe to repeat.
+    pub(crate) fn start(self: &Arc<Self>, dir: &Path, config: &LogConfig) -> io::Result<()> {
+        let (mut logger, job) = (self.logger.lock(), dir.join(JOB));
+        if !job.exists() {
+            let new = job.with_extension("new");
+            fs::write(&new, serde_json::to_vec(config)?)?;
+            fs::rename(new, &job)?;
+        }
+        self.submit(&mut logger, &job)
+    }
+
+    /// Restarts the jobs that no logger holds. Until then their output waits in the pipes.
+    pub(crate) fn resume(self: &Arc<Self>) {
+        let mut logger = self.logger.lock();
+        for job in fs::read_dir(&self.root).into_iter().flatten().flatten().map(|dir| dir.path().join(JOB)) {
+            // Closing would not release the lock while another thread is between fork and exec.
+            let is_orphaned = File::open(&job).is_ok_and(|file| file.try_lock().is_ok() && file.unlock().is_ok());
+            if is_orphaned && let Err(error) = self.submit(&mut logger, &job) {
+                tracing::warn!(%error, job = %job.display(), "cannot resume a container's log");
+            }
+        }
+    }
+
+    /// Ends the job of a container that has no task, and waits until its output is written.
+    pub(crate) fn finish(&self, dir: &Path) -> io::Result<()> {
+        let logger = self.logger.lock();
+        let job = File::open(dir.join(JOB));
+        // Usually the job is done, and there is neither a file nor a reader.
+        let _ = fs::remove_file(dir.join(JOB));
+        for name in FIFOS {
+            // This ends a stream that the shim never opened.
+            let _ = OpenOptions::new().write(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(dir.join(name));
+        }
+        drop(logger);
+        job.map_or(Ok(()), |job| job.lock())
+    }
+
+    fn submit(self: &Arc<Self>, logger: &mut Option<Connection>, job: &Path) -> io::Result<()> {
+        let failure = match logger.as_mut().map(|connection| request(connection, job)) {
+            Some(Ok(failure)) => failure,
+            None | Some(Err(_)) => {
+                *logger = None;
+                let (connection, failure) = self.spawn(job)?;
+                *logger = Some(connection);
+                failure
+            }
+        };
+        failure.map_or(Ok(()), |message| Err(io::Error::other(message)))
+    }
+
+    /// Starts a logger with its first job. It has its own process group, so that signals to Mesh do not reach it.
+    fn spawn(self: &Arc<Self>, job: &Path) -> io::Result<(Connection, Option<String>)> {
+        let (ours, theirs) = UnixStream::pair()?;
+        ours.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        let theirs = OwnedFd::from(theirs);
+        let mut child = Command::new(&self.program)
+            .args([SUBCOMMAND, SHARED])
+            .process_group(0)
+            .stdin(theirs.try_clone()?)
+            .stdout(theirs)
+            .stderr(Stdio::null())
+            .spawn()?;
+        let mut connection = BufReader::new(ours);
+        let response = request(&mut connection, job);
+        // Replacing a logger that never worked would be a busy loop.
+        let jobs = response.is_ok().then(|| Arc::downgrade(self));
+        thread::Builder::new().name("logger".into()).spawn(move || {
+            let status = child.wait().ok().filter(|status| !status.success());
+            if let (Some(status), Some(jobs)) = (status, jobs.and_then(|jobs| jobs.upgrade())) {
+                tracing::warn!(%status, "the container logger died; starting another");
+                jobs.resume();
+            }
+        })?;
+        Ok((connection, response?))
+    }
+}
+
+/// Sends a job, and returns the logger's error message if it could not start the job.
+fn request(connection: &mut Connection, job: &Path) -> io::Result<Option<String>> {
+    writeln!(connection.get_mut(), "{}", serde_json::to_string(job)?)?;
+    let mut response = String::new();
+    if connection.read_line(&mut response)? == 0 {
+        return Err(io::Error::other("the logger process exited"));
+    }
+    Ok(serde_json::from_str(&response)?)
+}
