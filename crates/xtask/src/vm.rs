@@ -50,6 +50,8 @@ const SCENARIOS: &[Scenario] = &[
     ("umask", containers::umask),
     ("default-runtime", containers::default_runtime),
     ("systemd-in-pod", containers::systemd_in_pod),
+    ("sidecar", containers::sidecar),
+    ("crun", containers::crun),
     ("resolv-conf", host_services::resolv_conf),
     ("networkd", host_services::networkd),
     ("reboot", lifecycle::reboot),

@@ -19,8 +19,8 @@ use toml_edit::{DocumentMut, Item, TableLike};
 
 use super::SHIM;
 
-/// The handler that every node has. It is the default unless containerd's `default_runtime_name` names another.
-const DEFAULT_HANDLER: &str = "runc";
+/// The handler that every node has.
+const RUNC: &str = "runc";
 
 /// The plugin sections that hold the handlers in containerd 1 and 2.
 const PLUGINS: [&str; 2] = ["io.containerd.grpc.v1.cri", "io.containerd.cri.v1.runtime"];
@@ -102,12 +102,14 @@ pub(super) fn needs_sandbox_container(runtime: Option<&Runtime>) -> bool {
 pub(super) fn find(config: &Path, installed: &InstalledHandlers, handler: &str) -> Result<RuntimeHandler, String> {
     let documents = read(config)?;
     let default = settings(&documents, "default_runtime_name").filter_map(Item::as_str).last();
-    let handler =
-        [Some(handler), default].into_iter().flatten().find(|name| !name.is_empty()).unwrap_or(DEFAULT_HANDLER);
-    if let Some(found) = settings(&documents, "runtimes").filter_map(|table| table.get(handler)).last() {
+    let section = |handler: &str| settings(&documents, "runtimes").filter_map(|table| table.get(handler)).last();
+    // An operator who has configured runc expects it to be used.
+    let automatic = if section(RUNC).is_none() && installed.prefers_crun() { "crun" } else { RUNC };
+    let handler = [Some(handler), default].into_iter().flatten().find(|name| !name.is_empty()).unwrap_or(automatic);
+    if let Some(found) = section(handler) {
         return Ok(configured(found));
     }
-    if handler == DEFAULT_HANDLER {
+    if handler == RUNC {
         return Ok(RuntimeHandler::runc_compatible(None));
     }
     installed.find(handler).ok_or_else(|| {
@@ -125,7 +127,7 @@ pub(super) fn all(config: &Path, installed: &InstalledHandlers) -> BTreeMap<Stri
     let documents = read(config).unwrap_or_default();
     let named = settings(&documents, "runtimes").filter_map(Item::as_table_like).flat_map(TableLike::iter);
     let named = named.map(|(name, found)| (name.to_owned(), configured(found)));
-    let usual = ["", DEFAULT_HANDLER].map(|name| (name.to_owned(), RuntimeHandler::runc_compatible(None)));
+    let usual = ["", RUNC].map(|name| (name.to_owned(), RuntimeHandler::runc_compatible(None)));
     let default = find(config, installed, "").ok().map(|resolved| (String::new(), resolved));
     let all = installed.all().into_iter().chain(usual).chain(named).chain(default);
     all.map(|(name, resolved)| (name, !needs_sandbox_container(Some(&resolved.runtime())))).collect()
@@ -197,94 +199,4 @@ fn imports(document: &DocumentMut, config: &Path) -> Vec<PathBuf> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const CONFIG: &str = r#"
-version = 2
-imports = ["more/*.toml"]
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.nvidia]
-runtime_type = "io.containerd.runc.v2"
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.nvidia.options]
-BinaryName = "/usr/bin/nvidia-container-runtime"
-[plugins."io.containerd.grpc.v1.cri".containerd.runtimes.kata]
-runtime_type = "io.containerd.kata.v2"
-"#;
-
-    #[test]
-    fn configured_handlers_override_installed_ones() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let config = dir.path().join("config.toml");
-        let programs = dir.path().join("bin");
-        fs::create_dir(&programs).expect("a directory");
-        let installed = InstalledHandlers::within(vec![programs.clone()]);
-        let check = |handler: &str, shim: &str, resolved: &str| {
-            let found = find(&config, &installed, handler).expect("found").runtime();
-            let decoded = found.options.filter(|any| any.type_url.contains("runc"));
-            let decoded = decoded.map(|any| Options::decode(&*any.value).expect("options").binary_name);
-            assert_eq!((found.name.as_str(), decoded.as_deref().unwrap_or_default()), (shim, resolved), "{handler}");
-        };
-        check("runc", SHIM, "");
-        check("", SHIM, "");
-        let missing = find(&config, &installed, "nvidia").expect_err("the handler is not installed");
-        assert!(missing.starts_with("no runtime for \"nvidia\" is configured: install nvidia-container-runtime on"));
-        fs::write(&config, CONFIG).expect("writes");
-        fs::create_dir(dir.path().join("more")).expect("a directory");
-        let more =
-            "[plugins.\"io.containerd.cri.v1.runtime\".containerd.runtimes.crun]\noptions = { BinaryName = \"own\" }\n";
-        fs::write(dir.path().join("more/crun.toml"), more).expect("writes");
-        for name in ["crun", "youki", "containerd-shim-runsc-v1", "containerd-shim-runc-v2", "containerd-shim-x"] {
-            fs::write(programs.join(name), "").expect("writes");
-        }
-        check("nvidia", SHIM, "/usr/bin/nvidia-container-runtime");
-        check("crun", SHIM, "own");
-        check("youki", SHIM, "youki");
-        check("runc", SHIM, "");
-        check("kata", "io.containerd.kata.v2", "");
-        check("runsc", "io.containerd.runsc.v1", "");
-        let found: Vec<_> = all(&config, &installed).into_iter().collect();
-        let expect = [
-            ("", true),
-            ("crun", true),
-            ("kata", false),
-            ("nvidia", true),
-            ("runc", true),
-            ("runsc", false),
-            ("youki", true),
-        ];
-        assert_eq!(found, expect.map(|(name, users)| (name.to_owned(), users)));
-    }
-
-    #[test]
-    fn pods_without_runtime_class_get_the_default_runtime() {
-        let dir = tempfile::tempdir().expect("a directory");
-        let (config, installed) = (dir.path().join("config.toml"), InstalledHandlers::within(Vec::new()));
-        fs::create_dir(dir.path().join("more")).expect("a directory");
-        let set_default = |file: &str, before: &str, name: &str| {
-            let text = format!("{before}[plugins.'{}'.containerd]\ndefault_runtime_name = '{name}'\n", PLUGINS[0]);
-            fs::write(dir.path().join(file), text).expect("writes");
-        };
-        let resolve = |handler| find(&config, &installed, handler);
-        set_default("config.toml", CONFIG, "nvidia");
-        assert_eq!(resolve(""), Ok(RuntimeHandler::runc_compatible(Some("/usr/bin/nvidia-container-runtime"))));
-        assert_eq!(resolve("runc"), Ok(RuntimeHandler::runc_compatible(None)));
-        set_default("more/99.toml", "", "kata");
-        assert_eq!(resolve(""), resolve("kata"));
-        assert!(!all(&config, &installed)[""], "Kata does not support user namespaces");
-        set_default("more/99.toml", "", "missing");
-        assert!(resolve("").is_err_and(|why| why.starts_with("no runtime for \"missing\"")));
-    }
-
-    #[test]
-    fn shim_gets_configured_options_and_annotations() {
-        let text = "pod_annotations = ['io.katacontainers.*', 'mine']\nruntime_type = 'io.containerd.kata.v2'\n\
-                    privileged_without_host_devices = true\n[options]\nConfigPath = '/etc/kata.toml'\n";
-        let document: DocumentMut = text.parse().expect("TOML");
-        let resolved = configured(document.as_item());
-        let decoded = ["io.katacontainers.config.x", "mine", "mine.not"].map(|name| (name.to_owned(), String::new()));
-        assert_eq!(resolved.allowed_annotations(&decoded.into()).len(), 2);
-        assert!(resolved.hides_devices);
-        let options = resolved.options.expect("a path");
-        assert_eq!(ShimOptions::decode(&*options.value).expect("options").config_path, "/etc/kata.toml");
-    }
-}
+mod tests;

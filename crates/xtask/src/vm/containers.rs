@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 
 use super::guest::eventually;
-use super::node::{BUSYBOX, Node, container, container_status, has_ended, pod, with_volume};
+use super::node::{BUSYBOX, Node, SERVE, container, container_status, has_ended, pod, with_volume};
 
 /// What a container with the default AppArmor profile reads from `/proc/self/attr/current`.
 pub(super) const DEFAULT_PROFILE: &str = "cri-containerd.apparmor.d (enforce)";
@@ -95,4 +95,57 @@ pub(super) fn systemd_in_pod(node: &mut Node) -> Result<()> {
     // The kernel reports a halt in a PID namespace as SIGINT. A kill after the grace period would be 137.
     ensure!(state["terminated"]["exitCode"] == 130, "{state}");
     node.guest.run("ls /opt/systemd/stopped").map(drop)
+}
+
+/// A pod's containers share a shim, which keeps working after the first container is OOM-killed. Logs are written while
+/// the unit is stopped.
+pub(super) fn sidecar(node: &mut Node) -> Result<()> {
+    let hungry = "until [ -e /tmp/go ]; do sleep 1; done; exec tail /dev/zero";
+    let chatty = format!("trap 'seq 50000; sleep infinity & wait' USR1; set +e; {SERVE}");
+    let mut containers = [container("hungry", hungry), container("chatty", &chatty)];
+    for container in &mut containers {
+        container["resources"] = json!({ "limits": { "memory": "32Mi" } });
+    }
+    node.start(&pod("sidecar", &containers))?;
+    eventually("the second container", || node.kubectl("exec sidecar -c chatty -- true"))?;
+    // The container may die before the command's exit is reported.
+    let _ = node.kubectl("exec sidecar -c hungry -- touch /tmp/go");
+    node.await_pod("sidecar", |pod| {
+        let mut statuses = pod["status"]["containerStatuses"].as_array().into_iter().flatten();
+        statuses.any(|one| one["lastState"]["terminated"]["reason"] == "OOMKilled" && one["ready"] == true)
+    })?;
+    let shims = node.guest.run("pgrep -c containerd-shim")?;
+    ensure!(shims == "1", "there are {shims} shims");
+    let resize =
+        json!({ "spec": { "containers": [{ "name": "chatty", "resources": { "limits": { "memory": "64Mi" } } }] } });
+    node.kubectl(&format!("patch pod sidecar --subresource=resize -p {resize}"))?;
+    eventually("the new limit", || node.kubectl("exec sidecar -c chatty -- grep 67108864 /sys/fs/cgroup/memory.max"))?;
+    node.guest.run("systemctl stop mesh; pkill -USR1 -f '^sh -ec trap .seq'")?;
+    let logged =
+        eventually("the last line", || node.guest.run("grep ' F 50000$' /var/log/pods/*_sidecar_*/chatty/0.log"));
+    node.guest.run("systemctl start mesh")?;
+    logged.map(drop)
+}
+
+/// crun becomes the default unless it has an AppArmor profile, and its containers get the same as runc's.
+pub(super) fn crun(node: &mut Node) -> Result<()> {
+    node.guest.run("rm -rf /opt/systemd /var/log/pods/*_{users,sidecar}_*; cp /root/crun /usr/bin/crun")?;
+    let checks: [fn(&mut Node) -> Result<()>; 6] = [switch_to_crun, apparmor, oci_spec, umask, systemd_in_pod, sidecar];
+    let checked = checks.iter().try_for_each(|check| check(node).and(node.delete_pods()));
+    node.guest.run("rm /usr/bin/crun; mv /root/crun.profile /etc/apparmor.d/crun")?;
+    checked
+}
+
+/// The profile stays loaded, so that later checks also cover an operator who selects crun despite it.
+fn switch_to_crun(node: &mut Node) -> Result<()> {
+    let runtimes = |name: &str| {
+        node.start(&pod(name, &[container("c", SERVE)]))?;
+        // This file is empty for runc.
+        node.guest.run("cat /run/containerd/io.containerd.runtime.v2.task/*/*/runtime")
+    };
+    let before = runtimes("before");
+    node.guest.run("mv /etc/apparmor.d/crun /root/crun.profile; touch /usr/bin")?;
+    let found = [before?, runtimes("after")?];
+    ensure!(found == ["", "crun"], "{found:?}");
+    Ok(())
 }

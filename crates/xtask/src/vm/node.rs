@@ -44,6 +44,7 @@ impl Node {
         debian.set("StopSignal", json!("SIGRTMIN+3")).write(&guest.shared("debian.tar"))?;
         guest.run(
             "systemctl is-system-running --wait || true
+            mv /usr/bin/crun /root/crun # Most machines have only runc.
             dpkg -i /share/first.deb
             mesh up --service
             mesh image import /share/busybox.tar /share/debian.tar

@@ -7,9 +7,10 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::SystemTime;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::RuntimeHandler;
 
@@ -23,12 +24,30 @@ const STANDARD_DIRS: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbi
 /// The runc shim, which needs no handler.
 const RUNC: &str = "runc";
 
+/// The oldest crun that becomes the default. It is the one that `cargo xtask vm-test` runs.
+const CRUN_MIN: [u32; 2] = [1, 21];
+
+/// If crun has this AppArmor profile, it stacks the profile of a container with `no_new_privs` on it. Most profiles then
+/// deny signals between the container's own processes.
+const CRUN_PROFILE: &str = "/etc/apparmor.d/crun";
+
 /// A cache of the installed runtime handlers.
 #[derive(Debug)]
 pub(in super::super) struct InstalledHandlers {
     dirs: Vec<PathBuf>,
-    /// The latest modification time of the directories, and the handlers found then.
-    found: Mutex<(Option<SystemTime>, Handlers)>,
+    /// Whether the machine has only cgroup v2. crun does not support hybrid setups.
+    is_unified: bool,
+    pub(super) crun_profile: PathBuf,
+    scan: Mutex<Scan>,
+}
+
+/// What the directories held when they were last read.
+#[derive(Debug, Default)]
+struct Scan {
+    /// Their latest modification time.
+    changed: Option<SystemTime>,
+    handlers: Handlers,
+    prefers_crun: bool,
 }
 
 /// Handlers by name.
@@ -36,18 +55,18 @@ type Handlers = BTreeMap<String, RuntimeHandler>;
 
 impl InstalledHandlers {
     /// Searches this process's `PATH`, which usually matches containerd's.
-    pub(in super::super) fn here() -> Self {
+    pub(in super::super) fn here(is_unified: bool) -> Self {
         let mut dirs: Vec<PathBuf> = std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()).collect();
         for usual in STANDARD_DIRS.map(PathBuf::from) {
             if !dirs.contains(&usual) {
                 dirs.push(usual);
             }
         }
-        Self::within(dirs)
+        Self::within(dirs, is_unified)
     }
 
-    pub(super) fn within(dirs: Vec<PathBuf>) -> Self {
-        Self { dirs, found: Mutex::default() }
+    pub(super) fn within(dirs: Vec<PathBuf>, is_unified: bool) -> Self {
+        Self { dirs, is_unified, crun_profile: CRUN_PROFILE.into(), scan: Mutex::default() }
     }
 
     /// Returns an installed handler.
@@ -64,19 +83,39 @@ impl InstalledHandlers {
         )
     }
 
-    /// Returns all installed handlers. The directories are rescanned only after they change.
+    /// Returns all installed handlers.
     pub(super) fn all(&self) -> Handlers {
-        let changed = self.dirs.iter().filter_map(|dir| fs::metadata(dir).ok()?.modified().ok()).max();
-        let mut found = self.found.lock();
-        if changed.is_none() || found.0 != changed {
-            *found = (changed, self.scan());
-        }
-        found.1.clone()
+        self.current().handlers.clone()
     }
 
-    fn scan(&self) -> Handlers {
-        let there = |program: &str| self.dirs.iter().any(|dir| dir.join(program).is_file());
-        let known = RUNC_COMPATIBLE.iter().filter(|(_, program)| there(program));
+    /// Returns whether crun can replace runc, which takes longer to start a container.
+    pub(super) fn prefers_crun(&self) -> bool {
+        self.current().prefers_crun
+    }
+
+    /// Reads the directories again if they have changed.
+    fn current(&self) -> MutexGuard<'_, Scan> {
+        let changed = self.dirs.iter().filter_map(|dir| fs::metadata(dir).ok()?.modified().ok()).max();
+        let mut scan = self.scan.lock();
+        if changed.is_none() || scan.changed != changed {
+            let prefers_crun = self.is_unified
+                && !self.crun_profile.exists()
+                && self.crun_version().is_some_and(|text| is_suitable_crun(&text));
+            *scan = Scan { changed, handlers: self.find_handlers(), prefers_crun };
+        }
+        scan
+    }
+
+    fn path_of(&self, program: &str) -> Option<PathBuf> {
+        self.dirs.iter().map(|dir| dir.join(program)).find(|path| path.is_file())
+    }
+
+    fn crun_version(&self) -> Option<String> {
+        String::from_utf8(Command::new(self.path_of("crun")?).arg("--version").output().ok()?.stdout).ok()
+    }
+
+    fn find_handlers(&self) -> Handlers {
+        let known = RUNC_COMPATIBLE.iter().filter(|(_, program)| self.path_of(program).is_some());
         let known = known.map(|(name, program)| ((*name).to_owned(), RuntimeHandler::runc_compatible(Some(program))));
         let files = self.dirs.iter().filter_map(|dir| fs::read_dir(dir).ok()).flatten().flatten();
         let mut shims: Vec<_> = files.filter_map(|file| Some(file.file_name().to_str()?.to_owned())).collect();
@@ -84,6 +123,13 @@ impl InstalledHandlers {
         shims.sort();
         known.chain(shims.iter().filter_map(|file| shim(file))).collect()
     }
+}
+
+/// Checks the output of `crun --version`. A build without one of these features would not confine containers.
+fn is_suitable_crun(output: &str) -> bool {
+    let version = output.lines().find_map(|line| line.strip_prefix("crun version ")).unwrap_or_default();
+    let is_recent = version.split('.').map_while(|part| part.parse::<u32>().ok()).ge(CRUN_MIN);
+    is_recent && ["+APPARMOR", "+CAP", "+SECCOMP", "+EBPF"].iter().all(|feature| output.contains(feature))
 }
 
 /// Derives a handler from a shim's file name.
