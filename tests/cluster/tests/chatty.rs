@@ -102,7 +102,7 @@ impl<'a> Chatty<'a> {
         let path = "get pod chatty -o 'jsonpath={range .status.containerStatuses[0]}{.containerID} \
                     {.state.running.startedAt} {.ready} {.restartCount}{end}'";
         let container = self.kubectl.prints(path, "", &["containerd://", "true 0"])?;
-        let (log, mut logger) = (self.log()?, processes(&["logger"])?);
+        let (log, mut logger) = (self.log()?.canonicalize()?, processes(&["logger"])?);
         logger.retain(|pid| {
             let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
             files.any(|file| fs::read_link(file.path()).is_ok_and(|path| path == log))
