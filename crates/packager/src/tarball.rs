@@ -19,7 +19,7 @@ pub(crate) fn package(release: &Release, contents: &Contents) -> Result<Vec<u8>>
 
 /// Archives these directories and files, owned by root and with the given timestamp.
 pub(crate) fn archive(time: u32, dirs: &[String], files: &[File]) -> Result<Vec<u8>> {
-    let packed = GzBuilder::new().mtime(time).write(Vec::new(), Compression::best());
+    let packed = GzBuilder::new().mtime(time).write(Vec::new(), Compression::default());
     let mut archive = tar::Builder::new(packed);
     for dir in dirs {
         let mut header = header(time, 0o755, 0);

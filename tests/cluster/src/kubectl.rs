@@ -70,6 +70,9 @@ impl Kubectl {
 
     fn with_settings(&self, program: Program) -> Program {
         let program = program
+            // Garbage collection takes a fifth of a short command's CPU time.
+            .env("GOGC", "off")
+            .env("GOMEMLIMIT", "256MiB")
             .env("HOME", &self.home)
             .env("KUBECACHEDIR", self.home.join("cache"))
             .env("KUBECONFIG", &self.kubeconfig);

@@ -4,23 +4,25 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 
-/// The polling interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Bounds on the polling interval. It grows with the wait, because most checks start a process, and those would take
+/// the CPU from the cluster.
+const INTERVAL_MIN: Duration = Duration::from_millis(50);
+const INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Calls `check` until it succeeds or `limit` has passed.
 ///
 /// # Errors
 /// On timeout, returns the last error with `what` as context.
 pub fn eventually<T>(what: &str, limit: Duration, mut check: impl FnMut() -> Result<T>) -> Result<T> {
-    let deadline = Instant::now() + limit;
+    let start = Instant::now();
     loop {
         match check() {
             Ok(found) => return Ok(found),
-            Err(error) if Instant::now() >= deadline => {
+            Err(error) if start.elapsed() >= limit => {
                 return Err(error).with_context(|| format!("{what}: timed out after {limit:?}"));
             }
             // awaited: another process, which does not notify us of changes
-            Err(_) => std::thread::sleep(POLL_INTERVAL),
+            Err(_) => std::thread::sleep((start.elapsed() / 4).clamp(INTERVAL_MIN, INTERVAL_MAX)),
         }
     }
 }

@@ -12,7 +12,7 @@ use testkit::image::Image;
 
 const WEB: &str = include_str!("heal_node/web.yaml");
 
-/// How long packaging may take: three archives at maximum compression.
+/// How long packaging may take on a busy machine.
 const PACK_LIMIT: Duration = Duration::from_secs(400);
 
 /// How long the node may take to recover from a restart on a busy machine.
@@ -33,8 +33,8 @@ fn pack(binary: &Path, dir: &Path) -> Result<PathBuf> {
     let small = dir.join("mesh");
     Program::new(Path::new("strip"), "-o").arg(&small).arg(binary).run()?.prints(&[])?;
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let program = Program::new(&packager()?, "--time 1700000000 --output").arg(dir).arg("--root").arg(root);
-    program.arg("--binary").arg(&small).limit(PACK_LIMIT).run()?.prints(&[".deb", ".rpm", ".tar.gz"])?;
+    let program = Program::new(&packager()?, "--deb-only --time 1700000000 --output").arg(dir).arg("--root").arg(root);
+    program.arg("--binary").arg(&small).limit(PACK_LIMIT).run()?.prints(&[".deb"])?;
     let files = std::fs::read_dir(dir)?.flatten().map(|file| file.path());
     files
         .into_iter()

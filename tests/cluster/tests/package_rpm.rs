@@ -61,7 +61,15 @@ impl Root {
 fn pack(dir: &Path, version: &str) -> Result<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let program = Program::new(&packager()?, "--time 1700000000 --binary /bin/true --version").arg(version);
-    program.arg("--native").arg(mesh()).arg("--root").arg(root).arg("--output").arg(dir).run()?.prints(&[".rpm"])?;
+    program
+        .arg("--native")
+        .arg(mesh())
+        .arg("--root")
+        .arg(root)
+        .arg("--output")
+        .arg(dir)
+        .run()?
+        .prints(&[".deb", ".rpm", ".tar.gz"])?;
     let files = fs::read_dir(dir)?.flatten().map(|file| file.path());
     let of_version = |path: &PathBuf| path.to_string_lossy().ends_with(&format!("mesh-{version}-1.x86_64.rpm"));
     files.into_iter().find(of_version).context("no RPM package of this version was built")
