@@ -1,5 +1,5 @@
 //! Runs many complete worker nodes in one process, each with its own identity, endpoint, heartbeats, kubelet and feeds
-//! over loopback. Only containers, the pod network and the data plane are simulated ([`machine`]). The workers join
+//! over loopback. Only containers, the pod network and the data plane are simulated (`machine.rs`). The workers join
 //! real voters, whose resource usage can then be measured separately.
 //!
 //! Usage: `swarm ADDRESS TOKEN FOLDER FIRST`

@@ -38,6 +38,9 @@ const FIXES: &[Step] = &[
 /// Uses the default profile. Its build directory is not the tests', so both can run at the same time.
 const CLIPPY: &[&str] = &["clippy", "--workspace", "--all-targets", "--locked", "--quiet"];
 
+/// How `cargo clippy` passes `-D warnings` to its driver.
+const CLIPPY_ARGS: &str = "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__";
+
 /// The shell scripts that are linted.
 const SCRIPTS: &[&str] = &["crates/xtask/src/vm/install.sh", "crates/xtask/src/vm/configure.sh"];
 
@@ -104,8 +107,19 @@ fn javascript() -> Result<()> {
     run(Command::new("tsc").args(["--allowJs", "--noEmit", "--target", "es2024", "--module", "es2022"]).args(&modules))
 }
 
+/// Checks the documentation, reusing the crates that clippy compiled. That takes the same compiler wrapper and the same
+/// features. Selecting an example enables the features of dev-dependencies.
 fn docs() -> Result<()> {
-    run(cargo(&["doc", "--workspace", "--no-deps", "--locked", "--quiet"]).env("RUSTDOCFLAGS", "-D warnings"))
+    let driver = std::env::var_os("CARGO").map(|cargo| PathBuf::from(cargo).with_file_name("clippy-driver"));
+    // Separately, because a library and a binary can have the same name.
+    for targets in ["--lib", "--bins"] {
+        let mut doc = cargo(&["doc", "--workspace", targets, "--example", "swarm", "--no-deps", "--locked", "--quiet"]);
+        if let Some(driver) = driver.as_ref().filter(|driver| driver.exists()) {
+            doc.env("RUSTC_WORKSPACE_WRAPPER", driver).env("CLIPPY_ARGS", CLIPPY_ARGS);
+        }
+        run(doc.env("RUSTDOCFLAGS", "-D warnings"))?;
+    }
+    Ok(())
 }
 
 /// Checks licences, sources and advisories.
