@@ -33,12 +33,12 @@ const PREREQUISITES: &[Prerequisite] = &[
     Prerequisite {
         name: "Helm",
         is_met: |root| system::find("helm").is_some() || root.join("target/tools/helm/bin/helm").is_file(),
-        tests: "binary(helm)",
+        tests: "package(cluster) & test(/^helm::/)",
     },
     Prerequisite {
         name: "SeaweedFS (weed)",
         is_met: |_| system::find("weed").is_some(),
-        tests: "binary(volumes) & test(/^s3::/)",
+        tests: "package(cluster) & test(/^volumes::s3::/)",
     },
 ];
 

@@ -1,7 +1,6 @@
 //! Powers off a machine and checks that its endpoints are removed on every node, its pods are rescheduled, and its
 //! return disrupts nothing. Before that, checks that clock skew has no effect.
 
-#[path = "heal_node/clock.rs"]
 mod clock;
 
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Tests image pulls from registries that require authentication, from other nodes, and of pushed images.
 //! Spec: <https://kubernetes.io/docs/tasks/configure-pod-container/pull-image-private-registry/>.
 
-#[path = "images/distribution.rs"]
 mod distribution;
 
 use std::fs;

@@ -2,7 +2,6 @@
 //! dies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/ingress/>.
 
-#[path = "ingress/from_k3s.rs"]
 mod from_k3s;
 
 use std::io::{Read, Write};

@@ -1,7 +1,6 @@
 //! Tests everyday kubectl commands with the oldest and newest client, through every node.
 //! Spec: <https://kubernetes.io/docs/reference/kubectl/>.
 
-#[path = "kubectl/rows.rs"]
 mod rows;
 
 use anyhow::Result;

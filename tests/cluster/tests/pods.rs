@@ -1,13 +1,9 @@
 //! Tests pods on real nodes: what containers see, how they terminate, and what users see through any node.
 //! Spec: <https://kubernetes.io/docs/concepts/workloads/pods/>.
 
-#[path = "pods/kubelet_api.rs"]
 mod kubelet_api;
-#[path = "pods/machine.rs"]
 mod machine;
-#[path = "pods/node_limits.rs"]
 mod node_limits;
-#[path = "pods/users.rs"]
 mod users;
 
 use std::collections::BTreeSet;

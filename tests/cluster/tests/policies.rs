@@ -1,7 +1,6 @@
 //! Tests NetworkPolicies with nine pods on three nodes that call each other under a series of policies.
 //! Spec: <https://kubernetes.io/docs/concepts/services-networking/network-policies/>.
 
-#[path = "policies/rows.rs"]
 mod rows;
 
 use std::collections::BTreeMap;

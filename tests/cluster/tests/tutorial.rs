@@ -1,7 +1,6 @@
 //! Runs the commands of the introductory Kubernetes guides with the oldest and newest kubectl, and checks the list of
 //! commands on the API coverage page.
 
-#[path = "tutorial/rows.rs"]
 mod rows;
 
 use std::collections::BTreeSet;

@@ -1,14 +1,9 @@
 //! Tests backups, moves and restores of local volumes on real nodes.
 
-#[path = "volumes/distant.rs"]
 mod distant;
-#[path = "volumes/faults.rs"]
 mod faults;
-#[path = "volumes/manual.rs"]
 mod manual;
-#[path = "volumes/s3.rs"]
 mod s3;
-#[path = "volumes/snapshots.rs"]
 mod snapshots;
 
 use std::path::PathBuf;
