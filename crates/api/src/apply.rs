@@ -30,8 +30,8 @@ const CONFLICTS_SHOWN: usize = 1_000;
 /// With `force`, takes ownership of conflicting fields from other managers.
 ///
 /// # Errors
-/// 400 if the configuration contains `managedFields`, and 409 on conflicts. As upstream, 500 for a list item whose key is
-/// duplicated or missing.
+/// 400 if the configuration contains `managedFields`, and 409 on conflicts. As upstream, 500 for a list item that is
+/// null, or whose key is duplicated or missing.
 pub fn apply(
     live: Option<&Value>,
     config: &Value,
@@ -40,14 +40,14 @@ pub fn apply(
     force: bool,
 ) -> Result<Value, Status> {
     let node = Node::root(ty);
-    if !meta::managed_fields(config).is_empty() {
+    if config["metadata"]["managedFields"].is_array() {
         return Err(Status::bad_request("metadata.managedFields must be nil"));
     }
     if let Some((at, why)) = merge::find_ambiguous_item(config, node) {
         let message = format!("failed to create typed patch object: {at}: {why}");
         return Err(Status::failure(500, "", message, None));
     }
-    let entries = live.and_then(managed::decode).unwrap_or_default();
+    let entries = live.map(|live| managed::entries_before_apply(live, ty, writer)).unwrap_or_default();
     let before = live.map(managed::without_entries).unwrap_or_else(|| json!({}));
     let (mine, others): (Vec<Entry>, Vec<Entry>) =
         entries.into_iter().partition(|entry| entry.is_of(writer, Operation::Apply));

@@ -319,6 +319,9 @@ impl Kind {
         if let Some(custom) = self.hooks.custom {
             values::check(object, old, &custom.schema, None, &values::budget(), errors);
             rules::check(object, old, &custom.schema, errors);
+            if let Some(paths) = &custom.scale {
+                errors.ratchet(|object, errors| scale::validate_paths(object, paths, errors), object, old);
+            }
         }
         (self.hooks.validate)(object, errors);
         if let Some(old) = old {

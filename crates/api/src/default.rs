@@ -40,6 +40,7 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
     for (name, value) in map.iter().filter(|(_, value)| !value.is_null()) {
         let changed = match node.kind {
             Kind::Map(Shape::Quantity) => round(value),
+            _ if value.is_object() && is_exact_quantities(node, name) => None,
             _ if value.is_object() || value.is_array() => fill(value, node.child(name)),
             _ => None,
         };
@@ -58,6 +59,12 @@ fn fill_object(map: &Map, node: Node) -> Option<Map> {
         Pass::Defaulted.record(&result, ty);
     }
     (!result.is_same(map)).then_some(result)
+}
+
+/// Returns whether a field is a map of quantities that keep their precision. Only the core group rounds them.
+fn is_exact_quantities(owner: Node, field: &str) -> bool {
+    owner.ty().is_some_and(|ty| !ty.name.starts_with("io.k8s.api.core."))
+        && matches!(owner.child(field).kind, Kind::Map(Shape::Quantity))
 }
 
 /// A quantity finer than a milli-unit contains one of these characters. Most contain none and need no parsing.

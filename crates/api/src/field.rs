@@ -306,7 +306,7 @@ impl Errors {
 
     /// Runs a check on `new`, and ignores the errors that `old` has too. A stored object that breaks a newer rule can
     /// therefore still be updated.
-    pub fn ratchet(&mut self, check: fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
+    pub fn ratchet(&mut self, check: impl Fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
         let (mut found, mut stored) = (Self::new(), Self::new());
         check(new, &mut found);
         if let Some(old) = old.filter(|_| !found.is_empty()) {

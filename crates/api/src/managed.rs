@@ -25,6 +25,9 @@ pub const UPDATE_MANAGERS_MAX: usize = 10;
 /// The manager name of the merged older entries.
 const ANCIENT: &str = "ancient-changes";
 
+/// The manager name of the fields that were set while the object had no entries.
+const BEFORE_FIRST_APPLY: &str = "before-first-apply";
+
 /// Maximum length of a manager name derived from a User-Agent, in bytes.
 const MANAGER_MAX: usize = 128;
 
@@ -169,9 +172,14 @@ impl Entry {
 
 /// Updates `metadata.managedFields` of an object for a create, update or patch. `live` is the stored object, or `None`
 /// on create. A write that changes nothing leaves all entries and their times unchanged.
+///
+/// An existing object without entries gets none until it is applied, so a client can clear them permanently.
 pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: &Writer<'_>) {
     let mut entries = base_entries(live, new);
     meta::set(new, "managedFields", None);
+    if live.is_some() && entries.is_empty() {
+        return;
+    }
     // It does not matter that `live` still contains `managedFields`, because no manager owns that field.
     let nothing = Value::Object(Map::new());
     let changes =
@@ -183,6 +191,18 @@ pub fn update(live: Option<&Value>, new: &mut Value, ty: &'static Type, writer: 
     retained.extend(own(mine.pop(), &touched, &changes.removed, writer));
     retained.retain(|entry| !entry.fields.is_empty());
     meta::set(new, "managedFields", encode(cap(retained)));
+}
+
+/// Returns the entries of an object that is about to be applied. If it has none, one entry owns all its fields, so that
+/// the first apply cannot overwrite them unnoticed.
+pub(crate) fn entries_before_apply(live: &Value, ty: &'static Type, writer: &Writer<'_>) -> Vec<Entry> {
+    let entries = decode(live).unwrap_or_default();
+    if !entries.is_empty() {
+        return entries;
+    }
+    let mut tracked = without_entries(live);
+    update(None, &mut tracked, ty, &Writer { manager: BEFORE_FIRST_APPLY, ..*writer });
+    decode(&tracked).unwrap_or_default()
 }
 
 /// Returns the entries to start from: those sent by the client if they are valid, otherwise the stored ones.

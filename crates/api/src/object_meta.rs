@@ -73,6 +73,7 @@ pub fn validate_update(new: &Value, old: &Value, errors: &mut Errors) {
     }
     check_maps(new, errors);
     check_owners(new, errors);
+    errors.ratchet(check_finalizers, new, Some(old));
     check_managed_fields(new, errors);
 }
 

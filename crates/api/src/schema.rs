@@ -88,7 +88,7 @@ impl Node {
         let field = if let Kind::Object(ty) = self.kind { ty.field(name)? } else { return None };
         match field.shape {
             _ if field.by_value => Some(&EMPTY),
-            Shape::List(_) if field.required => Some(&Value::Null),
+            Shape::List(_) if field.required && !field.omits_zero => Some(&Value::Null),
             _ => field.zero,
         }
     }

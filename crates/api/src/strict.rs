@@ -9,10 +9,11 @@
 use api_json::{Map, Value};
 
 use crate::memo::{Pass, changed_items};
-use crate::meta;
 use crate::quantity::Quantity;
+use crate::schema::{Kind, Node};
 use crate::status::Status;
 use crate::type_info::{Field, Shape, Type};
+use crate::{gotext, meta};
 
 mod read;
 
@@ -95,8 +96,8 @@ pub fn conform(value: &mut Value, ty: Option<&'static Type>) -> Result<Vec<Strin
     conform_root(value, ty, false)
 }
 
-/// Like [`conform`], for a server-side apply configuration. Zeros and empty values are kept, because applying one
-/// clears the field and takes ownership of it.
+/// Like [`conform`], for a server-side apply configuration. Zeros, empty values and the null of a field that is
+/// owned as a whole are kept, because applying one clears the field and takes ownership of it.
 ///
 /// # Errors
 /// Fails if a value has the wrong type.
@@ -196,12 +197,14 @@ impl Walk<'_> {
         Ok((!result.is_same(map)).then_some(result))
     }
 
-    fn is_omitted(&self, ty: &Type, field: &Field, value: &Value) -> bool {
+    fn is_omitted(&self, ty: &'static Type, field: &Field, value: &Value) -> bool {
+        // An empty name, UID or resource version is not a request to clear it.
+        let can_clear =
+            || self.keeps_zeros && (value.is_object() || value.is_array() || short_name(ty) != "ObjectMeta");
         match value {
-            Value::Null => true,
+            Value::Null => !(can_clear() && matches!(Node::root(ty).child(field.name).kind, Kind::Leaf(_))),
             Value::String(text) if field.shape == Shape::Time => text == ZERO_TIME,
-            // An empty name, UID or resource version is not a request to clear it.
-            _ if self.keeps_zeros && (value.is_object() || value.is_array() || short_name(ty) != "ObjectMeta") => false,
+            _ if can_clear() => false,
             other => field.omits(other),
         }
     }
@@ -236,9 +239,10 @@ impl Walk<'_> {
         Ok((!result.is_same(map)).then_some(Value::Object(result)))
     }
 
-    /// A null in a list or map is the zero value.
+    /// A null in a list or map is the zero value. Apply must see the null, because it has no merge key.
     fn element(&mut self, value: &Value, shape: Shape, place: &Place<'_>) -> Result<Option<Value>, DecodeError> {
         match value {
+            Value::Null if self.keeps_zeros && matches!(shape, Shape::Ref(_)) => Ok(None),
             Value::Null => Ok(Some(zero(shape)).filter(|zero| !zero.is_null())),
             _ => self.value(value, shape, place),
         }
@@ -306,16 +310,24 @@ fn zero(shape: Shape) -> Value {
     }
 }
 
-/// Normalizes a timestamp to UTC, at the precision of its type.
+/// Normalizes a timestamp to UTC, at the precision of its type. A `MicroTime` must have exactly six decimals.
 fn time(text: &str, shape: Shape) -> Result<String, DecodeError> {
     const LAYOUT: &str = "2006-01-02T15:04:05Z07:00";
-    match meta::parse_time(text) {
-        Some(at) if shape == Shape::MicroTime => Ok(meta::micro_time(at)),
-        Some(at) => Ok(meta::time(at)),
-        None => {
-            let text = crate::gotext::quote(text);
-            Err(DecodeError::Type(format!("parsing time {text} as \"{LAYOUT}\": cannot parse {text} as \"2006\"")))
-        }
+    const MICRO_LAYOUT: &str = "2006-01-02T15:04:05.000000Z07:00";
+    let is_micro = shape == Shape::MicroTime;
+    let error = |rest: &str, expected: &str| {
+        let (layout, [text, rest]) = (if is_micro { MICRO_LAYOUT } else { LAYOUT }, [text, rest].map(gotext::quote));
+        DecodeError::Type(format!("parsing time {text} as \"{layout}\": cannot parse {rest} as \"{expected}\""))
+    };
+    let at = meta::parse_time(text).ok_or_else(|| error(text, "2006"))?;
+    if !is_micro {
+        return Ok(meta::time(at));
+    }
+    let after_seconds = text.get("2006-01-02T15:04:05".len()..).unwrap_or_default();
+    let fraction = after_seconds.strip_prefix(['.', ',']).unwrap_or_default();
+    match fraction.bytes().take_while(u8::is_ascii_digit).count() {
+        6 => Ok(meta::micro_time(at)),
+        _ => Err(error(after_seconds, ".000000")),
     }
 }
 

@@ -19,6 +19,13 @@ pub(super) fn merge(live: Option<&Value>, config: Option<&Value>, node: Node) ->
         (Kind::Set(_) | Kind::Keyed(..), Some(Value::Array(live)), Some(Value::Array(config))) => {
             Some(Value::Array(merge_lists(live, config, node)))
         }
+        // A null says nothing about the items, which may belong to other managers.
+        (Kind::Object(_) | Kind::Map(_), Some(Value::Object(items)), Some(Value::Null)) if !items.is_empty() => {
+            live.cloned()
+        }
+        (Kind::Set(_) | Kind::Keyed(..), Some(Value::Array(items)), Some(Value::Null)) if !items.is_empty() => {
+            live.cloned()
+        }
         (_, _, Some(config)) => Some(config.clone()),
     }
 }
@@ -86,7 +93,9 @@ pub(super) fn find_ambiguous_item(config: &Value, node: Node) -> Option<(String,
             let (mut seen, has_keys) = (BTreeSet::new(), matches!(node.kind, Kind::Set(_) | Kind::Keyed(..)));
             items.iter().enumerate().find_map(|(index, item)| {
                 let name = element(item, index, node);
-                let (below, why) = if name.starts_with("i:") && has_optional_keys(node) {
+                let (below, why) = if item.is_null() && matches!(node.kind, Kind::Keyed(..)) {
+                    (String::new(), "associative list with keys may not have a null element")
+                } else if name.starts_with("i:") && has_optional_keys(node) {
                     (String::new(), "associative list with keys has an element that omits all key fields")
                 } else if has_keys && !seen.insert(name.clone()) {
                     (String::new(), "duplicate entries for key")

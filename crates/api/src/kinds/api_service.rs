@@ -7,7 +7,7 @@ use api_json::{Value, json};
 use super::columns::{AGE, NAME};
 use super::port::check_number;
 use super::read::{carry_over, is_true, items, text};
-use super::workload::{STATUS, count, prepare_update, status};
+use super::workload::{STATUS, count, status};
 use super::{Column, Ctx, Hooks, Kind, NameRule, Storage};
 use crate::field::{Errors, Path};
 use crate::{condition, meta, names};
@@ -44,7 +44,7 @@ pub static API_SERVICE: Kind = Kind {
     hooks: Hooks {
         default,
         prepare_create,
-        prepare_update,
+        prepare_update: |new, old| carry_over(new, old, "status"),
         validate,
         validate_ratcheted: validate_status,
         unconditional_update: false,

@@ -48,7 +48,10 @@ pub static FLOW_SCHEMA: Kind = Kind {
             validate::schema(schema, errors);
             check_mandatory(schema, defaults::schema(meta::name(schema)), errors);
         },
-        validate_ratcheted: validate::status,
+        validate_ratcheted: |schema, errors| {
+            validate::status(schema, errors);
+            validate::urls(schema, errors);
+        },
         ..Hooks::NONE
     },
     ..Kind::STORED

@@ -135,6 +135,8 @@ fn stamp(new: &mut Value, old: &Value, ctx: &Ctx) {
     let same_phase = text(new, "/status/phase") == text(old, "/status/phase");
     if !same_phase && (transition_time(new).is_null() || transition_time(new) == transition_time(old)) {
         new["status"]["lastPhaseTransitionTime"] = meta::time(ctx.now).into();
+    } else if transition_time(new).is_null() && !transition_time(old).is_null() {
+        new["status"]["lastPhaseTransitionTime"] = transition_time(old);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! See <https://kubernetes.io/docs/reference/kubernetes-api/cluster-resources/service-cidr-v1/>.
 
-use api_json::Value;
+use api_json::{Value, json};
 
 use super::columns::{AGE, NAME};
 use super::read::{carry_over, items};
@@ -66,9 +66,7 @@ const CIDRS: Column = Column::text("CIDRs", "The IP ranges.", 0, |range, _| {
 });
 
 fn prepare_create(range: &mut Value, _: &super::Ctx) {
-    if let Some(fields) = range.as_object_mut() {
-        fields.remove("status");
-    }
+    range["status"] = json!({});
 }
 
 fn prepare_update(new: &mut Value, old: &Value) {

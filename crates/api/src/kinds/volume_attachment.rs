@@ -50,6 +50,7 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
         prepare_create,
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate,
+        validate_ratcheted: validate_errors,
         validate_update: |new, old, errors| unchanged_fields(new, old, &["spec"], errors),
         unconditional_update: false,
         ..Hooks::NONE
@@ -98,5 +99,19 @@ fn validate(attachment: &Value, errors: &mut Errors) {
     let bytes: usize = noted.map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
     if bytes > METADATA_MAX {
         errors.too_long(&Path::new("status").child("attachmentMetadata"), METADATA_MAX);
+    }
+}
+
+fn validate_errors(attachment: &Value, errors: &mut Errors) {
+    const MESSAGE_MAX: usize = 1024;
+    let status = Path::new("status");
+    for field in ["attachError", "detachError"] {
+        let (error, path) = (&attachment["status"][field], status.child(field));
+        if text(error, "/message").len() > MESSAGE_MAX {
+            errors.too_long(&path.child("message"), MESSAGE_MAX);
+        }
+        if let Some(code) = error["errorCode"].as_i64().filter(|code| *code < 0) {
+            errors.invalid(&path.child("errorCode"), code, format!("must be between 0 and {}, inclusive", i32::MAX));
+        }
     }
 }

@@ -27,6 +27,8 @@ const EMPTY_IS_KEPT: Fields = &[
     ("io.k8s.api.batch.v1.CronJobSpec", &["timeZone"]),
     ("io.k8s.api.batch.v1.JobSpec", &["completionMode", "managedBy", "podReplacementPolicy"]),
     ("io.k8s.api.batch.v1.JobStatus", &["failedIndexes"]),
+    ("io.k8s.api.batch.v1.PodFailurePolicyOnExitCodesRequirement", &["containerName"]),
+    ("io.k8s.api.batch.v1.SuccessPolicyRule", &["succeededIndexes"]),
     ("io.k8s.api.coordination.v1.LeaseSpec", &["holderIdentity"]),
     ("io.k8s.api.core.v1.AppArmorProfile", &["localhostProfile"]),
     ("io.k8s.api.core.v1.Container", &["restartPolicy"]),
@@ -80,8 +82,9 @@ const EMPTY_IS_KEPT: Fields = &[
     ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.WebhookClientConfig", &["url"]),
 ];
 
-/// Optional numbers and bools for which zero equals absent.
+/// Optional numbers and bools, and required strings, lists and maps, for which zero equals absent.
 const ZERO_IS_OMITTED: Fields = &[
+    ("io.k8s.api.admissionregistration.v1.ValidatingAdmissionPolicyBindingSpec", &["policyName", "validationActions"]),
     ("io.k8s.api.admissionregistration.v1.ValidatingAdmissionPolicyStatus", &["observedGeneration"]),
     ("io.k8s.api.apps.v1.DaemonSetSpec", &["minReadySeconds"]),
     (
@@ -153,6 +156,7 @@ const ZERO_IS_OMITTED: Fields = &[
     ("io.k8s.api.events.v1.Event", &["deprecatedCount"]),
     ("io.k8s.api.flowcontrol.v1.FlowSchemaSpec", &["matchingPrecedence"]),
     ("io.k8s.api.flowcontrol.v1.ResourcePolicyRule", &["clusterScope"]),
+    ("io.k8s.api.networking.v1.ParentReference", &["name", "resource"]),
     ("io.k8s.api.networking.v1.ServiceBackendPort", &["number"]),
     ("io.k8s.api.policy.v1.PodDisruptionBudgetStatus", &["observedGeneration"]),
     ("io.k8s.api.resource.v1.DeviceSubRequest", &["count"]),
@@ -194,7 +198,7 @@ pub(super) fn if_zero(owner: &str, field: &Field) -> bool {
         table.binary_search_by_key(&owner, |(name, _)| name).is_ok_and(|index| table[index].1.contains(&field.name))
     };
     match field.shape {
-        Shape::String | Shape::Bytes | Shape::List(_) | Shape::Map(_) => !field.required && !is_in(EMPTY_IS_KEPT),
+        Shape::String | Shape::Bytes | Shape::List(_) | Shape::Map(_) if !field.required => !is_in(EMPTY_IS_KEPT),
         _ => is_in(ZERO_IS_OMITTED),
     }
 }

@@ -12,25 +12,34 @@ use super::{Field, Shape};
 
 /// Types whose required scalars are all written.
 const TYPES: &[&str] = &[
+    "AttachedVolume",
     "Condition",
+    "ContainerResourceMetricStatus",
     "ContainerStateTerminated",
     "ContainerStatus",
     "DaemonEndpoint",
     "DaemonSetCondition",
     "DaemonSetStatus",
     "DeploymentCondition",
+    "ForNode",
+    "ForZone",
     "HorizontalPodAutoscalerCondition",
     "HorizontalPodAutoscalerStatus",
     "JobCondition",
+    "LinuxContainerUser",
+    "MetricStatus",
     "NamespaceCondition",
     "NodeAddress",
     "NodeCondition",
     "NodeSystemInfo",
     "PodCondition",
+    "PortStatus",
     "ReplicaSetCondition",
     "ReplicaSetStatus",
     "ReplicationControllerCondition",
     "ReplicationControllerStatus",
+    "ResourceMetricStatus",
+    "ResourceStatus",
     "StatefulSetCondition",
     "StatefulSetStatus",
     "VolumeAttachmentStatus",
@@ -40,23 +49,32 @@ const TYPES: &[&str] = &[
 /// Optional fields that are written too. Clients such as KubeSpawner rely on those of Events.
 const OPTIONAL: &[(&str, &[&str])] = &[
     ("io.k8s.api.apps.v1.StatefulSetSpec", &["serviceName"]),
+    ("io.k8s.api.apps.v1.StatefulSetStatus", &["availableReplicas"]),
     (
         "io.k8s.api.core.v1.Event",
         &["eventTime", "firstTimestamp", "lastTimestamp", "reportingComponent", "reportingInstance"],
     ),
+    ("io.k8s.api.core.v1.NodeRuntimeHandler", &["name"]),
     ("io.k8s.api.events.v1.Event", &["deprecatedFirstTimestamp", "deprecatedLastTimestamp", "eventTime"]),
+    (
+        "io.k8s.api.policy.v1.PodDisruptionBudgetStatus",
+        &["currentHealthy", "desiredHealthy", "disruptionsAllowed", "expectedPods"],
+    ),
+    ("io.k8s.api.resource.v1.Counter", &["value"]),
+    ("io.k8s.api.resource.v1.DeviceCapacity", &["value"]),
 ];
 
 /// Returns the value that is written if this field of the type `owner` is absent.
 pub(super) fn written(owner: &str, field: &Field) -> Option<&'static Value> {
-    static ZEROS: LazyLock<[Value; 3]> = LazyLock::new(|| ["".into(), 0.into(), false.into()]);
+    static ZEROS: LazyLock<[Value; 4]> = LazyLock::new(|| ["".into(), 0.into(), false.into(), "0".into()]);
     let is_named = OPTIONAL.iter().any(|(ty, fields)| *ty == owner && fields.contains(&field.name));
     let is_written = is_named || field.required && TYPES.contains(&owner.rsplit('.').next()?);
-    let [text, number, boolean] = &*ZEROS;
+    let [text, number, boolean, quantity] = &*ZEROS;
     match field.shape {
         Shape::String if is_written => Some(text),
         Shape::Int32 | Shape::Int64 if is_written => Some(number),
         Shape::Bool if is_written => Some(boolean),
+        Shape::Quantity if is_written => Some(quantity),
         Shape::Time | Shape::MicroTime if is_named => Some(&Value::Null),
         _ => None,
     }

@@ -76,11 +76,12 @@ pub(super) fn step(
     let mut guards = admission::delete(shared, view, request, &old)?;
     guards.push(Guard::Unchanged(Arc::clone(&record.key), record.modified));
     let mut new = old.clone();
-    // Events have no dependents, and ignore the propagation policy.
-    if kind.plural != "events" || kind.hooks.custom.is_some() {
+    let starts_cleanup = !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old);
+    // Events have no dependents. They ignore the propagation policy, and so does the first deletion of a CRD.
+    if !starts_cleanup && (kind.plural != "events" || kind.hooks.custom.is_some()) {
         finalizers(&mut new, options.propagation.or_else(|| default_propagation(kind, &old)));
     }
-    if !kind.hooks.cleanup.is_empty() && !meta::is_being_deleted(&old) {
+    if starts_cleanup {
         let others = meta::finalizers(&new).filter(|one| *one != kind.hooks.cleanup);
         let all: Value = others.chain([kind.hooks.cleanup]).collect();
         meta::set(&mut new, "finalizers", Some(all));

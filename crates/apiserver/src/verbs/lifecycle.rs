@@ -66,12 +66,14 @@ fn shifted(time: Timestamp, seconds: i64) -> Timestamp {
     time.checked_add(SignedDuration::from_secs(seconds)).unwrap_or(Timestamp::MAX)
 }
 
+/// As upstream, namespaces and CRDs get neither a grace period nor a new generation.
 fn mark_for_finalization(kind: &Kind, object: &mut Value, now: Timestamp) {
-    set_deadline(object, now, 0);
-    bump_generation(object);
+    meta::set_deletion_timestamp(object, meta::time(now));
     if is_namespace(kind) {
-        meta::set(object, "deletionGracePeriodSeconds", None);
         object["status"]["phase"] = json!("Terminating");
+    } else if kind.hooks.cleanup.is_empty() {
+        set_deadline(object, now, 0);
+        bump_generation(object);
     }
 }
 

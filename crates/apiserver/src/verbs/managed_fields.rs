@@ -3,6 +3,7 @@
 //! See <https://kubernetes.io/docs/reference/using-api/server-side-apply/>.
 
 use api::kinds::Kind;
+use api::kinds::certificate_signing_request::CERTIFICATE_SIGNING_REQUEST;
 use api::managed::{self, Writer};
 use api::meta;
 use api::type_info::Type;
@@ -91,6 +92,8 @@ fn record<T>(
 /// Returns the top-level fields that a write to this subresource cannot change.
 fn ignored(kind: &Kind, subresource: &str) -> &'static [&'static str] {
     match subresource {
+        // The server fills in the requester, and nothing in the spec can change afterwards.
+        "" if std::ptr::eq(kind, &CERTIFICATE_SIGNING_REQUEST) => &["spec", "status"],
         "" if kind.subresource("status").is_some() => &["status"],
         "status" => &["spec"],
         _ => &[],

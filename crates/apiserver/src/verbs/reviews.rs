@@ -24,6 +24,11 @@ pub(crate) async fn handle(shared: &Arc<ServerState>, request: Request) -> Resul
     let mut object = decode::object(&request, options.validation)?;
     if request.target.kind.namespaced {
         decode::check_name_and_namespace(&request.target, &mut object)?;
+    } else {
+        meta::set(&mut object, "namespace", None);
+    }
+    for field in ["uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"] {
+        meta::set(&mut object, field, None);
     }
     meta::set(&mut object, "managedFields", None);
     let mut sent = object.clone();

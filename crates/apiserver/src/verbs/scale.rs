@@ -8,7 +8,7 @@ use api::field::Errors;
 use api::kinds::Kind;
 use api::kinds::workload::scale;
 use api::{meta, type_info};
-use api_json::Value;
+use api_json::{Value, json};
 
 use super::{get, managed_fields, update};
 use crate::request::options::WriteOptions;
@@ -46,15 +46,22 @@ async fn replace(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, 
 
 async fn patch(shared: &Arc<ServerState>, request: &Request) -> Result<Reply, ApiError> {
     let options = WriteOptions::of(request, "PatchOptions")?;
+    let (kind, is_apply) = (request.target.kind, request.body_type == BodyType::Apply);
+    let takes_ownership = is_apply && decode::parse(request)?["spec"]["replicas"].is_number();
     let change = |old: &Value| {
         let desired = patched(request, &options, old)?;
         check(&desired, &request.target.name)?;
-        Ok(scaled(request.target.kind, old, &desired))
+        match takes_ownership {
+            // Ownership is recorded on the object, so this applies the one field that the Scale stands for.
+            true => managed_fields::applied(request, &options, Some(old), &scaled(kind, &json!({}), &desired)),
+            false => Ok(scaled(kind, old, &desired)),
+        }
     };
-    update::change(shared, request, &options, change, managed_fields::record_update).await
+    let record: update::RecordOwnership = if is_apply { |_, _, _, _| Ok(()) } else { managed_fields::record_update };
+    update::change(shared, request, &options, change, record).await
 }
 
-/// Applies the patch to the current scale. An apply is treated as a merge, because a Scale has only one field to own.
+/// Applies the patch to the current scale.
 fn patched(request: &Request, options: &WriteOptions, old: &Value) -> Result<Value, ApiError> {
     let kind = request.target.kind;
     let mut desired = scale::of(kind, old);

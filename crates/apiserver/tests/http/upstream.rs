@@ -6,6 +6,9 @@ use crate::cluster::Cluster;
 use crate::custom::{define, version};
 use crate::wire::{Connection, Protocol, check, http_request};
 
+mod ownership;
+mod validation;
+
 const CORE: &str = "/api/v1/namespaces/default";
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";

@@ -87,7 +87,7 @@ fn type_checking_follows_variables_and_parameters() {
 }
 
 #[test]
-fn mutations_match_only_create_and_update() {
+fn mutations_do_not_match_deletes() {
     let policy = |operations: &[&str]| {
         let change =
             json!({ "patchType": "JSONPatch", "jsonPatch": { "expression": "[JSONPatch{op: 'remove', path: '/a'}]" } });
@@ -96,7 +96,7 @@ fn mutations_match_only_create_and_update() {
             json!({ "matchConstraints": constraints(operations), "mutations": [change], "reinvocationPolicy": "Never" }),
         )
     };
-    assert!(policy(&["CREATE", "UPDATE"]).is_empty());
+    assert!(policy(&["CREATE", "UPDATE", "CONNECT"]).is_empty());
     assert_eq!(policy(&["DELETE"]), ["spec.matchConstraints.resourceRules.operations"]);
 }
 

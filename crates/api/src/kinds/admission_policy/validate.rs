@@ -105,15 +105,15 @@ fn mutation(one: &Value, scope: &Scope, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks that mutation rules match only CREATE and UPDATE.
+/// Checks that mutation rules do not match DELETE, which has no object to mutate.
 fn check_mutating_operations(of: &Value, pointer: &str, parent: &str, errors: &mut Errors) {
-    const ALLOWED: &[&str] = &["*", "CREATE", "UPDATE"];
+    const ALLOWED: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
     let operations = items(of, pointer).iter().flat_map(|rule| items(rule, "/operations")).filter_map(Value::as_str);
-    let (parent, allowed) = (SPEC.child(parent), ["CREATE", "UPDATE"]);
+    let parent = SPEC.child(parent);
     let rules = parent.child("resourceRules");
     operations
         .filter(|operation| !ALLOWED.contains(operation))
-        .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, &allowed));
+        .for_each(|operation| errors.not_supported(&rules.child("operations"), operation, ALLOWED));
 }
 
 /// Validates the fields that both policy kinds have. Returns the names that its other expressions can use.

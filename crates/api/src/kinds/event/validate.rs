@@ -74,7 +74,8 @@ pub(super) fn events_update(new: &Value, old: &Value, errors: &mut Errors) {
         |value: &Value| value.is_null() || value == "" || value.as_object().is_some_and(|map| map.is_empty());
     for (field, reported) in IMMUTABLE {
         let (new, old) = (&new[field], &old[field]);
-        if new != old && !(is_unset(new) && is_unset(old)) {
+        // `related` is the only one for which empty differs from absent.
+        if new != old && (*field == "related" || !(is_unset(new) && is_unset(old))) {
             errors.invalid(&Path::new(reported), new.clone(), "field is immutable");
         }
     }

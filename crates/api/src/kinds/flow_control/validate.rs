@@ -19,6 +19,29 @@ const HASH_BITS: f64 = 60.0;
 
 const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 
+/// Validates the URLs in a FlowSchema's rules.
+pub(super) fn urls(schema: &Value, errors: &mut Errors) {
+    let problem = |url: &str| match url {
+        "*" => None,
+        "" => Some("must not be empty"),
+        _ if !url.starts_with('/') => Some("must start with slash"),
+        _ if url.contains(' ') => Some("must not contain white-space"),
+        _ if url.contains("//") => Some("must not contain double slash"),
+        _ if url.strip_suffix("/*").unwrap_or(url).contains('*') => Some("wildcard can only do suffix matching"),
+        _ => None,
+    };
+    for (rule_index, rule) in items(schema, "/spec/rules").iter().enumerate() {
+        for (index, one) in items(rule, "/nonResourceRules").iter().enumerate() {
+            for (url_index, url) in items(one, "/nonResourceURLs").iter().enumerate() {
+                if let Some(why) = url.as_str().and_then(problem) {
+                    let at = format!("rules[{rule_index}].nonResourceRules[{index}].nonResourceURLs[{url_index}]");
+                    errors.invalid(&SPEC.child(&at), url.clone(), why);
+                }
+            }
+        }
+    }
+}
+
 /// Validates the status of a FlowSchema or a priority level.
 pub(super) fn status(object: &Value, errors: &mut Errors) {
     let (list, mut seen) = (STATUS.child("conditions"), std::collections::BTreeSet::new());

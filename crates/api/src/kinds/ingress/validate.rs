@@ -112,7 +112,7 @@ fn check_service(service: &Value, path: &Path<'_>, errors: &mut Errors) {
     let (name, name_at, port_at) = (text(service, "/name"), at.child("name"), at.child("port"));
     match name {
         "" => errors.required(&name_at, ""),
-        name => names::dns1035_label(name).into_iter().for_each(|message| errors.invalid(&name_at, name, message)),
+        name => names::dns1123_label(name).into_iter().for_each(|message| errors.invalid(&name_at, name, message)),
     }
     let number = service.pointer("/port/number").and_then(Value::as_i64).filter(|number| *number != 0);
     match (text(service, "/port/name"), number) {

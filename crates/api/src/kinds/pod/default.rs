@@ -116,10 +116,13 @@ fn pull_policy(image: Option<&Value>) -> &'static str {
 fn is_latest(image: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@[]".contains(c);
     let repository = image.rsplit('/').next().and_then(|last| last.split([':', '@']).next()).unwrap_or_default();
-    if !image.chars().all(is_allowed) || image.contains("//") || repository.contains(|c: char| c.is_ascii_uppercase()) {
+    let has_bad_segment =
+        image.split('/').any(|segment| !segment.starts_with(|c: char| c.is_alphanumeric() || c == '['));
+    let has_bad_name = repository.contains(|c: char| c.is_ascii_uppercase()) || repository.ends_with(['-', '.', '_']);
+    if !image.chars().all(is_allowed) || has_bad_segment || has_bad_name {
         return false;
     }
-    if image.is_empty() || image.contains('@') {
+    if image.contains('@') {
         return image.split('@').next().is_some_and(|named| named.ends_with(":latest"));
     }
     let last = image.rsplit('/').next().unwrap_or_default();

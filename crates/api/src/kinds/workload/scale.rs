@@ -86,6 +86,28 @@ pub fn apply(kind: &Kind, object: &mut Value, scale: &Value) {
     }
 }
 
+/// Validates the fields of a custom resource that its Scale is read from.
+pub(crate) fn validate_paths(object: &Value, paths: &ScalePaths, errors: &mut Errors) {
+    let mut reject = |pointer: &str, value: &Value, why: &str| {
+        errors.invalid(&Path::new(&pointer.replace('/', ".")), value.clone(), why);
+    };
+    for pointer in [&paths.spec, &paths.status] {
+        let Some(replicas) = object.pointer(pointer) else { continue };
+        match replicas.as_i64() {
+            Some(count) if count > i32::MAX.into() => {
+                reject(pointer, replicas, &format!("should be less than or equal to {}", i32::MAX));
+            }
+            Some(0..) => {}
+            _ => reject(pointer, replicas, "should be a non-negative integer"),
+        }
+    }
+    if let Some(pointer) = &paths.selector
+        && let Some(selector) = object.pointer(pointer).filter(|selector| !selector.is_string())
+    {
+        reject(pointer, selector, "should be a string");
+    }
+}
+
 /// Validates a Scale.
 pub fn validate(scale: &Value, errors: &mut Errors) {
     super::not_negative(scale, &Path::new("spec"), "replicas", errors);

@@ -84,5 +84,36 @@ fn security_context(owner: &Value, os: &str, path: &Path<'_>, errors: &mut Error
     for field in ["gmsaCredentialSpec", "runAsUserName"].into_iter().filter(|field| options[field] == "") {
         errors.invalid(&path.child(field), "", format!("{field} cannot be an empty string"));
     }
+    if let Some(name) = options["runAsUserName"].as_str().filter(|name| !name.is_empty())
+        && let Some(why) = user_name_error(name)
+    {
+        errors.invalid(&path.child("runAsUserName"), name, why);
+    }
     options["hostProcess"].as_bool()
+}
+
+/// Returns why a Windows user name, `USER` or `DOMAIN\USER`, is invalid.
+fn user_name_error(name: &str) -> Option<&'static str> {
+    const USER_MAX: usize = 104;
+    const NETBIOS_MAX: usize = 15;
+    let (domain, user) = name.split_once('\\').map_or((None, name), |(domain, user)| (Some(domain), user));
+    let is_domain = |domain: &str| {
+        let is_netbios = (1..=NETBIOS_MAX).contains(&domain.chars().count())
+            && !domain.starts_with('.')
+            && !domain.contains(|c| r#"/:*?"<>|"#.contains(c));
+        is_netbios || crate::names::dns1123_subdomain(&domain.to_ascii_lowercase()).is_empty()
+    };
+    let rules = [
+        (name.contains(|c: char| c.is_ascii_control()), "runAsUserName cannot contain control characters"),
+        (user.contains('\\'), "runAsUserName cannot contain more than one backslash"),
+        (!domain.is_none_or(is_domain), "runAsUserName's Domain doesn't match the NetBios nor the DNS format"),
+        (user.is_empty(), "runAsUserName's User cannot be empty"),
+        (user.len() > USER_MAX, "runAsUserName's User length must not be longer than 104 characters"),
+        (user.trim_matches(['.', ' ']).is_empty(), "runAsUserName's User cannot contain only periods or spaces"),
+        (
+            user.contains(|c| r#""/:;|=,+*?<>@[]"#.contains(c)),
+            r#"runAsUserName's User cannot contain the following characters: "/\:;|=,+*?<>@[]"#,
+        ),
+    ];
+    rules.into_iter().find_map(|(is_broken, why)| is_broken.then_some(why))
 }

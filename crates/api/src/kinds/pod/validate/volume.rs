@@ -112,6 +112,10 @@ fn source(volume: &Value, pod: Option<&Value>, path: &Path<'_>, errors: &mut Err
         None => errors.required(path, "must specify a volume type"),
     }
     given.for_each(|(name, ..)| errors.forbidden(&path.child(name), "may not specify more than 1 volume type"));
+    // A template may leave the reference for a controller to fill in.
+    if let Some(image) = volume.get("image").filter(|_| pod.is_some()) {
+        required(image, &["reference"], &path.child("image"), errors);
+    }
     let (pod, name) = (pod.map_or("", meta::name), text(volume, "/name"));
     if let Some(why) = volume.get("iscsi").and_then(|source| remote::portal_too_long(source, name)) {
         errors.invalid(&path.child("name"), name, why);
@@ -280,7 +284,6 @@ fn ephemeral(source: &Value, path: &Path<'_>, errors: &mut Errors) {
 }
 
 fn image(source: &Value, path: &Path<'_>, errors: &mut Errors) {
-    required(source, &["reference"], path, errors);
     let policies = &["Always", "IfNotPresent", "Never"];
     primitives::optional(source.get("pullPolicy"), policies, &path.child("pullPolicy"), errors);
 }
