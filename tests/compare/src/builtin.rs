@@ -34,6 +34,9 @@ fn fixtures(namespace: &str) -> Result<Vec<Value>> {
 }
 
 pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]) -> Result<()> {
+    // Mesh warns about an Ingress whose class does not exist.
+    let class = json!({"metadata": {"name": "none"}, "spec": {"controller": "example.com/none"}});
+    session.create("/apis/networking.k8s.io/v1/ingressclasses", &class)?;
     let mut document = (String::new(), Value::Null);
     for mut base in fixtures(&session.namespace)? {
         let (api_version, kind) = (text(&base["apiVersion"]).to_owned(), text(&base["kind"]).to_owned());

@@ -46,6 +46,12 @@ pub(crate) fn object(value: &mut Value) {
             {
                 spec.retain(|name, _| !["username", "uid", "groups", "extra"].contains(&name.as_str()));
             }
+            // Mesh type-checks a policy when it is written. Upstream leaves that to its controller manager.
+            if map.get("kind").is_some_and(|kind| kind == "ValidatingAdmissionPolicy")
+                && let Some(Value::Object(status)) = map.get_mut("status")
+            {
+                status.retain(|name, _| !["observedGeneration", "typeChecking"].contains(&name.as_str()));
+            }
             for (name, value) in map {
                 match name.as_str() {
                     "resourceVersion" | "userInfo" if *value != "" => *value = MASK.into(),
