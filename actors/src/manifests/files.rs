@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use api::meta;
+use api::type_info::{self, Shape, Type};
 use api_json::Value;
 
 /// Maximum size of a file in bytes. Large sets of CRDs take a few MiB, and a cluster's export more.
@@ -62,7 +63,8 @@ pub fn read(path: &Path) -> Result<Vec<Value>, String> {
 
 fn parse(text: &str) -> Result<Vec<Value>, String> {
     let mut documents = vec![(1, String::new())];
-    for (number, line) in (1..).zip(text.lines()) {
+    // YAML also ends a line at a lone carriage return.
+    for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
         match (
             line.strip_prefix("---").filter(|rest| rest.is_empty() || rest.starts_with([' ', '\t'])),
             documents.last_mut(),
@@ -78,14 +80,45 @@ fn parse(text: &str) -> Result<Vec<Value>, String> {
         let is_list = meta::kind(&value).ends_with("List") && value.get("items").is_some();
         let found =
             if is_list { value["items"].as_array_mut().map(std::mem::take).unwrap_or_default() } else { vec![value] };
-        for object in found.into_iter().filter(|object| !object.is_null()) {
+        for mut object in found.into_iter().filter(|object| !object.is_null()) {
             if [meta::api_version(&object), meta::kind(&object), meta::name(&object)].contains(&"") {
                 return Err(failed("apiVersion, kind and metadata.name are required"));
+            }
+            let (group, version) =
+                meta::api_version(&object).split_once('/').unwrap_or(("", meta::api_version(&object)));
+            if let Some(ty) = type_info::of_kind(group, version, meta::kind(&object)) {
+                normalize_fields(&mut object, ty);
             }
             objects.push(object);
         }
     }
     Ok(objects)
+}
+
+/// Unquotes the numbers in an object of a built-in type. Also removes fields without a value, because applying a null
+/// would take the field from its manager and clear it.
+fn normalize_fields(object: &mut Value, ty: &'static Type) {
+    let Some(fields) = object.as_object_mut() else { return };
+    fields.retain(|name, value| {
+        let Some(field) = ty.field(name) else { return true };
+        normalize(value, field.shape);
+        !value.is_null()
+    });
+}
+
+fn normalize(value: &mut Value, shape: Shape) {
+    match (shape, &mut *value) {
+        (Shape::Ref(id), _) => normalize_fields(value, id.get()),
+        (Shape::List(element), Value::Array(items)) => items.iter_mut().for_each(|item| normalize(item, *element)),
+        (Shape::Map(element), Value::Object(map)) => map.values_mut().for_each(|item| normalize(item, *element)),
+        // A leading zero could mean octal, as in the file mode 0644. The API server rejects that string.
+        (Shape::Int32 | Shape::Int64 | Shape::IntOrString, Value::String(text)) => {
+            if let Some(number) = text.parse::<i64>().ok().filter(|number| number.to_string() == **text) {
+                *value = number.into();
+            }
+        }
+        _ => {}
+    }
 }
 
 #[cfg(test)]
@@ -107,5 +140,17 @@ mod tests {
         let objects = list(directory.path()).unwrap().into_iter().flat_map(|path| read(&path).unwrap());
         assert_eq!(objects.map(|object| meta::name(&object).to_owned()).collect::<String>(), "abab");
         assert!(parse("\n---\nreplicas: 1").unwrap_err().starts_with("the document that starts at line 2: apiVersion"));
+    }
+
+    #[test]
+    fn spelling_does_not_change_the_objects() {
+        let clean = "apiVersion: v1\nkind: Service\nmetadata: {name: '1'}\nspec:\n  ports:\n  - port: 80\n    targetPort: 81\n\
+                     ---\napiVersion: v1\nkind: ConfigMap\nmetadata: {name: b}\ndata: {a: '1', b: }\n";
+        let expected = parse(clean).unwrap();
+        assert_eq!(expected[1]["data"], api_json::json!({ "a": "1", "b": null }));
+        for (from, to) in [("\n", "\r"), ("80", "'80'"), ("81", "\"81\""), ("spec:\n", "spec:\n  clusterIP:\n")] {
+            assert_eq!(parse(&clean.replace(from, to)).unwrap(), expected, "{to:?}");
+        }
+        assert_eq!(parse(&clean.replace("80", "'080'")).unwrap()[0]["spec"]["ports"][0]["port"], "080");
     }
 }

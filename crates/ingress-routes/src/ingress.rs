@@ -81,13 +81,13 @@ impl Report {
     pub fn messages(&self) -> Vec<(&'static str, String)> {
         let refused = self.worst().filter(|_| self.is_refused()).map(|Problem { annotation, why, effect, .. }| {
             let paths = if *effect == Effect::BlocksHosts { "all paths of its hosts" } else { "its paths" };
-            ("Refused", format!("not served: annotation {annotation}: {why}; {paths} answer 503"))
+            ("Refused", format!("not served: annotation {annotation}: {why}; {paths} return 503"))
         });
         let ignored = self.problems.iter().filter(|problem| problem.effect == Effect::Ignored);
         let ignored =
             ignored.map(|one| ("AnnotationsIgnored", format!("annotation {} is ignored: {}", one.annotation, one.why)));
         let paths =
-            self.invalid_paths.iter().map(|why| ("InvalidPath", format!("{why}; the affected paths answer 503")));
+            self.invalid_paths.iter().map(|why| ("InvalidPath", format!("{why}; the affected paths return 503")));
         let backends = self.invalid_backends.iter().map(|why| ("InvalidBackend", why.clone()));
         refused.into_iter().chain(paths).chain(backends).chain(ignored).take(MAX_MESSAGES).collect()
     }

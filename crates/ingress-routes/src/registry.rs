@@ -47,7 +47,7 @@ impl Rejection {
         let budget = self.over_budget.then(|| {
             let (namespace, total) = (NAMESPACE_BYTES >> 20, TOTAL_BYTES >> 20);
             let message = format!(
-                "rules with regular expressions answer 503: older objects use this namespace's memory for them \
+                "rules with regular expressions return 503: older objects use this namespace's memory for them \
                  ({namespace} MiB at most, of {total} MiB in the cluster)"
             );
             ("RegexLimitExceeded", message)

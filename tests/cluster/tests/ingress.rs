@@ -72,7 +72,7 @@ fn expect_on(sandbox: &Sandbox, node: &str, host: &str, path: &str, expect: &str
     })
 }
 
-/// Namespace `b` has no Service, so its rule answers 503 once it applies.
+/// Namespace `b` has no Service, so its rule returns 503 once it applies.
 fn owned(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
     kubectl.prints("create namespace b", "", &["created"])?;
     kubectl.prints(

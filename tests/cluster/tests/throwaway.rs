@@ -96,6 +96,8 @@ fn test_command_gets_a_kubeconfig_that_is_removed_afterwards() {
 fn check_reports_what_will_behave_differently() {
     let dir = tempfile::tempdir().unwrap();
     let check = || Program::new(mesh(), "check --manifests").arg(dir.path());
+    std::fs::write(dir.path().join("export.yaml"), "").unwrap();
+    assert!(!check().spawn().unwrap().wait_with_output().unwrap().status.success(), "an empty export passed");
     std::fs::write(dir.path().join("export.yaml"), EXPORT).unwrap();
     check().run().unwrap().prints(&["Checked 3 objects. Differences: 0."]).unwrap();
     std::fs::write(dir.path().join("k3s.yaml"), DIFFERENT).unwrap();

@@ -110,7 +110,7 @@ fn read_rules(plural: &str, route: &Value, lookup: &TrackedLookup<'_>) -> Parsed
         _ => http::read_tls(route, lookup),
     };
     let usage = budget::limit(read.rules.iter_mut().collect());
-    let invalid = usage.error.map(|why| ("UnsupportedValue", format!("{why}; the affected rules answer 503")));
+    let invalid = usage.error.map(|why| ("UnsupportedValue", format!("{why}; the affected rules return 503")));
     ParsedRules { refused: read.refused.or(invalid), regex_bytes: usage.bytes, ..read }
 }
 

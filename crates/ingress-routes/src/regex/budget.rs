@@ -1,6 +1,6 @@
 //! Limits on the memory of regular expressions: per object (`limit`), and per namespace and in total (`over_budget`).
 //!
-//! A rule whose expression is not compiled is never dropped, because it may protect its paths. It answers 503 for every path that
+//! A rule whose expression is not compiled is never dropped, because it may protect its paths. It returns 503 for every path that
 //! the expression could have matched (`block`).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -85,7 +85,7 @@ pub(crate) fn block_all<'a>(rules: impl IntoIterator<Item = &'a mut Rule>) {
     rules.into_iter().filter(is_compiled).for_each(block);
 }
 
-/// Makes a rule answer 503, and widens its expressions to ones that take no memory of their own.
+/// Makes a rule return 503, and widens its expressions to ones that take no memory of their own.
 pub(crate) fn block(rule: &mut Rule) {
     rule.block();
     for one in &mut rule.matches {

@@ -60,6 +60,8 @@ pub(crate) fn run(path: &Path, output: Output) -> Result<()> {
             Err(message) => found.push(Difference { state: State::Fail, file, object: String::new(), message }),
         }
     }
+    // A failed export leaves an empty file, which must not look like a clean result.
+    ensure!(!objects.is_empty() || !found.is_empty(), "{} has no objects to check", path.display());
     objects
         .sort_by_key(|(_, object)| STORED.iter().position(|kind| *kind == meta::kind(object)).unwrap_or(STORED.len()));
     let runtime = std::sync::Arc::new(tokio::runtime::Builder::new_multi_thread().enable_all().build()?);
@@ -118,7 +120,7 @@ async fn apply(server: &ApiServer, object: &Value) -> Vec<(State, String)> {
     }
     warnings
         .into_iter()
-        .map(|warning| (if warning.contains("answer 503") { State::Fail } else { State::Warn }, warning))
+        .map(|warning| (if warning.contains("return 503") { State::Fail } else { State::Warn }, warning))
         .collect()
 }
 
@@ -150,7 +152,8 @@ fn render(found: &[Difference], objects: usize) -> String {
     let rows = found.iter().map(|Difference { state, file, object, message }| {
         [if *state == State::Fail { "FAIL" } else { "warn" }, file, object, message].map(printable).to_vec()
     });
-    let summary = format!("Checked {objects} objects. Differences: {}.", found.len());
+    let plural = if objects == 1 { "" } else { "s" };
+    let summary = format!("Checked {objects} object{plural}. Differences: {}.", found.len());
     if found.is_empty() {
         summary
     } else {
