@@ -107,7 +107,10 @@ fn rejects_invalid_values_with_upstream_messages() {
     );
     check(
         json!({ "cronSpec": "* *", "size": "x" }),
-        &[r#"spec.size: Invalid value: "string": spec.size in body must be of type integer: "string""#],
+        &[
+            r#"spec.size: Invalid value: "string": spec.size in body must be of type integer: "string""#,
+            r#".spec.size: Invalid value: "x": should be a non-negative integer"#,
+        ],
     );
     check(
         json!({ "cronSpec": "* *", "mode": "x" }),

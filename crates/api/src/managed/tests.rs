@@ -90,7 +90,8 @@ fn identical_write_changes_nothing() {
 #[test]
 fn a_status_write_owns_only_status() {
     let node = type_info::of_kind("", "v1", "Node").expect("built in");
-    let live = json!({"metadata": {"name": "n"}});
+    let mut live = json!({"metadata": {"name": "n"}, "spec": {"unschedulable": true}});
+    update(None, &mut live, node, &writer("creator", "t2"));
     let mut new = json!({"metadata": {"name": "n", "labels": {"a": "b"}}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
     let by = Writer { subresource: "status", ignored: &["spec", "metadata"], ..writer("kubelet", "t1") };
     update(Some(&live), &mut new, node, &by);
@@ -102,7 +103,7 @@ fn a_status_write_owns_only_status() {
 
 #[test]
 fn old_update_managers_are_merged() {
-    let mut object = object(json!({}));
+    let mut object = written(None, object(json!({})), &writer("m00", "m00"));
     let managers: Vec<String> = (10..30).map(|number| format!("m{number}")).collect();
     for manager in &managers {
         let live = object.clone();
