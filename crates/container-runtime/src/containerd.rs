@@ -20,6 +20,7 @@ mod purge;
 mod sandbox;
 mod sandbox_container;
 mod shim_groups;
+mod stdin;
 mod stdio;
 mod store;
 mod tasks;

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 
 use super::Containerd;
 use super::sandbox::blocking;
+use super::stdin::Stdin;
 use super::tasks::{is_alive, is_gone};
 use crate::{ContainerId, Exec, ExecControl, ExecSpec, RuntimeError, TerminalSize, oci};
 
@@ -70,7 +71,7 @@ impl Containerd {
 
 /// This side of a command's streams.
 struct Streams {
-    stdin: Option<pipe::Sender>,
+    stdin: Option<Stdin>,
     stdout: pipe::Receiver,
     stderr: Option<pipe::Receiver>,
 }
@@ -109,10 +110,8 @@ impl Process {
     /// a writer reads as EOF.
     fn open(&self, stdin: bool, stderr: bool) -> io::Result<Streams> {
         let receiver = |name: &str| pipe::OpenOptions::new().open_receiver(self.dir.join(name));
-        // Open read-write, so that neither side blocks waiting for the other.
-        let sender = |name: &str| pipe::OpenOptions::new().read_write(true).open_sender(self.dir.join(name));
         Ok(Streams {
-            stdin: stdin.then(|| sender("stdin")).transpose()?,
+            stdin: stdin.then(|| Stdin::open(self.dir.join("stdin"))).transpose()?,
             stdout: receiver("stdout")?,
             stderr: stderr.then(|| receiver("stderr")).transpose()?,
         })
@@ -178,10 +177,11 @@ impl Process {
         let _ = self.containerd.tasks().kill(request).await;
     }
 
-    async fn pump(self, mut from: DuplexStream, mut to: pipe::Sender) {
-        // The copy fails once the command has exited.
-        let _ = tokio::io::copy(&mut from, &mut to).await;
-        drop(to);
+    async fn pump(self, mut from: DuplexStream, stdin: Stdin) {
+        // This fails once the command has exited.
+        if let Ok(mut to) = stdin.connect().await {
+            let _ = tokio::io::copy(&mut from, &mut to).await;
+        }
         let (container_id, exec_id) = (self.container.clone(), self.id.clone());
         let request = self.containerd.request(CloseIoRequest { container_id, exec_id, stdin: true });
         let _ = self.containerd.tasks().close_io(request).await;

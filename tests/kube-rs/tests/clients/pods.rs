@@ -25,11 +25,17 @@ pub(crate) async fn streams(client: &Client) -> Result<()> {
     let api: Api<Pod> = Api::default_namespaced(client.clone());
     let script = "echo first; echo second; mkdir /www; echo yes > /www/index.html; exec httpd -f -p 8080 -h /www";
     api.create(&PostParams::default(), &pod("streams", script)?).await?;
-    await_condition(api.clone(), "streams", conditions::is_pod_running()).await?;
-    exec(&api).await.context("exec")?;
-    logs(&api).await.context("logs")?;
-    forward(&api).await.context("port-forward")?;
-    evict(&api).await.context("eviction")
+    let start = async { Ok(await_condition(api.clone(), "streams", conditions::is_pod_running()).await.map(drop)?) };
+    in_time(start).await.context("start")?;
+    in_time(exec(&api)).await.context("exec")?;
+    in_time(logs(&api)).await.context("logs")?;
+    in_time(forward(&api)).await.context("port-forward")?;
+    in_time(evict(&api)).await.context("eviction")
+}
+
+/// Times out before the whole step does, so that the error names the part that hangs.
+async fn in_time(part: impl Future<Output = Result<()>>) -> Result<()> {
+    tokio::time::timeout(crate::LIMIT * 3 / 4, part).await?
 }
 
 async fn exec(api: &Api<Pod>) -> Result<()> {
