@@ -16,7 +16,7 @@ use std::{fs, thread};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::usage::Files;
+use crate::usage::{Files, oom_kills};
 use crate::{CgroupUsage, Resources};
 
 /// Maximum depth removed under a pod's cgroup. It covers containers that create nested cgroups.
@@ -71,14 +71,14 @@ impl Cgroups {
 
     /// Returns whether the OOM killer killed a process in this cgroup.
     pub(crate) fn oom_killed(&self, cgroup: &Path) -> bool {
-        let cgroup = relative(cgroup);
-        let file = match self {
+        oom_kills(&self.memory_events(relative(cgroup))) > 0
+    }
+
+    fn memory_events(&self, cgroup: &Path) -> String {
+        read(match self {
             Self::Unified(root) => root.join(cgroup).join("memory.events"),
             Self::PerController(root) => root.join("memory").join(cgroup).join("memory.oom_control"),
-        };
-        let text = fs::read_to_string(file).unwrap_or_default();
-        let count = text.lines().find_map(|line| line.strip_prefix("oom_kill "));
-        count.and_then(|count| count.trim().parse::<u64>().ok()).is_some_and(|count| count > 0)
+        })
     }
 
     /// Returns a cgroup's memory usage in bytes, or `None` if it is unavailable.
@@ -100,12 +100,14 @@ impl Cgroups {
                 cpu_nanos: String::new(),
                 memory: read(root.join(cgroup).join("memory.current")),
                 memory_stat: read(root.join(cgroup).join("memory.stat")),
+                memory_events: self.memory_events(cgroup),
             },
             Self::PerController(root) => Files {
                 cpu: read(root.join("cpu").join(cgroup).join("cpu.stat")),
                 cpu_nanos: read(root.join("cpuacct").join(cgroup).join("cpuacct.usage")),
                 memory: read(root.join("memory").join(cgroup).join("memory.usage_in_bytes")),
                 memory_stat: read(root.join("memory").join(cgroup).join("memory.stat")),
+                memory_events: self.memory_events(cgroup),
             },
         };
         files.read(self.is_unified())

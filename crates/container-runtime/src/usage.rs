@@ -16,6 +16,8 @@ pub(crate) struct Files {
     pub(crate) memory: String,
     /// `memory.stat`.
     pub(crate) memory_stat: String,
+    /// `memory.events`, or `memory.oom_control` on cgroup v1.
+    pub(crate) memory_events: String,
 }
 
 impl Files {
@@ -41,8 +43,14 @@ impl Files {
             working_set: memory.saturating_sub(signed(stat("inactive_file"))).max(0),
             resident: signed(stat(if unified { "anon" } else { "rss" })),
             page_faults: (stat("pgfault"), stat("pgmajfault")),
+            oom_kills: oom_kills(&self.memory_events),
         })
     }
+}
+
+/// Returns the number of OOM kills in [`Files::memory_events`].
+pub(crate) fn oom_kills(memory_events: &str) -> u64 {
+    stat_value(memory_events, "oom_kill")
 }
 
 /// Returns a value from a file of `name number` lines, or 0.
@@ -66,11 +74,13 @@ mod tests {
             working_set: 3096,
             resident: 2048,
             page_faults: (11, 1),
+            oom_kills: 2,
         };
         let unified = Files {
             cpu: "usage_usec 5000\nuser_usec 1\nnr_periods 9\nnr_throttled 2\nthrottled_usec 7\n".to_owned(),
             memory: "4096\n".to_owned(),
             memory_stat: "anon 2048\nfile 2048\ninactive_file 1000\npgfault 11\npgmajfault 1\n".to_owned(),
+            memory_events: "oom 3\noom_kill 2\noom_group_kill 1\n".to_owned(),
             ..Files::default()
         };
         assert_eq!(unified.read(true), Some(expect));
@@ -81,6 +91,7 @@ mod tests {
             memory_stat: "rss 1\ninactive_file 1\ntotal_rss 2048\ntotal_inactive_file 1000\n\
                           total_pgfault 11\ntotal_pgmajfault 1\n"
                 .to_owned(),
+            memory_events: "oom_kill_disable 0\nunder_oom 0\noom_kill 2\n".to_owned(),
         };
         assert_eq!(old.read(false), Some(expect));
         assert_eq!(Files::default().read(true), None);

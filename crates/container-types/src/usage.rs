@@ -19,4 +19,6 @@ pub struct CgroupUsage {
     pub resident: i64,
     /// Page faults as (total, major).
     pub page_faults: (u64, u64),
+    /// Number of processes that the OOM killer has killed. On cgroup v1, descendants are not included.
+    pub oom_kills: u64,
 }

@@ -26,6 +26,9 @@ pub(super) const CGROUP_METRICS: &[CgroupMetric] = &[
     ("container_memory_working_set_bytes", "gauge", "Memory working set, in bytes", |one| one.working_set as f64),
     ("container_memory_rss", "gauge", "Anonymous memory (RSS), in bytes", |one| one.resident as f64),
     ("container_memory_cache", "gauge", "Page cache memory, in bytes", |one| (one.memory - one.resident).max(0) as f64),
+    ("container_oom_events_total", "counter", "Number of processes killed for lack of memory", |one| {
+        one.oom_kills as f64
+    }),
 ];
 
 /// A network metric family: name, whether it counts received traffic, and value getter.

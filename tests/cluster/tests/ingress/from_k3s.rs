@@ -95,6 +95,7 @@ fn observed(sandbox: &Sandbox, kubectl: &Kubectl) -> Result<()> {
             r#"{"ingress":"private"}"#,
         ),
         ("prometheus", r#"nginx_ingress_controller_requests{namespace="a",ingress="plain"}"#, r#""status":"200""#),
+        ("prometheus", r#"container_oom_events_total{namespace="a"}"#, r#""container":"web""#),
         ("prometheus", r#"node_cpu_seconds_total{mode="idle"}"#, r#""node":"node-3""#),
     ] {
         eventually("the query has a result", 3 * PROPAGATION_LIMIT, || {
