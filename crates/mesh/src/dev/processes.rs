@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -70,11 +70,24 @@ pub(super) fn kill_until_gone(find: impl Fn() -> Result<Vec<Process>>) -> Result
         }
         // Signal all of them before waiting, so that they exit in parallel.
         let pidfd = alive.iter().map(kill_process).collect::<Result<Vec<_>, _>>()?;
+        // On cgroup v1 a frozen process does not die. runc freezes a container while it signals or updates it, and may
+        // just have been killed.
+        for process in &alive {
+            let cgroups = fs::read_to_string(format!("/proc/{}/cgroup", process.pid)).unwrap_or_default();
+            container_runtime::freezer::thaw(&pod_freezers(&cgroups));
+        }
         for (process, pidfd) in alive.iter().zip(pidfd) {
             ensure!(pidfd.is_none_or(|pidfd| wait_for_exit(&pidfd, deadline)), "{process:?} did not exit");
             killed.insert(process.pid);
         }
     }
+}
+
+/// Returns the cgroup v1 freezer directories of a process in a pod, given the text of `/proc/PID/cgroup`.
+fn pod_freezers(cgroups: &str) -> Vec<PathBuf> {
+    let own = cgroups.lines().find_map(|line| line.split_once(":freezer:/")).map_or("", |(_, path)| path);
+    let in_pods = Path::new(own).ancestors().take_while(|path| path.to_string_lossy().contains("/pods/"));
+    in_pods.map(|path| Path::new("/sys/fs/cgroup/freezer").join(path)).collect()
 }
 
 /// Kills a process and returns its pidfd, or `None` if it is already gone.
@@ -98,6 +111,21 @@ fn wait_for_exit(process: &OwnedFd, deadline: Instant) -> bool {
         match poll(&mut [PollFd::new(process, PollFlags::IN)], left.as_ref()) {
             Err(Errno::INTR) => {}
             found => return found.is_ok_and(|found| found > 0),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cgroups_of_pods_are_thawed() {
+        let expected =
+            ["mesh/a/pods/pod1/c", "mesh/a/pods/pod1"].map(|path| Path::new("/sys/fs/cgroup/freezer").join(path));
+        assert_eq!(pod_freezers("7:cpu:/other\n6:freezer:/mesh/a/pods/pod1/c\n"), expected);
+        for cgroups in ["6:freezer:/user.slice\n", "0::/mesh/a/pods/pod1/c\n", ""] {
+            assert!(pod_freezers(cgroups).is_empty(), "{cgroups}");
         }
     }
 }
