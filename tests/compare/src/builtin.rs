@@ -3,15 +3,18 @@
 //! One valid object of each kind is stored. Every mutation is a dry run, so cases are independent of each other and
 //! no controller acts on them. The schemas come from the reference.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context, Result};
 use base64::Engine;
 use cluster::SeededRng;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::schema::{FieldPath, Schema, Step, describe};
 use crate::server::{APPLY, JSON, JSON_PATCH, MERGE_PATCH, PROTOBUF, Request, Response, STRATEGIC_PATCH, YAML};
 use crate::session::{Resource, Session, api_path, text};
-use crate::{diff, mutate};
+use crate::{diff, mutate, reads};
 
 /// Types that many kinds embed, and the kind in which all their fields are mutated. Other kinds mutate a sample.
 const SHARED_TYPES: &[(&str, &str)] = &[("PodSpec", "Pod"), ("ObjectMeta", "ConfigMap")];
@@ -22,15 +25,29 @@ const SAMPLE: u64 = 20;
 /// How often to repeat an update if a controller changes the object meanwhile.
 const ATTEMPTS: usize = 4;
 
-/// Returns one valid object of each built-in kind.
-fn fixtures(namespace: &str) -> Result<Vec<Value>> {
+/// A valid object to mutate.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Fixture {
+    /// Tells a variant from the other fixtures of its kind. Empty for the minimal one.
+    name: String,
+    /// The prefixes of the paths to mutate.
+    fields: Vec<String>,
+    object: Value,
+}
+
+/// Returns one minimal object of each built-in kind, followed by the variants.
+fn fixtures(namespace: &str) -> Result<Vec<Fixture>> {
     let mut parameters = rcgen::CertificateParams::default();
     parameters.distinguished_name.push(rcgen::DnType::CommonName, "compare");
     let request = parameters.serialize_request(&rcgen::KeyPair::generate()?)?.pem()?;
     let request = base64::engine::general_purpose::STANDARD.encode(request);
-    Ok(serde_saphyr::from_str(
+    let minimal: Vec<Value> = serde_saphyr::from_str(
         &include_str!("fixtures.yaml").replace("NAMESPACE", namespace).replace("CERTIFICATE_REQUEST", &request),
-    )?)
+    )?;
+    let variants: Vec<Fixture> = serde_saphyr::from_str(include_str!("variants.yaml"))?;
+    let whole = |object| Fixture { name: String::new(), fields: vec![String::new()], object };
+    Ok(minimal.into_iter().map(whole).chain(variants).collect())
 }
 
 pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]) -> Result<()> {
@@ -38,9 +55,11 @@ pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]
     let class = json!({"metadata": {"name": "none"}, "spec": {"controller": "example.com/none"}});
     session.create("/apis/networking.k8s.io/v1/ingressclasses", &class)?;
     let mut document = (String::new(), Value::Null);
-    for mut base in fixtures(&session.namespace)? {
+    let mut discovered = BTreeSet::new();
+    for Fixture { name: variant, fields, object: mut base } in fixtures(&session.namespace)? {
         let (api_version, kind) = (text(&base["apiVersion"]).to_owned(), text(&base["kind"]).to_owned());
-        let name = format!("{api_version}/{kind}");
+        let suffix = if variant.is_empty() { variant } else { format!("({variant})") };
+        let name = format!("{api_version}/{kind}{suffix}");
         if document.0 != api_version {
             let path = format!("/openapi/v3{}", api_path(&api_version));
             document = (api_version.clone(), session.servers[0].require(&Request::get(&path))?);
@@ -50,7 +69,9 @@ pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]
         let resource = session.resource(&base)?.with_context(|| format!("the reference does not serve {name}"))?;
         let is_selected = |case: &str| only.is_empty() || only.iter().any(|part| case.contains(part));
         let mut cases = Vec::new();
-        for path in schema.paths() {
+        for path in
+            schema.paths().into_iter().filter(|path| fields.iter().any(|field| describe(path).starts_with(field)))
+        {
             for round in 0..rounds {
                 let case = format!("{name}{}#{round}", describe(&path));
                 if is_selected(&case) && is_sampled(&kind, &path, &mut mutate::rng(!seed, &case)) {
@@ -65,8 +86,15 @@ pub(crate) fn run(session: &mut Session, seed: u64, rounds: u64, only: &[String]
         if resource.is_stored && base["metadata"]["name"].is_null() {
             base["metadata"]["name"] = "compare".into();
         }
+        if discovered.insert(api_version.clone()) {
+            reads::discovery(session, &api_path(&api_version))?;
+        }
         let checkpoint = session.checkpoint();
         let mut subject = Subject::store(session, &name, resource, base)?;
+        if let Some(stored) = &mut subject.stored {
+            let path = stored.path.clone();
+            reads::table(session, &name, &path, |session| stored.refresh(session).map(|has_changed| !has_changed))?;
+        }
         for (case, path, round) in cases {
             let mut rng = mutate::rng(seed, &case);
             let mutated = mutate::mutate(&subject.base, &path, round, &mut rng);
@@ -245,9 +273,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fixtures_are_distinct_kinds() {
+    fn fixtures_have_distinct_names() {
         let all = fixtures("a").unwrap();
-        let kinds = all.iter().map(|object| (object["apiVersion"].as_str().unwrap(), object["kind"].as_str().unwrap()));
-        assert_eq!(kinds.collect::<std::collections::BTreeSet<_>>().len(), all.len());
+        let names = all.iter().map(|one| (text(&one.object["apiVersion"]), text(&one.object["kind"]), &one.name));
+        assert_eq!(names.collect::<BTreeSet<_>>().len(), all.len());
     }
 }

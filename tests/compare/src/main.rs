@@ -1,6 +1,6 @@
 //! Sends the same requests to Mesh and to a kube-apiserver (the reference), and prints every difference.
 //!
-//! Run it with `cargo xtask compare`. Reads, watches and controllers are not compared.
+//! Run it with `cargo xtask compare`. Lists, watches and controllers are not compared.
 
 mod admission;
 mod builtin;
@@ -8,6 +8,7 @@ mod diff;
 mod manifests;
 mod mutate;
 mod normalize;
+mod reads;
 mod report;
 mod schema;
 mod server;

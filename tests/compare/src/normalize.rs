@@ -56,6 +56,11 @@ pub(crate) fn object(value: &mut Value) {
                 match name.as_str() {
                     "resourceVersion" | "userInfo" if *value != "" => *value = MASK.into(),
                     "nodePort" | "healthCheckNodePort" if value.as_u64() >= Some(30_000) => *value = MASK.into(),
+                    // These annotations hold JSON, whose keys may be in any order.
+                    _ if name.starts_with("autoscaling.alpha.kubernetes.io/") => {
+                        *value = serde_json::from_str(text(value)).unwrap_or_else(|_| value.clone());
+                        object(value);
+                    }
                     "clusterIP" | "clusterIPs" => mask_addresses(value),
                     _ => object(value),
                 }

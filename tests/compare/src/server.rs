@@ -21,6 +21,9 @@ pub(crate) const MANAGER: &str = "compare";
 /// Longer than an API server's own request timeout.
 const TIMEOUT: Duration = Duration::from_secs(70);
 
+/// The status code that stands for a dropped connection. No server returns it.
+const NO_RESPONSE: u16 = 599;
+
 /// An API request.
 #[derive(Clone, Debug)]
 pub(crate) struct Request {
@@ -104,8 +107,17 @@ impl Server {
         Ok(server)
     }
 
+    /// Sends a request. If the server drops the connection but keeps running, as kube-apiserver does when a handler
+    /// panics, the response has the code [`NO_RESPONSE`].
     pub(crate) fn send(&mut self, request: &Request) -> Result<Response> {
-        let response = self.send_accepting(request, JSON)?;
+        let response = match self.send_accepting(request, JSON) {
+            Ok(response) => response,
+            Err(error) if self.send_accepting(&Request::get("/version"), JSON).is_err() => return Err(error),
+            Err(error) => {
+                let body = json!({"message": error.root_cause().to_string()});
+                return Ok(Response { code: NO_RESPONSE, body, ..Response::default() });
+            }
+        };
         let warnings = response.headers.iter().filter(|(name, _)| name == "warning");
         let warnings = warnings.map(|(_, value)| value.trim_start_matches("299 - ").to_owned()).collect();
         Ok(Response { code: response.code, body: response.json(), warnings, reviews: Vec::new() })
