@@ -11,6 +11,7 @@ use super::workload::{count, fill, not_negative, status};
 use super::{Column, Ctx, Hooks, Kind, OtherVersion, Storage};
 use crate::field::{Errors, Path};
 
+mod annotations;
 mod v1;
 mod validate;
 
@@ -40,7 +41,7 @@ pub static HORIZONTAL_POD_AUTOSCALER_V1: Kind = Kind {
     columns: &[
         NAME,
         Column::text("Reference", "The scaled object.", 0, |one, _| reference(one).into()),
-        Column::text("Targets", "Current and target CPU utilization.", 0, |one, _| v1::targets(one).into()),
+        Column { cell: |one, _| v1::targets(one).into(), ..COLUMNS[2] },
         COLUMNS[3],
         COLUMNS[4],
         COLUMNS[5],

@@ -49,13 +49,13 @@ fn rejects_invalid_specs() {
 fn v1_conversion_is_lossless() {
     let pods = json!({ "type": "Pods", "pods": { "metric": { "name": "rps" }, "target": { "type": "AverageValue", "averageValue": "5" } } });
     let spec =
-        json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [cpu_metric(50), pods], "behavior": {} });
+        json!({ "maxReplicas": 3, "scaleTargetRef": target("web"), "metrics": [pods, cpu_metric(50)], "behavior": {} });
     let stored = defaulted(spec);
     let mut seen = stored.clone();
     HORIZONTAL_POD_AUTOSCALER_V1.from_storage(&mut seen);
     assert_eq!(seen["spec"]["targetCPUUtilizationPercentage"], 50);
     assert!(seen["spec"].get("metrics").is_none());
-    assert_eq!(v1::targets(&seen), "cpu: <unknown>/50%");
+    assert_eq!(v1::targets(&seen), "<unknown>/5, cpu: <unknown>/50%");
     HORIZONTAL_POD_AUTOSCALER_V1.to_storage(&mut seen);
     assert_eq!(seen, stored);
 }

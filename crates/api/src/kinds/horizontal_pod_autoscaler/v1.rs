@@ -1,22 +1,13 @@
 //! Conversion between autoscaling/v1 and v2.
 //!
-//! v1 has only one metric, CPU utilization. As upstream, the other fields are carried in annotations, but here in their
-//! v2 form.
+//! v1 has only one metric, CPU utilization. As upstream, the other fields are carried in annotations.
 
 use api_json::{Value, json};
 
-use super::super::columns::UNKNOWN;
-use super::super::read::{items, plain, text};
+use super::super::read::{items, text};
+use super::annotations::Carried;
 use super::{cpu_metric, object};
 use crate::meta;
-
-/// Fields that v1 lacks, and the annotations that carry them.
-const CARRIED: &[(&str, &str, &str)] = &[
-    ("spec", "metrics", "autoscaling.alpha.kubernetes.io/metrics"),
-    ("spec", "behavior", "autoscaling.alpha.kubernetes.io/behavior"),
-    ("status", "currentMetrics", "autoscaling.alpha.kubernetes.io/current-metrics"),
-    ("status", "conditions", "autoscaling.alpha.kubernetes.io/conditions"),
-];
 
 /// Returns whether a metric is CPU utilization, which v1 has a field for.
 fn is_cpu_utilization(metric: &Value) -> bool {
@@ -30,15 +21,16 @@ pub(super) fn to_storage(one: &mut Value) {
     if let Some(status) = one.get_mut("status").and_then(Value::as_object_mut) {
         status.retain(|name, count| name != "currentReplicas" || *count != 0);
     }
-    for (part, field, annotation) in CARRIED {
-        let carried = meta::annotation(one, annotation).and_then(|text| serde_json::from_str::<Value>(text).ok());
+    for carried in Carried::ALL {
+        let (part, field, annotation) = carried.names();
+        let carried = meta::annotation(one, annotation).and_then(|text| carried.decode(text));
         if let Some(annotations) = one.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut) {
             annotations.remove(annotation);
         }
         if let Some(carried) = carried
             && let Some(into) = object(one, part)
         {
-            into.insert(*field, carried);
+            into.insert(field, carried);
         }
     }
     if one.pointer("/metadata/annotations").and_then(Value::as_object).is_some_and(api_json::Map::is_empty) {
@@ -46,12 +38,13 @@ pub(super) fn to_storage(one: &mut Value) {
     }
     let percent = object(one, "spec").and_then(|spec| spec.remove("targetCPUUtilizationPercentage"));
     if let Some(percent) = percent.as_ref().and_then(Value::as_i64) {
-        let metrics = std::iter::once(cpu_metric(percent)).chain(items(one, "/spec/metrics").iter().cloned());
+        let metrics = items(one, "/spec/metrics").iter().cloned().chain([cpu_metric(percent)]);
         one["spec"]["metrics"] = metrics.collect::<Vec<_>>().into();
     }
     let percent = one.get_mut("status").and_then(Value::as_object_mut);
     let percent = percent.and_then(|status| status.remove("currentCPUUtilizationPercentage"));
-    if let Some(percent) = percent.as_ref().and_then(Value::as_i64) {
+    let is_annotated = items(one, "/status/currentMetrics").iter().any(is_cpu_utilization);
+    if let Some(percent) = percent.as_ref().and_then(Value::as_i64).filter(|_| !is_annotated) {
         let own =
             json!({ "type": "Resource", "resource": { "name": "cpu", "current": { "averageUtilization": percent } } });
         let metrics = std::iter::once(own).chain(items(one, "/status/currentMetrics").iter().cloned());
@@ -65,25 +58,25 @@ pub(super) fn from_storage(one: &mut Value) {
         // It is required in v1 only.
         status.entry("currentReplicas").or_insert_with(|| json!(0));
     }
-    for (part, list, field, percent) in [
-        ("spec", "metrics", "targetCPUUtilizationPercentage", "/resource/target/averageUtilization"),
-        ("status", "currentMetrics", "currentCPUUtilizationPercentage", "/resource/current/averageUtilization"),
-    ] {
-        let Some(all) = one.get_mut(part).and_then(|part| part.get_mut(list)).and_then(Value::as_array_mut) else {
-            continue;
-        };
-        let Some(at) = all.iter().position(is_cpu_utilization) else { continue };
-        let own = all.remove(at);
-        one[part][field] = own.pointer(percent).cloned().unwrap_or_default();
+    if let Some(metrics) = one.pointer_mut("/spec/metrics").and_then(Value::as_array_mut)
+        && let Some(at) = metrics.iter().position(is_cpu_utilization)
+    {
+        let cpu = metrics.remove(at);
+        one["spec"]["targetCPUUtilizationPercentage"] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
-    for (part, field, annotation) in CARRIED {
-        let taken = one.get_mut(*part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
+    // Unlike in the spec, this metric is in the annotation too.
+    if let Some(cpu) = items(one, "/status/currentMetrics").iter().find(|metric| is_cpu_utilization(metric)).cloned() {
+        one["status"]["currentCPUUtilizationPercentage"] = cpu["resource"]["current"]["averageUtilization"].clone();
+    }
+    for carried in Carried::ALL {
+        let (part, field, annotation) = carried.names();
+        let taken = one.get_mut(part).and_then(Value::as_object_mut).and_then(|part| part.remove(field));
         let is_empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         let Some(taken) = taken.filter(|taken| !is_empty(taken)) else { continue };
         if let Some(annotations) = meta::get_mut(one)
             && let Some(annotations) = annotations.entry("annotations").or_insert_with(|| json!({})).as_object_mut()
         {
-            annotations.insert(*annotation, taken.to_string().into());
+            annotations.insert(annotation, carried.encode(&taken).into());
         }
     }
 }
@@ -95,11 +88,9 @@ pub(super) fn as_v2(one: &mut Value, act: impl FnOnce(&mut Value)) {
     from_storage(one);
 }
 
-/// Formats the Targets cell.
+/// Formats the Targets cell, which includes the metrics in the annotations.
 pub(super) fn targets(one: &Value) -> String {
-    let percent = |pointer: &str, none: &str| {
-        one.pointer(pointer).map_or_else(|| none.to_owned(), |is| format!("{}%", plain(is)))
-    };
-    let now = percent("/status/currentCPUUtilizationPercentage", UNKNOWN);
-    format!("cpu: {now}/{}", percent("/spec/targetCPUUtilizationPercentage", "<auto>"))
+    let mut v2 = one.clone();
+    to_storage(&mut v2);
+    super::targets(&v2)
 }
