@@ -4,6 +4,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use crate::field::{Errors, Path};
+
 /// Parses an IP address.
 ///
 /// # Errors
@@ -24,6 +26,21 @@ pub fn range(text: &str) -> Result<(IpAddr, u8), &'static str> {
     let bits: u8 = length.parse().ok().filter(|_| plain).ok_or(WHY)?;
     let most = if address.is_ipv4() { 32 } else { 128 };
     if bits > most { Err(WHY) } else { Ok((address, bits)) }
+}
+
+/// Reports a valid CIDR that programs interpret differently: as its network, or as the one address. Earlier releases
+/// accepted these, so call this from a ratcheted check.
+pub(crate) fn check_unambiguous(text: &str, path: &Path<'_>, errors: &mut Errors) {
+    let Ok((address, length)) = range(text) else { return };
+    let bits = match address {
+        IpAddr::V4(four) => u128::from(four.to_bits()) << 96,
+        IpAddr::V6(six) => six.to_bits(),
+    };
+    if address.to_canonical() != address {
+        errors.invalid(path, text, "must not have an IPv4-mapped IPv6 address");
+    } else if bits.checked_shl(length.into()).is_some_and(|host| host != 0) {
+        errors.invalid(path, text, "must not have bits set beyond the prefix length");
+    }
 }
 
 /// Returns the address at `offset` from a network address. The `kubernetes` Service uses offset 1 and DNS uses offset
@@ -102,6 +119,17 @@ mod tests {
             assert_eq!(range(text).is_ok(), good, "{text}");
         }
         assert!(range("10.0.0.0/+8").is_err());
+    }
+
+    #[test]
+    fn reports_ambiguous_cidrs() {
+        let is_reported = |text: &&str| {
+            let mut errors = Errors::new();
+            check_unambiguous(text, &Path::new("cidr"), &mut errors);
+            !errors.is_empty()
+        };
+        assert!(["10.0.0.1/24", "1.0.0.0/0", "fd00::1/127", "::ffff:10.0.0.0/120"].iter().all(is_reported));
+        assert!(!["10.0.0.0/24", "10.0.0.1/32", "0.0.0.0/0", "fd00::1/128", "malformed"].iter().any(is_reported));
     }
 
     #[test]

@@ -76,14 +76,18 @@ pub fn remove(status: &mut Value, kind: &str) {
 
 /// Validates `status.conditions` as standard `metav1.Condition`s.
 pub(crate) fn validate(object: &Value, errors: &mut Errors) {
+    validate_list(items(object, "/status/conditions"), &Path::new("status").child("conditions"), errors);
+}
+
+/// Validates a list of standard `metav1.Condition`s.
+pub(crate) fn validate_list(conditions: &[Value], list: &Path<'_>, errors: &mut Errors) {
     const STATUSES: &[&str] = &["False", "True", "Unknown"];
     const REASON_MAX: usize = 1024;
     const MESSAGE_MAX: usize = 32 * 1024;
     const REASON_RULE: &str = "a condition reason must start with alphabetic character, optionally followed by a string \
                                of alphanumeric characters or '_,:', and must end with an alphanumeric character or '_'";
-    let status = Path::new("status");
-    let (list, mut seen) = (status.child("conditions"), std::collections::BTreeSet::new());
-    for (index, condition) in object["status"]["conditions"].as_array().into_iter().flatten().enumerate() {
+    let mut seen = std::collections::BTreeSet::new();
+    for (index, condition) in conditions.iter().enumerate() {
         let at = list.index(index);
         let [kind, status, reason] =
             ["type", "status", "reason"].map(|field| condition[field].as_str().unwrap_or_default());

@@ -137,10 +137,7 @@ fn check_conversion(conversion: &Value, errors: &mut Errors) {
     let review_versions = items(conversion, "/webhook/conversionReviewVersions");
     match (strategy, client) {
         ("Webhook", None) => errors.required(&at, "required when strategy is set to Webhook"),
-        ("Webhook", Some(client)) => {
-            parts::client(client, &at, errors);
-            parts::bundle(client, &at, errors);
-        }
+        ("Webhook", Some(client)) => parts::client(client, &at, errors),
         ("None", _) => {
             const WHY: &str = "should not be set when strategy is not set to Webhook";
             _ = client.is_some().then(|| errors.forbidden(&at, WHY));
@@ -170,6 +167,13 @@ pub(crate) fn check_update(new: &Value, old: &Value, errors: &mut Errors) {
         let (names, path) = (SPEC.child("names"), pointer.rsplit('/').next().unwrap_or_default());
         let parent = if pointer.contains("/names/") { &names } else { &SPEC };
         errors.invalid(&parent.child(path), text(new, pointer), WHY);
+    }
+    // Charts create the CRD with a placeholder, which a controller replaces later.
+    let bundle_of = |crd: &Value| text(crd, "/spec/conversion/webhook/clientConfig/caBundle").to_owned();
+    let (bundle, conversion) = (bundle_of(new), SPEC.child("conversion"));
+    if established && parts::is_bundle(&bundle_of(old)) && !parts::is_bundle(&bundle) {
+        let why = "unable to load root certificates: unable to parse bytes as PEM block";
+        errors.invalid(&conversion.child("webhookClientConfig").child("caBundle"), bundle, why);
     }
     check_stored_versions(new, errors);
 }

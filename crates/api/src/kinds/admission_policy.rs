@@ -11,6 +11,7 @@ use super::webhook_configuration::GROUP;
 use super::workload::{self, fill, number, status};
 use super::{Column, Ctx, Hooks, Kind, Storage};
 use crate::meta;
+use crate::selector::Labels;
 
 mod ratcheted;
 mod type_check;
@@ -136,7 +137,11 @@ const BINDING: &[Column] = &[
         reference.map_or_else(
             || "<unset>".into(),
             |reference| match (text(reference, "/namespace"), text(reference, "/name")) {
-                ("", name) => name.into(),
+                (_, "") => Labels::from_object(&reference["selector"])
+                    .map(|labels| labels.to_string())
+                    .unwrap_or_default()
+                    .into(),
+                ("", name) => format!("*/{name}").into(),
                 (namespace, name) => format!("{namespace}/{name}").into(),
             },
         )

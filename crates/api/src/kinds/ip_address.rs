@@ -48,7 +48,10 @@ fn parent(address: &Value) -> String {
         "" => part("resource").to_lowercase(),
         group => format!("{}.{group}", part("resource")).to_lowercase(),
     };
-    format!("{resource}/{}/{}", part("namespace"), part("name"))
+    match part("namespace") {
+        "" => format!("{resource}/{}", part("name")),
+        namespace => format!("{resource}/{namespace}/{}", part("name")),
+    }
 }
 
 const SPEC: Path<'static> = Path::new("spec");

@@ -38,7 +38,7 @@ pub static NETWORK_POLICY: Kind = Kind {
         }),
         AGE,
     ],
-    hooks: Hooks { default, prepare_create, prepare_update, validate, ..Hooks::NONE },
+    hooks: Hooks { default, prepare_create, prepare_update, validate, validate_ratcheted, ..Hooks::NONE },
 };
 
 const SPEC: Path<'static> = Path::new("spec");
@@ -157,6 +157,26 @@ fn check_block(block: &Value, path: &Path<'_>, errors: &mut Errors) {
             Ok(_) => errors.invalid(&parent.index(index), part, "must be a strict subset of `cidr`"),
             Err(why) => errors.invalid(&parent.index(index), part, why),
         }
+    }
+}
+
+fn validate_ratcheted(policy: &Value, errors: &mut Errors) {
+    for (direction, peers) in [("ingress", "from"), ("egress", "to")] {
+        let rules = SPEC.child(direction);
+        for (index, rule) in items(&policy["spec"][direction], "").iter().enumerate() {
+            let rule_path = rules.index(index);
+            let list = rule_path.child(peers);
+            for (index, peer) in items(&rule[peers], "").iter().enumerate() {
+                check_unambiguous(&peer["ipBlock"], &list.index(index).child("ipBlock"), errors);
+            }
+        }
+    }
+}
+
+fn check_unambiguous(block: &Value, path: &Path<'_>, errors: &mut Errors) {
+    address::check_unambiguous(text(block, "/cidr"), &path.child("cidr"), errors);
+    for (index, part) in items(block, "/except").iter().filter_map(Value::as_str).enumerate() {
+        address::check_unambiguous(part, &path.child("except").index(index), errors);
     }
 }
 

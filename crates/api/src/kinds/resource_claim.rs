@@ -54,6 +54,7 @@ pub static RESOURCE_CLAIM: Kind = Kind {
         prepare_create: |claim, _: &Ctx| claim["status"] = json!({}),
         prepare_update: |new, old| carry_over(new, old, "status"),
         validate: |claim, errors| spec(&claim["spec"], &Path::new("spec"), errors),
+        validate_ratcheted: status::validate_ratcheted,
         validate_update: keep_spec,
         validate_subresource: Some(|_, new, old, errors| status::validate(new, old, errors)),
         ..Hooks::NONE
@@ -125,6 +126,9 @@ fn keep_spec(new: &Value, old: &Value, errors: &mut Errors) {
     let [after, before] = [new, old].map(|object| {
         let mut spec = object["spec"].clone();
         remove_zero_counts(&mut spec);
+        // Earlier releases did not fill in `devices`.
+        let claim_spec = if spec.get("spec").is_some() { &mut spec["spec"] } else { &mut spec };
+        super::read::child(claim_spec, "devices");
         spec
     });
     if after != before {

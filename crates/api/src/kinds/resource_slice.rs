@@ -94,6 +94,11 @@ fn validate(slice: &Value, errors: &mut Errors) {
     if number("generation") < 0 {
         errors.invalid(&path.child("generation"), number("generation"), "must be greater than or equal to zero");
     }
+    if let Some(selector) = spec.get("nodeSelector").filter(|selector| items(selector, "/nodeSelectorTerms").len() != 1)
+    {
+        let (path, terms) = (SPEC.child("nodeSelector"), selector["nodeSelectorTerms"].clone());
+        errors.invalid(&path.child("nodeSelectorTerms"), terms, "must have exactly one node selector term");
+    }
     let why = "exactly one of `nodeName`, `nodeSelector`, `allNodes`, `perDeviceNodeSelection` is required";
     match node_selection(spec, &["allNodes", "perDeviceNodeSelection"], &SPEC, errors).as_slice() {
         [] => errors.required(&SPEC, why),
@@ -138,13 +143,8 @@ fn node_selection(of: &Value, flags: &[&str], path: &Path<'_>, errors: &mut Erro
         }
     }
     if let Some(selector) = of.get("nodeSelector") {
-        let path = path.child("nodeSelector");
         given.push("`nodeSelector`".to_owned());
-        node_selector(selector, &path, errors);
-        if items(selector, "/nodeSelectorTerms").len() != 1 {
-            let terms = selector["nodeSelectorTerms"].clone();
-            errors.invalid(&path.child("nodeSelectorTerms"), terms, "must have exactly one node selector term");
-        }
+        node_selector(selector, &path.child("nodeSelector"), errors);
     }
     for field in flags {
         match of.get(*field) {

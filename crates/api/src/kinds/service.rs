@@ -50,6 +50,7 @@ pub static SERVICE: Kind = Kind {
         prepare_create: update::prepare_create,
         prepare_update: update::prepare_update,
         validate: validate::validate,
+        validate_ratcheted: validate::validate_ratcheted,
         validate_update: validate::validate_update,
         validate_subresource: Some(status::validate),
         warnings: warnings::of,

@@ -4,8 +4,7 @@
 use api_json::Value;
 
 use super::columns::{AGE, NAME};
-use super::read::items;
-use super::{ALL_VERBS, CREATE, Column, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
+use super::{ALL_VERBS, CREATE, Hooks, Kind, NameRule, OWNER_INDEXES, Storage, Subresource};
 
 /// Core v1 ServiceAccount.
 pub static SERVICE_ACCOUNT: Kind = Kind {
@@ -25,7 +24,7 @@ pub static SERVICE_ACCOUNT: Kind = Kind {
     name_rule: NameRule::DnsSubdomain,
     fields: &[],
     indexes: OWNER_INDEXES,
-    columns: &[NAME, SECRETS, AGE],
+    columns: &[NAME, AGE],
     hooks: Hooks {
         prepare_create: |account, _| keep_secret_names(account),
         prepare_update: |account, _| keep_secret_names(account),
@@ -42,9 +41,6 @@ const TOKEN: Subresource = Subresource {
     verbs: CREATE,
     prepare_update: |_, _| {},
 };
-
-const SECRETS: Column =
-    Column::text("Secrets", "Number of secrets it lists.", 0, |object, _| Value::from(items(object, "/secrets").len()));
 
 /// Reduces each entry of `secrets` to its name.
 fn keep_secret_names(account: &mut Value) {

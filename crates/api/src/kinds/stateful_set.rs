@@ -108,8 +108,8 @@ fn default_strategy(strategy: &mut Value) {
 /// Applies defaults to a volume claim template.
 fn default_claim(claim: &mut Value) {
     let Some(fields) = claim.as_object_mut() else { return };
-    fields.entry("apiVersion").or_insert_with(|| "v1".into());
-    fields.entry("kind").or_insert_with(|| "PersistentVolumeClaim".into());
+    fields.insert("apiVersion", "v1".into());
+    fields.insert("kind", "PersistentVolumeClaim".into());
     persistent_volume_claim::default_spec(claim);
     if let Some(status) = child(claim, "status") {
         status.entry("phase").or_insert_with(|| "Pending".into());

@@ -249,6 +249,16 @@ fn table_matches_kubectl() {
     };
     let meta = json!({ "name": "x", "creationTimestamp": "2026-01-01T00:00:00Z" });
     check(&config_map::CONFIG_MAP, json!({ "metadata": meta, "data": { "a": "" } }), json!(["x", 1, "10m"]));
+    check(&service_account::SERVICE_ACCOUNT, json!({ "metadata": meta }), json!(["x", "10m"]));
+    let parent = json!({ "parentRef": { "resource": "nodes", "name": "a" } });
+    check(&ip_address::IP_ADDRESS, json!({ "metadata": meta, "spec": parent }), json!(["x", "nodes/a", "10m"]));
+    let binding = by_kind("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicyBinding").expect("built in");
+    for (reference, cell) in
+        [(json!({ "name": "a" }), "*/a"), (json!({ "selector": { "matchLabels": { "a": "b" } } }), "a=b")]
+    {
+        let spec = json!({ "policyName": "p", "paramRef": reference });
+        check(binding, json!({ "metadata": meta, "spec": spec }), json!(["x", "p", cell, "10m"]));
+    }
     check(
         &node::NODE,
         json!({ "metadata": { "name": "x", "labels": { "node-role.kubernetes.io/voter": "" } },

@@ -36,9 +36,12 @@ pub static VOLUME_ATTACHMENT: Kind = Kind {
     ],
     columns: &[
         NAME,
-        Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| {
-            text(one, "/spec/attacher").into()
-        }),
+        Column {
+            format: "name",
+            ..Column::text("Attacher", "The driver that attaches the volume.", 0, |one, _| {
+                text(one, "/spec/attacher").into()
+            })
+        },
         Column::text("PV", "The PersistentVolume to attach.", 0, |one, _| {
             text(one, "/spec/source/persistentVolumeName").into()
         }),

@@ -31,6 +31,7 @@ const OPTIONAL_BY_VALUE: &[(&str, &str)] = &[
     ("PersistentVolumeClaimSpec", "resources"),
     ("PodTemplate", "template"),
     ("ReplicaSetSpec", "template"),
+    ("ResourceClaimSpec", "devices"),
     ("ServiceStatus", "loadBalancer"),
     ("StatefulSetSpec", "updateStrategy"),
 ];

@@ -59,6 +59,10 @@ fn patched(
         BodyType::StrategicPatch => gotext::plain(patch),
         _ => new.to_string(),
     };
+    // Check this first, because decoding drops an empty string.
+    if new["apiVersion"] == "" && request.body_type != BodyType::StrategicPatch {
+        return Err(ApiError::bad_request("a patch may not clear apiVersion"));
+    }
     let unknown = target.kind.conform(&mut new).map_err(|error| invalid_patch(shown(&new), &error))?;
     let field_errors = [duplicates.clone(), unknown].concat();
     if options.validation == Mode::Strict && !field_errors.is_empty() {

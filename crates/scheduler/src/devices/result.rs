@@ -109,7 +109,9 @@ fn selector(chosen: &[&Chosen<'_>], node: &Node) -> Option<Value> {
     let mut term: Map = Map::new();
     for Chosen { offer, .. } in chosen {
         let access = offer.slice.access_of(offer.device);
-        if offer.device.binds_to_node || matches!(access, NodeAccess::Node(_)) {
+        // Alternative terms cannot be merged into one, so such a device is tied to the chosen node too.
+        let has_alternatives = matches!(&access, NodeAccess::Selected(terms, _) if terms.len() > 1);
+        if offer.device.binds_to_node || has_alternatives || matches!(access, NodeAccess::Node(_)) {
             let name = json!([{ "key": "metadata.name", "operator": "In", "values": [node.name] }]);
             return Some(json!({ "nodeSelectorTerms": [{ "matchFields": name }] }));
         }

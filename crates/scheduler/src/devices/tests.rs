@@ -170,6 +170,10 @@ fn respects_slice_node_selection() {
     assert_eq!(selector(&at(json!({ "allNodes": true }))), None);
     let field = "/nodeSelectorTerms/0/matchFields/0/values/0";
     assert_eq!(selector(&each).unwrap().pointer(field), Some(&json!("b")));
+    let in_zone = |zone: &str| json!({ "matchExpressions": [{ "key": "zone", "operator": "In", "values": [zone] }] });
+    let mut either = at(json!({ "perDeviceNodeSelection": true }));
+    either[0]["spec"]["devices"][0]["nodeSelector"] = json!({ "nodeSelectorTerms": [in_zone("y"), in_zone("z")] });
+    assert_eq!(selector(&either).unwrap().pointer(field), Some(&json!("b")));
 }
 
 #[test]

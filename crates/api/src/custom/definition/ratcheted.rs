@@ -1,10 +1,13 @@
 //! Checks of a CRD that stored CRDs may fail. See [`crate::kinds::Hooks::validate_ratcheted`].
 
+use std::collections::BTreeSet;
+
 use api_json::Value;
 
 use super::SPEC;
 use crate::field::{Errors, Path};
 use crate::kinds::read::{entries, is_true, items, text};
+use crate::{gotext, names};
 
 /// Validates the versions. As in `version`, a field that is identical in all of them is reported once.
 pub(crate) fn check(definition: &Value, errors: &mut Errors) {
@@ -13,13 +16,7 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
     let (shared_columns, shared_schema) = (is_shared("additionalPrinterColumns"), is_shared("schema"));
     for (index, version) in versions.iter().enumerate() {
         let own = parent.index(index);
-        if let Some(warning) = version.get("deprecationWarning").filter(|_| !is_true(version, "/deprecated")) {
-            errors.invalid(
-                &own.child("deprecationWarning"),
-                warning.clone(),
-                "can only be set for deprecated versions",
-            );
-        }
+        deprecation_warning(version, &own.child("deprecationWarning"), errors);
         if !shared_columns || index == 0 {
             columns(version, if shared_columns { &SPEC } else { &own }, errors);
         }
@@ -36,7 +33,31 @@ pub(crate) fn check(definition: &Value, errors: &mut Errors) {
             schema(root, &at, errors);
         }
     }
+    review_versions(definition, errors);
     super::check_names(&definition["status"]["acceptedNames"], &Path::new("status").child("acceptedNames"), errors);
+}
+
+fn deprecation_warning(version: &Value, at: &Path<'_>, errors: &mut Errors) {
+    let Some(warning) = version["deprecationWarning"].as_str() else { return };
+    let why = match warning.len() {
+        _ if !is_true(version, "/deprecated") => "can only be set for deprecated versions",
+        0 => "must not be an empty string",
+        257.. => "must be <= 256 characters long",
+        _ if !warning.chars().all(gotext::is_print) => "must only contain printable UTF-8 characters",
+        _ => return,
+    };
+    errors.invalid(at, warning, why);
+}
+
+fn review_versions(definition: &Value, errors: &mut Errors) {
+    let (conversion, mut seen) = (SPEC.child("conversion"), BTreeSet::new());
+    let list = conversion.child("conversionReviewVersions");
+    let versions = items(definition, "/spec/conversion/webhook/conversionReviewVersions");
+    for (index, version) in versions.iter().filter_map(Value::as_str).enumerate() {
+        let problems =
+            if seen.insert(version) { names::dns1035_label(version) } else { vec!["duplicate version".into()] };
+        problems.into_iter().for_each(|why| errors.invalid(&list.index(index), version, why));
+    }
 }
 
 fn columns(version: &Value, at: &Path<'_>, errors: &mut Errors) {

@@ -12,10 +12,14 @@ use crate::kinds::device::{LIST_MAX, binding, bounded, configs, distinct, label,
 use crate::kinds::pod::validate::remote::driver;
 use crate::kinds::pod::validate::scheduling::node_selector;
 use crate::kinds::read::{items, text};
-use crate::meta;
+use crate::{address, condition, meta};
 
 /// Maximum number of entries in `reservedFor`.
 const USERS_MAX: usize = 256;
+
+/// Maximum numbers of conditions and IP addresses in a device's status.
+const CONDITIONS_MAX: usize = 8;
+const IPS_MAX: usize = 16;
 
 const SOURCES: &[&str] = &["FromClaim", "FromClass"];
 
@@ -92,6 +96,44 @@ fn device(one: &Value, known: &BTreeSet<Id<'_>>, path: &Path<'_>, errors: &mut E
     }
     if let Some(data) = one.get("data") {
         raw(Some(data), &path.child("data"), errors);
+    }
+}
+
+/// Validates what drivers report about their devices.
+pub(super) fn validate_ratcheted(claim: &Value, errors: &mut Errors) {
+    let (status, mut seen) = (Path::new("status"), BTreeSet::new());
+    let list = status.child("devices");
+    for (index, device) in items(claim, "/status/devices").iter().enumerate() {
+        let path = list.index(index);
+        if !seen.insert(id(device)) {
+            errors.duplicate(&path, id(device)[..3].join("/"));
+        }
+        let conditions = path.child("conditions");
+        condition::validate_list(
+            bounded(items(device, "/conditions"), CONDITIONS_MAX, &conditions, errors),
+            &conditions,
+            errors,
+        );
+        network_data(&device["networkData"], &path.child("networkData"), errors);
+    }
+}
+
+fn network_data(data: &Value, path: &Path<'_>, errors: &mut Errors) {
+    for (field, max) in [("interfaceName", 256), ("hardwareAddress", 128)] {
+        if text(&data[field], "").len() > max {
+            errors.too_long(&path.child(field), max);
+        }
+    }
+    let list = path.child("ips");
+    let ips = bounded(items(data, "/ips"), IPS_MAX, &list, errors).iter().filter_map(Value::as_str);
+    distinct(ips.clone(), &list, errors);
+    for (index, ip) in ips.enumerate() {
+        let why = match address::range(ip).map(|(address, length)| format!("{address}/{length}")) {
+            Ok(canonical) if canonical == ip => continue,
+            Ok(canonical) => format!("must be in canonical form ({canonical:?})"),
+            Err(_) => "must be a valid address in CIDR form, (e.g. 10.9.8.7/24 or 2001:db8::1/64)".to_owned(),
+        };
+        errors.invalid(&list.index(index), ip, why);
     }
 }
 

@@ -26,6 +26,10 @@ pub(super) fn default(service: &mut Value) {
     if matches!(of.as_str(), "ClusterIP" | "NodePort" | "LoadBalancer") {
         spec.entry("internalTrafficPolicy").or_insert_with(|| "Cluster".into());
     }
+    // An invalid value is left for validation to reject.
+    if of == "ExternalName" && spec.get("internalTrafficPolicy").is_some_and(|is| is == "Cluster" || is == "Local") {
+        spec.remove("internalTrafficPolicy");
+    }
     if of == "LoadBalancer" {
         set_default(spec, "allocateLoadBalancerNodePorts", true);
         ingress_modes(service);

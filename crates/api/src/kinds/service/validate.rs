@@ -225,6 +225,14 @@ fn check_balancer(service: &Value, errors: &mut Errors) {
     }
 }
 
+pub(super) fn validate_ratcheted(service: &Value, errors: &mut Errors) {
+    let path = SPEC.child("LoadBalancerSourceRanges");
+    for (index, range) in items(service, "/spec/loadBalancerSourceRanges").iter().filter_map(Value::as_str).enumerate()
+    {
+        address::check_unambiguous(range.trim(), &path.index(index), errors);
+    }
+}
+
 fn check_range(range: &str, path: &Path<'_>, errors: &mut Errors) {
     if let Err(why) = address::range(range) {
         errors.invalid(path, range, why);

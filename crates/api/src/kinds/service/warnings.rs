@@ -39,14 +39,17 @@ pub(super) fn of(service: &Value) -> Vec<String> {
         let message = |(field, _): &(&str, bool)| format!("spec.{field} is ignored for headless services");
         warnings.extend(ignored.iter().filter(|(_, is_set)| *is_set).map(message));
     }
-    if !is_headless(service)
-        && service_type(service) != "ExternalName"
-        && !items(service, "/spec/externalIPs").is_empty()
-    {
-        warnings.push("spec.externalIPs is deprecated and may no longer be implemented in some clusters".into());
+    if !is_headless(service) && !items(service, "/spec/externalIPs").is_empty() {
+        warnings.push(match service_type(service) {
+            "ExternalName" => "spec.externalIPs is ignored when spec.type is \"ExternalName\"".into(),
+            _ => "spec.externalIPs is deprecated and may no longer be implemented in some clusters".into(),
+        });
     }
     if service_type(service) != "ExternalName" && !text(service, "/spec/externalName").is_empty() {
         warnings.push("spec.externalName is ignored when spec.type is not \"ExternalName\"".into());
+    }
+    if text(service, "/spec/trafficDistribution") == "PreferClose" {
+        warnings.push(r#"spec.trafficDistribution: "PreferClose" is deprecated; use "PreferSameZone""#.into());
     }
     warnings
 }

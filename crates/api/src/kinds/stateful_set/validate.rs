@@ -106,10 +106,7 @@ fn with_claims(object: &Value) -> Cow<'_, Value> {
     let names: BTreeSet<&str> = claims.iter().map(meta::name).collect();
     let named = |volume: &Value| names.contains(text(volume, "/name"));
     let own = items(object, "/spec/template/spec/volumes").iter().filter(|volume| !named(volume)).cloned();
-    let claimed = claims.iter().map(|claim| {
-        let name = meta::name(claim);
-        json!({ "name": name, "persistentVolumeClaim": { "claimName": name } })
-    });
+    let claimed = names.iter().map(|name| json!({ "name": name, "persistentVolumeClaim": { "claimName": name } }));
     let volumes: Vec<Value> = own.chain(claimed).collect();
     let mut whole = object.clone();
     if let Some(Value::Object(spec)) = whole.pointer_mut("/spec/template/spec") {
@@ -127,6 +124,11 @@ pub(super) fn update(new: &Value, old: &Value, errors: &mut Errors) {
         let mut spec = object.get("spec").cloned().unwrap_or_default();
         if let Some(fields) = spec.as_object_mut() {
             fields.retain(|field, _| !MUTABLE.contains(&field.as_str()));
+        }
+        // Earlier releases stored whichever type the client gave a claim template.
+        let claims = spec.get_mut("volumeClaimTemplates").and_then(Value::as_array_mut);
+        for claim in claims.into_iter().flatten().filter_map(Value::as_object_mut) {
+            claim.retain(|field, _| field != "apiVersion" && field != "kind");
         }
         spec
     };

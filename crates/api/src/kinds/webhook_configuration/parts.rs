@@ -23,15 +23,10 @@ pub(crate) fn client(client: &Value, path: &Path<'_>, errors: &mut Errors) {
     }
 }
 
-/// Validates the CA bundle of a conversion webhook. Admission webhooks skip this check, because controllers inject
-/// their bundles later.
-pub(crate) fn bundle(client: &Value, path: &Path<'_>, errors: &mut Errors) {
-    let bundle = text(client, "/caBundle");
-    let is_pem = || STANDARD.decode(bundle).is_ok_and(|pem| pem.starts_with(b"-----BEGIN") || pem.contains(&b'\n'));
-    if !bundle.is_empty() && !is_pem() {
-        let why = "unable to load root certificates: unable to parse bytes as PEM block";
-        errors.invalid(&path.child("caBundle"), bundle, why);
-    }
+/// Returns whether a base64 CA bundle is empty or has a PEM certificate.
+pub(crate) fn is_bundle(bundle: &str) -> bool {
+    let has_certificate = |pem: Vec<u8>| String::from_utf8_lossy(&pem).contains("-----BEGIN CERTIFICATE-----");
+    bundle.is_empty() || STANDARD.decode(bundle).is_ok_and(has_certificate)
 }
 
 fn url(address: &str, path: &Path<'_>, errors: &mut Errors) {

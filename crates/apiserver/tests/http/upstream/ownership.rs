@@ -36,6 +36,21 @@ async fn null_clears_only_a_field_that_is_owned_as_a_whole() {
 }
 
 #[tokio::test]
+async fn the_spec_of_a_certificate_request_has_no_manager() {
+    use base64::Engine as _;
+    let cluster = Cluster::new().await;
+    let mut admin = cluster.admin(Protocol::H1).await;
+    let key = rcgen::KeyPair::generate().unwrap();
+    let pem = rcgen::CertificateParams::default().serialize_request(&key).unwrap().pem().unwrap();
+    let request = base64::engine::general_purpose::STANDARD.encode(pem);
+    let object = json!({ "metadata": { "labels": { "a": "b" } },
+        "spec": { "signerName": "example.com/a", "usages": ["client auth"], "request": request } });
+    let (created, _) = create(&mut admin, "/apis/certificates.k8s.io/v1/certificatesigningrequests", object, 201).await;
+    let labels_only = json!({ "f:metadata": { "f:labels": { ".": {}, "f:a": {} } } });
+    assert_field(&created, &("/metadata/managedFields/0/fieldsV1", labels_only));
+}
+
+#[tokio::test]
 async fn rejected_configurations() {
     let cluster = Cluster::new().await;
     let mut admin = cluster.admin(Protocol::H1).await;

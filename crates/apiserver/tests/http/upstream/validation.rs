@@ -37,6 +37,18 @@ async fn creates() {
             201,
             ("/spec/defaultBackend/service/name", json!("1a")),
         ),
+        (
+            "/apis/networking.k8s.io/v1/servicecidrs".into(),
+            json!({ "spec": { "cidrs": ["198.51.100.0/24"] }, "status": { "conditions": [] } }),
+            201,
+            ("/status", json!({})),
+        ),
+        (
+            "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims".into(),
+            json!({}),
+            201,
+            ("/spec/devices", json!({})),
+        ),
         (flow_schemas(), flow_schema("/a/*"), 201, ("/kind", json!("FlowSchema"))),
         (flow_schemas(), flow_schema("/a*"), 422, is_invalid()),
         (flow_schemas(), flow_schema("a"), 422, is_invalid()),
@@ -91,6 +103,13 @@ async fn updates() {
             "a",
             json!({ "metadata": { "finalizers": ["a b"] } }),
             rejected("metadata.finalizers"),
+        ),
+        (
+            "/api/v1/namespaces/default/secrets",
+            json!({}),
+            "a",
+            json!({ "apiVersion": "" }),
+            (400, ("/reason", json!("BadRequest"))),
         ),
         ("/apis/events.k8s.io/v1/namespaces/default/events", event, "a", json!({ "related": {} }), rejected("related")),
         (

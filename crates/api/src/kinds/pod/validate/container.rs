@@ -224,10 +224,8 @@ fn exit_codes(rule: &Value, path: &Path<'_>, errors: &mut Errors) {
         return errors.required(path, "must be specified");
     }
     choice(text(rule, "/exitCodes/operator"), &["In", "NotIn"], &path.child("operator"), errors);
-    let (values, path) = (items(rule, "/exitCodes/values"), path.child("values"));
-    match values.len() {
-        0 => errors.invalid(&path, values.to_vec(), "must specify at least one value"),
-        count if count > EXIT_CODES_MAX => errors.too_many(&path, count, EXIT_CODES_MAX),
-        _ => {}
+    let count = items(rule, "/exitCodes/values").len();
+    if count > EXIT_CODES_MAX {
+        errors.too_many(&path.child("values"), count, EXIT_CODES_MAX);
     }
 }
