@@ -251,7 +251,7 @@ fn table_matches_kubectl() {
     check(&config_map::CONFIG_MAP, json!({ "metadata": meta, "data": { "a": "" } }), json!(["x", 1, "10m"]));
     check(&service_account::SERVICE_ACCOUNT, json!({ "metadata": meta }), json!(["x", "10m"]));
     let parent = json!({ "parentRef": { "resource": "nodes", "name": "a" } });
-    check(&ip_address::IP_ADDRESS, json!({ "metadata": meta, "spec": parent }), json!(["x", "nodes/a", "10m"]));
+    check(&ip_address::IP_ADDRESS, json!({ "metadata": meta, "spec": parent }), json!(["x", "nodes/a"]));
     let binding = by_kind("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicyBinding").expect("built in");
     for (reference, cell) in
         [(json!({ "name": "a" }), "*/a"), (json!({ "selector": { "matchLabels": { "a": "b" } } }), "a=b")]
