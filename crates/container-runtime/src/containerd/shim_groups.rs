@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use containerd_client::services::v1::containers_client::ContainersClient;
-use containerd_client::services::v1::{CreateTaskRequest, UpdateContainerRequest};
+use containerd_client::services::v1::{CreateTaskRequest, DeleteTaskRequest, UpdateContainerRequest};
 use parking_lot::Mutex;
 use prost_types::{Any, FieldMask};
 use serde_json::Value;
@@ -26,6 +26,8 @@ const GROUP: &str = "io.containerd.runc.v2.group";
 pub(super) struct ShimGroups {
     /// Locks by sandbox ID.
     locks: KeyedMutex,
+    /// Locks by container ID.
+    deletions: KeyedMutex,
     /// The containers that have a task, by ID.
     members: Mutex<HashMap<String, Member>>,
 }
@@ -64,6 +66,20 @@ impl Containerd {
         self.tasks().create(self.request(create)).await?;
         groups.members.lock().insert(record.id.clone(), Member { sandbox: sandbox.clone(), group });
         Ok(())
+    }
+
+    /// Deletes a container's task, which stops its shim if it was the last one.
+    ///
+    /// containerd never stops the shim if this call is cancelled, or overlaps another for the same task. So the calls
+    /// take turns, and each completes even if its caller is dropped.
+    pub(super) async fn delete_from_shim(&self, id: &str) -> Result<(), Status> {
+        let (this, container_id) = (self.clone(), id.to_owned());
+        let deletion = tokio::spawn(async move {
+            let _turn = this.shared.shims.deletions.lock(&container_id).await;
+            this.shared.shims.leave(&container_id).await;
+            this.tasks().delete(this.request(DeleteTaskRequest { container_id })).await.map(drop)
+        });
+        deletion.await.map_err(|error| Status::internal(error.to_string()))?
     }
 
     async fn set_group(&self, record: &Record, group: &str) -> Result<(), Status> {

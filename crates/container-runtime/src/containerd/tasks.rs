@@ -6,8 +6,7 @@ use std::path::Path;
 use containerd_client::events::{TaskExit, TaskOom, TaskStart};
 use containerd_client::services::v1::tasks_client::TasksClient;
 use containerd_client::services::v1::{
-    CreateTaskRequest, DeleteTaskRequest, GetRequest, KillRequest, ListTasksRequest, StartRequest, UpdateTaskRequest,
-    WaitRequest,
+    CreateTaskRequest, GetRequest, KillRequest, ListTasksRequest, StartRequest, UpdateTaskRequest, WaitRequest,
 };
 use containerd_client::types::Mount;
 use containerd_client::types::v1::{Process, Status as Phase};
@@ -183,8 +182,7 @@ impl Containerd {
 
     /// Deletes the task of an exited process, and completes its log.
     pub(super) async fn delete_task(&self, id: &str) -> Result<(), RuntimeError> {
-        self.shared.shims.leave(id).await;
-        let result = self.tasks().delete(self.request(DeleteTaskRequest { container_id: id.to_owned() })).await;
+        let result = self.delete_from_shim(id).await;
         self.unless_gone(id, "remove a task", result).await?;
         self.remove_streams(id).await;
         Ok(())

@@ -106,14 +106,19 @@ impl Drop for Host {
 
 /// Kills the shims that a failed test left behind.
 fn kill_shims(dir: &Path) {
-    let path = dir.display().to_string();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Some(id) = process.file_name().to_str().and_then(|name| name.parse().ok()) else { continue };
-        let line = fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
-        if line.contains("containerd-shim") && line.contains(&path) {
-            let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(id), nix::sys::signal::Signal::SIGKILL);
-        }
+    for id in shims(dir) {
+        let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(id), nix::sys::signal::Signal::SIGKILL);
     }
+}
+
+/// Returns the process IDs of the shims of the containerd in `dir`.
+pub(crate) fn shims(dir: &Path) -> Vec<i32> {
+    let path = dir.display().to_string();
+    let shim = |process: fs::DirEntry| {
+        let line = fs::read_to_string(process.path().join("cmdline")).ok()?;
+        process.file_name().to_str()?.parse().ok().filter(|_| line.contains("containerd-shim") && line.contains(&path))
+    };
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(shim).collect()
 }
 
 /// Returns containerd's `PATH`, which starts with the test's own `bin` directory.
