@@ -29,7 +29,7 @@ const ATTEMPTS: usize = 4;
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Fixture {
-    /// Tells a variant from the other fixtures of its kind. Empty for the minimal one.
+    /// Distinguishes a variant from the other fixtures of its kind. Empty for the minimal one.
     name: String,
     /// The prefixes of the paths to mutate.
     fields: Vec<String>,

@@ -70,8 +70,8 @@ impl Containerd {
 
     /// Deletes a container's task, which stops its shim if it was the last one.
     ///
-    /// containerd never stops the shim if this call is cancelled, or overlaps another for the same task. So the calls
-    /// take turns, and each completes even if its caller is dropped.
+    /// containerd can leave the shim running if this call is cancelled, or overlaps another for the same task. The
+    /// calls are therefore serialized, and each completes even if its caller is dropped.
     pub(super) async fn delete_from_shim(&self, id: &str) -> Result<(), Status> {
         let (this, container_id) = (self.clone(), id.to_owned());
         let deletion = tokio::spawn(async move {
