@@ -63,6 +63,9 @@ pub enum RuntimeError {
         /// The OCI runtime's error message.
         message: String,
     },
+    /// An earlier call to start the container did not finish. The container has not run, and must be replaced.
+    #[error("an earlier start of container {0} was interrupted")]
+    Interrupted(String),
     /// The node has no runtime handler that can run the pod.
     #[error("failed to get sandbox runtime: {0}")]
     NoHandler(String),

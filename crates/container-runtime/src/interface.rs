@@ -161,6 +161,7 @@ pub trait ContainerRuntime: Send + Sync + std::fmt::Debug {
     ///
     /// # Errors
     /// Returns [`RuntimeError::Start`] if the process cannot start. The container has then exited with code 128.
+    /// Returns [`RuntimeError::Interrupted`] if an earlier call left the container unusable.
     async fn start(&self, id: &ContainerId) -> Result<(), RuntimeError>;
 
     /// Sends a container its stop signal, kills it after `grace`, and waits for it to exit.

@@ -93,6 +93,9 @@ pub struct ContainerHistory {
     /// The first attempt after the last restart of all containers. Earlier attempts are ignored.
     #[serde(skip_serializing_if = "is_first")]
     pub since: u32,
+    /// The attempt whose start was interrupted. It is replaced under any restart policy, because it never ran.
+    #[serde(skip)]
+    pub interrupted: Option<u32>,
     /// The restart backoff.
     pub restarts: Backoff,
     /// The waiting reason and message, if the container cannot be created now.

@@ -16,6 +16,9 @@ use crate::observed::Image;
 use crate::probe::Check;
 use crate::volume::VolumeSet;
 
+/// The error of [`Step::StartContainer`] if an earlier try did not finish, for example because Mesh was killed.
+pub const START_INTERRUPTED: &str = "the container's start was interrupted, so it will be created again";
+
 /// Steps that run in order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct StepSequence {

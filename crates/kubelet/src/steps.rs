@@ -14,7 +14,7 @@ use container_runtime::{ContainerId, Credentials, Propagation, PullError, Resour
 use kubelet_core::model::Pod;
 use kubelet_core::observed::{Image, Network, Volumes, start_error};
 use kubelet_core::probe::ProbeResult;
-use kubelet_core::step::{HookAction, Outcome, Step, Target};
+use kubelet_core::step::{HookAction, Outcome, START_INTERRUPTED, Step, Target};
 use kubelet_core::volume::VolumeSet;
 use termination_message::{read_termination_message, remove_log};
 use tokio::time::timeout;
@@ -55,6 +55,7 @@ impl From<RuntimeError> for Failure {
     fn from(error: RuntimeError) -> Self {
         match &error {
             RuntimeError::Start { message } => Self(start_error(message)),
+            RuntimeError::Interrupted(_) => Self(START_INTERRUPTED.to_owned()),
             other => Self(error_chain(other)),
         }
     }

@@ -198,11 +198,16 @@ impl Containerd {
 
     pub(super) async fn start_container(&self, id: &ContainerId) -> Result<(), RuntimeError> {
         let record = self.existing(id).await?;
-        let task = self.task(id.as_str()).await?;
-        let ran = task.is_none() && record.labels.contains_key(labels::STARTED_AT);
-        let runs = task.as_ref().is_some_and(|task| !is_waiting(task));
-        if ran || runs || labels::exit_from_labels(&record.labels).is_some() {
+        // The start time is recorded after the task is created, and before it is started.
+        let was_created = record.labels.contains_key(labels::STARTED_AT);
+        let has_started = was_created && !self.task(id.as_str()).await?.is_some_and(|task| is_waiting(&task));
+        if has_started || labels::exit_from_labels(&record.labels).is_some() {
             return Ok(());
+        }
+        // containerd undoes a cancelled task creation in the background, over several seconds and by ID. It would refuse
+        // or destroy another task with that ID.
+        if !was_created && self.streams(id.as_str()).exists() {
+            return Err(RuntimeError::Interrupted(id.to_string()));
         }
         let chain = record.labels.get(labels::IMAGE_CHAIN).cloned().unwrap_or_default();
         let rootfs = self.rootfs(id.as_str(), &chain).await?;

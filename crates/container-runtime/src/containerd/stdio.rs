@@ -38,12 +38,15 @@ pub(super) struct TaskStdio {
 }
 
 impl Containerd {
-    /// Creates a container's FIFOs and starts logging them.
+    /// Creates a container's FIFOs and starts logging them. Their directory also shows that a start was attempted.
     pub(super) async fn create_stdio(&self, record: &Record) -> Result<TaskStdio, RuntimeError> {
-        let Some(log) = record.labels.get(labels::LOG_PATH) else { return Ok(TaskStdio::default()) };
+        let (dir, logs) = (self.streams(&record.id), self.shared.logs.clone());
+        let Some(log) = record.labels.get(labels::LOG_PATH) else {
+            let create = move || fs::create_dir_all(dir).map(|()| TaskStdio::default());
+            return blocking("create a container's streams", create).await;
+        };
         let terminal = record.labels.contains_key(labels::TTY);
         let has_stdin = record.labels.contains_key(labels::STDIN);
-        let (dir, logs) = (self.streams(&record.id), self.shared.logs.clone());
         let mut config = LogConfig { attach_socket: Some(dir.join(ATTACH_SOCKET)), ..LogConfig::new(log.into()) };
         let limits = record.labels.get(labels::LOG_LIMITS).and_then(|limits| limits.split_once('/'));
         if let Some((Ok(bytes), Ok(files))) = limits.map(|(bytes, files)| (bytes.parse(), files.parse())) {

@@ -5,6 +5,7 @@
 
 mod fixture;
 mod image;
+mod interrupted;
 mod pulls;
 mod real;
 mod registry;

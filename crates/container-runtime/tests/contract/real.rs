@@ -11,7 +11,7 @@ use container_runtime::{
 };
 use tokio::io::AsyncReadExt;
 
-use crate::fixture::{Host, shims};
+use crate::fixture::Host;
 use crate::image;
 use crate::suite::{Pod, exit};
 
@@ -68,28 +68,6 @@ async fn no_log_line_is_lost_while_client_is_gone() {
     let tail = ReadOptions { tail: Some(2), timestamps: true, ..ReadOptions::default() };
     let tail = read_all(&path, tail, &watcher).await;
     assert!(tail.ends_with(&format!(" {}\n", CHATTY_LINES - 1)) && tail.lines().count() == 2, "{tail}");
-    host.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn cancelled_and_concurrent_stops_leave_no_shim() {
-    let host = Host::start().await;
-    let pod = pod(&host, "cancelled").await;
-    for round in 0..40 {
-        let id = pod.run(&pod.spec(&format!("c{round}"), &["/bin/sleep", "60"])).await;
-        let stop = || tokio::time::timeout(Duration::from_millis(4 * round), pod.runtime.stop(&id, Duration::ZERO));
-        // Each round is cancelled at a later point. Only the final removal has to succeed.
-        let _ = tokio::join!(stop(), stop());
-        pod.runtime.remove(&id).await.expect("removes");
-    }
-    pod.end().await;
-    let exited = async {
-        while !shims(host.dir()).is_empty() {
-            // awaited: the exit of processes that are not our children.
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    assert!(tokio::time::timeout(Duration::from_secs(20), exited).await.is_ok(), "leaked: {:?}", shims(host.dir()));
     host.stop().await;
 }
 

@@ -32,14 +32,13 @@ pub(super) fn read_messages(run: &mut PlanRun<'_>) {
     }
 }
 
-/// Removes exited containers, except the latest exited attempt of each.
+/// Removes exited containers, except the latest exited attempt of each, and attempts that were replaced before they ran.
 pub(super) fn prune(run: &mut PlanRun<'_>) {
     for view in run.views() {
         let oldest_retained = match view.state {
             AttemptState::Exited(_) | AttemptState::Reading(_) => view.attempt(),
             _ => view.previous.map(|(one, _)| one.attempt),
         };
-        let Some(oldest_retained) = oldest_retained else { continue };
         let steps = old(run, &view, oldest_retained);
         run.add_steps(SequenceKey::Ended(view.name().to_owned()), steps);
     }
@@ -52,11 +51,14 @@ pub(super) fn prune(run: &mut PlanRun<'_>) {
     }
 }
 
-fn old(run: &PlanRun<'_>, view: &View<'_>, oldest_retained: u32) -> Vec<Step> {
-    let ended = |one: &&Container| matches!(one.state, ContainerState::Exited(_));
-    let own =
-        run.input.observed.containers.iter().filter(|one| one.name == view.name() && one.attempt < oldest_retained);
-    own.filter(ended).map(|one| remove(one, Some(log_path(run, &one.name, one.attempt)))).collect()
+fn old(run: &PlanRun<'_>, view: &View<'_>, oldest_retained: Option<u32>) -> Vec<Step> {
+    let is_old = |one: &&Container| match one.state {
+        ContainerState::Exited(_) => Some(one.attempt) < oldest_retained,
+        ContainerState::Created => Some(one.attempt) < view.attempt() && !matches!(view.state, AttemptState::Created),
+        ContainerState::Running { .. } => false,
+    };
+    let own = run.input.observed.containers.iter().filter(|one| one.name == view.name());
+    own.filter(is_old).map(|one| remove(one, Some(log_path(run, &one.name, one.attempt)))).collect()
 }
 
 /// Returns the step that removes a container, and its log if `log` is given.

@@ -34,9 +34,11 @@ pub(super) fn launch(run: &mut PlanRun<'_>, view: &View<'_>, sandbox: &Sandbox) 
         if run.must_wait(&start_backoff_key(view.name())) {
             return;
         }
-        let mut steps = vec![Step::StartContainer(view.target())];
-        steps.extend(post_start(run, view, view.target()));
-        return run.add_steps(key, steps);
+        if run.container_history(view.name()).interrupted != view.attempt() {
+            let mut steps = vec![Step::StartContainer(view.target())];
+            steps.extend(post_start(run, view, view.target()));
+            return run.add_steps(key, steps);
+        }
     }
     if restart::backoff(run, view) {
         return;

@@ -7,7 +7,7 @@ use api::gotext::quote;
 use super::run::PlanRun;
 use super::{resize, restart};
 use crate::event::PodEvent;
-use crate::step::{Hook, Outcome, Step, StepResult, Target};
+use crate::step::{Hook, Outcome, START_INTERRUPTED, Step, StepResult, Target};
 use crate::text::{between, go_duration};
 use crate::volume::EXPANSION_FAILED;
 use crate::{image, probe};
@@ -181,6 +181,9 @@ fn started(run: &mut PlanRun<'_>, target: &Target, failure: Option<&str>) {
     let Some((kind, _)) = run.input.pod.container(&target.name) else { return };
     let container_ref = (kind, target.name.as_str());
     update_backoff(run, &start_backoff_key(&target.name), failure);
+    if failure == Some(START_INTERRUPTED) {
+        run.container_history(&target.name).interrupted = Some(target.attempt);
+    }
     match failure {
         Some(message) => {
             run.event(PodEvent::of_container(true, "Failed", container_ref, format!("Error: {message}")));

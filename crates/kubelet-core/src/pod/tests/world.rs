@@ -27,6 +27,8 @@ pub(super) enum Behavior {
     IgnoreSignals,
     /// Fails to start.
     Unstartable,
+    /// Cannot be started, because an earlier start was interrupted.
+    Interrupted,
 }
 
 /// Chooses the behaviour of a container attempt.

@@ -8,7 +8,7 @@ use super::{Behavior, World};
 use crate::env::file::{EnvFile, EnvFiles, FileText};
 use crate::observed::{Container, ContainerState, Exit, Image, Network, Sandbox, Token, Volumes};
 use crate::probe::ProbeResult;
-use crate::step::Target;
+use crate::step::{START_INTERRUPTED, Target};
 use crate::text::{later, seconds};
 use crate::volume::{Content, Source, VolumeSet};
 use crate::{Outcome, Step};
@@ -133,7 +133,9 @@ impl World {
     }
 
     fn create(&mut self, spec: &ContainerSpec) {
-        let alive = |one: &Container| one.name == spec.name && !matches!(one.state, ContainerState::Exited(_));
+        let can_run = |one: &Container| !matches!((self.script)(&one.name, one.attempt), Behavior::Interrupted);
+        let alive =
+            |one: &Container| one.name == spec.name && !matches!(one.state, ContainerState::Exited(_)) && can_run(one);
         assert!(!self.observed.containers.iter().any(alive), "{} runs twice", spec.name);
         assert!(
             self.observed.sandboxes.iter().any(|one| one.id == spec.sandbox && one.ready),
@@ -164,6 +166,9 @@ impl World {
         let one = self.container(target);
         if !matches!(one.state, ContainerState::Created) {
             return Outcome::Done;
+        }
+        if matches!(script(&target.name, target.attempt), Behavior::Interrupted) {
+            return Outcome::Failed { message: START_INTERRUPTED.to_owned() };
         }
         if matches!(script(&target.name, target.attempt), Behavior::Unstartable) {
             let message = "exec: \"/no\": no such file".to_owned();
