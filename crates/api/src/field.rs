@@ -201,6 +201,15 @@ impl Error {
     pub fn cause(&self) -> Cause {
         Cause { reason: self.kind.reason().to_owned(), message: self.body(), field: self.field.clone() }
     }
+
+    /// Returns the message, without list positions if it shows the value.
+    fn identity(&self) -> String {
+        if self.value.is_none() {
+            return self.to_string();
+        }
+        let without_index = |part| str::trim_start_matches(part, |letter: char| letter.is_ascii_digit());
+        format!("{}: {}", self.field.split('[').map(without_index).collect::<String>(), self.body())
+    }
 }
 
 impl fmt::Display for Error {
@@ -305,14 +314,15 @@ impl Errors {
     }
 
     /// Runs a check on `new`, and ignores the errors that `old` has too. A stored object that breaks a newer rule can
-    /// therefore still be updated.
+    /// therefore still be updated, and an invalid value may move within its list.
     pub fn ratchet(&mut self, check: impl Fn(&Value, &mut Self), new: &Value, old: Option<&Value>) {
         let (mut found, mut stored) = (Self::new(), Self::new());
         check(new, &mut found);
         if let Some(old) = old.filter(|_| !found.is_empty()) {
             check(old, &mut stored);
         }
-        self.0.extend(found.0.into_iter().filter(|error| !stored.0.contains(error)));
+        let stored: HashSet<String> = stored.0.iter().map(Error::identity).collect();
+        self.0.extend(found.0.into_iter().filter(|error| !stored.contains(&error.identity())));
     }
 
     /// Converts the errors to `details.causes`. Duplicates are kept, as upstream does.
@@ -350,6 +360,21 @@ mod tests {
         let (mut errors, spec) = (Errors::new(), Path::new("spec"));
         add(&mut errors, &spec.child("list").index(2).child("x").key("k"));
         assert_eq!(errors.to_string(), format!("spec.list[2].x[k]: {expect}"));
+    }
+
+    #[test]
+    fn ratchet_exempts_a_stored_value_at_any_position() {
+        let negative = |list: &Value, errors: &mut Errors| {
+            let numbers = list.as_array().into_iter().flatten().filter_map(Value::as_i64).enumerate();
+            for (index, number) in numbers.filter(|(_, number)| *number < 0) {
+                errors.invalid(&Path::new("list").index(index), number, "negative");
+            }
+        };
+        for (new, expect) in [(json!([-1]), 0), (json!([5, -1]), 0), (json!([-2]), 1), (json!([-2, -1]), 1)] {
+            let mut errors = Errors::new();
+            errors.ratchet(negative, &new, Some(&json!([-1])));
+            assert_eq!(errors.0.len(), expect, "{new}: {errors}");
+        }
     }
 
     #[test]
