@@ -19,10 +19,13 @@ use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
 use crate::metrics::QueueMetrics;
-use crate::queue::{CAPACITY, Queue};
+use crate::queue::{CAPACITY, Queue, Taken};
 
 /// The mailbox size. One wake-up is enough, because it drains the whole inbox.
 const MAILBOX_CAPACITY: usize = 1;
+
+/// An urgent key that asks to run again within this time has not finished its work, and stays urgent.
+const CONTINUATION_MAX: Duration = Duration::from_secs(1);
 
 /// The error of a failed run. It is logged and reported in [`Observation::last_error`].
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
@@ -143,7 +146,7 @@ pub enum Urgency {
     Backlog,
     /// Normal queue order.
     Soon,
-    /// Ahead of the other keys in its group.
+    /// Without waiting for the other keys in its group.
     Urgent,
 }
 
@@ -203,8 +206,8 @@ pub struct Host<W: Work> {
     work: Option<Arc<W>>,
     inbox: Inbox<W::Key>,
     queue: Queue<W::Key>,
-    /// The running keys, each with whether it was queued again meanwhile.
-    running: BTreeMap<W::Key, bool>,
+    /// The running keys, each with its urgency if it was taken again meanwhile.
+    running: BTreeMap<W::Key, Option<Urgency>>,
     timer: Option<SpawnHandle>,
     status: Observation,
     metrics: QueueMetrics,
@@ -253,24 +256,31 @@ impl<W: Work> Host<W> {
         let now = self.now();
         let arrived = std::mem::take(&mut *self.inbox.lock());
         for (key, urgency) in arrived {
-            match urgency {
-                Urgency::Urgent => self.queue.add_urgent(key, now),
-                Urgency::Soon => self.queue.add(key, now),
-                Urgency::Backlog => self.queue.add_to_backlog(key),
-            };
+            self.enqueue(key, urgency, now);
         }
         // Rebuilt work starts only after all runs of the previous instance have ended.
         while self.running.len() < self.work.as_ref().map_or(1, |work| work.workers()) {
-            let Some((key, due)) = self.queue.take_with_due_time(now) else { return self.arm(now, ctx) };
+            let Some(Taken { key, due, is_urgent }) = self.queue.take_with_details(now) else {
+                return self.arm(now, ctx);
+            };
+            let urgency = if is_urgent { Urgency::Urgent } else { Urgency::Soon };
             self.taken += 1;
             if let Some(due) = due {
                 self.metrics.queue_duration.observe(now.saturating_sub(due).as_secs_f64());
             }
             match self.running.get_mut(&key) {
-                Some(again) => *again = true,
-                None => self.run(key, ctx),
+                Some(again) => *again = Some(urgency).max(*again),
+                None => self.run(key, urgency, ctx),
             }
         }
+    }
+
+    fn enqueue(&mut self, key: W::Key, urgency: Urgency, at: Duration) {
+        match urgency {
+            Urgency::Urgent => self.queue.add_urgent(key, at),
+            Urgency::Soon => self.queue.add(key, at),
+            Urgency::Backlog => self.queue.add_to_backlog(key),
+        };
     }
 
     fn arm(&mut self, now: Duration, ctx: &mut Context<Self>) {
@@ -282,8 +292,8 @@ impl<W: Work> Host<W> {
         }
     }
 
-    fn run(&mut self, key: W::Key, ctx: &mut Context<Self>) {
-        self.running.insert(key.clone(), false);
+    fn run(&mut self, key: W::Key, urgency: Urgency, ctx: &mut Context<Self>) {
+        self.running.insert(key.clone(), None);
         let work = self.work.get_or_insert_with(|| Arc::new((self.factory)())).clone();
         let (deadline, running_key) = (self.rules.deadline, key.clone());
         let runtime = work.runtime().unwrap_or_else(runtime::Handle::current);
@@ -296,11 +306,11 @@ impl<W: Work> Host<W> {
         };
         let ended = guarded.into_actor(self).map(move |ended, host, ctx| {
             host.metrics.work_duration.observe(began.elapsed().as_secs_f64());
-            if host.running.remove(&key) == Some(true) {
-                host.queue.add(key.clone(), host.now());
+            if let Some(again) = host.running.remove(&key).flatten() {
+                host.enqueue(key.clone(), again, host.now());
             }
             match ended {
-                Ok(Ok(result)) => host.returned(key, result),
+                Ok(Ok(result)) => host.returned(key, urgency, result),
                 Ok(Err(panic)) => host.panicked(key, &panic.to_string()),
                 Err(_) => host.panicked(key, "no progress within its deadline"),
             }
@@ -309,14 +319,14 @@ impl<W: Work> Host<W> {
         ctx.spawn(ended);
     }
 
-    fn returned(&mut self, key: W::Key, result: Result<Next, Error>) {
+    fn returned(&mut self, key: W::Key, urgency: Urgency, result: Result<Next, Error>) {
         let now = self.now();
         match result {
             Ok(next) => {
                 self.status.runs += 1;
                 self.queue.succeeded(&key);
                 if let Next::After(wait) = next {
-                    self.queue.add(key, now + wait);
+                    self.enqueue(key, if wait <= CONTINUATION_MAX { urgency } else { Urgency::Soon }, now + wait);
                 }
             }
             Err(error) => {

@@ -1,5 +1,5 @@
 //! A work queue of keys, with deduplication, retry backoff, quarantine of keys that panic, and a low-priority backlog.
-//! Keys belong to groups, which take turns.
+//! Keys belong to groups, which take turns. The urgent keys of a group have turns of their own.
 //!
 //! It is deterministic: time is a [`Duration`] since the queue's start, and the jitter is an argument.
 
@@ -22,8 +22,19 @@ const PANICS_ALLOWED: u32 = 3;
 /// The duration of a quarantine. The object may be fixed meanwhile, or an overloaded machine may recover.
 const QUARANTINE: Duration = Duration::from_secs(60);
 
-/// An urgent key overtakes the keys of its group that have waited for less than this, so none waits indefinitely.
-const HEAD_START: Duration = Duration::from_secs(60);
+/// A group's number, and whether this is the lane for its urgent keys.
+type Lane = (u64, bool);
+
+/// A key that was taken from the queue.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Taken<K> {
+    /// The key.
+    pub key: K,
+    /// When it became due, unless it was only in the backlog.
+    pub due: Option<Duration>,
+    /// Whether it was queued as urgent.
+    pub is_urgent: bool,
+}
 
 /// Keys and the times at which they are due.
 #[derive(Debug)]
@@ -31,11 +42,12 @@ pub struct Queue<K> {
     due: BTreeMap<K, Duration>,
     /// The keys that are not yet known to be due, ordered by time.
     order: BTreeSet<(Duration, K)>,
-    /// The other keys, ordered by group and then by when they should run.
-    ready: BTreeMap<u64, BTreeSet<(Duration, K)>>,
+    /// The other keys, ordered by lane and then by time.
+    ready: BTreeMap<Lane, BTreeSet<(Duration, K)>>,
+    urgent: BTreeSet<K>,
     group_of: fn(&K) -> u64,
-    /// The group whose turn it was last.
-    last_group: u64,
+    /// The lane whose turn it was last.
+    last_lane: Lane,
     /// Low-priority keys. They get every second turn while other keys are due.
     backlog: BTreeSet<K>,
     is_backlogs_turn: bool,
@@ -58,8 +70,9 @@ impl<K> Queue<K> {
             due: BTreeMap::new(),
             order: BTreeSet::new(),
             ready: BTreeMap::new(),
+            urgent: BTreeSet::new(),
             group_of,
-            last_group: 0,
+            last_lane: (0, false),
             backlog: BTreeSet::new(),
             is_backlogs_turn: false,
             failures: BTreeMap::new(),
@@ -84,13 +97,13 @@ impl<K: Ord + Clone> Queue<K> {
         true
     }
 
-    /// Queues a key ahead of the others in its group, unless it is quarantined. Returns false if the queue is full.
-    pub fn add_urgent(&mut self, key: K, now: Duration) -> bool {
-        let is_added = self.add(key.clone(), now);
-        if let Some(due) = self.due.get(&key).copied().filter(|due| *due <= now) {
-            self.forget_due(&key);
-            self.due.insert(key.clone(), due);
-            self.ready.entry((self.group_of)(&key)).or_default().insert((due, key));
+    /// Like [`Queue::add`], but the key does not wait for the ordinary keys of its group.
+    pub fn add_urgent(&mut self, key: K, at: Duration) -> bool {
+        let at = self.due.get(&key).map_or(at, |due| at.min(*due));
+        self.forget_due(&key);
+        let is_added = self.add(key.clone(), at);
+        if is_added {
+            self.urgent.insert(key);
         }
         is_added
     }
@@ -104,13 +117,13 @@ impl<K: Ord + Clone> Queue<K> {
         fits
     }
 
-    /// Takes the earliest due key of the next group, or one from the backlog.
+    /// Takes the earliest due key of the next lane, or one from the backlog.
     pub fn take(&mut self, now: Duration) -> Option<K> {
-        self.take_with_due_time(now).map(|(key, _)| key)
+        self.take_with_details(now).map(|taken| taken.key)
     }
 
-    /// Like [`Queue::take`], and also returns when the key became due, unless it was only in the backlog.
-    pub fn take_with_due_time(&mut self, now: Duration) -> Option<(K, Option<Duration>)> {
+    /// Like [`Queue::take`], and also returns how the key was queued.
+    pub fn take_with_details(&mut self, now: Duration) -> Option<Taken<K>> {
         let key = match self.is_backlogs_turn {
             true => self.take_backlog(now).or_else(|| self.take_due(now)),
             false => self.take_due(now).or_else(|| self.take_backlog(now)),
@@ -119,18 +132,22 @@ impl<K: Ord + Clone> Queue<K> {
         self.backlog.remove(&key);
         let due = self.due.get(&key).copied().filter(|due| *due <= now);
         self.forget_due(&key);
-        Some((key, due))
+        Some(Taken { is_urgent: self.urgent.remove(&key), key, due })
     }
 
     fn take_due(&mut self, now: Duration) -> Option<K> {
         while self.order.first().is_some_and(|(due, _)| *due <= now) {
             let (due, key) = self.order.pop_first()?;
-            self.ready.entry((self.group_of)(&key)).or_default().insert((due + HEAD_START, key));
+            self.ready.entry(self.lane(&key)).or_default().insert((due, key));
         }
-        let later = self.ready.range((Bound::Excluded(self.last_group), Bound::Unbounded));
-        let (group, keys) = later.chain(&self.ready).next()?;
-        self.last_group = *group;
+        let later = self.ready.range((Bound::Excluded(self.last_lane), Bound::Unbounded));
+        let (lane, keys) = later.chain(&self.ready).next()?;
+        self.last_lane = *lane;
         keys.first().map(|(_, key)| key.clone())
+    }
+
+    fn lane(&self, key: &K) -> Lane {
+        ((self.group_of)(key), self.urgent.contains(key))
     }
 
     /// Takes a backlog key. A quarantined one is skipped, because it is already queued for the end of its quarantine.
@@ -141,14 +158,12 @@ impl<K: Ord + Clone> Queue<K> {
 
     fn forget_due(&mut self, key: &K) {
         let Some((key, due)) = self.due.remove_entry(key) else { return };
-        let (group, mut entry) = ((self.group_of)(&key), (due, key));
+        let (lane, entry) = (self.lane(&key), (due, key));
         self.order.remove(&entry);
-        if let Some(keys) = self.ready.get_mut(&group) {
-            keys.remove(&entry);
-            entry.0 += HEAD_START;
+        if let Some(keys) = self.ready.get_mut(&lane) {
             keys.remove(&entry);
             if keys.is_empty() {
-                self.ready.remove(&group);
+                self.ready.remove(&lane);
             }
         }
     }
@@ -227,7 +242,8 @@ mod tests {
         assert!(queue.add("due", ms(1)) && queue.add("both", ms(2)) && queue.add("later", ms(9)));
         assert!(queue.add_to_backlog("both") && queue.add_to_backlog("backlog"));
         assert_eq!(queue.depth(ms(5)), 3);
-        let taken: Vec<_> = std::iter::from_fn(|| queue.take_with_due_time(ms(5))).collect();
+        let taken: Vec<_> =
+            std::iter::from_fn(|| queue.take_with_details(ms(5))).map(|taken| (taken.key, taken.due)).collect();
         assert_eq!(taken, [("due", Some(ms(1))), ("backlog", None), ("both", Some(ms(2)))]);
         assert_eq!((queue.depth(ms(5)), queue.depth(ms(9))), (0, 1));
     }
@@ -262,16 +278,19 @@ mod tests {
     }
 
     #[test]
-    fn urgent_key_overtakes_all_but_the_oldest() {
-        let (mut queue, now) = (Queue::default(), HEAD_START + ms(10));
+    fn urgent_keys_alternate_with_others_however_long_those_have_waited() {
+        let (mut queue, now) = (Queue::default(), Duration::from_secs(3600));
         (0..PANICS_ALLOWED).for_each(|_| _ = queue.panicked("quarantined", now, 0.5));
-        assert!(queue.add("first", ms(0)) && queue.add("old", ms(1)) && queue.add("plain", now - ms(2)));
-        assert!(queue.add("promoted", now - ms(1)));
-        assert_eq!(queue.take(now), Some("first"));
+        assert!((0..).zip(["old1", "old2", "old3", "old4", "promoted"]).all(|(at, key)| queue.add(key, ms(at))));
+        assert_eq!(queue.take(now), Some("old1"));
         assert!(["new", "promoted", "quarantined"].into_iter().all(|key| queue.add_urgent(key, now)));
-        assert!(queue.add("new", now) && queue.depth(now) == 4);
+        assert!(queue.add("new", now) && queue.add_urgent("later", now + ms(1)) && queue.depth(now) == 5);
         let taken: Vec<_> = std::iter::from_fn(|| queue.take(now)).collect();
-        assert_eq!(taken, ["old", "promoted", "new", "plain"]);
+        assert_eq!(taken, ["promoted", "old2", "new", "old3", "old4"]);
+        assert!(queue.add("new", now + ms(2)));
+        let next = std::iter::from_fn(|| queue.take_with_details(now + ms(2)));
+        let urgency: Vec<_> = next.map(|taken| (taken.key, taken.is_urgent)).collect();
+        assert_eq!(urgency, [("later", true), ("new", false)], "urgency ends when the key is taken");
     }
 
     #[test]
