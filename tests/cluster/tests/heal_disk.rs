@@ -29,13 +29,13 @@ fn disk_faults_affect_only_their_node() {
     let workload = cluster.start_workload(Load::default()).unwrap();
     let mut steps = Steps::new();
     steps.step("a follower's disk is full: writes continue, and it catches up", || {
-        ensure_follower(&mut cluster, FULL)?;
+        make_leader(&cluster, FULL + 1)?;
         fill(&cluster.nodes[FULL].dir, || wait_for_writes(&workload))?;
         cluster.settle()
     });
     steps.step("the follower serves the writes that it missed", || serves(&workload, FULL));
     steps.step("the leader's disk is full: another node takes over, and writes continue", || {
-        ensure_leader(&mut cluster, FULL)?;
+        make_leader(&cluster, FULL)?;
         fill(&cluster.nodes[FULL].dir, || {
             eventually("another node is the leader", GAP_LIMIT, || {
                 ensure!(cluster.leader()? != FULL, "the node is still the leader");
@@ -63,28 +63,12 @@ fn disk_faults_affect_only_their_node() {
     steps.end();
 }
 
-/// Restarts the node if it is the leader, so that another takes over.
-fn ensure_follower(cluster: &mut Cluster, node: usize) -> Result<()> {
-    eventually("another node is the leader", GAP_LIMIT * 3, || {
-        if cluster.leader()? != node {
-            return Ok(());
-        }
-        cluster.nodes[node].stop()?;
-        cluster.restart(node)?;
-        cluster.settle()?;
-        ensure!(cluster.leader()? != node, "the node is the leader again");
-        Ok(())
-    })
-}
-
-/// Restarts other leaders until this node is the leader.
-fn ensure_leader(cluster: &mut Cluster, node: usize) -> Result<()> {
+/// Moves leadership to a node. Under write load, a voter that is behind can lose the election that follows.
+fn make_leader(cluster: &Cluster, node: usize) -> Result<()> {
+    let target = &cluster.nodes[node];
     eventually("the node is the leader", GAP_LIMIT * 3, || {
-        let leader = cluster.leader()?;
-        if leader != node {
-            cluster.nodes[leader].stop()?;
-            cluster.restart(leader)?;
-            cluster.settle()?;
+        if cluster.leader()? != node {
+            target.command(&format!("leader move {}", target.name)).run()?.prints(&[])?;
         }
         ensure!(cluster.leader()? == node, "another node is the leader");
         Ok(())
