@@ -94,7 +94,7 @@ pub struct ContainerHistory {
     #[serde(skip_serializing_if = "is_first")]
     pub since: u32,
     /// The attempt whose start was interrupted. It is replaced under any restart policy, because it never ran.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<u32>,
     /// The restart backoff.
     pub restarts: Backoff,
