@@ -168,14 +168,14 @@ fn work_on_own_runtime_blocks_no_other() {
 }
 
 /// Reports each run, and runs key 0 three times in a row.
-struct Batches(mpsc::UnboundedSender<u8>, AtomicUsize);
+struct Batches(mpsc::Sender<u8>, AtomicUsize);
 
 impl Work for Batches {
     type Key = u8;
 
     fn run(&self, key: u8) -> BoxFuture<'_, Result<Next, Error>> {
         Box::pin(async move {
-            self.0.send(key)?;
+            self.0.send(key).await?;
             Ok(if key == 0 && self.1.fetch_add(1, SeqCst) < 2 { Next::After(Duration::ZERO) } else { Next::Done })
         })
     }
@@ -185,12 +185,12 @@ impl Work for Batches {
 fn urgent_key_stays_urgent_while_it_continues() {
     let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
     let system = ActorSystem::open(&runtime).unwrap();
-    let (sender, mut ran) = mpsc::unbounded_channel();
+    let (sender, mut ran) = mpsc::channel(16);
     let rules = Rules { name: "batches", deadline: Duration::from_secs(60), resync: None };
     let handle = system.host(rules, move || Batches(sender.clone(), AtomicUsize::new(0)));
     // The keys arrive together.
     handle.inbox.lock().extend((1..=5).map(|key| (key, Urgency::Soon)).chain([(0, Urgency::Urgent)]));
-    handle.wake.do_send(Wake);
+    handle.wake.try_send(Wake).unwrap();
     let runs: Vec<u8> = (0..8).map(|_| ran.blocking_recv().unwrap()).collect();
     assert_eq!(runs, [0, 1, 0, 2, 0, 3, 4, 5]);
     runtime.block_on(handle.stop());
