@@ -163,12 +163,19 @@ async fn list_contains_its_items() {
         check(&mut admin, http_request(&format!("POST {MAPS}")).json(&large), 201, "").await;
     }
     for query in ["", "?limit=1", "?limit=3", "?labelSelector=none", "?fieldSelector=metadata.name%3Dm2"] {
-        let expected = json(&mut admin, &format!("GET {MAPS}{query}")).await.json();
+        let mut expected = json(&mut admin, &format!("GET {MAPS}{query}")).await.json();
         let zipped = protobuf_request(&format!("GET {MAPS}{query}")).with("accept-encoding", "gzip");
         let zipped = check(&mut admin, zipped, 200, "").await;
         let reply = check(&mut admin, protobuf_request(&format!("GET {MAPS}{query}")), 200, "").await;
         assert_eq!(reply.header("content-type"), MEDIA);
-        let (mut items, metadata) = decode_list(&reply.body, "ConfigMap");
+        let (mut items, mut metadata) = decode_list(&reply.body, "ConfigMap");
+        // A continue token has the time of its request, so compare the pages that the tokens lead to.
+        for metadata in [&mut metadata, &mut expected["metadata"]] {
+            let Some(token) = metadata["continue"].as_str() else { continue };
+            let rest = json(&mut admin, &format!("GET {MAPS}?continue={token}")).await.json();
+            assert_eq!(rest["items"].as_array().unwrap().len(), 5 - items.len(), "{query}");
+            metadata["continue"] = rest;
+        }
         // The items of a built-in list have no type in either encoding. The decoder adds it.
         for item in &mut items {
             item.as_object_mut().unwrap().retain(|name, _| name != "apiVersion" && name != "kind");
