@@ -63,7 +63,7 @@ impl Session {
     /// # Errors
     /// Fails if it prints nothing for `limit` or exits the shell.
     pub fn run(&mut self, line: &str, limit: Duration) -> Result<(i32, String)> {
-        writeln!(self.input, "{{ {line}\n}} 2>&1 < /dev/null; echo; echo {END} $?")?;
+        writeln!(self.input, "{{ {line}\n}} 2>&1 < /dev/null; printf '\\n{END} %s\\n' $?")?;
         let mut printed = String::new();
         loop {
             let Ok(next) = self.output.recv_timeout(limit) else {

@@ -153,3 +153,12 @@ fn skipped_block_needs_a_reason() {
     assert_eq!(found, [Block { kind: "sh".into(), text: "one\n".into() }]);
     assert!(blocks("<!-- elsewhere: -->\n```sh\ntwo\n```\n").is_err());
 }
+
+#[test]
+fn session_returns_exit_codes() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut session = Session::start(dir.path(), dir.path(), false, &[]).unwrap();
+    for (line, code, output) in [("printf a", 0, "a"), ("false", 1, ""), ("(echo b >&2; exit 7)", 7, "b")] {
+        assert_eq!(session.run(line, IDLE_LIMIT).unwrap(), (code, output.to_owned()), "{line}");
+    }
+}
