@@ -49,6 +49,8 @@ impl Incoming {
 /// A message to the client.
 #[derive(Debug)]
 pub(super) enum Outgoing {
+    /// The command is running.
+    Started,
     /// Data for a numbered stream.
     Data(u8, Bytes),
     /// The command's exit status. This is the last message.
@@ -110,6 +112,8 @@ pub(super) async fn run(
         Ok(process) => process,
         Err(error) => return end(&output, failed(&error)).await,
     };
+    // If the client has disconnected, `feed` notices.
+    let _ = output.send(Outgoing::Started).await;
     let Process { stdin, stdout, stderr, resize, exit } = process;
     let idle = Idle::new();
     let ended = async {
@@ -253,6 +257,7 @@ mod tests {
             let mut seen = Vec::new();
             while let Some(message) = output.recv().await {
                 match message {
+                    Outgoing::Started => seen.push(b'>'),
                     Outgoing::Data(number, bytes) => seen.extend([&[number][..], &bytes].concat()),
                     Outgoing::Ended(status) => return (seen, status.status),
                 }
@@ -260,7 +265,7 @@ mod tests {
             panic!("no exit status")
         };
         let ((), (seen, status)) = tokio::join!(running, client);
-        assert_eq!(seen, b"\x01hello");
+        assert_eq!(seen, b">\x01hello");
         assert_eq!(status, Outcome::Success);
     }
 }

@@ -62,12 +62,18 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         Ok::<_, io::Error>(reader)
     };
     let writing = async {
-        // Some clients wait for an initial message to know that they are connected.
-        writer.numbered(first(command), &[], is_text).await?;
+        // Some clients wait for an initial message to know that they are connected. kubectl uses version 5, and prints
+        // "Unknown stream id" if a message arrives before it has set up its streams (kubernetes/kubernetes#131189).
+        let waits_for_start = protocol == V5;
+        if !waits_for_start {
+            writer.numbered(first(command), &[], is_text).await?;
+        }
         loop {
             tokio::select! {
                 Some(payload) = pinged.recv() => writer.pong(&payload).await?,
                 message = output.recv() => match message {
+                    Some(Outgoing::Started) if waits_for_start => writer.numbered(first(command), &[], is_text).await?,
+                    Some(Outgoing::Started) => {}
                     Some(Outgoing::Data(number, data)) => writer.numbered(number, &data, is_text).await?,
                     Some(Outgoing::Ended(status)) => {
                         if let Some(encoded) = ending.write(&status) {
@@ -127,6 +133,7 @@ mod tests {
         let (input, _from) = mpsc::channel(QUEUE);
         let (to, output) = mpsc::channel(QUEUE);
         let client_side = async {
+            to.send(Outgoing::Started).await.expect("taken");
             to.send(Outgoing::Data(STDOUT, Bytes::from_static(b"hi"))).await.expect("taken");
             to.send(Outgoing::Ended(status.into())).await.expect("taken");
             let mut received = Vec::new();
@@ -180,5 +187,15 @@ mod tests {
         let (served, received) = tokio::join!(serve(server, "channel.k8s.io", &COMMAND, input, output), client_side);
         served.expect("serving succeeds");
         assert_eq!(received, [0x82, 3, ERROR, b'n', b'o', 0x88, 2, 3, 0xe8]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn version_5_gets_no_message_before_the_command_starts() {
+        for (protocol, gets_message) in [(V4, true), (V5, false)] {
+            let (server, mut client) = duplex(1 << 16);
+            let ((input, _from), (_to, output)) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
+            tokio::spawn(serve(server, protocol, &COMMAND, input, output));
+            assert_eq!(timeout(CLOSE_TIMEOUT, client.read_u8()).await.is_ok(), gets_message, "{protocol}");
+        }
     }
 }

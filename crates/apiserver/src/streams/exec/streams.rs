@@ -63,6 +63,7 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite>(
         let writing = async {
             while let Some(message) = output.recv().await {
                 let (number, data, is_end) = match message {
+                    Outgoing::Started => continue,
                     Outgoing::Data(number, data) => (number, Some(data), false),
                     Outgoing::Ended(status) => (ERROR, ending.write(&status), true),
                 };
