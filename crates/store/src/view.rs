@@ -17,9 +17,9 @@ use crate::{Command, Event, Incarnation, Key, Op, Pairs, Record, Revision, Windo
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Tree {
     pub(crate) records: OrdMap<Key, Arc<Record>>,
-    pub(crate) index: OrdSet<IndexEntry>,
+    pub(crate) index: Index,
     /// Like `index`, for the records' labels.
-    pub(crate) labels: OrdSet<IndexEntry>,
+    pub(crate) labels: Index,
     pub(crate) claims: OrdMap<Key, Arc<str>>,
     pub(crate) counters: OrdMap<Key, i64>,
     pub(crate) flags: OrdMap<Key, Arc<str>>,
@@ -30,6 +30,9 @@ pub(crate) struct Tree {
     /// Total weight of all records. Derived from them.
     pub(crate) bytes: usize,
 }
+
+/// A write copies each tree node on its path, with dozens of entries. Behind a pointer, each costs one reference count.
+type Index = OrdSet<Arc<IndexEntry>>;
 
 /// Records that `key` has an index pair. The ordering makes each pair one range, in key order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,14 +45,14 @@ pub(crate) struct IndexEntry {
 /// A borrowed [`IndexEntry`], for lookups without allocation.
 struct IndexProbe<'a>(&'a str, &'a str, &'a str);
 
-impl Equivalent<IndexEntry> for IndexProbe<'_> {
-    fn equivalent(&self, entry: &IndexEntry) -> bool {
+impl Equivalent<Arc<IndexEntry>> for IndexProbe<'_> {
+    fn equivalent(&self, entry: &Arc<IndexEntry>) -> bool {
         self.compare(entry).is_eq()
     }
 }
 
-impl Comparable<IndexEntry> for IndexProbe<'_> {
-    fn compare(&self, entry: &IndexEntry) -> std::cmp::Ordering {
+impl Comparable<Arc<IndexEntry>> for IndexProbe<'_> {
+    fn compare(&self, entry: &Arc<IndexEntry>) -> std::cmp::Ordering {
         (self.0, self.1, self.2).cmp(&(&entry.name, &entry.value, &entry.key))
     }
 }
@@ -69,7 +72,7 @@ impl Tree {
 }
 
 /// Replaces the entries of a record's old pairs with those of its new ones.
-fn reindex(index: &mut OrdSet<IndexEntry>, [old, new]: [Option<&Record>; 2], pairs: fn(&Record) -> &Pairs) {
+fn reindex(index: &mut Index, [old, new]: [Option<&Record>; 2], pairs: fn(&Record) -> &Pairs) {
     if old.map(pairs) == new.map(pairs) {
         return;
     }
@@ -79,10 +82,10 @@ fn reindex(index: &mut OrdSet<IndexEntry>, [old, new]: [Option<&Record>; 2], pai
         key: record.key.clone(),
     };
     if let Some(old) = old {
-        pairs(old).iter().for_each(|pair| drop(index.remove(&entry(old, pair))));
+        pairs(old).iter().for_each(|(name, value)| drop(index.remove(&IndexProbe(name, value, &old.key))));
     }
     if let Some(new) = new {
-        index.extend(pairs(new).iter().map(|pair| entry(new, pair)));
+        index.extend(pairs(new).iter().map(|pair| Arc::new(entry(new, pair))));
     }
 }
 
