@@ -17,6 +17,9 @@ use crate::context::feed::dns_addresses;
 use crate::context::{Context, network};
 use crate::pki::secrets::Secrets;
 
+/// An outage's start is computed from two clocks, so it differs a little each time. Only a larger shift is a change.
+const OUTAGE_JITTER: SignedDuration = SignedDuration::from_millis(250);
+
 /// Returns the cluster state as this node sees it. Unknown parts are empty; their keys are enqueued again once they are
 /// known.
 pub(super) fn of(view: &View, context: &Context) -> Cluster {
@@ -89,7 +92,7 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
         // Watches are notified before views are updated, so wait for the revision to avoid a stale read.
         let view = context.raft.read(Freshness::AtLeast(newest)).await?;
         let term = context.leading();
-        let now = Arc::new(of(&view, context));
+        let now = Arc::new(without_jitter(&before, of(&view, context)));
         // Cache it before returning: the next round may enqueue keys before it runs this loop again.
         queues.cache.set_cluster_state(term, &view, now.clone());
         if authorities.replace(now.root_ca_pem.clone()).is_some_and(|known| known != now.root_ca_pem) {
@@ -111,6 +114,21 @@ pub(super) async fn follow(context: &Arc<Context>, queues: &Queues) -> Result<()
             newest = newest.max(last(batch.ok_or("the watch ended")??));
         }
     }
+}
+
+/// Keeps the start times of continuing outages. Otherwise every change to one member would make the controllers read all
+/// pods of every unreachable node again.
+fn without_jitter(before: &Cluster, mut now: Cluster) -> Cluster {
+    let former = by_id(before);
+    for member in &mut now.members {
+        if let Some(outage) = &mut member.outage
+            && let Some(known) = former.get(&*member.id).and_then(|member| member.outage)
+            && outage.since.duration_since(known.since).abs() <= OUTAGE_JITTER
+        {
+            outage.since = known.since;
+        }
+    }
+    now
 }
 
 /// Returns `now` with only the members that were added, changed or removed.
@@ -154,5 +172,20 @@ mod tests {
         let to_member = diff(&before, &now);
         assert_eq!(to_member.members.iter().map(|member| &*member.name).collect::<Vec<_>>(), ["new", "comes", "goes"]);
         assert_eq!(diff(&Cluster::default(), &now).members, now.members, "initially all members are new");
+    }
+
+    #[test]
+    fn continuing_outage_is_not_a_change() {
+        let cluster = |millis: i64, data_plane_reachable: bool| {
+            let since = Timestamp::from_millisecond(millis).unwrap();
+            let outage = Some(Outage { since, data_plane_reachable, is_site_cut_off: false });
+            let member = Member { id: "1".into(), name: "n".into(), api_addresses: Vec::new(), outage };
+            Cluster { members: vec![member], ..Cluster::default() }
+        };
+        let before = cluster(0, false);
+        for (millis, reachable, changes) in [(3, false, 0), (-3, false, 0), (2000, false, 1), (3, true, 1)] {
+            let now = without_jitter(&before, cluster(millis, reachable));
+            assert_eq!(diff(&before, &now).members.len(), changes, "{millis} {reachable}");
+        }
     }
 }

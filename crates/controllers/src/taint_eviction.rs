@@ -65,7 +65,10 @@ fn reconcile(view: &dyn View, key: &Key, now: Timestamp) -> Plan {
             Tolerance::Forever => {}
             Tolerance::Until(at) => {
                 let at = at.max(local_deadline(view, key, &pod, &taints));
-                let at = if at <= now { *earliest } else { at };
+                if at <= now && *earliest > now {
+                    // The limit applies to all of the node's pods.
+                    return Plan { actions: Vec::new(), wake_at: Some(*earliest) };
+                }
                 if at <= now {
                     plan.actions.extend(evict(&pod, now, &EVICTOR));
                 } else {
@@ -225,5 +228,16 @@ mod tests {
         check(&with(NOT_READY, -1), false, Some(4));
         check(&with(NOT_READY, -5), true, None);
         check(&with("k", -1), true, None);
+    }
+
+    #[test]
+    fn node_that_waits_for_others_is_checked_again_soon() {
+        let lost = taint(UNREACHABLE, "NoExecute");
+        let with_others = |taints: Value| {
+            let world = world(lost.clone(), json!([]), Some(-5)).with(&NODE, "", "c", json!({}));
+            world.with(&NODE, "", "b", json!({ "spec": { "taints": taints } }))
+        };
+        check(&with_others(json!([lost])), false, Some(10));
+        check(&with_others(json!([])), true, None);
     }
 }

@@ -30,7 +30,7 @@ const UNHEALTHY_PERCENT: usize = 55;
 /// The minimum delay while most of the cluster's nodes are unhealthy: upstream's default toleration.
 const MASS_FAILURE_DELAY: SignedDuration = SignedDuration::from_secs(300);
 
-/// The delay before an unhealthy zone is checked again.
+/// The delay before a node that must wait is checked again.
 const RECHECK_INTERVAL: SignedDuration = SignedDuration::from_secs(10);
 
 /// The nodes of a zone.
@@ -41,8 +41,8 @@ struct Zone {
     lost: Vec<(Timestamp, String)>,
 }
 
-/// Returns the earliest time to evict a node's pods, which is in the past if nothing delays it. `taints` are its
-/// NoExecute taints.
+/// Returns the earliest time to evict a node's pods or to check again, which is in the past if nothing delays it.
+/// `taints` are its NoExecute taints.
 pub(super) fn earliest(view: &dyn View, node: &Node, taints: &[&Taint], now: Timestamp) -> Timestamp {
     if !taints.iter().any(|taint| KEYS.contains(&taint.key())) {
         return Timestamp::MIN;
@@ -60,7 +60,8 @@ pub(super) fn earliest(view: &dyn View, node: &Node, taints: &[&Taint], now: Tim
     };
     let zone = zones.get(&zone_of(node));
     let turn = zone.map_or(Timestamp::MIN, |zone| zone.turn(meta::name(node), lost == all, now));
-    turn.max(not_before)
+    // The turn comes sooner if other nodes recover, which does not enqueue this one.
+    turn.max(not_before).min(after(now, RECHECK_INTERVAL))
 }
 
 impl Zone {
