@@ -86,7 +86,7 @@ impl Cluster {
 /// Voters behind in-memory channels. `None` is a voter that is not serving the API.
 #[derive(Clone)]
 pub struct FakeVoters {
-    voters: Arc<Mutex<Vec<Option<ApiServer>>>>,
+    voters: Arc<Mutex<Vec<Server>>>,
     /// The tasks of the running calls.
     exchanges: Arc<Mutex<Vec<tokio::task::JoinHandle<()>>>>,
 }
@@ -94,7 +94,10 @@ pub struct FakeVoters {
 impl FakeVoters {
     /// Creates channels to these voters.
     pub fn new(voters: Vec<Option<ApiServer>>) -> Self {
-        Self { voters: Arc::new(Mutex::new(voters)), exchanges: Arc::default() }
+        Self {
+            voters: Arc::new(Mutex::new(voters.into_iter().map(member_server).collect())),
+            exchanges: Arc::default(),
+        }
     }
 
     /// Returns a client for the node `n1`, which is not a voter.
@@ -111,7 +114,7 @@ impl FakeVoters {
 
     /// Replaces or removes a voter's API server.
     pub fn set(&self, voter: usize, server: Option<ApiServer>) {
-        self.voters.lock()[voter] = server;
+        self.voters.lock()[voter] = member_server(server);
     }
 
     /// Aborts all running calls.
@@ -120,16 +123,20 @@ impl FakeVoters {
     }
 }
 
+/// Returns a voter's server for the calls of the node `n1`.
+fn member_server(api: Option<ApiServer>) -> Server {
+    let name_of = Arc::new(|id: NodeId| (id == NodeId(77)).then(|| "n1".to_owned()));
+    Server::new(Arc::new(move || api.as_ref().map(ApiServer::client)), name_of)
+}
+
 impl Dial for FakeVoters {
     fn open(&self, to: NodeId, _: Protocol, method: Method) -> BoxFuture<'_, Result<Channel, DialError>> {
         let (ours, theirs) = tokio::io::duplex(1 << 20);
         let (our_reader, our_writer) = tokio::io::split(ours);
         let (their_reader, their_writer) = tokio::io::split(theirs);
-        let server = self.voters.lock().get(to.0 as usize).cloned().flatten();
-        let local = Arc::new(move || server.as_ref().map(ApiServer::client));
-        let name_of = Arc::new(|id: NodeId| (id == NodeId(77)).then(|| "n1".to_owned()));
         let channel = Channel::new(their_reader, their_writer);
-        let exchange = Server::new(local, name_of).serve(Caller::Member(NodeId(77), Role::Worker), method, channel);
+        let exchange =
+            self.voters.lock()[to.0 as usize].serve(Caller::Member(NodeId(77), Role::Worker), method, channel);
         self.exchanges.lock().push(tokio::spawn(exchange));
         Box::pin(async move { Ok(Channel::new(our_reader, our_writer)) })
     }

@@ -222,13 +222,15 @@ impl LocalWatch {
 
     /// Encodes a change for another member.
     pub(super) fn encode(&self, change: Change, encoded: &EventCache) -> Bytes {
+        let event = || WireEvent::from(self.to_event(change.clone()));
         match &change {
             // A kubelet usually watches only its own objects, so those are not cached.
-            Change::Added(record) | Change::Modified(record) if self.identity != ApiIdentity::Kubelet => {
-                let (kind, identity, record) = (self.kind, self.identity, record.clone());
-                encoded.get(kind, identity, &record, || WireEvent::from(self.to_event(change)))
+            _ if self.identity == ApiIdentity::Kubelet => EventCache::encode(&event()),
+            Change::Added(record) | Change::Modified(record) => {
+                encoded.get(self.kind, self.identity, record, None, event)
             }
-            _ => EventCache::encode(&WireEvent::from(self.to_event(change))),
+            Change::Deleted(record, at) => encoded.get(self.kind, self.identity, record, Some(*at), event),
+            Change::Bookmark { .. } | Change::Failed(_) => EventCache::encode(&event()),
         }
     }
 

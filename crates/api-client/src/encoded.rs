@@ -14,8 +14,8 @@ use super::wire::{ApiIdentity, WireEvent};
 const CACHE_BYTES: usize = 8 << 20;
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// The cache key: the object, its revision, the group and version, and the watcher's identity.
-type CacheKey = (Key, Revision, (&'static str, &'static str), ApiIdentity);
+/// The cache key: the object, its revision, that of its deletion, the group and version, and the watcher's identity.
+type CacheKey = (Key, Revision, Option<Revision>, (&'static str, &'static str), ApiIdentity);
 
 /// A cache of recently encoded events.
 #[derive(Debug)]
@@ -28,15 +28,16 @@ impl Default for EventCache {
 }
 
 impl EventCache {
-    /// Returns the encoded event for a record, building it on a cache miss.
+    /// Returns the encoded event for a record or its deletion, building it on a cache miss.
     pub(super) fn get(
         &self,
         kind: &Kind,
         identity: ApiIdentity,
         record: &Record,
+        deleted: Option<Revision>,
         event: impl FnOnce() -> WireEvent,
     ) -> Bytes {
-        let cache_key = (record.key.clone(), record.modified, (kind.group, kind.version), identity);
+        let cache_key = (record.key.clone(), record.modified, deleted, (kind.group, kind.version), identity);
         if let Some(cached) = self.0.lock().get(Instant::now(), &cache_key) {
             return cached;
         }
@@ -72,7 +73,7 @@ mod tests {
                 created: Revision(1),
                 modified: Revision(revision),
             };
-            encoded.get(&NODE, identity, &record, || {
+            encoded.get(&NODE, identity, &record, None, || {
                 made += 1;
                 WireEvent::Put(json!(made).into())
             })

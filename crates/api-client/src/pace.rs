@@ -1,37 +1,166 @@
-//! Rate-limits EndpointSlice events to nodes. Every node watches all slices, so a rollout would otherwise cost one
-//! packet per change and node.
+//! Batches Service and EndpointSlice events to nodes. Every node watches all of them, so a rollout would otherwise cost
+//! one packet per change and node.
 //!
 //! The first change after an idle period is sent immediately. Later ones are batched for a delay that grows with the
-//! cluster, and only the last change of each object is sent. Services are not delayed, because a pod created after a
-//! Service must get its environment variables.
+//! cluster, and only the last change of each object is sent. A new pod ends the delay for its node, because it needs the
+//! environment variables of the Services that were created before it.
 
-use std::collections::HashSet;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use api::kinds::endpoint_slice::ENDPOINT_SLICE;
+use api::kinds::pod::POD;
+use api::kinds::service::SERVICE;
 use api_common::request::Change;
+use futures::FutureExt;
+use net_cluster::NodeId;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, timeout_at};
 
-/// The delay added per rate-limited watch on this voter. With three voters, this is one millisecond per node.
-const PAUSE_PER_WATCH: Duration = Duration::from_millis(3);
+use super::backend::LocalWatch;
+use super::wire::{ApiIdentity, Call};
+
+/// The delay added per node that this voter serves. With three voters, this is one millisecond per node in the cluster.
+const DELAY_PER_NODE: Duration = Duration::from_millis(3);
 
 /// The maximum delay, equal to kube-proxy's `minSyncPeriod`.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
-/// Counts the rate-limited watches. Each holds a clone.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Pace(Arc<()>);
+/// How often changes are read during a delay. Reading each as it arrives would wake a task per change and node, and a
+/// watch that lags for long is closed.
+const READ_INTERVAL: Duration = Duration::from_millis(150);
 
-impl Pace {
-    /// Returns how long a watch waits after sending a batch.
-    pub(super) fn pause(&self) -> Duration {
-        let watches = u32::try_from(Arc::strong_count(&self.0)).unwrap_or(u32::MAX);
-        (PAUSE_PER_WATCH * watches).min(PAUSE_MAX)
+/// Maximum number of changes to batch during a delay. Reaching it ends the delay.
+const MAX_BATCH: usize = 2048;
+
+/// The nodes whose watches this voter paces.
+#[derive(Debug, Default)]
+pub(super) struct Pacer(Mutex<HashMap<NodeId, Weak<NodePace>>>);
+
+/// The state that one node's watches share.
+#[derive(Debug)]
+struct NodePace {
+    /// The end of the latest delay. The watches send at the same moment, so that they share packets.
+    due: Mutex<Instant>,
+    /// The number of the kubelet's pod watches on this voter. Also notified for each new pod.
+    pod_watches: watch::Sender<usize>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Collection {
+    Pods,
+    Services,
+    EndpointSlices,
+}
+
+/// Decides when one watch sends its changes.
+#[derive(Debug)]
+pub(super) struct Pace<'a> {
+    pacer: &'a Pacer,
+    collection: Collection,
+    node: Arc<NodePace>,
+    pod_watches: watch::Receiver<usize>,
+    has_sent: bool,
+}
+
+impl Pacer {
+    /// Registers a node's watch. Returns `None` if it has no part in pacing.
+    pub(super) fn register(&self, id: NodeId, call: &Call) -> Option<Pace<'_>> {
+        let collection = match call.kind {
+            kind if std::ptr::eq(kind, &ENDPOINT_SLICE) => Collection::EndpointSlices,
+            kind if std::ptr::eq(kind, &SERVICE) => Collection::Services,
+            kind if std::ptr::eq(kind, &POD) && call.identity == ApiIdentity::Kubelet => Collection::Pods,
+            _ => return None,
+        };
+        let mut nodes = self.0.lock();
+        nodes.retain(|_, node| node.strong_count() > 0);
+        let new = || Arc::new(NodePace { due: Mutex::new(Instant::now()), pod_watches: watch::Sender::new(0) });
+        let node = nodes.get(&id).and_then(Weak::upgrade).unwrap_or_else(new);
+        nodes.insert(id, Arc::downgrade(&node));
+        if collection == Collection::Pods {
+            node.pod_watches.send_modify(|count| *count += 1);
+        }
+        Some(Pace { pacer: self, collection, pod_watches: node.pod_watches.subscribe(), node, has_sent: false })
+    }
+
+    fn delay(&self) -> Duration {
+        let nodes = u32::try_from(self.0.lock().len()).unwrap_or(u32::MAX);
+        (DELAY_PER_NODE * nodes).min(DELAY_MAX)
+    }
+}
+
+impl Pace<'_> {
+    /// Returns the next changes to send, or `None` once the watch has ended.
+    pub(super) async fn next(&mut self, feed: &mut LocalWatch) -> Option<Vec<Change>> {
+        let is_delayed = match self.collection {
+            Collection::Pods => false,
+            // If another voter sends the node's pods, nothing here could end the delay in time.
+            Collection::Services => *self.pod_watches.borrow() > 0,
+            Collection::EndpointSlices => true,
+        };
+        if std::mem::replace(&mut self.has_sent, true) && is_delayed {
+            let batch = self.gather(feed).await;
+            if !batch.is_empty() {
+                return Some(coalesced(batch));
+            }
+        }
+        let changes = feed.changes().await?;
+        if self.collection == Collection::Pods && changes.iter().any(|change| matches!(change, Change::Added(_))) {
+            self.node.pod_watches.send_modify(|_| ());
+            // Let the Services go first.
+            tokio::task::yield_now().await;
+        }
+        Some(changes)
+    }
+
+    /// Returns the changes that arrive during the node's delay.
+    async fn gather(&mut self, feed: &mut LocalWatch) -> Vec<Change> {
+        let (due, mut batch) = (self.due(), Vec::new());
+        loop {
+            // Checked before reading, so that the batch has everything that preceded the pod.
+            let is_last = self.pod_watches.borrow_and_update().has_changed() || Instant::now() >= due;
+            while let Some(Some(changes)) = unconstrained(feed.changes()).now_or_never() {
+                batch.extend(changes);
+                if batch.len() >= MAX_BATCH {
+                    // The rest follows without a delay.
+                    self.pod_watches.mark_changed();
+                    return batch;
+                }
+            }
+            if is_last {
+                return batch;
+            }
+            if timeout_at(due.min(Instant::now() + READ_INTERVAL), self.pod_watches.changed()).await.is_ok() {
+                self.pod_watches.mark_changed();
+            }
+        }
+    }
+
+    /// Returns the end of the node's delay, and starts one if none is running.
+    fn due(&self) -> Instant {
+        let (now, delay) = (Instant::now(), self.pacer.delay());
+        let mut due = self.node.due.lock();
+        if *due <= now {
+            *due = now + delay;
+        }
+        *due
+    }
+}
+
+impl Drop for Pace<'_> {
+    fn drop(&mut self) {
+        if self.collection == Collection::Pods {
+            self.node.pod_watches.send_modify(|count| *count -= 1);
+        }
     }
 }
 
 /// Removes the changes that a later one supersedes. The order is kept, so a watch that is interrupted can resume from
 /// the last event received, and a bookmark still follows everything that it covers.
-pub(super) fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
+fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
     let mut later = HashSet::with_capacity(changes.len());
     changes.reverse();
     changes.retain(|change| match change {
@@ -51,6 +180,7 @@ pub(super) fn coalesced(mut changes: Vec<Change>) -> Vec<Change> {
 mod tests {
     use api::kinds::node::NODE;
     use api_common::object;
+    use api_common::request::Verb;
     use api_json::json;
     use store::Revision;
 
@@ -83,11 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn delay_grows_with_watches_up_to_one_second() {
-        let pace = Pace::default();
-        for (watches, expect) in [(9, 30), (5000, 1000), (0, 3)] {
-            let _open = vec![pace.clone(); watches];
-            assert_eq!(pace.pause(), Duration::from_millis(expect));
+    fn delay_grows_with_nodes_up_to_one_second() {
+        let (pacer, call) = (Pacer::default(), Call::new(Verb::Watch, &SERVICE, "", ""));
+        for (nodes, expect) in [(10, 30), (500, 1000), (1, 3)] {
+            let _open: Vec<_> = (0..2 * nodes).map(|watch| pacer.register(NodeId(watch / 2), &call)).collect();
+            assert_eq!(pacer.delay(), Duration::from_millis(expect));
         }
     }
 }

@@ -1,9 +1,7 @@
 //! The voter's side: runs a member's API calls through the pipeline as that member's user.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use api_common::ApiError;
 use api_common::request::Change;
 use bytes::Bytes;
@@ -12,20 +10,16 @@ use net_cluster::calls::{API_CALL, API_WATCH};
 use net_cluster::{Caller, Channel, Method, NodeId};
 use supervisor::Error;
 use tokio::sync::Semaphore;
-use tokio::time::sleep;
 use tracing::debug;
 
 use super::backend::{Local, LocalWatch, call_local, watch_local};
 use super::encoded::EventCache;
-use super::pace::{Pace, coalesced};
+use super::pace::{Pace, Pacer};
 use super::wire::{Call, REQUEST_LIMIT, Reply, Request, WireEvent};
 
 /// Maximum number of concurrent calls from all members, including watches. Enough for 3,000 nodes with about 40 watches
 /// each (kinds, and their pods' ConfigMaps and Secrets). A member that is over the limit tries another voter.
 const MAX_CALLS: usize = 1 << 17;
-
-/// Maximum number of changes to batch during a delay. Reaching it ends the delay.
-const MAX_BATCH: usize = 2048;
 
 /// Batches up to this size are encoded without a permit.
 const SMALL_BATCH: usize = 32;
@@ -45,7 +39,7 @@ pub struct Server {
     encoded: Arc<EventCache>,
     /// Permits for encoding batches larger than [`SMALL_BATCH`].
     encode_permits: Arc<Semaphore>,
-    pace: Arc<Pace>,
+    pacer: Arc<Pacer>,
 }
 
 impl std::fmt::Debug for Server {
@@ -65,7 +59,7 @@ impl Server {
             encode_permits: Arc::new(Semaphore::new(
                 std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)),
             )),
-            pace: Arc::default(),
+            pacer: Arc::default(),
         }
     }
 
@@ -112,7 +106,7 @@ impl Server {
             }
             (true, None) => send(&mut channel, &[WireEvent::Elsewhere]).await?,
             (true, Some(client)) => {
-                let pace = std::ptr::eq(call.kind, &ENDPOINT_SLICE).then(|| Pace::clone(&self.pace));
+                let pace = self.pacer.register(id, &call);
                 // Boxed, so that a watch does not hold a request-sized future for its whole lifetime.
                 stream(channel, Box::pin(watch_local(&*client, call)).await, self, pace).await?;
             }
@@ -138,7 +132,7 @@ async fn stream(
     channel: Channel,
     feed: Result<LocalWatch, ApiError>,
     server: &Server,
-    pace: Option<Pace>,
+    mut pace: Option<Pace<'_>>,
 ) -> Result<(), Error> {
     let (mut receiver, mut sender) = channel.split();
     let mut feed = match feed {
@@ -150,10 +144,15 @@ async fn stream(
     };
     // Confirm the watch immediately, however long the first events take.
     sender.send(b"[]").await?;
-    let mut pause = None;
     loop {
+        let next = async {
+            match &mut pace {
+                Some(pace) => pace.next(&mut feed).await,
+                None => feed.changes().await,
+            }
+        };
         let changes = tokio::select! {
-            changes = gather(&mut feed, pause) => changes,
+            changes = next => changes,
             _ = receiver.receive() => return Ok(()),
         };
         let Some(changes) = changes else { return Ok(sender.finish().await?) };
@@ -161,26 +160,7 @@ async fn stream(
         for frame in frames(&events) {
             sender.send(&frame).await?;
         }
-        pause = pace.as_ref().map(Pace::pause);
     }
-}
-
-/// Returns the changes that arrive during the delay, or else the first ones after it. They are read as they arrive,
-/// because a watch that lags for long is closed.
-async fn gather(feed: &mut LocalWatch, pause: Option<Duration>) -> Option<Vec<Change>> {
-    let Some(pause) = pause else { return feed.changes().await };
-    let mut gathered = Vec::new();
-    let read = async {
-        while gathered.len() < MAX_BATCH {
-            gathered.extend(feed.changes().await?);
-        }
-        Some(())
-    };
-    tokio::select! {
-        _ = read => {}
-        () = sleep(pause) => {}
-    }
-    if gathered.is_empty() { feed.changes().await } else { Some(coalesced(gathered)) }
 }
 
 /// Packs events into JSON arrays of about [`FRAME_BYTES`] each.

@@ -10,11 +10,12 @@ use api::kinds::endpoint_slice::ENDPOINT_SLICE;
 use api::kinds::node::NODE;
 use api::kinds::pod::POD;
 use api::kinds::secret::SECRET;
+use api::kinds::service::SERVICE;
 use api_client::{Api, ApiIdentity, Informer};
 use api_client_testing::{Cluster, FakeVoters};
 use api_json::{Value, json};
 use futures::StreamExt;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -126,4 +127,41 @@ async fn node_receives_last_version_of_busy_slice() {
         slice = cluster.admin.update(&ENDPOINT_SLICE, "", &slice).await.unwrap();
     }
     assert_eq!(turns.next().await, Some(json!("100")));
+}
+
+/// The paused clock advances only if an event waits for a timer.
+#[tokio::test(start_paused = true)]
+async fn services_are_batched_unless_a_pod_may_need_them() {
+    let cluster = Cluster::start().await;
+    let api = FakeVoters::new(vec![Some(cluster.server.clone())]).api();
+    let events = api.as_identity(ApiIdentity::Proxy).watch(&SERVICE, "kube-public", &[]).await.unwrap();
+    let mut events = events.flat_map(futures::stream::iter);
+    let pod = json!({
+        "metadata": { "name": "p", "annotations": { "kubernetes.io/config.mirror": "1" } },
+        "spec": { "nodeName": "n1", "containers": [{ "name": "c", "image": "i" }] },
+    });
+    let mut is_delayed = async |name: &str, pod: Option<&Value>| {
+        let service = json!({ "metadata": { "name": name }, "spec": { "clusterIP": "None" } });
+        let began = Instant::now();
+        cluster.create(&SERVICE, "kube-public", &service).await;
+        if let Some(pod) = pod {
+            cluster.create(&POD, "kube-public", pod).await;
+        }
+        let Some(api_client::WatchEvent::Put(received)) = events.next().await else { panic!("no event") };
+        assert_eq!(received.value()["metadata"]["name"], name);
+        !began.elapsed().is_zero()
+    };
+    for name in ["a", "b"] {
+        assert!(!is_delayed(name, None).await, "this voter does not see the node's pods");
+    }
+    let pods = api.watch(&POD, "", &[("fieldSelector", "spec.nodeName=n1")]).await.unwrap();
+    // The first is sent at once, and the new pod watch ends one delay.
+    for name in ["c", "d"] {
+        is_delayed(name, None).await;
+    }
+    assert!(is_delayed("e", None).await);
+    assert!(!is_delayed("f", Some(&pod)).await, "a new pod ends the delay");
+    assert!(is_delayed("g", None).await);
+    drop(pods);
+    assert!(!is_delayed("h", None).await, "the pod watch may have moved to another voter");
 }
