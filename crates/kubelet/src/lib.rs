@@ -125,7 +125,8 @@ impl Kubelet {
     }
 
     async fn plan(&self, worker: &Arc<PodWorker>, object: &Arc<Value>) -> Result<Plan, Error> {
-        let mut pod = worker.read(object)?;
+        let mut pod = self.kubelet.pods.read(object)?;
+        worker.set_pod_ref(object);
         let references = self.kubelet.references.of(&pod);
         let mut observed = self.observe(worker, Some((&pod, &references))).await;
         self.kubelet.claims.observe(object, &mut observed);
@@ -293,6 +294,7 @@ impl Kubelet {
     fn forget(&self, worker: &Arc<PodWorker>, gone: bool) {
         if gone {
             self.kubelet.references.release(&worker.uid);
+            self.kubelet.pods.forget(&worker.uid);
             if let Err(error) = checkpoint::remove(&self.kubelet.pod_dir(&worker.uid)) {
                 warn!(pod = %worker.uid, %error, "cannot remove the pod directory");
             }

@@ -14,8 +14,7 @@ use kubelet_core::node::{is_mirror, is_mirror_of};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// Maximum number of cached parsed pods, including deleted ones. The cache is cleared when it is full. This is far more
-/// than a node runs.
+/// Maximum number of cached parsed pods. The cache is cleared when it is full. This is far more than a node runs.
 const READ_MAX: usize = 1024;
 
 /// Static pods, by namespace and name.
@@ -29,7 +28,7 @@ type ParsedPod = (Arc<Value>, Arc<Pod>);
 pub struct PodManager {
     bound: Informer,
     static_pods: watch::Sender<Arc<StaticPods>>,
-    /// The last parsed version of each pod by UID, so that periodic scans do not parse them again.
+    /// The last parsed version of each pod by UID, so that syncs and periodic scans do not parse them again.
     read: Mutex<BTreeMap<String, ParsedPod>>,
 }
 
@@ -121,6 +120,11 @@ impl PodManager {
         }
         known.insert(uid.to_owned(), (object.clone(), pod.clone()));
         Ok(pod)
+    }
+
+    /// Drops the parsed form of a deleted pod.
+    pub fn forget(&self, uid: &str) {
+        self.read.lock().remove(uid);
     }
 
     /// Returns whether the informer has synced, so that a missing pod is really deleted.

@@ -54,8 +54,6 @@ pub(super) struct Inner {
     pub(super) network: Option<Network>,
     pub(super) volumes: Volumes,
     pub(super) tokens: BTreeMap<String, Token>,
-    /// The last parsed object. Plans are much more frequent than object changes.
-    read: Option<(Arc<Value>, Arc<Pod>)>,
     /// The response to the latest status write, which may be newer than the informer's object.
     written: Option<Arc<Value>>,
     writing: bool,
@@ -91,24 +89,8 @@ impl PodWorker {
         Self { uid: uid.to_owned(), inner: Mutex::new(inner) }
     }
 
-    /// Parses the pod's object and records its namespace and name.
-    ///
-    /// # Errors
-    /// Fails if the object is not a valid Pod.
-    pub fn read(&self, object: &Arc<Value>) -> Result<Arc<Pod>, serde_json::Error> {
-        if let Some((of, pod)) = &self.inner.lock().read
-            && Arc::ptr_eq(of, object)
-        {
-            return Ok(pod.clone());
-        }
-        let pod = Arc::new(Pod::read(object)?);
-        self.set_pod_ref(object);
-        self.inner.lock().read = Some((object.clone(), pod.clone()));
-        Ok(pod)
-    }
-
     /// Records the pod's namespace and name.
-    fn set_pod_ref(&self, object: &Value) {
+    pub fn set_pod_ref(&self, object: &Value) {
         let name = |text: &str| text.to_owned();
         let pod =
             PodRef { uid: self.uid.clone(), namespace: name(meta::namespace(object)), name: name(meta::name(object)) };
