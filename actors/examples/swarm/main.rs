@@ -43,8 +43,12 @@ struct Swarm {
     dir: PathBuf,
 }
 
+#[global_allocator]
+static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
+
 fn main() -> Result<()> {
     malloc_tuning::tune_allocator();
+    malloc_tuning::use_mimalloc();
     clock::enable_grid();
     tracing_subscriber::fmt()
         .with_env_filter(std::env::var("SWARM_LOG").unwrap_or_else(|_| "error".into()))

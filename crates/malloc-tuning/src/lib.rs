@@ -1,10 +1,14 @@
-//! Returns unused memory to the OS.
+//! Chooses the allocator, and returns unused memory to the OS.
 //!
 //! By default glibc creates up to eight arenas per core, and each retains its peak size. See
 //! <https://www.gnu.org/software/libc/manual/html_node/Malloc-Tunable-Parameters.html>.
 
+mod allocator;
+
 use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
+
+pub use allocator::{Allocator, use_mimalloc};
 
 /// Allocations of at least this size use `mmap` and are returned to the kernel when freed. By default glibc would raise
 /// the threshold, up to 32 MiB, with the first large list request.
@@ -79,6 +83,7 @@ fn scale_thresholds(factor: i32) {
 
 /// Releases free pages in the middle of the arenas too. Concurrent allocations block meanwhile.
 pub fn trim() {
+    allocator::trim();
     #[cfg(target_env = "gnu")]
     // SAFETY: `malloc_trim` takes an integer, locks each arena, and touches only free memory.
     #[allow(unsafe_code)]

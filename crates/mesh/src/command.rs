@@ -125,5 +125,6 @@ fn daemon_runtime(name: &str, threads: Option<usize>) -> Result<Arc<Runtime>> {
     }
     let runtime = Arc::new(builder.enable_all().thread_name(name).build()?);
     runtime.spawn(crate::memory::release_when_idle());
+    runtime.spawn(crate::memory::switch_allocator_when_large());
     Ok(runtime)
 }

@@ -22,6 +22,9 @@ mod throwaway;
 
 use clap::Parser;
 
+#[global_allocator]
+static ALLOCATOR: malloc_tuning::Allocator = malloc_tuning::Allocator;
+
 fn main() -> std::process::ExitCode {
     if let Some(code) = container_runtime::helper_main() {
         return code;

@@ -1,4 +1,4 @@
-//! Returns unused memory of a long-running process to the operating system.
+//! Adapts the heap of a long-running process to its size and activity.
 
 use std::time::Duration;
 
@@ -11,6 +11,30 @@ const PERIOD: Duration = Duration::from_secs(60);
 /// The runtime is idle if it was busy for less than this in one period. A busy process would only have to fault the
 /// released memory back in.
 const IDLE_BUSY_MAX: Duration = Duration::from_secs(3);
+
+/// From this much anonymous memory on, a faster allocator is worth its overhead.
+const LARGE_KIB: u64 = 48 << 10;
+
+/// The interval between checks of the process's size.
+const SIZE_PERIOD: Duration = Duration::from_secs(2);
+
+/// Switches to mimalloc once the process is large (ADR 111).
+pub(crate) async fn switch_allocator_when_large() {
+    let mut checked = Duration::ZERO;
+    loop {
+        clock::tick(SIZE_PERIOD).await;
+        // An idle process gains nothing from the switch.
+        let before = std::mem::replace(&mut checked, busy());
+        if checked.saturating_sub(before) >= SIZE_PERIOD / 20 && anonymous_kib() >= Some(LARGE_KIB) {
+            return malloc_tuning::use_mimalloc();
+        }
+    }
+}
+
+fn anonymous_kib() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.split_whitespace().next()?.parse().ok()
+}
 
 /// Releases the code pages that only startup needed, then trims the heap whenever the process is idle.
 pub(crate) async fn release_when_idle() {
@@ -28,4 +52,15 @@ pub(crate) async fn release_when_idle() {
 fn busy() -> Duration {
     let metrics = Handle::current().metrics();
     (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn size_includes_written_memory() {
+        let _written = std::hint::black_box(vec![1_u8; (LARGE_KIB << 10) as usize]);
+        assert!((LARGE_KIB..LARGE_KIB * 100).contains(&anonymous_kib().unwrap()));
+    }
 }
