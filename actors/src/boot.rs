@@ -173,7 +173,12 @@ async fn assemble(
     check_feature_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
-    let endpoint = Endpoint::start(endpoint, socket)?;
+    let endpoint = {
+        // Hundreds of simulated nodes share one runtime. Behind all their work, connections would time out.
+        let runtime = config.machine.as_ref().map(|_| crate::context::threads::urgent());
+        let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
+        Endpoint::start(endpoint, socket)?
+    };
     let joined_network = JoinedNetwork::load(&data_dir);
     endpoint.router().set_topology(match &feed {
         Some(feed) => joined_network.control(feed, &config.relay),
