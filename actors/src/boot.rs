@@ -173,12 +173,7 @@ async fn assemble(
     check_feature_level(feed.as_ref().map_or(0, |feed| feed.feature_level))?;
     let (certificate, authority) = (known.certificate.clone(), known.authority.clone());
     let endpoint = EndpointConfig { identity: identity.clone(), certificate, authority, peers: peers.clone() };
-    let endpoint = {
-        // Hundreds of simulated nodes share one runtime. Behind all their work, connections would time out.
-        let runtime = config.machine.as_ref().map(|_| crate::context::threads::urgent());
-        let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
-        Endpoint::start(endpoint, socket)?
-    };
+    let endpoint = in_transport_runtime(&config, || Endpoint::start(endpoint, socket))?;
     let joined_network = JoinedNetwork::load(&data_dir);
     endpoint.router().set_topology(match &feed {
         Some(feed) => joined_network.control(feed, &config.relay),
@@ -236,6 +231,14 @@ async fn assemble(
         streams: Arc::new(LocalStreams::new(runtime.clone(), logs)),
         runtime,
     })
+}
+
+/// Calls `start` in the runtime that should drive the node's connections. Hundreds of simulated nodes share the main
+/// one, and behind all their work, connections would time out.
+fn in_transport_runtime<T>(config: &Config, start: impl FnOnce() -> T) -> T {
+    let runtime = config.machine.as_ref().map(|_| crate::context::threads::urgent());
+    let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
+    start()
 }
 
 /// Opens the disk that holds this node's Raft log.
