@@ -32,22 +32,19 @@ pub struct PodStore {
 #[derive(Clone, Debug, Default, PartialEq)]
 struct Checkpoint {
     pods: BTreeMap<Uid, Arc<Value>>,
-    /// The referenced objects.
-    objects: BTreeMap<ObjectKey, Arc<Value>>,
-}
-
-/// An object's kind, namespace and name.
-type ObjectKey = (String, String, String);
-
-fn object_key(object: &Value) -> ObjectKey {
-    (meta::kind(object).to_owned(), meta::namespace(object).to_owned(), meta::name(object).to_owned())
+    /// The referenced objects, keyed by kind, namespace and name.
+    objects: BTreeMap<(String, String, String), Arc<Value>>,
 }
 
 impl Checkpoint {
     fn new(pods: Vec<Arc<Value>>, objects: Vec<Arc<Value>>) -> Self {
+        let key = |object: &Value| {
+            let [kind, namespace, name] = [meta::kind(object), meta::namespace(object), meta::name(object)];
+            (kind.to_owned(), namespace.to_owned(), name.to_owned())
+        };
         Self {
             pods: pods.into_iter().map(|pod| (meta::uid(&pod).to_owned(), pod)).collect(),
-            objects: objects.into_iter().map(|object| (object_key(&object), object)).collect(),
+            objects: objects.into_iter().map(|object| (key(&object), object)).collect(),
         }
     }
 }

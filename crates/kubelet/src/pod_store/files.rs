@@ -1,7 +1,7 @@
-//! The checkpoint on disk. Version 2 is a directory with one file for each pod, each referenced object and each
-//! namespace's Services. Version 1 is a single file, which the first write replaces.
+//! The checkpoint on disk. Version 2 is a directory with one file for each pod or object. Version 1 is a single file,
+//! which the first write replaces.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -13,7 +13,7 @@ use net_cluster::seal::SealKey;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-use super::{Checkpoint, ObjectKey, object_key};
+use super::Checkpoint;
 use crate::checkpoint;
 
 /// The directory of version 2, in the data directory.
@@ -58,14 +58,12 @@ impl Files {
         if let Some(contents) = if_exists(self.read_file(&self.data_dir.join(SINGLE_FILE), 1))? {
             return Ok(Some(Checkpoint::new(contents.pods, contents.objects)));
         }
-        let dir = self.data_dir.join(DIR);
-        let Some(entries) = if_exists(fs::read_dir(&dir))? else { return Ok(None) };
-        let (mut pods, mut objects, mut is_in_place) = (Vec::new(), Vec::new(), true);
+        let Some(entries) = if_exists(fs::read_dir(self.data_dir.join(DIR)))? else { return Ok(None) };
+        let (mut pods, mut objects) = (Vec::new(), Vec::new());
         for entry in entries {
             let path = entry?.path();
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
                 let contents = self.read_file(&path, 2)?;
-                is_in_place &= contents.objects.iter().all(|object| object_path(&dir, &object_key(object)) == path);
                 pods.extend(contents.pods);
                 objects.extend(contents.objects);
             } else {
@@ -73,10 +71,8 @@ impl Files {
                 _ = fs::remove_file(path);
             }
         }
-        let checkpoint = Checkpoint::new(pods, objects);
-        // A file under another name would never be updated or removed.
-        self.written = is_in_place.then(|| checkpoint.clone());
-        Ok(Some(checkpoint))
+        self.written = Some(Checkpoint::new(pods, objects));
+        Ok(self.written.clone())
     }
 
     fn read_file(&self, path: &Path, version: u32) -> io::Result<Contents> {
@@ -123,23 +119,17 @@ impl Files {
     /// Writes in an order in which every pod on disk has the objects that it references.
     fn write_changes(&self, dir: &Path, old: &Checkpoint, new: &Checkpoint) -> io::Result<()> {
         let pod_path = |uid: &String| path(dir, uid);
-        let touched =
-            changed(&old.objects, &new.objects).map(|(key, _)| key).chain(removed(&old.objects, &new.objects));
-        let mut emptied: Vec<PathBuf> = Vec::new();
-        for file in touched.map(file_key).collect::<BTreeSet<ObjectKey>>() {
-            let members = new.objects.range(&file..).take_while(|(key, _)| file_key(key) == file);
-            let objects: Vec<Arc<Value>> = members.map(|(_, object)| object.clone()).collect();
-            if objects.is_empty() {
-                emptied.push(object_path(dir, &file));
-            } else {
-                self.write_file(&object_path(dir, &file), Contents { objects, ..Contents::default() })?;
-            }
+        let object_path =
+            |(kind, namespace, name): &(String, String, String)| path(dir, &format!("{kind}/{namespace}/{name}"));
+        for (key, object) in changed(&old.objects, &new.objects) {
+            self.write_file(&object_path(key), Contents { objects: vec![object.clone()], ..Contents::default() })?;
         }
         for (uid, pod) in changed(&old.pods, &new.pods) {
             self.write_file(&pod_path(uid), Contents { pods: vec![pod.clone()], ..Contents::default() })?;
         }
         let pods = removed(&old.pods, &new.pods).map(pod_path);
-        pods.chain(emptied).try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))
+        pods.chain(removed(&old.objects, &new.objects).map(object_path))
+            .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))
     }
 
     fn write_file(&self, path: &Path, contents: Contents) -> io::Result<()> {
@@ -156,17 +146,6 @@ impl Files {
     }
 }
 
-/// Returns the key of an object's file. A pod needs all Services of its namespace, and each new file costs a disk sync, so
-/// those share one.
-fn file_key((kind, namespace, name): &ObjectKey) -> ObjectKey {
-    (kind.clone(), namespace.clone(), if kind == "Service" { String::new() } else { name.clone() })
-}
-
-fn object_path(dir: &Path, key: &ObjectKey) -> PathBuf {
-    let (kind, namespace, name) = file_key(key);
-    path(dir, &format!("{kind}/{namespace}/{name}"))
-}
-
 /// Names a file by a hash, because an object's name may be too long and is not encrypted otherwise.
 fn path(dir: &Path, key: &str) -> PathBuf {
     let hash = digest(&SHA256, key.as_bytes());
@@ -177,7 +156,7 @@ fn path(dir: &Path, key: &str) -> PathBuf {
 type Objects<K> = BTreeMap<K, Arc<Value>>;
 
 fn changed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterator<Item = (&'a K, &'a Arc<Value>)> {
-    new.iter().filter(|(key, object)| old.get(key).is_none_or(|known| !Arc::ptr_eq(known, object) && known != *object))
+    new.iter().filter(|(key, object)| old.get(key) != Some(object))
 }
 
 fn removed<'a, K: Ord>(old: &'a Objects<K>, new: &'a Objects<K>) -> impl Iterator<Item = &'a K> {

@@ -85,33 +85,3 @@ fn opens_version_1_and_replaces_it() {
         assert!(!dir.join(SINGLE_FILE).exists());
     }
 }
-
-fn services(keys: &[(&str, &str)]) -> Vec<Arc<Value>> {
-    let service = |(namespace, name): &(&str, &str)| {
-        Arc::new(json!({ "kind": "Service", "metadata": { "namespace": namespace, "name": name } }))
-    };
-    keys.iter().map(service).collect()
-}
-
-#[test]
-fn services_of_a_namespace_share_a_file() {
-    let dir = tempfile::tempdir().unwrap();
-    let (dir, all) = (dir.path(), [("a", "1"), ("a", "2"), ("b", "1")]);
-    let store = open(dir);
-    for (keys, count) in [(&all[..], 2), (&all[1..], 2), (&all[2..], 1), (&all[..2], 1)] {
-        store.save(Vec::new(), services(keys)).unwrap();
-        assert_eq!((open(dir).objects("Service"), files(dir).len()), (services(keys), count), "{keys:?}");
-    }
-}
-
-#[test]
-fn reads_and_replaces_a_service_file_with_another_name() {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path();
-    open(dir).save(Vec::new(), services(&[("a", "1")])).unwrap();
-    fs::rename(&files(dir).first().unwrap().0, dir.join(DIR).join("other.sealed")).unwrap();
-    let store = open(dir);
-    assert_eq!(store.objects("Service"), services(&[("a", "1")]));
-    store.save(Vec::new(), services(&[("a", "2")])).unwrap();
-    assert_eq!(open(dir).objects("Service"), services(&[("a", "2")]));
-}
