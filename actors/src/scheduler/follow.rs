@@ -48,6 +48,8 @@ pub(super) struct Change {
     pub(super) key: String,
     /// `None` if the object was deleted.
     pub(super) record: Option<Arc<Record>>,
+    /// The revision that it replaces, if any.
+    pub(super) previous: Option<Arc<Record>>,
 }
 
 /// A stream of change batches.
@@ -66,7 +68,7 @@ impl ChangeStream {
             all.push(batches.map(move |batch| -> Result<Vec<Change>, Error> {
                 let change = |event: &Arc<store::Event>| {
                     let subject = event.new.as_ref().or(event.old.as_ref())?;
-                    change(kind, &subject.key, event.new.clone())
+                    Some(Change { previous: event.old.clone(), ..change(kind, &subject.key, event.new.clone())? })
                 };
                 Ok(batch?.iter().filter_map(change).collect())
             }));
@@ -95,5 +97,5 @@ pub(super) fn list<'a>(view: &'a View, kind: &'static Kind) -> impl Iterator<Ite
 fn change(kind: &'static Kind, key: &str, record: Option<Arc<Record>>) -> Option<Change> {
     let parts = api::key::parse(key)?;
     let key = if kind.namespaced { format!("{}/{}", parts.namespace, parts.name) } else { parts.name.to_owned() };
-    Some(Change { kind, key, record })
+    Some(Change { kind, key, record, previous: None })
 }

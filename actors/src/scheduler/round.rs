@@ -4,10 +4,12 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::kinds::pod::is_terminal;
 use api::meta;
 use api_json::Value;
 use apiserver::object;
 use scheduler::{Budget, Choice, ClusterSnapshot, Node, Placement, Pod, Preemption, Unschedulable, place, preempt};
+use store::Record;
 use supervisor::Error;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
@@ -182,7 +184,7 @@ impl Round {
     fn on_change(&mut self, change: Change) {
         let object = change.record.as_deref().map(object::decode);
         match change.kind.kind {
-            "Pod" => self.on_pod_change(&change.key, object),
+            "Pod" => self.on_pod_change(&change.key, change.previous.as_deref(), object),
             "Namespace" => self.on_namespace_change(&change.key, object.as_ref()),
             "Node" => self.on_node_change(&change.key, object.as_ref()),
             "PersistentVolumeClaim" => self.on_claim_change(&change.key, object),
@@ -223,13 +225,20 @@ impl Round {
         }
     }
 
-    fn on_pod_change(&mut self, key: &str, object: Option<Value>) {
-        let pod = object.as_ref().map(Pod::read).transpose().inspect_err(|error| warn!(%error, pod = key));
-        let (Ok(Some(pod)), Some(object)) = (pod, object) else { return self.forget_pod(key) };
-        if pod.finished {
+    fn on_pod_change(&mut self, key: &str, previous: Option<&Record>, object: Option<Value>) {
+        let Some(object) = object else { return self.forget_pod(key) };
+        let spec = api_views::Pod::of(&object).spec();
+        let is_bound = !spec.node_name().is_empty();
+        if is_terminal(&object) || (!is_bound && spec.scheduler_name() != NAME) {
             return self.forget_pod(key);
         }
-        if !pod.node.is_empty() {
+        if is_bound && previous.and_then(object::cached).is_some_and(|old| Pod::is_unchanged(&old, &object)) {
+            return;
+        }
+        let Ok(pod) = Pod::read(&object).inspect_err(|error| warn!(%error, pod = key)) else {
+            return self.forget_pod(key);
+        };
+        if is_bound {
             self.release(key);
             self.pending.remove(key);
             self.snapshot.withdraw(key);
@@ -237,8 +246,7 @@ impl Round {
             self.hints.pods = true;
             return;
         }
-        let mine = pod.scheduler == NAME && !pod.deleting && !pod.gated;
-        if mine {
+        if !pod.deleting && !pod.gated {
             let pod = Arc::new(pod);
             // Apply the nomination only if it changed. A newer local decision will arrive in a later change.
             if self.pending.get(key).is_none_or(|known| known.pod.nominated != pod.nominated) {

@@ -1,5 +1,6 @@
 //! Converts between objects and store records: keys, the split body, and the data for selectors and indexes.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use api::kinds::{Kind, read};
@@ -11,8 +12,12 @@ mod cache;
 
 pub use cache::{expire_cache, note_deletion};
 
-/// The initial size of the buffer for encoding, which fits most objects.
-const ENCODE_BYTES: usize = 16 << 10;
+/// The largest buffer that a thread keeps for encoding, which fits most objects.
+const ENCODE_BYTES: usize = 32 << 10;
+
+thread_local! {
+    static ENCODE_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// Returns an object's key, in the layout of [`api::key`]. All versions of a kind share it.
 ///
@@ -53,7 +58,7 @@ pub fn name_of(key: &str) -> &str {
 /// Encodes an object as canonical JSON, split where the digits of the `resourceVersion` go.
 #[must_use]
 pub fn encode(object: &Value) -> Body {
-    let mut out = Vec::with_capacity(ENCODE_BYTES);
+    let mut out = ENCODE_BUFFER.take();
     let mut split = None;
     out.push(b'{');
     for (name, value) in object.as_object().into_iter().flatten() {
@@ -66,6 +71,10 @@ pub fn encode(object: &Value) -> Body {
     }
     out.push(b'}');
     let all = Bytes::copy_from_slice(&out);
+    if out.capacity() <= ENCODE_BYTES {
+        out.clear();
+        ENCODE_BUFFER.set(out);
+    }
     let split = split.unwrap_or(all.len());
     Body { head: all.slice(..split), tail: all.slice(split..) }
 }
@@ -132,11 +141,17 @@ pub fn decode_at(record: &Record, revision: Revision) -> Value {
 /// See [`decode`].
 #[must_use]
 pub fn decode_and_cache(record: &Record) -> Value {
-    cache::get(&record.key, &record.body, record.modified).unwrap_or_else(|| {
+    cached(record).unwrap_or_else(|| {
         let object = parse(record, record.modified);
         cache::put(&record.key, &record.body, &object, Some(record.modified));
         object
     })
+}
+
+/// Like [`decode`], but returns `None` if the record would have to be parsed.
+#[must_use]
+pub fn cached(record: &Record) -> Option<Value> {
+    cache::get(&record.key, &record.body, record.modified)
 }
 
 fn parse(record: &Record, revision: Revision) -> Value {

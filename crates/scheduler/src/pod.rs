@@ -18,6 +18,8 @@ use crate::node::{Node, Taint};
 use crate::raw;
 use crate::terms::{NodeTerm, PodTerm, Preference, Spread, Toleration};
 
+mod change;
+
 /// The CPU request assumed for scoring if a container has none, so that such pods do not all go to one node.
 const DEFAULT_MILLI_CPU: i64 = 100;
 
@@ -42,8 +44,6 @@ pub struct Pod {
     pub controller: String,
     /// The node it is bound to, or empty.
     pub node: String,
-    /// Its `schedulerName`.
-    pub scheduler: String,
     /// Its priority. Higher values are scheduled first.
     pub priority: i32,
     /// Whether it may preempt lower-priority pods.
@@ -215,7 +215,6 @@ impl Pod {
             spread: spec.topology_spread_constraints.iter().map(|raw| Spread::of(raw, &labels)).collect(),
             claims: spec.volumes.iter().filter_map(|volume| volume.claim(&metadata.name)).collect(),
             node: spec.node_name,
-            scheduler: spec.scheduler_name,
             priority: spec.priority,
             tolerations: spec.tolerations.into_iter().map(Toleration::of).collect(),
             node_selector: sorted(spec.node_selector),

@@ -25,6 +25,7 @@ raw! {
     }
     Owner { uid: String, controller: bool }
 
+    // `Pod::is_unchanged` must compare the same fields of the metadata and status.
     Pod { metadata: Metadata, spec: PodSpec, status: PodStatus }
     PodStatus {
         phase: String,
@@ -38,7 +39,6 @@ raw! {
     Condition { r#type: String, reason: String }
     PodSpec {
         node_name: String,
-        scheduler_name: String,
         scheduling_gates: Vec<Value>,
         priority: i32,
         preemption_policy: String,
