@@ -55,9 +55,6 @@ pub(super) struct Executor<'a> {
 /// # Errors
 /// Returns one failure. An unknown outcome has the highest priority and a conflict the lowest.
 pub(super) async fn all(executor: Executor<'_>, actions: Vec<Action>) -> Result<(), Failure> {
-    if actions.is_empty() {
-        return Ok(());
-    }
     let pending = stream::iter(actions).map(|action| one(executor, action));
     let results: Vec<Result<(), Failure>> = pending.buffer_unordered(CONCURRENCY).collect().await;
     let failures = results.into_iter().filter_map(Result::err);

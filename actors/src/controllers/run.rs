@@ -7,7 +7,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api_client::events::Recorder;
-use apiserver::Client;
 use auth::User;
 use controllers::{Controller, Key, MANAGER, Plan};
 use futures::future::BoxFuture;
@@ -83,7 +82,7 @@ impl Runner {
         if let Some(remaining) = self.cooldown(&key) {
             return Ok(Next::After(remaining));
         }
-        let client = self.client(term)?;
+        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
         self.settle(&key, term).await?;
         // Writes return only after this node has applied them, so this view includes the writes of the last run.
         let view = self.context.view().await?;
@@ -92,9 +91,12 @@ impl Runner {
         if let Some(delay) = self.status_pacer.lock().delay(&key, &actions, began) {
             return Ok(Next::After(delay));
         }
-        let executor = Executor { context: &self.context, client: &client, events: self.events() };
-        if let Err(failure) = execute::all(executor, actions).await {
-            return self.failed(key, failure);
+        if !actions.is_empty() {
+            let client = serving.server.client().as_user(self.user(), MANAGER).fenced(term).without_replies();
+            let executor = Executor { context: &self.context, client: &client, events: self.events() };
+            if let Err(failure) = execute::all(executor, actions).await {
+                return self.failed(key, failure);
+            }
         }
         self.rejections.lock().remove(&key);
         if let Some(until) = self.cooldowns.lock().get_mut(&key) {
@@ -102,11 +104,6 @@ impl Runner {
             *until = (*until).max(Instant::now() + remaining);
         }
         Ok(wake_at.map_or(Next::Done, |at| Next::After(Duration::try_from(at.duration_since(now)).unwrap_or_default())))
-    }
-
-    fn client(&self, term: u64) -> Result<Client, Error> {
-        let serving = self.context.api.borrow().clone().ok_or("the API server is not running yet")?;
-        Ok(serving.server.client().as_user(self.user(), MANAGER).fenced(term).without_replies())
     }
 
     fn user(&self) -> User {

@@ -213,12 +213,16 @@ impl Change for ObjectChange<'_> {
     }
 
     fn selecting(&self, kind: &'static Kind) -> Vec<Object> {
+        let namespace = object::prefix(kind, self.key.namespace);
+        if self.view.range(&namespace, None).next().is_none() {
+            return Vec::new();
+        }
         let (now, mut indexes) = (Instant::now(), self.cache.selectors.lock());
         let (used, index) = indexes.entry(kind.plural).or_insert_with(|| (now, SelectorIndex::new(kind, self.view)));
         *used = now;
         index.advance(self.view);
         let labels = self.old.into_iter().chain(self.new).flat_map(|record| &record.labels);
-        let found = index.candidates(&object::prefix(kind, self.key.namespace), labels);
+        let found = index.candidates(&namespace, labels);
         drop(indexes);
         found.iter().map(|record| decode(record)).collect()
     }
