@@ -1,7 +1,6 @@
 //! Removes `apiVersion` and `kind` from an encoded list item without decoding the rest of it.
 
-use serde::de::IgnoredAny;
-use serde_json::Deserializer;
+use memchr::memchr2;
 
 /// Removes the top-level `apiVersion` and `kind` from the compact JSON object that fills `out` from `start`.
 pub(super) fn remove(out: &mut Vec<u8>, start: usize) {
@@ -25,16 +24,69 @@ pub(super) fn remove(out: &mut Vec<u8>, start: usize) {
     }
 }
 
-/// Returns the offset after the JSON value that begins at `at`.
-fn value_end(json: &[u8], at: usize) -> Option<usize> {
-    let mut values = Deserializer::from_slice(json.get(at..)?).into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    Some(at + values.byte_offset())
+/// Returns the offset after the key or field value that begins at `at`. It does not validate the JSON, which the server
+/// wrote itself.
+fn value_end(json: &[u8], mut at: usize) -> Option<usize> {
+    let mut depth = 0_usize;
+    loop {
+        match json.get(at)? {
+            b'"' => at = closing_quote(json, at + 1)?,
+            b',' | b':' | b'}' | b']' if depth == 0 => return Some(at),
+            b'{' | b'[' => depth += 1,
+            b'}' | b']' => depth -= 1,
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
+fn closing_quote(json: &[u8], mut at: usize) -> Option<usize> {
+    loop {
+        at += memchr2(b'"', b'\\', json.get(at..)?)?;
+        if json[at] == b'"' {
+            return Some(at);
+        }
+        at += 2;
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use api_json::Value;
+    use rand::rngs::StdRng;
+    use rand::{RngExt, SeedableRng};
+
     use super::*;
+
+    fn random_text(rng: &mut StdRng) -> String {
+        const PARTS: [&str; 10] = ["kind", "apiVersion", "\"", "\\", "{", "}", "]", ",", ":", "é\n"];
+        (0..rng.random_range(0..3)).map(|_| PARTS[rng.random_range(0..PARTS.len())]).collect()
+    }
+
+    fn random_object(rng: &mut StdRng, depth: u8) -> Value {
+        let value = |rng: &mut StdRng| match rng.random_range(0..2 + depth) {
+            0 => Value::from(-1.5),
+            1 => Value::from(random_text(rng)),
+            2 => random_object(rng, depth - 1),
+            _ => Value::Array(vec![random_object(rng, depth - 1), Value::Null]),
+        };
+        Value::Object((0..rng.random_range(0..8)).map(|_| (random_text(rng), value(rng))).collect())
+    }
+
+    #[test]
+    fn agrees_with_decoding_and_survives_damage() {
+        let mut rng = StdRng::seed_from_u64(1);
+        for _ in 0..5000 {
+            let mut object = random_object(&mut rng, 2);
+            let mut out = object.to_string().into_bytes();
+            let mut damaged = out.clone();
+            damaged.remove(rng.random_range(0..out.len()));
+            remove(&mut damaged, 0);
+            remove(&mut out, 0);
+            object.as_object_mut().unwrap().retain(|name, _| name != "kind" && name != "apiVersion");
+            assert_eq!(String::from_utf8(out).unwrap(), object.to_string());
+        }
+    }
 
     #[test]
     fn removes_only_top_level_fields() {
