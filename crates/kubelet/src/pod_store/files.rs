@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::{io, thread};
 
 use api_json::Value;
 use net_cluster::seal::SealKey;
@@ -30,6 +30,12 @@ const CONTEXT: &str = "node/pods/1";
 
 /// Maximum file size in bytes, enough for a thousand large pods in version 1.
 const FILE_LIMIT: u64 = 64 << 20;
+
+/// Up to this many files are written one after another.
+const FILES_PER_THREAD: usize = 16;
+
+/// The most threads that write at a time.
+const THREADS_MAX: usize = 32;
 
 /// A file's plaintext. Fields may only be added.
 #[derive(Default, Serialize, Deserialize)]
@@ -121,12 +127,12 @@ impl Files {
         let pod_path = |uid: &String| path(dir, uid);
         let object_path =
             |(kind, namespace, name): &(String, String, String)| path(dir, &format!("{kind}/{namespace}/{name}"));
-        for (key, object) in changed(&old.objects, &new.objects) {
-            self.write_file(&object_path(key), Contents { objects: vec![object.clone()], ..Contents::default() })?;
-        }
-        for (uid, pod) in changed(&old.pods, &new.pods) {
-            self.write_file(&pod_path(uid), Contents { pods: vec![pod.clone()], ..Contents::default() })?;
-        }
+        concurrently(changed(&old.objects, &new.objects), |(key, object)| {
+            self.write_file(&object_path(key), Contents { objects: vec![object.clone()], ..Contents::default() })
+        })?;
+        concurrently(changed(&old.pods, &new.pods), |(uid, pod)| {
+            self.write_file(&pod_path(uid), Contents { pods: vec![pod.clone()], ..Contents::default() })
+        })?;
         let pods = removed(&old.pods, &new.pods).map(pod_path);
         pods.chain(removed(&old.objects, &new.objects).map(object_path))
             .try_for_each(|path| if_exists(fs::remove_file(path)).map(drop))
@@ -144,6 +150,25 @@ impl Files {
         File::open(&unsynced)?.sync_data()?;
         fs::rename(unsynced, path)
     }
+}
+
+/// Spreads many writes over threads, so that their syncs overlap. The first pod of a namespace brings a file for each
+/// of its Services.
+pub(super) fn concurrently<T: Copy + Sync>(
+    items: impl Iterator<Item = T>,
+    write: impl Fn(T) -> io::Result<()> + Sync,
+) -> io::Result<()> {
+    let items: Vec<T> = items.collect();
+    let write_all = &|chunk: &[T]| chunk.iter().copied().try_for_each(&write);
+    if items.len() <= FILES_PER_THREAD {
+        return write_all(&items);
+    }
+    thread::scope(|scope| {
+        let chunks = items.chunks(items.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD));
+        let threads = chunks.map(|chunk| thread::Builder::new().spawn_scoped(scope, move || write_all(chunk)));
+        let threads = threads.collect::<io::Result<Vec<_>>>()?;
+        threads.into_iter().try_for_each(|thread| thread.join().map_err(|_| io::Error::other("a write panicked"))?)
+    })
 }
 
 /// Names a file by a hash, because an object's name may be too long and is not encrypted otherwise.

@@ -1,13 +1,13 @@
 //! Tests the checkpoint's files: encryption, partial writes, corruption and migration.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use api_json::json;
 
-use super::files::{DIR, SINGLE_FILE};
+use super::files::{DIR, SINGLE_FILE, concurrently};
 use super::*;
 
 fn open(dir: &Path) -> PodStore {
@@ -83,5 +83,20 @@ fn opens_version_1_and_replaces_it() {
         assert_eq!((store.uids(), store.objects("Secret")), (vec!["u".to_owned()], vec![secret()]));
         store.save(vec![pod("u", "p")], vec![secret()]).unwrap();
         assert!(!dir.join(SINGLE_FILE).exists());
+    }
+}
+
+#[test]
+fn many_writes_each_run_once_and_report_a_failure() {
+    for (count, expected_threads) in [(1, 1), (16, 1), (17, 2), (2000, 32)] {
+        let written = Mutex::new(Vec::new());
+        let result = concurrently(1..=count, |number: u32| {
+            written.lock().push((number, std::thread::current().id()));
+            if number == count { Err(io::Error::other("full")) } else { Ok(()) }
+        });
+        let (mut numbers, threads): (Vec<u32>, HashSet<_>) = written.into_inner().into_iter().unzip();
+        numbers.sort_unstable();
+        assert_eq!((numbers, threads.len()), ((1..=count).collect(), expected_threads));
+        assert_eq!(result.unwrap_err().to_string(), "full");
     }
 }
