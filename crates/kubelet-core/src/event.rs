@@ -1,8 +1,9 @@
 //! Pod Events, with upstream's reasons and messages.
 
+use api::meta;
 use api_json::{Value, json};
 
-use crate::model::{Kind, Pod};
+use crate::model::Kind;
 
 /// An Event to record. The recorder adds the time and source, and aggregates identical Events.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,11 +48,10 @@ impl PodEvent {
 
     /// Returns the Event's `involvedObject`.
     #[must_use]
-    pub fn involved_object(&self, pod: &Pod, resource_version: &str) -> Value {
-        let meta = &pod.metadata;
+    pub fn involved_object(&self, pod: &Value) -> Value {
         let mut object = json!({
-            "apiVersion": "v1", "kind": "Pod", "name": meta.name, "namespace": meta.namespace, "uid": meta.uid,
-            "resourceVersion": resource_version,
+            "apiVersion": "v1", "kind": "Pod", "name": meta::name(pod), "namespace": meta::namespace(pod),
+            "uid": meta::uid(pod), "resourceVersion": meta::resource_version(pod),
         });
         if !self.field_path.is_empty() {
             object["fieldPath"] = self.field_path.as_str().into();

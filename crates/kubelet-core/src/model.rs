@@ -209,7 +209,7 @@ impl Pod {
     /// # Errors
     /// Fails if a field has the wrong type, which the API server does not allow.
     pub fn read(object: &Value) -> Result<Self, serde_json::Error> {
-        if has_null(object) { Self::deserialize(&without_nulls(object)) } else { Self::deserialize(object) }
+        Self::deserialize(&without_nulls(object))
     }
 
     /// Returns whether a ResourceClaim provides this extended resource to the pod, instead of a device plugin.
@@ -243,9 +243,10 @@ fn has_null(value: &Value) -> bool {
 }
 
 /// Removes null fields. The API treats null as absent, but serde would report a type error.
-fn without_nulls(value: &Value) -> Value {
+/// Objects without any stay shared.
+pub(crate) fn without_nulls(value: &Value) -> Value {
     match value {
-        Value::Object(fields) => {
+        Value::Object(fields) if has_null(value) => {
             let present = fields.iter().filter(|(_, value)| !value.is_null());
             Value::Object(present.map(|(key, value)| (key.clone(), without_nulls(value))).collect())
         }

@@ -5,7 +5,7 @@
 use api::kinds::read;
 use api_json::{Map, Value, json};
 
-use crate::model::Kind;
+use crate::model::{Kind, without_nulls};
 use crate::node::REJECTED;
 use crate::pod::run::PlanRun;
 use crate::pod::view::{AttemptState, View};
@@ -77,9 +77,9 @@ pub(crate) fn render(run: &mut PlanRun<'_>) -> Option<Value> {
     if !run.history.failure.as_ref().is_some_and(|failure| failure.message.starts_with(REJECTED)) {
         parts(run, &views, phase, &mut status);
     }
-    let status = without_nulls(Value::Object(status));
+    let status = without_nulls(&Value::Object(status));
     run.history.last_status = Some(status.clone());
-    (status != without_nulls(pod.status.clone())).then_some(status)
+    (status != without_nulls(&pod.status)).then_some(status)
 }
 
 /// Adds the IP addresses, resources, container statuses and conditions.
@@ -167,17 +167,5 @@ fn addresses(run: &PlanRun<'_>, status: &mut Map) {
             status.insert(one, first.as_str().into());
             status.insert(many, list.iter().map(|ip| json!({"ip": ip})).collect());
         }
-    }
-}
-
-/// Removes null fields, which the API treats as absent.
-fn without_nulls(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => {
-            let present = fields.into_iter().filter(|(_, value)| !value.is_null());
-            Value::Object(present.map(|(key, value)| (key, without_nulls(value))).collect())
-        }
-        Value::Array(items) => items.into_iter().map(without_nulls).collect(),
-        other => other,
     }
 }

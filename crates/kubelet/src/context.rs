@@ -7,7 +7,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use api::kinds::read::text;
-use api::meta;
 use api_client::Api;
 use api_json::Value;
 use container_runtime::{CgroupUsage, ContainerRuntime, Features, RuntimeError};
@@ -185,7 +184,7 @@ impl KubeletContext {
         if self.leaving.load(Ordering::Relaxed) {
             return None;
         }
-        let found = self.pods.find(|pod| meta::uid(pod) == uid);
+        let found = self.pods.by_uid(uid);
         found.or_else(|| if self.pods.synced() { None } else { self.last_known.get(uid) })
     }
 

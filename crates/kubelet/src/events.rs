@@ -1,11 +1,9 @@
 //! Records the kubelet's Events about pods and the node. `api-client` aggregates and writes them.
 
-use api::meta;
 use api_client::Api;
 use api_client::events::{self, Event};
 use api_json::{Value, json};
 use kubelet_core::event::PodEvent;
-use kubelet_core::model::Pod;
 
 /// The Events' source component.
 const COMPONENT: &str = "kubelet";
@@ -22,8 +20,7 @@ impl Recorder {
 
     /// Records an Event about a pod.
     pub fn pod(&self, object: &Value, event: PodEvent) {
-        let Ok(pod) = Pod::read(object) else { return };
-        let involved = event.involved_object(&pod, meta::resource_version(object));
+        let involved = event.involved_object(object);
         self.record(involved, event.kind(), event.reason, event.message);
     }
 

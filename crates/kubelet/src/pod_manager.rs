@@ -88,11 +88,18 @@ impl PodManager {
         }
     }
 
-    /// Returns the first pod that matches a predicate.
-    pub fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
+    /// Returns a pod by UID. Only a pod that is new or gone takes a scan.
+    pub fn by_uid(&self, uid: &str) -> Option<Arc<Value>> {
+        let is = |pod: &Value| meta::uid(pod) == uid;
+        let parsed = self.read.lock().get(uid).map(|(_, pod)| pod.clone());
+        let named = parsed.and_then(|pod| self.get(&pod.metadata.namespace, &pod.metadata.name));
+        named.filter(|pod| is(pod)).or_else(|| self.find(is))
+    }
+
+    fn find(&self, is: impl Fn(&Value) -> bool) -> Option<Arc<Value>> {
         let own = self.static_pods().values().find(|pod| is(pod)).cloned();
         let own = own.and_then(|pod| self.get(meta::namespace(&pod), meta::name(&pod)));
-        own.or_else(|| self.bound.find(|pod| !is_mirror(pod) && is(pod)))
+        own.or_else(|| self.bound.find(|pod| is(pod) && !is_mirror(pod)))
     }
 
     /// Returns all pods.

@@ -53,6 +53,8 @@ pub struct ReferenceCache {
     /// Notified when an object is first fetched or changes.
     changed: Arc<Notify>,
     followed: Mutex<BTreeMap<WatchKey, ObjectWatch>>,
+    /// The watches of each pod that has any.
+    used: Mutex<BTreeMap<Uid, BTreeSet<WatchKey>>>,
     handle: Arc<OnceLock<Handle<Uid>>>,
 }
 
@@ -73,6 +75,7 @@ impl ReferenceCache {
             old,
             changed: Arc::default(),
             followed: Mutex::default(),
+            used: Mutex::default(),
             handle: Arc::default(),
         }
     }
@@ -100,17 +103,13 @@ impl ReferenceCache {
         let secrets = fetch(&SECRET, namespace, &needs.secrets);
         let claims = fetch(&PERSISTENT_VOLUME_CLAIM, namespace, &needs.claims);
         let volumes = fetch(&PERSISTENT_VOLUME, "", &bound_to(&claims));
-        self.drop_unused(&pod.metadata.uid, &used);
+        self.drop_unused(&pod.metadata.uid, used);
         References { config_maps, secrets, claims, volumes, services: self.services_of(pod) }
     }
 
     /// Stops the watches that only this pod used.
     pub fn release(&self, uid: &str) {
-        self.followed.lock().retain(|_, followed| {
-            let mut users = followed.users.lock();
-            users.remove(uid);
-            !users.is_empty()
-        });
+        self.drop_unused(uid, BTreeSet::new());
     }
 
     /// Returns the informer for all Services in the cluster.
@@ -191,14 +190,21 @@ impl ReferenceCache {
 
     /// Removes a pod from the watches that it no longer uses. Its references rarely change, except when ephemeral
     /// containers are added.
-    fn drop_unused(&self, uid: &str, used: &BTreeSet<WatchKey>) {
-        self.followed.lock().retain(|name, followed| {
-            let mut users = followed.users.lock();
-            if !used.contains(name) {
+    fn drop_unused(&self, uid: &str, used: BTreeSet<WatchKey>) {
+        let (mut by_pod, mut followed) = (self.used.lock(), self.followed.lock());
+        for key in by_pod.remove(uid).unwrap_or_default().difference(&used) {
+            let is_unused = followed.get(key).is_some_and(|watch| {
+                let mut users = watch.users.lock();
                 users.remove(uid);
+                users.is_empty()
+            });
+            if is_unused {
+                followed.remove(key);
             }
-            !users.is_empty()
-        });
+        }
+        if !used.is_empty() {
+            by_pod.insert(uid.to_owned(), used);
+        }
     }
 
     /// Returns the credentials in these Secrets that match an image, most specific first.

@@ -90,3 +90,21 @@ fn reads_both_pull_secret_types() {
     }
     assert!(add_pull_secret(&mut PullSecrets::default(), &json!({ "data": { ".dockerconfigjson": "!" } })).is_err());
 }
+
+#[tokio::test]
+async fn a_watch_ends_with_its_last_pod() {
+    let dir = tempfile::tempdir().unwrap();
+    let last_known = Arc::new(PodStore::open(dir.path(), SealKey::from_bytes([1; 32])));
+    let api = FakeVoters::new(vec![None]).api();
+    let services = Informer::start(api.clone(), &api::kinds::service::SERVICE, "", &[]);
+    let cache = ReferenceCache::new(api, services, last_known);
+    for uid in ["a", "b", "a"] {
+        cache.of(&api_json::from_value(pod(uid)).unwrap());
+    }
+    // The pods share the ConfigMap's watch, and each has one for the claim.
+    for (released, watches) in [("unknown", 3), ("a", 2), ("b", 0)] {
+        cache.release(released);
+        assert_eq!(cache.followed.lock().len(), watches, "after {released}");
+    }
+    assert!(cache.used.lock().is_empty());
+}
