@@ -203,7 +203,7 @@ impl AcceptStream for PipeAcceptor {
         let address = peers.iter().find(|peer| peer.id == from).and_then(|peer| peer.addresses.first().copied());
         Box::pin(async move {
             if let Some(server) = server {
-                server.server.serve_stream(stream, address).await;
+                server.server.serve_stream(Box::new(stream), address).await;
             }
         })
     }

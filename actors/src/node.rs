@@ -7,6 +7,7 @@ mod wake;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use net_cluster::Protocol;
 use net_cluster::gossip::{Gossip, GossipConfig};
 use net_cluster::pipe::{PipeListener, PipeServer};
@@ -57,33 +58,36 @@ impl Node {
     ///
     /// # Errors
     /// Returns a [`StartError`] that tells the operator what to do.
-    pub async fn start(system: &ActorSystem, config: Config, mode: StartMode) -> Result<Self, StartError> {
-        config.check()?;
-        kubelet::check(&config).await?;
-        let port = Arc::new(ApiPort::open(&config).await?);
-        let Booted { context, origin } = boot::boot(config, mode).await?;
-        let context = Arc::new(context);
-        let gossip = {
-            let _guard = urgent().enter();
-            start_gossip(&context)?
-        };
-        let voter_reports = Arc::new(heartbeats::VoterReports::default());
-        let controllers = controllers::Queues::start(system, &context);
-        let (actors, tasks) = (Vec::new(), Mutex::default());
-        let mut node = Self { context, gossip, origin, actors, controllers, kubelet: None, port, tasks };
-        node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), voter_reports.clone()), &urgent());
-        let follow = failure_detector::follow(
-            node.context.clone(),
-            node.gossip.live(),
-            node.gossip.last_contact(),
-            voter_reports,
-        );
-        node.tasks.get_mut().spawn(follow);
-        node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
-        node.tasks.get_mut().spawn(crate::membership::reachability::run(node.context.clone()));
-        node.start_actors(system);
-        node.serve();
-        Ok(node)
+    pub fn start(system: &ActorSystem, config: Config, mode: StartMode) -> BoxFuture<'_, Result<Self, StartError>> {
+        // Boxed, so that it is compiled in this crate (ADR 112).
+        Box::pin(async move {
+            config.check()?;
+            kubelet::check(&config).await?;
+            let port = Arc::new(ApiPort::open(&config).await?);
+            let Booted { context, origin } = boot::boot(config, mode).await?;
+            let context = Arc::new(context);
+            let gossip = {
+                let _guard = urgent().enter();
+                start_gossip(&context)?
+            };
+            let voter_reports = Arc::new(heartbeats::VoterReports::default());
+            let controllers = controllers::Queues::start(system, &context);
+            let (actors, tasks) = (Vec::new(), Mutex::default());
+            let mut node = Self { context, gossip, origin, actors, controllers, kubelet: None, port, tasks };
+            node.tasks.get_mut().spawn_on(heartbeats::send(node.context.clone(), voter_reports.clone()), &urgent());
+            let follow = failure_detector::follow(
+                node.context.clone(),
+                node.gossip.live(),
+                node.gossip.last_contact(),
+                voter_reports,
+            );
+            node.tasks.get_mut().spawn(follow);
+            node.tasks.get_mut().spawn(crate::membership::addresses::run(node.context.clone()));
+            node.tasks.get_mut().spawn(crate::membership::reachability::run(node.context.clone()));
+            node.start_actors(system);
+            node.serve();
+            Ok(node)
+        })
     }
 
     fn start_actors(&mut self, system: &ActorSystem) {

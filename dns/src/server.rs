@@ -7,6 +7,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -131,31 +132,34 @@ impl Server {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start_on(config: ServerConfig, zone: SharedZone) -> Result<Self, StartError> {
-        let mut sockets = Vec::new();
-        for address in &config.listen {
-            let error = |source| StartError::Bind { address: *address, source };
-            // For port 0, TCP picks the number, because closed connections hold many TCP ports.
-            let tcp = listen::tcp(*address).map_err(error)?;
-            let own = tcp.local_addr().map_err(error)?;
-            sockets.push((own, listen::udp(own).map_err(error)?, tcp));
-        }
-        let addresses: Vec<SocketAddr> = sockets.iter().map(|(own, ..)| *own).collect();
-        let metrics = Metrics::default();
-        let upstream = config.upstream.without(&addresses);
-        let shared = Arc::new(Shared {
-            zone,
-            forwarder: Forwarder::new(upstream, metrics.clone()),
-            forwards: Arc::new(Semaphore::new(FORWARDS)),
-            metrics,
-        });
-        let mut tasks = JoinSet::new();
-        for (own, udp, listener) in sockets {
-            info!(listen = %own, "serving DNS");
-            tasks.spawn(udp::serve(shared.clone(), Arc::new(udp)));
-            tasks.spawn(tcp::serve(shared.clone(), listener));
-        }
-        Ok(Self { shared, addresses, tasks })
+    pub fn start_on(config: ServerConfig, zone: SharedZone) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed, so that it is compiled in this crate (ADR 112).
+        Box::pin(async move {
+            let mut sockets = Vec::new();
+            for address in &config.listen {
+                let error = |source| StartError::Bind { address: *address, source };
+                // For port 0, TCP picks the number, because closed connections hold many TCP ports.
+                let tcp = listen::tcp(*address).map_err(error)?;
+                let own = tcp.local_addr().map_err(error)?;
+                sockets.push((own, listen::udp(own).map_err(error)?, tcp));
+            }
+            let addresses: Vec<SocketAddr> = sockets.iter().map(|(own, ..)| *own).collect();
+            let metrics = Metrics::default();
+            let upstream = config.upstream.without(&addresses);
+            let shared = Arc::new(Shared {
+                zone,
+                forwarder: Forwarder::new(upstream, metrics.clone()),
+                forwards: Arc::new(Semaphore::new(FORWARDS)),
+                metrics,
+            });
+            let mut tasks = JoinSet::new();
+            for (own, udp, listener) in sockets {
+                info!(listen = %own, "serving DNS");
+                tasks.spawn(udp::serve(shared.clone(), Arc::new(udp)));
+                tasks.spawn(tcp::serve(shared.clone(), listener));
+            }
+            Ok(Self { shared, addresses, tasks })
+        })
     }
 
     /// Returns the zone.

@@ -226,7 +226,7 @@ impl ApiPort {
                 // Responses are small and latency-sensitive, so disable Nagle's algorithm.
                 let _ = stream.set_nodelay(true);
                 match server {
-                    Some(running) => running.server.serve_stream(stream, Some(client)).await,
+                    Some(running) => running.server.serve_stream(Box::new(stream), Some(client)).await,
                     None => pipe.pipe(stream).await,
                 }
                 drop(slot);

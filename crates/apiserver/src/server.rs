@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::catalog::Catalog;
 use api_json::Value;
+use futures::future::BoxFuture;
 use store::{Freshness, Storage};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
@@ -20,7 +21,7 @@ use crate::credentials::secrets::{FrontProxy, Secrets};
 use crate::credentials::tokens::{Tokens, TokensError};
 use crate::handler::HttpHandler;
 use crate::http::connection::Timeouts;
-use crate::http::listener::{Acceptor, BoxStream, Stream};
+use crate::http::listener::{Acceptor, BoxStream};
 use crate::http::tls::{TlsError, server_config};
 use crate::node_client::images::ImageBackend;
 use crate::node_client::kubelet::Kubelets;
@@ -125,8 +126,9 @@ impl ApiServer {
     }
 
     /// Serves one stream of TLS bytes until it closes. `client` is the remote address, if known.
-    pub async fn serve_stream(&self, stream: impl Stream, client: Option<SocketAddr>) {
-        self.acceptor.serve_stream(stream, client).await;
+    pub fn serve_stream(&self, stream: BoxStream, client: Option<SocketAddr>) -> BoxFuture<'_, ()> {
+        // Boxed, so that the HTTP server is compiled in this crate (ADR 112).
+        Box::pin(self.acceptor.serve_stream(stream, client))
     }
 
     /// Keeps the RBAC index, the catalog and other caches in sync with the store. [`Self::run`] includes this. Call it

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use net_cluster::{Dial, NodeId, Serve};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
@@ -130,7 +131,17 @@ impl Node {
     ///
     /// # Errors
     /// Returns a [`StartError`], which is not retryable.
-    pub async fn start(id: NodeId, config: Config, media: Media, dial: Arc<dyn Dial>) -> Result<Self, StartError> {
+    pub fn start(
+        id: NodeId,
+        config: Config,
+        media: Media,
+        dial: Arc<dyn Dial>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // Boxed, so that openraft is compiled in this crate (ADR 112).
+        Box::pin(Self::open(id, config, media, dial))
+    }
+
+    async fn open(id: NodeId, config: Config, media: Media, dial: Arc<dyn Dial>) -> Result<Self, StartError> {
         let timings = Timings::default();
         let timers = Arc::new(Timers::new(&config));
         let (log, snapshots) = media.open(&config, &timings, &timers)?;

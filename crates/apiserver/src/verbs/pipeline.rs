@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::kinds::endpoints::ENDPOINTS;
 use auth::audit::Stage;
+use futures::future::BoxFuture;
 
 use crate::request::route::Verb;
 use crate::request::{Reply, Request};
@@ -16,23 +17,26 @@ use crate::{audit, authorizer, conversion, verbs};
 ///
 /// # Errors
 /// The API error for the client.
-pub async fn run(shared: &Arc<ServerState>, mut request: Request) -> Result<Reply, ApiError> {
-    if !request.target.serves(request.verb) {
-        return Err(ApiError::method_not_allowed());
-    }
-    audit::begin_internal(shared, &mut request).await;
-    let (trail, is_watch) = (request.audit.clone(), request.verb == Verb::Watch);
-    let result = match authorizer::internal(shared, &request).await {
-        Ok(()) => handle(shared, request).await,
-        Err(denied) => Err(denied),
-    };
-    if let Err(error) = &result {
-        audit::record_error(&trail, error);
-    }
-    if is_watch {
-        trail.record(Stage::ResponseStarted);
-    }
-    result
+pub fn run(shared: &Arc<ServerState>, mut request: Request) -> BoxFuture<'_, Result<Reply, ApiError>> {
+    // Boxed, so that it is compiled in this crate (ADR 112).
+    Box::pin(async move {
+        if !request.target.serves(request.verb) {
+            return Err(ApiError::method_not_allowed());
+        }
+        audit::begin_internal(shared, &mut request).await;
+        let (trail, is_watch) = (request.audit.clone(), request.verb == Verb::Watch);
+        let result = match authorizer::internal(shared, &request).await {
+            Ok(()) => handle(shared, request).await,
+            Err(denied) => Err(denied),
+        };
+        if let Err(error) = &result {
+            audit::record_error(&trail, error);
+        }
+        if is_watch {
+            trail.record(Stage::ResponseStarted);
+        }
+        result
+    })
 }
 
 /// Handles a request that is already authorized.

@@ -6,6 +6,7 @@ use containerd_client::services::v1::namespaces_client::NamespacesClient;
 use containerd_client::services::v1::{
     DeleteImageRequest, DeleteNamespaceRequest, DeleteRequest, ListImagesRequest, ListRequest,
 };
+use futures::future::BoxFuture;
 use tonic::Code;
 
 use super::Containerd;
@@ -26,29 +27,33 @@ impl Containerd {
     ///
     /// # Errors
     /// Returns the [`RuntimeError`]. It is safe to retry.
-    pub async fn purge(&self) -> Result<PurgeSummary, RuntimeError> {
-        let mut summary = PurgeSummary::default();
-        for sandbox in self.sandboxes().await? {
-            self.remove_sandbox(&sandbox.id).await?;
-            summary.pods += 1;
-        }
-        let request = self.request(ListImagesRequest { filters: Vec::new() });
-        let images = ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
-        for image in images.into_inner().images {
-            let delete = DeleteImageRequest { name: image.name, sync: false, target: None };
-            match ImagesClient::new(self.channel()).delete(self.request(delete)).await {
-                Err(status) if status.code() != Code::NotFound => {
-                    return Err(self.call_error("remove an image")(status));
-                }
-                _ => summary.images += 1,
+    pub fn purge(&self) -> BoxFuture<'_, Result<PurgeSummary, RuntimeError>> {
+        // Boxed, so that it is compiled in this crate (ADR 112).
+        Box::pin(async move {
+            let mut summary = PurgeSummary::default();
+            for sandbox in self.sandboxes().await? {
+                self.remove_sandbox(&sandbox.id).await?;
+                summary.pods += 1;
             }
-        }
-        self.collect_garbage().await?;
-        let name = self.shared.config.namespace.clone();
-        match NamespacesClient::new(self.channel()).delete(self.request(DeleteNamespaceRequest { name })).await {
-            Err(status) if status.code() != Code::NotFound => Err(self.call_error("delete the namespace")(status)),
-            _ => Ok(summary),
-        }
+            let request = self.request(ListImagesRequest { filters: Vec::new() });
+            let images =
+                ImagesClient::new(self.channel()).list(request).await.map_err(self.call_error("list images"))?;
+            for image in images.into_inner().images {
+                let delete = DeleteImageRequest { name: image.name, sync: false, target: None };
+                match ImagesClient::new(self.channel()).delete(self.request(delete)).await {
+                    Err(status) if status.code() != Code::NotFound => {
+                        return Err(self.call_error("remove an image")(status));
+                    }
+                    _ => summary.images += 1,
+                }
+            }
+            self.collect_garbage().await?;
+            let name = self.shared.config.namespace.clone();
+            match NamespacesClient::new(self.channel()).delete(self.request(DeleteNamespaceRequest { name })).await {
+                Err(status) if status.code() != Code::NotFound => Err(self.call_error("delete the namespace")(status)),
+                _ => Ok(summary),
+            }
+        })
     }
 
     /// Deletes all leases and waits for garbage collection, because only an empty namespace can be deleted.
