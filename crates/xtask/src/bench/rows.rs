@@ -46,7 +46,9 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     request("create-custom-16", "create custom resource, 16 clients", None, |lab| rate(lab, "create-custom", 16)),
     request("get-64", "get, 64 clients", Some((4950.0, Some(318.0))), |lab| rate(lab, "get", 64)),
     request("patch-16", "merge patch, 16 clients", Some((1574.0, Some(1121.0))), |lab| rate(lab, "patch", 16)),
-    time("list", "list of 5,000, 7 MB", Some((85.0, Some(113.0))), |lab| Ok(Measurement::time(&lab.load("list", 10)?))),
+    time("list", "list of 5,000, 7 MB", Some((85.0, Some(113.0))), |lab| {
+        Ok(Measurement::time(&lab.load("list", 200)?))
+    }),
     time("watch", "create, seen by 100 watchers", Some((2.3, Some(3.05))), |lab| {
         Ok(Measurement::time(&lab.load("watchers", 100)?))
     }),
