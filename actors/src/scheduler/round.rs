@@ -204,6 +204,8 @@ impl Round {
         let Some(object) = object else { return self.snapshot.remove_namespace(name) };
         let labels = meta::labels(object).map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
         self.snapshot.set_namespace(name, labels);
+        // Pod affinity can select namespaces by their labels.
+        self.hints.pods = true;
     }
 
     fn on_budget_change(&mut self, key: String, object: Option<&Value>) {
@@ -214,7 +216,11 @@ impl Round {
     }
 
     fn on_node_change(&mut self, name: &str, object: Option<&Value>) {
-        let Some(object) = object else { return self.snapshot.remove_node(name) };
+        let Some(object) = object else {
+            // It may have been the last node of a topology domain.
+            self.hints.pods = true;
+            return self.snapshot.remove_node(name);
+        };
         match Node::read(object) {
             Ok(node) => {
                 if self.snapshot.set_node(node) {
