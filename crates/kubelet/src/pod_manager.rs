@@ -88,7 +88,7 @@ impl PodManager {
         }
     }
 
-    /// Returns a pod by UID. Only a pod that is new or gone takes a scan.
+    /// Returns a pod by UID. It scans all pods only if this one is new or deleted.
     pub fn by_uid(&self, uid: &str) -> Option<Arc<Value>> {
         let is = |pod: &Value| meta::uid(pod) == uid;
         let parsed = self.read.lock().get(uid).map(|(_, pod)| pod.clone());
