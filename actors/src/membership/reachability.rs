@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use membership::reachability::Reachability;
 use membership::{Member, NodeId, features};
+use site::SiteDetector;
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
@@ -27,7 +28,7 @@ const RETRY: Duration = Duration::from_secs(2);
 /// Minimum interval between checks, which also lets a burst of joins pass. It is longer in a large cluster.
 const PAUSE: Duration = Duration::from_millis(600);
 
-/// A result, and whether every member that was asked responded.
+/// A result, and whether it is conclusive. It is not if a member did not respond, or if it needs confirmation.
 struct Measured<T> {
     value: T,
     is_complete: bool,
@@ -48,11 +49,12 @@ fn inputs(context: &Context, feed: &Feed) -> Option<Inputs> {
 /// Runs until it is dropped.
 pub(crate) async fn run(context: Arc<Context>) {
     let (mut feeds, mut retry, mut last_error) = (context.feed.subscribe(), RETRY, None);
+    let mut detector = SiteDetector::new();
     loop {
         let Ok(Some(feed)) = feeds.wait_for(Option::is_some).await.map(|feed| feed.clone()) else { return };
         let before = inputs(&context, &feed);
         let outcome = match feed.member(context.id()) {
-            Some(own) => check(&context, &feed, own).await,
+            Some(own) => check(&context, &feed, own, &mut detector).await,
             None => Ok(true),
         };
         let error = outcome.as_ref().err().map(ToString::to_string);
@@ -81,8 +83,13 @@ pub(crate) async fn run(context: Arc<Context>) {
 }
 
 /// Measures and records. Returns whether the measurements were complete.
-async fn check(context: &Context, feed: &Feed, own: &Member) -> Result<bool, supervisor::Error> {
-    let (dialed, site) = tokio::join!(barrier::measure(context, feed, own), site::measure(context, feed, own));
+async fn check(
+    context: &Context,
+    feed: &Feed,
+    own: &Member,
+    detector: &mut SiteDetector,
+) -> Result<bool, supervisor::Error> {
+    let (dialed, site) = tokio::join!(barrier::measure(context, feed, own), detector.measure(context, feed, own));
     let (barrier, public) = dialed.value;
     // Nothing is relayed below that level, and recording the setting would activate it.
     let no_relay = !context.config.relay.enabled && feed.feature_level >= features::RELAYS;

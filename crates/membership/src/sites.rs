@@ -17,6 +17,10 @@ const JOIN_WITHIN: Duration = Duration::from_millis(5);
 /// A member stays in its site up to this distance, so that jitter does not move it.
 const STAY_WITHIN: Duration = Duration::from_millis(10);
 
+/// A member leaves its site only after round trips have been too long for this time. They are also long while either
+/// machine is busy, as it is right after it starts.
+const LEAVE_AFTER: Duration = Duration::from_secs(30);
+
 /// Maximum number of sites that a member compares itself with.
 const ANCHORS_MAX: usize = 32;
 
@@ -55,19 +59,42 @@ pub fn anchors<'a>(own: &Member, members: &[&'a Member], is_live: impl Fn(NodeId
     anchors
 }
 
-/// Returns the site for `own` to record, given its distances to the [`anchors`] that responded.
-pub fn choose(own: &Member, members: &[&Member], distances: &BTreeMap<NodeId, Distance>) -> String {
-    let (older, current) = (older(own, members), &own.reachability.site);
-    let is_near = |anchor: &&&Member| {
-        let limit = if anchor.reachability.site == *current { STAY_WITHIN } else { JOIN_WITHIN };
-        matches!(distances.get(&anchor.id), Some(Distance::Measured(round_trip)) if *round_trip <= limit)
-    };
-    if let Some(anchor) = older.iter().find(is_near) {
-        return anchor.reachability.site.clone();
+/// Chooses a member's site from successive measurements.
+#[derive(Debug, Default)]
+pub struct SiteChooser {
+    /// Since when every measurement has put the member far from its site.
+    far_since: Option<Duration>,
+}
+
+impl SiteChooser {
+    /// Returns the site for `own` to record, given its distances to the [`anchors`] that responded. Returns `None` if
+    /// it should stay and measure again soon. `now` is the time since any fixed moment.
+    pub fn choose(
+        &mut self,
+        own: &Member,
+        members: &[&Member],
+        distances: &BTreeMap<NodeId, Distance>,
+        now: Duration,
+    ) -> Option<String> {
+        let (older, current) = (older(own, members), &own.reachability.site);
+        let far_since = self.far_since.take().unwrap_or(now);
+        let is_near = |anchor: &&&Member| {
+            let limit = if anchor.reachability.site == *current { STAY_WITHIN } else { JOIN_WITHIN };
+            matches!(distances.get(&anchor.id), Some(Distance::Measured(round_trip)) if *round_trip <= limit)
+        };
+        if let Some(anchor) = older.iter().find(is_near) {
+            return Some(anchor.reachability.site.clone());
+        }
+        let mut in_own_site = older.iter().filter(|member| member.reachability.site == *current);
+        match in_own_site.find_map(|member| distances.get(&member.id)) {
+            None => Some(current.clone()),
+            Some(Distance::Remote) => Some(name_for(own)),
+            Some(Distance::Measured(_)) => {
+                self.far_since = Some(far_since);
+                (now >= far_since + LEAVE_AFTER).then(|| name_for(own))
+            }
+        }
     }
-    let is_far_from_own_site =
-        older.iter().any(|member| member.reachability.site == *current && distances.contains_key(&member.id));
-    if is_far_from_own_site { name_for(own) } else { current.clone() }
 }
 
 /// Returns the members without a zone that are older than `own`, oldest first. A member with a zone has none.
@@ -99,7 +126,9 @@ mod tests {
                 (anchor.id, Distance::Measured(Duration::from_millis(millis)))
             };
             let distances = anchors(all[index], &all, |id| !dead.contains(&id.0)).into_iter().map(distance).collect();
-            members[index].reachability.site = choose(all[index], &all, &distances);
+            let mut chooser = SiteChooser::default();
+            let choose = |now| chooser.choose(all[index], &all, &distances, now);
+            members[index].reachability.site = [Duration::ZERO, LEAVE_AFTER].into_iter().find_map(choose).unwrap();
         }
         members.iter().map(|member| member.site().to_owned()).collect()
     }
@@ -121,6 +150,27 @@ mod tests {
         assert_eq!(settle(&mut members, &[0, 40, 48], &[]), ["default", "n1", "n1"]);
         assert_eq!(settle(&mut members, &[0, 40, 41], &[0, 1]), ["default", "n1", "n1"]);
         assert_eq!(settle(&mut members, &[0, 40, 2], &[]), ["default", "n1", "default"]);
+    }
+
+    #[test]
+    fn only_a_lasting_delay_or_a_nat_starts_a_new_site() {
+        let [near, far] = [1, 40].map(|millis| Distance::Measured(Duration::from_millis(millis)));
+        // Each measurement has its time in seconds, and the expected choice.
+        let cases = [
+            vec![(0, far, None), (29, far, None), (30, far, Some("n1")), (32, far, Some("n1"))],
+            vec![(0, far, None), (20, near, Some("")), (40, far, None), (69, far, None), (70, far, Some("n1"))],
+            vec![(0, Distance::Remote, Some("n1"))],
+        ];
+        let members = members(2);
+        let all: Vec<&Member> = members.iter().collect();
+        for case in cases {
+            let mut chooser = SiteChooser::default();
+            for (seconds, distance, expected) in &case {
+                let distances = BTreeMap::from([(all[0].id, *distance)]);
+                let site = chooser.choose(all[1], &all, &distances, Duration::from_secs(*seconds));
+                assert_eq!(site.as_deref(), *expected, "at {seconds} s of {case:?}");
+            }
+        }
     }
 
     #[test]

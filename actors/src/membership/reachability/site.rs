@@ -6,8 +6,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use membership::Member;
 use membership::reachability::{Layout, is_private};
-use membership::sites::{self, Distance};
+use membership::sites::{self, Distance, SiteChooser};
 use net_cluster::router::{Via, is_on_link};
+use tokio::time::Instant;
 
 use super::Measured;
 use crate::context::Context;
@@ -28,12 +29,27 @@ pub(super) fn anchors<'a>(context: &Context, feed: &'a Feed, own: &Member) -> Ve
     sites::anchors(own, &members, |id| !is_down(id))
 }
 
-pub(super) async fn measure(context: &Context, feed: &Feed, own: &Member) -> Measured<String> {
-    let (anchors, layout) = (anchors(context, feed, own), feed.layout());
-    let measure = async |anchor: &&Member| Some((anchor.id, distance(context, anchor, layout).await?));
-    let distances: BTreeMap<_, _> = join_all(anchors.iter().map(measure)).await.into_iter().flatten().collect();
-    let members: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
-    Measured { value: sites::choose(own, &members, &distances), is_complete: distances.len() == anchors.len() }
+/// Measures this node's site, and remembers what earlier measurements found.
+pub(super) struct SiteDetector {
+    chooser: SiteChooser,
+    started: Instant,
+}
+
+impl SiteDetector {
+    pub(super) fn new() -> Self {
+        Self { chooser: SiteChooser::default(), started: Instant::now() }
+    }
+
+    pub(super) async fn measure(&mut self, context: &Context, feed: &Feed, own: &Member) -> Measured<String> {
+        let (anchors, layout) = (anchors(context, feed, own), feed.layout());
+        let measure = async |anchor: &&Member| Some((anchor.id, distance(context, anchor, layout).await?));
+        let distances: BTreeMap<_, _> = join_all(anchors.iter().map(measure)).await.into_iter().flatten().collect();
+        let members: Vec<&Member> = feed.members.iter().map(AsRef::as_ref).collect();
+        match self.chooser.choose(own, &members, &distances, self.started.elapsed()) {
+            Some(value) => Measured { value, is_complete: distances.len() == anchors.len() },
+            None => Measured { value: own.reachability.site.clone(), is_complete: false },
+        }
+    }
 }
 
 async fn distance(context: &Context, anchor: &Member, layout: Layout) -> Option<Distance> {
