@@ -48,6 +48,7 @@ mod released_data;
 mod remove;
 mod restart;
 mod runtimes;
+mod scheduling;
 mod services;
 mod sets;
 mod storage;
