@@ -34,8 +34,8 @@ const FILE_LIMIT: u64 = 64 << 20;
 /// Up to this many files are written one after another.
 const FILES_PER_THREAD: usize = 16;
 
-/// The most threads that write at a time.
-const THREADS_MAX: usize = 32;
+/// The most threads that write at a time. On a disk with few IOPS, a sync of the Raft log waits behind each of them.
+const THREADS_MAX: usize = 4;
 
 /// A file's plaintext. Fields may only be added.
 #[derive(Default, Serialize, Deserialize)]

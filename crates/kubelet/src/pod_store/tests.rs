@@ -88,7 +88,7 @@ fn opens_version_1_and_replaces_it() {
 
 #[test]
 fn many_writes_each_run_once_and_report_a_failure() {
-    for (count, expected_threads) in [(1, 1), (16, 1), (17, 2), (2000, 32)] {
+    for (count, expected_threads) in [(1, 1), (16, 1), (17, 2), (2000, 4)] {
         let written = Mutex::new(Vec::new());
         let result = concurrently(1..=count, |number: u32| {
             written.lock().push((number, std::thread::current().id()));
