@@ -17,8 +17,8 @@ const JOIN_WITHIN: Duration = Duration::from_millis(5);
 /// A member stays in its site up to this distance, so that jitter does not move it.
 const STAY_WITHIN: Duration = Duration::from_millis(10);
 
-/// A member leaves its site only after round trips have been too long for this time. They are also long while either
-/// machine is busy, as it is right after it starts.
+/// How long round trips must exceed [`STAY_WITHIN`] before a member starts a new site. A busy machine also responds
+/// slowly, especially at startup.
 const LEAVE_AFTER: Duration = Duration::from_secs(30);
 
 /// Maximum number of sites that a member compares itself with.
