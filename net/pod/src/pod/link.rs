@@ -208,8 +208,11 @@ pub(super) fn release_node(ranges: &[IpNet], node: &Namespace) -> io::Result<()>
 fn keep_router_advertisements() -> io::Result<()> {
     for link in fs::read_dir("/proc/sys/net/ipv6/conf")? {
         let path = link?.path().join("accept_ra");
-        if fs::read_to_string(&path)?.trim() == "1" {
-            fs::write(&path, "2")?;
+        let raise = |value: String| if value.trim() == "1" { fs::write(&path, "2") } else { Ok(()) };
+        match fs::read_to_string(&path).and_then(raise) {
+            // The link was deleted after the listing. The overlay's own is recreated when a range is added.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            result => result.map_err(|error| with_path(&path, &error))?,
         }
     }
     Ok(())
@@ -228,11 +231,15 @@ pub(crate) fn enable_ipv6(link: &str) -> io::Result<()> {
 /// Sets a network sysctl in the calling thread's namespace.
 fn set(parameter: &str, value: &str) -> io::Result<()> {
     let path = Path::new("/proc/sys/net").join(parameter);
-    let explained = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
+    let explained = |error: io::Error| with_path(&path, &error);
     match fs::read_to_string(&path).map_err(explained)?.trim() == value {
         true => Ok(()),
         false => fs::write(&path, value).map_err(explained),
     }
+}
+
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }
 
 fn found(link: Option<u32>) -> io::Result<u32> {

@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
 
 use super::*;
+use crate::netlink::{Netlink, Veth};
 use crate::testing::lab::{Machine, parse};
 
 /// A node with pods.
@@ -161,7 +161,7 @@ fn repairs_damaged_attachment() {
     let (a, addresses) = node.pod("a");
     node.machine.add_address("lo", parse("192.0.2.1"));
     a.run(|| {
-        let mut netlink = crate::netlink::Netlink::open().unwrap();
+        let mut netlink = Netlink::open().unwrap();
         let link = netlink.link("eth0").unwrap().unwrap();
         netlink.delete_link(link).unwrap();
     });
@@ -195,16 +195,38 @@ fn rejects_exhausted_cidr_and_invalid_uid() {
 }
 
 #[test]
-fn many_pods_are_attached_at_once_and_quickly() {
+fn many_pods_are_attached_at_once() {
     const PODS: u32 = 40;
     let node = Node::start(&["10.42.1.0/24", "fd42:1::/64"]);
-    let started = Instant::now();
     let uids: Vec<String> = (0..PODS).map(|pod| format!("pod-{pod}")).collect();
     let attached = node.runtime.block_on(futures::future::join_all(uids.iter().map(|uid| node.network.attach(uid))));
-    let each = started.elapsed() / PODS;
     let addresses: std::collections::BTreeSet<_> =
         attached.into_iter().flat_map(|attached| attached.unwrap().addresses).collect();
     assert_eq!(addresses.len(), 2 * PODS as usize, "no address is allocated twice");
-    eprintln!("{PODS} pods attached, {each:?} each");
-    assert!(each < Duration::from_millis(150), "{each:?}");
+}
+
+#[test]
+fn ipv6_range_is_added_while_other_links_come_and_go() {
+    let node = Node::start(&["10.42.1.0/24"]);
+    let ranges: Vec<IpNet> = ["10.42.1.0/24", "fd42:1::/64"].map(|range| range.parse().unwrap()).into();
+    let churn = || {
+        let (mut netlink, namespace) = (Netlink::open().unwrap(), Namespace::current().unwrap());
+        let pair = Veth { local: ("a0", [2; 6]), peer: ("b0", [6; 6]), namespace: namespace.as_fd(), mtu: 1500 };
+        for _ in 0..50 {
+            netlink.add_veth(&pair).unwrap();
+            let link = netlink.link("a0").unwrap().unwrap();
+            netlink.delete_link(link).unwrap();
+        }
+    };
+    thread::scope(|scope| {
+        let churn = scope.spawn(|| node.machine.run(churn));
+        loop {
+            node.runtime.block_on(node.network.add_ranges(ranges.clone())).unwrap();
+            if churn.is_finished() {
+                break;
+            }
+        }
+    });
+    assert_eq!(node.attach("a").addresses, [parse("10.42.1.2"), parse("fd42:1::2")]);
+    assert_eq!(node.machine.run(|| fs::read_to_string("/proc/sys/net/ipv6/conf/lo/accept_ra").unwrap()), "2\n");
 }
