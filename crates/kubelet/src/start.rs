@@ -237,7 +237,10 @@ async fn follow_membership(
         let known = membership.borrow_and_update().clone();
         if let Some(known) = known {
             apply_cluster_settings(&kubelet, &known);
-            registered.send_replace(Some(known.registration.clone()));
+            // The Node must exist to report that the network cannot be opened.
+            if own.is_none() {
+                registered.send_replace(Some(known.registration.clone()));
+            }
             let ranges = &known.registration.pod_ranges;
             own = match own {
                 _ if is_given => None,
@@ -245,6 +248,8 @@ async fn follow_membership(
                 before => Some((open_network(&state_dir, &kubelet, before, ranges, &node).await, ranges.clone())),
             };
             own.iter().for_each(|(network, _)| set_congestion(network, &kubelet));
+            // A new CIDR appears in the Node only now, so that every pod created afterwards gets an address from it.
+            registered.send_replace(Some(known.registration.clone()));
             node.refresh(());
         }
         tokio::select! {
