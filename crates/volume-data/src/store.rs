@@ -85,7 +85,12 @@ impl Directory {
         };
         for entry in entries {
             let entry = entry?;
-            let (path, metadata) = (directory.join(entry.file_name()), entry.metadata()?);
+            let metadata = match entry.metadata() {
+                // A prune removed the file after the listing.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            let path = directory.join(entry.file_name());
             match path.to_str() {
                 _ if metadata.is_dir() => self.collect(&path, found)?,
                 Some(path) if is_repository_path(path) => found.push((path.to_owned(), metadata.len())),
@@ -182,5 +187,22 @@ mod tests {
         store.write(&path, "content".into()).unwrap();
         assert_eq!(store.list("data").unwrap(), [(path.clone(), 7)]);
         assert_eq!(store.read(&path, Some(3..100)).unwrap(), "tent");
+    }
+
+    #[test]
+    fn lists_while_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Directory(dir.path().into());
+        let paths: Vec<String> = (0..1000).map(|id| format!("data/00/{id:064x}")).collect();
+        fs::create_dir_all(dir.path().join("data/00")).unwrap();
+        paths.iter().for_each(|path| fs::write(dir.path().join(path), "").unwrap());
+        let kept = (paths[0].clone(), 0);
+        std::thread::scope(|scope| {
+            let prune = scope.spawn(|| paths[1..].iter().for_each(|path| store.remove(path).unwrap()));
+            while !prune.is_finished() {
+                assert!(store.list("data").unwrap().contains(&kept));
+            }
+        });
+        assert_eq!(store.list("data").unwrap(), [kept]);
     }
 }

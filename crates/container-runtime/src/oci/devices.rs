@@ -72,12 +72,14 @@ fn walk(dir: &Path, depth: usize, all: &mut Vec<Value>) -> io::Result<()> {
         if all.len() >= DEVICES_MAX || OWN.iter().any(|own| name == *own) {
             continue;
         }
-        match entry.metadata() {
-            Ok(found) if found.is_dir() && depth > 0 => walk(&entry.path(), depth - 1, all)?,
-            Ok(found) => all.extend(describe(&entry.path(), &found)),
-            // The device was unplugged meanwhile.
+        let visited = match entry.metadata() {
+            Ok(found) if found.is_dir() && depth > 0 => walk(&entry.path(), depth - 1, all),
+            found => found.map(|found| all.extend(describe(&entry.path(), &found))),
+        };
+        match visited {
+            // A device was unplugged meanwhile. Its directory disappears too if that leaves it empty.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
+            result => result?,
         }
     }
     Ok(())
@@ -133,5 +135,19 @@ mod tests {
         fs::write(dir.path().join("file"), "").expect("a file");
         std::os::unix::fs::symlink("/dev/null", dir.path().join("link")).expect("a link");
         assert_eq!(of_host(dir.path()).expect("the directory exists"), Vec::<Value>::new());
+    }
+
+    #[test]
+    fn skips_subdirectories_that_disappear() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let bus = dir.path().join("bus");
+        std::thread::scope(|scope| {
+            let replug = |_| fs::create_dir(&bus).and_then(|()| fs::remove_dir(&bus));
+            let churn = scope.spawn(move || (0..2000).try_for_each(replug).expect("a writable directory"));
+            while !churn.is_finished() {
+                assert_eq!(of_host(dir.path()).expect("the top directory exists"), Vec::<Value>::new());
+            }
+        });
+        assert!(of_host(&bus).is_err(), "a missing top directory is an error");
     }
 }
