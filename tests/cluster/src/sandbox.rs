@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 use testkit::image::Image;
 
 use crate::clients::clients;
-use crate::{Client, Kubectl, Program, mesh};
+use crate::{Client, Kubectl, Program, eventually, mesh};
 
 /// The test image, with a shell and the usual utilities.
 pub const BUSYBOX: &str = "mesh.test/busybox:1";
@@ -75,7 +75,20 @@ impl Sandbox {
         for node in sandbox.names() {
             sandbox.write_kubeconfig(&node)?;
         }
+        sandbox.wait_until_schedulable()?;
         Ok(sandbox)
+    }
+
+    /// Waits until every Node exists and has lost its initial taint. Until then a DaemonSet skips the node and still
+    /// reports a complete rollout.
+    fn wait_until_schedulable(&self) -> Result<()> {
+        let kubectl = self.newest("node-1");
+        eventually("every Node is schedulable", SANDBOX_LIMIT, || {
+            let columns = "custom-columns=:.metadata.name,:.spec.taints[*].key";
+            let nodes = kubectl.prints(&format!("get nodes --no-headers -o {columns}"), "", &["!not-ready"])?;
+            ensure!(nodes.lines().count() == self.nodes, "the Nodes are {nodes:?}");
+            Ok(())
+        })
     }
 
     /// Returns the node names.
