@@ -98,6 +98,16 @@ impl Site {
         Ok(self.volumes_dir(&self.node_of(name)?).join(self.volume(name)?["handle"].as_str().context("no handle")?))
     }
 
+    /// Returns a check of whether a task has used a counter's work directory since this call. It compares modification
+    /// times, because a backup removes its staged files before the upload ends, and polling can miss them.
+    fn watch_work(&self, name: &str) -> Result<impl Fn() -> bool> {
+        let dir = self.dir(name)?;
+        let work = dir.with_file_name(".work").join(dir.file_name().context("no handle")?);
+        let modified = move || work.metadata().and_then(|metadata| metadata.modified()).ok();
+        let before = modified();
+        Ok(move || modified() != before)
+    }
+
     /// Returns the nodes other than these.
     fn others(&self, nodes: &[&str]) -> Vec<String> {
         self.sandbox.names().into_iter().filter(|node| !nodes.contains(&node.as_str())).collect()

@@ -247,12 +247,8 @@ fn backups_and_restores_recover_from_dead_nodes_and_full_disks() {
         steps.step(&format!("the {role} dies during a backup"), || {
             add_ballast(&site)?;
             site.mesh(&format!("leader move {third}")).run()?.prints(&[])?;
-            let staging = site
-                .volumes_dir(&home)
-                .join(".work")
-                .join(site.dir("a")?.file_name().context("no handle")?)
-                .join("staging");
-            interrupt(&site, "volume backup data-a-0", |_| staging.exists(), victim)?;
+            let has_started = site.watch_work("a")?;
+            interrupt(&site, "volume backup data-a-0", |_| has_started(), victim)?;
             eventually("a backup", LIMIT, || site.mesh("volume backup data-a-0").run()?.prints(&["saved backup"]))?;
             site.mesh("volume verify data-a-0").run()?.prints(&["are intact"]).map(drop)
         });

@@ -22,15 +22,11 @@ fn set_rate(site: &Site, rate: &str) -> Result<()> {
     site.run(&format!("-n kube-system patch secret mesh-backup -p '{patch}'")).map(drop)
 }
 
-/// Starts a command for a counter's volume, and returns once its node has a work directory with this prefix.
-fn begin(site: &Site, name: &str, command: &str, prefix: &str) -> Result<()> {
-    let dir = site.dir(name)?;
-    let work = dir.with_file_name(".work").join(dir.file_name().context("no handle")?);
+/// Starts a command for a counter's volume, and returns once its node is working on it.
+fn begin(site: &Site, name: &str, command: &str) -> Result<()> {
+    let has_started = site.watch_work(name)?;
     let mut running = site.mesh(&format!("volume {command} data-{name}-0")).spawn()?;
-    let started = eventually(command, LIMIT, || {
-        ensure!(fs::read_dir(&work)?.flatten().any(|entry| entry.file_name().to_string_lossy().starts_with(prefix)));
-        Ok(())
-    });
+    let started = eventually(command, LIMIT, || has_started().then_some(()).context("it has not started"));
     running.kill()?;
     running.wait()?;
     started
@@ -41,8 +37,8 @@ fn kill_during_transfers(site: &Site, server: &mut Option<S3Server>) -> Result<(
     let before = site.count("a")?;
     fs::copy(site.dir("a")?.join("ballast"), site.dir("b")?.join("ballast"))?;
     set_rate(site, "512Ki")?;
-    begin(site, "a", "restore --force --to node-1", "incoming")?;
-    begin(site, "b", "backup", "staging")?;
+    begin(site, "a", "restore --force --to node-1")?;
+    begin(site, "b", "backup")?;
     *server = None;
     set_rate(site, "0")?;
     let fails = |name: &str, part: &str| {
