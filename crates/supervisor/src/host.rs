@@ -39,17 +39,25 @@ pub enum Next {
     After(Duration),
 }
 
+/// The bounds on a [`Work`]'s key type.
+pub trait Key: Clone + Ord + Debug + Send + Sync + Unpin + 'static {}
+
+impl<K: Clone + Ord + Debug + Send + Sync + Unpin + 'static> Key for K {}
+
 /// A supervised reconciler. It reads a key's current state and moves it one step toward the desired state. Dropping it
 /// must end all tasks that it owns.
 pub trait Work: Send + Sync + 'static {
     /// The key type. Use `()` for a singleton.
-    type Key: Clone + Ord + Debug + Send + Sync + Unpin + 'static;
+    type Key: Key;
 
     /// Reconciles one key. It is level-triggered and may be called at any time, any number of times.
     fn run(&self, key: Self::Key) -> BoxFuture<'_, Result<Next, Error>>;
 
     /// Returns the number of a key's group. Groups take turns, so that one with many keys does not delay the others.
-    fn group(_key: &Self::Key) -> u64 {
+    fn group(_key: &Self::Key) -> u64
+    where
+        Self: Sized,
+    {
         0
     }
 
@@ -199,15 +207,18 @@ impl<K: Ord + Clone + Send + 'static> Handle<K> {
     }
 }
 
+/// The work's type is erased, so that the host and its actix machinery are compiled once per key type.
+type SharedWork<K> = Arc<dyn Work<Key = K>>;
+
 /// The actor that supervises a [`Work`].
-pub struct Host<W: Work> {
-    rules: Rules<W::Key>,
-    factory: Box<dyn Fn() -> W + Send>,
-    work: Option<Arc<W>>,
-    inbox: Inbox<W::Key>,
-    queue: Queue<W::Key>,
+pub struct Host<K: Key> {
+    rules: Rules<K>,
+    factory: Box<dyn Fn() -> SharedWork<K> + Send>,
+    work: Option<SharedWork<K>>,
+    inbox: Inbox<K>,
+    queue: Queue<K>,
     /// The running keys, each with its urgency if it was taken again meanwhile.
-    running: BTreeMap<W::Key, Option<Urgency>>,
+    running: BTreeMap<K, Option<Urgency>>,
     timer: Option<SpawnHandle>,
     status: Observation,
     metrics: QueueMetrics,
@@ -216,22 +227,31 @@ pub struct Host<W: Work> {
     started: Instant,
 }
 
-impl<W: Work> Host<W> {
+impl<K: Key> Host<K> {
     /// Starts a host in an arbiter.
-    pub fn start_in(
+    pub fn start_in<W: Work<Key = K>>(
         arbiter: &ArbiterHandle,
-        rules: Rules<W::Key>,
+        rules: Rules<K>,
         factory: impl Fn() -> W + Send + 'static,
-    ) -> Handle<W::Key> {
-        let inbox = Inbox::<W::Key>::default();
+    ) -> Handle<K> {
+        Self::start_erased(arbiter, rules, Box::new(move || Arc::new(factory())), W::group)
+    }
+
+    fn start_erased(
+        arbiter: &ArbiterHandle,
+        rules: Rules<K>,
+        factory: Box<dyn Fn() -> SharedWork<K> + Send>,
+        group: fn(&K) -> u64,
+    ) -> Handle<K> {
+        let inbox = Inbox::<K>::default();
         let actor_inbox = inbox.clone();
         let addr = Host::start_in_arbiter(arbiter, move |_| Self {
             status: Observation { name: rules.name, ..Observation::default() },
             rules,
-            factory: Box::new(factory),
+            factory,
             work: None,
             inbox: actor_inbox,
-            queue: Queue::grouped_by(W::group),
+            queue: Queue::grouped_by(group),
             running: BTreeMap::new(),
             timer: None,
             metrics: QueueMetrics::default(),
@@ -275,7 +295,7 @@ impl<W: Work> Host<W> {
         }
     }
 
-    fn enqueue(&mut self, key: W::Key, urgency: Urgency, at: Duration) {
+    fn enqueue(&mut self, key: K, urgency: Urgency, at: Duration) {
         match urgency {
             Urgency::Urgent => self.queue.add_urgent(key, at),
             Urgency::Soon => self.queue.add(key, at),
@@ -292,9 +312,9 @@ impl<W: Work> Host<W> {
         }
     }
 
-    fn run(&mut self, key: W::Key, urgency: Urgency, ctx: &mut Context<Self>) {
+    fn run(&mut self, key: K, urgency: Urgency, ctx: &mut Context<Self>) {
         self.running.insert(key.clone(), None);
-        let work = self.work.get_or_insert_with(|| Arc::new((self.factory)())).clone();
+        let work = self.work.get_or_insert_with(&self.factory).clone();
         let (deadline, running_key) = (self.rules.deadline, key.clone());
         let runtime = work.runtime().unwrap_or_else(runtime::Handle::current);
         let mut task = runtime.spawn(async move { work.run(running_key).await });
@@ -319,7 +339,7 @@ impl<W: Work> Host<W> {
         ctx.spawn(ended);
     }
 
-    fn returned(&mut self, key: W::Key, urgency: Urgency, result: Result<Next, Error>) {
+    fn returned(&mut self, key: K, urgency: Urgency, result: Result<Next, Error>) {
         let now = self.now();
         match result {
             Ok(next) => {
@@ -339,7 +359,7 @@ impl<W: Work> Host<W> {
     }
 
     /// Drops the work, whose state is now unknown, so that it is rebuilt.
-    fn panicked(&mut self, key: W::Key, why: &str) {
+    fn panicked(&mut self, key: K, why: &str) {
         self.work = None;
         self.status.rebuilt += 1;
         self.status.last_error = Some(why.to_owned());
@@ -351,7 +371,7 @@ impl<W: Work> Host<W> {
     }
 }
 
-impl<W: Work> Actor for Host<W> {
+impl<K: Key> Actor for Host<K> {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
@@ -367,7 +387,7 @@ impl<W: Work> Actor for Host<W> {
     }
 }
 
-impl<W: Work> Handler<Wake> for Host<W> {
+impl<K: Key> Handler<Wake> for Host<K> {
     type Result = ();
 
     fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
@@ -375,7 +395,7 @@ impl<W: Work> Handler<Wake> for Host<W> {
     }
 }
 
-impl<W: Work> Handler<Observe> for Host<W> {
+impl<K: Key> Handler<Observe> for Host<K> {
     type Result = MessageResult<Observe>;
 
     fn handle(&mut self, _: Observe, _: &mut Self::Context) -> Self::Result {
@@ -385,7 +405,7 @@ impl<W: Work> Handler<Observe> for Host<W> {
     }
 }
 
-impl<W: Work> Handler<Measure> for Host<W> {
+impl<K: Key> Handler<Measure> for Host<K> {
     type Result = MessageResult<Measure>;
 
     fn handle(&mut self, _: Measure, _: &mut Self::Context) -> Self::Result {
@@ -397,7 +417,7 @@ impl<W: Work> Handler<Measure> for Host<W> {
     }
 }
 
-impl<W: Work> Handler<Stop> for Host<W> {
+impl<K: Key> Handler<Stop> for Host<K> {
     type Result = ();
 
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {

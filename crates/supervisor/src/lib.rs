@@ -8,6 +8,6 @@ pub mod metrics;
 pub mod queue;
 pub mod system;
 
-pub use host::{Error, Handle, Host, Next, Observation, Rules, Urgency, Work};
+pub use host::{Error, Handle, Host, Key, Next, Observation, Rules, Urgency, Work};
 pub use metrics::QueueMetrics;
 pub use system::ActorSystem;
