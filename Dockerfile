@@ -1,6 +1,6 @@
 # An image with one Mesh node and containerd.
 #
-# Build from source, which takes several minutes:
+# Build from source:
 #
 #   docker build -t mesh .
 #

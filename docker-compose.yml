@@ -15,16 +15,15 @@
 
 x-node: &node
   image: mesh
-  build:
-    context: .
-    args:
-      BASE: ${BASE:-debian:bookworm-slim}
-      BUILDER: ${BUILDER:-rust:1.95-bookworm}
+  # Only node-1 builds the image, because concurrent builds of one tag can fail with "already exists".
+  pull_policy: never
   # Like `privileged`, but without SYS_RESOURCE, which some hosts cannot grant.
   cap_add: [ALL]
   cap_drop: [SYS_RESOURCE]
   security_opt: [seccomp=unconfined, apparmor=unconfined]
   devices: [/dev/net/tun]
+  # A privileged pod may use every device, and cannot have more access than its node.
+  device_cgroup_rules: ["a *:* rwm"]
   # Runtime state must not survive a restart.
   tmpfs: ["/run:exec"]
   # Marks these as test nodes, so that `mesh chaos` may inject faults.
@@ -44,39 +43,44 @@ x-joiner: &joiner
 services:
   node-1:
     <<: *node
+    build:
+      context: .
+      args:
+        BASE: ${BASE:-debian:bookworm-slim}
+        BUILDER: ${BUILDER:-rust:1.95-bookworm}
     hostname: node-1
     environment: {MESH_FOUND: "yes", MESH_CHAOS_HOOKS: /run/mesh/chaos-hooks.json}
     networks: {mesh: {ipv4_address: 10.83.7.11}}
     ports: ["127.0.0.1:6443:6443"]
-    volumes: ["join:/join", "node-1:/var/lib/mesh", "images-1:/var/lib/containerd", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join", "node-1:/var/lib/mesh", "images-1:/var/lib/containerd"]
   node-2:
     <<: *node
     hostname: node-2
     environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.12}}
     ports: ["127.0.0.1:6444:6443"]
-    volumes: ["join:/join:ro", "node-2:/var/lib/mesh", "images-2:/var/lib/containerd", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join:ro", "node-2:/var/lib/mesh", "images-2:/var/lib/containerd"]
   node-3:
     <<: *node
     hostname: node-3
     environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.13}}
     ports: ["127.0.0.1:6445:6443"]
-    volumes: ["join:/join:ro", "node-3:/var/lib/mesh", "images-3:/var/lib/containerd", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join:ro", "node-3:/var/lib/mesh", "images-3:/var/lib/containerd"]
   node-4:
     <<: *node
     hostname: node-4
     environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.14}}
     ports: ["127.0.0.1:6446:6443"]
-    volumes: ["join:/join:ro", "node-4:/var/lib/mesh", "images-4:/var/lib/containerd", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join:ro", "node-4:/var/lib/mesh", "images-4:/var/lib/containerd"]
   node-5:
     <<: *node
     hostname: node-5
     environment: *joiner
     networks: {mesh: {ipv4_address: 10.83.7.15}}
     ports: ["127.0.0.1:6447:6443"]
-    volumes: ["join:/join:ro", "node-5:/var/lib/mesh", "images-5:/var/lib/containerd", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join:ro", "node-5:/var/lib/mesh", "images-5:/var/lib/containerd"]
 
 volumes:
   join:

@@ -5,11 +5,8 @@
 
 x-image: &image
   image: mesh
-  build:
-    context: ../..
-    args:
-      BASE: ${BASE:-debian:bookworm-slim}
-      BUILDER: ${BUILDER:-rust:1.95-bookworm}
+  # Only cloud builds the image, because concurrent builds of one tag can fail with "already exists".
+  pull_policy: never
 
 # Masquerades the LAN and drops unsolicited packets, like a home router.
 x-router: &router
@@ -39,6 +36,8 @@ x-node: &node
   cap_drop: [SYS_RESOURCE]
   security_opt: [seccomp=unconfined, apparmor=unconfined]
   devices: [/dev/net/tun]
+  # A privileged pod may use every device, and cannot have more access than its node.
+  device_cgroup_rules: ["a *:* rwm"]
   tmpfs: ["/run:exec"]
   restart: unless-stopped
   stop_grace_period: 30s
@@ -52,16 +51,21 @@ x-behind-nat: &behind-nat
   <<: *node
   # Send everything through the site's router instead of Docker's gateway.
   entrypoint: [sh, -ec, "ip route replace default via $$ROUTER; exec node.sh"]
-  volumes: ["join:/join:ro", "/sys/fs/cgroup:/sys/fs/cgroup"]
+  volumes: ["join:/join:ro"]
 
 services:
   cloud:
     <<: *node
+    build:
+      context: ../..
+      args:
+        BASE: ${BASE:-debian:bookworm-slim}
+        BUILDER: ${BUILDER:-rust:1.95-bookworm}
     hostname: cloud
     environment: {MESH_FOUND: "yes"}
     networks: {internet: {ipv4_address: 198.19.0.10}}
     ports: ["127.0.0.1:6443:6443"]
-    volumes: ["join:/join", "/sys/fs/cgroup:/sys/fs/cgroup"]
+    volumes: ["join:/join"]
 
   home-router:
     <<: *router

@@ -9,6 +9,7 @@ set -eu
 
 token=/join/token
 data=/var/lib/mesh
+cgroups=/sys/fs/cgroup
 
 # Waits up to a minute for a command to succeed.
 await() {
@@ -43,6 +44,28 @@ start() {
     # shellcheck disable=SC2086
     exec mesh join ${MESH_SEEDS:?set it to the addresses of members to join through}
 }
+
+# Moves all processes to a child cgroup, and lets other children use every controller. Cgroup v2 allows that only if the
+# parent has no processes, so this fails if a health check starts between the two steps.
+delegate_controllers() {
+    xargs -r -n 1 < $cgroups/cgroup.procs > $cgroups/node/cgroup.procs
+    sed 's/[^ ][^ ]*/+&/g' $cgroups/cgroup.controllers > $cgroups/cgroup.subtree_control
+}
+
+# Pods get their cgroups below the container's own, which container engines mount read-only.
+if [ ! -e $cgroups/cgroup.controllers ]; then
+    findmnt -n -l -t cgroup,cgroup2 -o TARGET | xargs -r -n 1 mount -o remount,bind,rw
+elif [ "${1:-}" != in-cgroup-namespace ]; then
+    # The container may share the host's cgroup namespace or mount the host's tree. With a new namespace and a new
+    # mount, the host's processes are out of reach either way.
+    exec unshare --cgroup "$0" in-cgroup-namespace
+else
+    mount --make-rprivate $cgroups
+    umount --recursive $cgroups
+    mount -t cgroup2 cgroup2 $cgroups
+    mkdir -p $cgroups/node
+    await delegate_controllers
+fi
 
 umask 077
 mount --make-rshared /
