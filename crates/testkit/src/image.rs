@@ -10,8 +10,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-/// The paths of Debian's busybox-static in new and old releases.
-const BUSYBOX: [&str; 2] = ["/bin/busybox", "/usr/bin/busybox"];
+/// Where distributions install busybox.
+const BUSYBOX: [&str; 3] = ["/bin/busybox", "/usr/bin/busybox", "/usr/sbin/busybox"];
 
 /// The applets that [`Image::busybox`] links.
 const PROGRAMS: &[&str] = &[
@@ -109,6 +109,8 @@ impl Image {
         let path = BUSYBOX.iter().find(|path| Path::new(path).is_file());
         let path = path.ok_or_else(|| io::Error::other("no busybox: install the package busybox-static"))?;
         let image = Self::new(reference).file("bin/busybox", &std::fs::read(path)?, 0o755)?;
+        // Most Debian machines already have a dynamically linked busybox, for their initramfs.
+        let image = image.libraries_of(Path::new(path))?;
         let image = image.file("etc/passwd", b"root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n", 0o644)?;
         let image = image.file("etc/group", b"root:x:0:\nnogroup:x:65534:\n", 0o644)?.dir("tmp", 0o1777)?;
         let image = PROGRAMS.iter().try_fold(image, |image, name| image.link(&format!("bin/{name}"), "busybox"))?;
@@ -120,12 +122,17 @@ impl Image {
     /// # Errors
     /// Fails if the binary or a library cannot be read.
     pub fn program(reference: &str, path: &Path) -> io::Result<Self> {
-        let listed = Command::new("ldd").arg(path).output()?;
-        let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
-        let libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
         let image = Self::new(reference).file("program", &std::fs::read(path)?, 0o755)?;
-        let add = |image: Self, library: &str| image.file(&library[1..], &std::fs::read(library)?, 0o755);
-        Ok(libraries.into_iter().try_fold(image, add)?.set("Entrypoint", json!(["/program"])))
+        Ok(image.libraries_of(path)?.set("Entrypoint", json!(["/program"])))
+    }
+
+    /// Adds the shared libraries of a host binary. A static binary has none.
+    fn libraries_of(self, path: &Path) -> io::Result<Self> {
+        let listed = Command::new("ldd").arg(path).output()?;
+        let listed = String::from_utf8_lossy(&listed.stdout);
+
+        let mut libraries = listed.split_whitespace().filter(|word| word.starts_with('/'));
+        libraries.try_fold(self, |image, library| image.file(&library[1..], &std::fs::read(library)?, 0o755))
     }
 
     /// Adds a file. The path has no leading slash.
