@@ -172,8 +172,8 @@ fn paths(resources: &[Resource], dialect: Dialect) -> Map {
 fn definitions(resources: &[Resource], dialect: Dialect) -> Map {
     let own = resources.iter().map(|one| (one.group, one.version, one.kind));
     let bodies = resources.iter().flat_map(|one| one.subresources.iter().map(|sub| sub.body));
-    let rows = own.chain(bodies).filter_map(|(group, version, kind)| schemas::find(group, version, kind));
-    let mut definitions = schemas::definitions(rows, dialect.ref_prefix());
+    let types = own.chain(bodies).filter_map(|(group, version, kind)| schemas::find(group, version, kind));
+    let mut definitions = schemas::definitions(types, dialect.ref_prefix());
     for (name, schema) in &mut definitions {
         enrich::definition(name, schema, dialect);
     }
@@ -190,7 +190,7 @@ fn type_name(resource: &Resource, (group, version, kind): (&str, &str, &str)) ->
     {
         return Some(name);
     }
-    schemas::find(group, version, kind).and(api::type_info::of_kind(group, version, kind)).map(|ty| ty.name)
+    schemas::find(group, version, kind)
 }
 
 /// Builds an `x-kubernetes-group-version-kind` value.

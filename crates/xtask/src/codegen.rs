@@ -4,8 +4,9 @@
 //! field numbers and upstream's comment markers from k8s-pb. [`schema_table`] joins them. The sources are read as text
 //! from the local cargo registry and never compiled, so this takes a second instead of minutes.
 //!
-//! Descriptions are omitted. The `api-openapi` crate serves them from the dependency itself.
+//! The table omits descriptions. [`definitions`] writes the complete schemas for the OpenAPI documents.
 
+mod definitions;
 mod openapi;
 mod proto;
 mod schema_table;
@@ -20,36 +21,39 @@ use crate::workspace::Workspace;
 /// The table's path, relative to the workspace root.
 const SCHEMA_TABLE_PATH: &str = "crates/api/src/type_info.txt";
 
+/// The path of the OpenAPI schemas.
+const DEFINITIONS_PATH: &str = "crates/api-openapi/src/schemas.txt";
+
 /// The k8s-openapi module for the supported Kubernetes version. Must match the feature in the root `Cargo.toml`.
 const KUBERNETES_MODULE: &str = "v1_36";
 
-/// Writes the table, or with `check` compares it with the committed one.
+/// Writes the generated files, or with `check` compares them with the committed ones.
 ///
 /// # Errors
-/// Fails if a source crate cannot be found or parsed, or with `check` if the table is out of date.
+/// Fails if a source crate cannot be found or parsed, or with `check` if a file is out of date.
 pub(crate) fn run(workspace: &Workspace, check: bool) -> Result<()> {
-    let path = workspace.root.join(SCHEMA_TABLE_PATH);
-    let table = render(workspace)?;
-    if !check {
-        write_if_changed(&path, &table)?;
-        println!(
-            "codegen: {SCHEMA_TABLE_PATH}: {} types, {} bytes",
-            table.lines().filter(is_type).count(),
-            table.len()
-        );
-        return Ok(());
-    }
-    let existing = fs::read_to_string(&path).with_context(|| format!("{SCHEMA_TABLE_PATH} is missing"))?;
-    if let Some(difference) = first_difference(&existing, &table) {
-        bail!("{SCHEMA_TABLE_PATH} is out of date, run `cargo xtask codegen` ({difference})");
-    }
-    Ok(())
-}
-
-fn render(workspace: &Workspace) -> Result<String> {
     let schemas = openapi::read(&workspace.source_of("k8s-openapi")?.join("src").join(KUBERNETES_MODULE))?;
     let messages = proto::read(&workspace.source_of("k8s-pb")?.join("src"))?;
-    schema_table::render(&schemas, &messages)
+    let files = [
+        (SCHEMA_TABLE_PATH, schema_table::render(&schemas, &messages)?),
+        (DEFINITIONS_PATH, definitions::render(&schemas)?),
+    ];
+
+    for (name, text) in files {
+        let path = workspace.root.join(name);
+        if !check {
+            write_if_changed(&path, &text)?;
+            println!("codegen: {name}: {} types, {} bytes", text.lines().filter(is_type).count(), text.len());
+            continue;
+        }
+
+        let existing = fs::read_to_string(&path).with_context(|| format!("{name} is missing"))?;
+        if let Some(difference) = first_difference(&existing, &text) {
+            bail!("{name} is out of date, run `cargo xtask codegen` ({difference})");
+        }
+    }
+
+    Ok(())
 }
 
 fn is_type(line: &&str) -> bool {

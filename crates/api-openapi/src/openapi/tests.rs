@@ -105,17 +105,17 @@ fn collect_references<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
 /// Returns all kinds that have a schema, including those that are not served yet.
 fn everything() -> Vec<Resource> {
     let verbs = &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
-    let resource = |row: &schemas::SchemaEntry| Resource {
-        group: row.group,
-        version: row.version,
-        kind: row.kind,
-        plural: row.kind,
+    let resource = |(group, version, kind)| Resource {
+        group,
+        version,
+        kind,
+        plural: kind,
         namespaced: true,
         verbs,
         subresources: Vec::new(),
         custom: None,
     };
-    schemas::ROWS.iter().map(resource).collect()
+    api::type_info::types().iter().filter_map(|ty| ty.kind).map(resource).collect()
 }
 
 #[test]

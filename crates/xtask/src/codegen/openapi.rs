@@ -1,8 +1,7 @@
 //! Parses the k8s-openapi sources for types, fields, JSON shapes and required fields.
 //!
-//! Each type has its own file with a `json_schema!({...})` literal. It becomes JSON once descriptions and trailing
-//! commas are dropped and calls for other types' schemas are turned into `$ref`. The generic list in `list.rs` is
-//! skipped.
+//! Each type has its own file with a `json_schema!({...})` literal. It becomes JSON once trailing commas are
+//! dropped and calls for other types' schemas are turned into `$ref`. The generic list in `list.rs` is skipped.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,6 +23,8 @@ pub(crate) struct Schema {
     pub kind: Option<String>,
     /// Fields by JSON name; empty for scalars.
     pub fields: BTreeMap<String, Field>,
+    /// The complete JSON schema. Its references are Rust paths.
+    pub definition: Value,
 }
 
 /// One field.
@@ -74,6 +75,7 @@ fn schema(module: &str, source: &str) -> Result<Schema> {
         type_path: format!("{module}::{}", normalize(rust_name)),
         kind: kind(source),
         fields: BTreeMap::new(),
+        definition: json.clone(),
     };
     let required: Vec<&str> = json["required"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     for (name, property) in json["properties"].as_object().into_iter().flatten() {
@@ -92,10 +94,15 @@ fn kind(source: &str) -> Option<String> {
     Some(format!("{group}/{version}/{kind}"))
 }
 
+/// Converts the Rust path in a reference to a [`Schema::type_path`].
+pub(super) fn type_path(reference: &str) -> Result<String> {
+    let (module, name) = reference.rsplit_once("::").context("reference without a module")?;
+    Ok(format!("{}::{}", module.trim_start_matches("crate::"), normalize(name)))
+}
+
 fn shape(property: &Value) -> Result<Shape> {
     if let Some(path) = property["$ref"].as_str() {
-        let (module, name) = path.rsplit_once("::").context("reference without a module")?;
-        return Ok(Shape::Ref(format!("{}::{}", module.trim_start_matches("crate::"), normalize(name))));
+        return Ok(Shape::Ref(type_path(path)?));
     }
     let text = |key: &str| property[key].as_str().unwrap_or_default();
     Ok(match (text("type"), text("format")) {
@@ -115,7 +122,7 @@ fn shape(property: &Value) -> Result<Shape> {
     })
 }
 
-/// Turns the text of a `json_schema!` argument into JSON without descriptions.
+/// Turns the text of a `json_schema!` argument into JSON.
 fn json(literal: &str) -> String {
     let mut lines: Vec<String> = literal.lines().filter_map(json_line).collect();
     for index in 1..lines.len() {
@@ -129,13 +136,22 @@ fn json(literal: &str) -> String {
 
 fn json_line(line: &str) -> Option<String> {
     let trimmed = line.trim();
-    if trimmed.starts_with("\"description\": \"") || trimmed.starts_with("schema_obj") {
+
+    // The descriptions use only the escape sequences that Rust and JSON share.
+    if trimmed.starts_with("\"description\": \"") {
+        return Some(trimmed.to_owned());
+    }
+    if let Some(rest) = trimmed.strip_prefix("schema_obj.ensure_object().insert(\"description\".into(), ") {
+        return Some(format!("\"description\": {},", rest.trim_end_matches(".into());")));
+    }
+    if trimmed == "schema_obj" {
         return None;
     }
+
     if let Some(path) = between(trimmed, "subschema_for::<", ">()") {
         let key = trimmed.split_once("\": ").map(|(key, _)| format!("{key}\": ")).unwrap_or_default();
         return Some(match trimmed.starts_with("let ") {
-            true => format!("\"$ref\": \"{path}\""),
+            true => format!("\"$ref\": \"{path}\","),
             false => format!("{key}{{\"$ref\": \"{path}\"}},"),
         });
     }
@@ -155,8 +171,11 @@ mod tests {
     #[test]
     fn a_schema_literal_becomes_json() {
         let literal = "{\n \"description\": \"x\",\n \"properties\": {\n  \"a\": (__gen.subschema_for::<crate::b::C>()),\n  \
-                       \"d\": ({\n   let mut schema_obj = __gen.subschema_for::<crate::b::E>();\n   schema_obj\n  }),\n },\n}";
+                       \"d\": ({\n   let mut schema_obj = __gen.subschema_for::<crate::b::E>();\n   \
+                       schema_obj.ensure_object().insert(\"description\".into(), \"({y})\".into());\n   schema_obj\n  }),\n },\n}";
         let parsed: Value = serde_json::from_str(&json(literal)).expect("JSON");
+        assert_eq!(parsed["description"], "x");
+        assert_eq!(parsed["properties"]["d"]["description"], "({y})");
         assert_eq!(shape(&parsed["properties"]["a"]).expect("shape"), Shape::Ref("b::c".to_owned()));
         assert_eq!(shape(&parsed["properties"]["d"]).expect("shape"), Shape::Ref("b::e".to_owned()));
     }

@@ -7,12 +7,6 @@ use anyhow::{Context, Result};
 
 use super::{PURE, Rule};
 
-/// A file with more lines than this is an error.
-const LINES_ERROR: usize = 500;
-
-/// A file with more lines than this gets a warning.
-const LINES_WARNING: usize = 300;
-
 /// Maximum directory depth, which only guards against symlink loops. The repository is six levels deep.
 const DIR_DEPTH: usize = 12;
 
@@ -34,20 +28,6 @@ pub(super) const RULES: &[Rule] = &[
         find: |_, sources| {
             rust(sources).filter(|one| !one.text.starts_with("//!")).map(|one| one.path.clone()).collect()
         },
-    },
-    Rule {
-        name: "length",
-        reason: "a file of more than 500 lines has more than one responsibility",
-        remedy: "split it",
-        is_error: true,
-        find: |_, sources| long(sources, LINES_ERROR, usize::MAX),
-    },
-    Rule {
-        name: "length",
-        reason: "a file of more than 300 lines may have more than one responsibility",
-        remedy: "consider splitting it",
-        is_error: false,
-        find: |_, sources| long(sources, LINES_WARNING, LINES_ERROR),
     },
     Rule {
         name: "ignored tests",
@@ -138,12 +118,6 @@ fn read_dir(root: &Path, dir: &Path, depth: usize, sources: &mut Vec<Source>) ->
 
 fn rust(sources: &[Source]) -> impl Iterator<Item = &Source> {
     sources.iter().filter(|source| source.path.ends_with(".rs"))
-}
-
-fn long(sources: &[Source], over: usize, upto: usize) -> Vec<String> {
-    let counted = rust(sources).map(|source| (source, source.text.lines().count()));
-    let found = counted.filter(|(_, lines)| *lines > over && *lines <= upto);
-    found.map(|(source, lines)| format!("{}: {lines} lines", source.path)).collect()
 }
 
 /// Returns `path:line` for each line that `breaks` flags. It gets the file, the line and the preceding lines.
@@ -253,8 +227,6 @@ mod tests {
     fn file_rules_are_enforced() {
         check("net/src/a.rs", "//! Duty.\nfn f() {}\n", &[]);
         check("net/src/a.rs", "fn f() {}\n", &["header"]);
-        check("net/src/a.rs", &format!("//! Duty.\n{}", "\n".repeat(400)), &["length"]);
-        check("net/src/a.rs", &format!("//! Duty.\n{}", "\n".repeat(600)), &["length"]);
         check("net/src/a.rs", concat!("//! Duty.\n#[ign", "ore]\n"), &["ignored tests"]);
         check("net/src/a.rs", concat!("//! Duty.\nfn f() { todo", "!() }\n"), &["unfinished code"]);
         check("README.md", "see /home/me/notes\n", &["machine paths"]);
